@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The leader's timestamp for this entry. It is never earlier than the previous entry's.
+    /// The Raft leader's timestamp for this Raft log entry. It is never earlier than the previous entry's.
     pub at: Millis,
     /// The client's idempotency key. A retry with the same id gets the cached reply of the first attempt.
     pub request_id: Option<RequestId>,

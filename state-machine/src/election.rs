@@ -6,7 +6,8 @@ use crate::domains::agents::{AgentRecord, Status};
 use crate::domains::leases::{Candidate, Election, Lease};
 use std::cmp::Reverse;
 
-/// Ranks the agents that are alive, are candidates for the lease, and are not witnesses.
+/// Ranks the agents that are alive and are candidates for the role. Witnesses, which are agents that report but never
+/// hold a role, are left out.
 pub fn elect(agents: &[AgentRecord], lease: &Lease, now: Millis) -> Election {
     let candidate = |record: &AgentRecord| {
         let stands = record.heard.iter().flat_map(|heard| &heard.standing).find(|s| s.lease == lease.spec.lease)?;

@@ -26,8 +26,8 @@
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
 compile_error!("planted bugs never belong in a release build; use `--profile mutants`, or build without the feature");
 
-/// Whether a planted bug is switched on (see `mutants.rs`). Without the feature it is `false`, and the
-/// compiler drops the bug.
+/// Whether a bug that was planted for mutation testing is switched on (see `mutants.rs`). Without the `mutants` feature
+/// this is always `false`, and the compiler drops the bug.
 #[cfg(not(feature = "mutants"))]
 #[doc(hidden)]
 #[macro_export]
@@ -37,7 +37,7 @@ macro_rules! mutant {
     };
 }
 
-/// Whether a planted bug is switched on (see [`mutants`]).
+/// Whether a bug that was planted for mutation testing is switched on (see [`mutants`]).
 #[cfg(feature = "mutants")]
 #[macro_export]
 macro_rules! mutant {

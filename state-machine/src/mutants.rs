@@ -6,15 +6,15 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The environment variable that selects the planted bug for this process.
+/// The environment variable that selects which bug, planted for mutation testing, is active in this process.
 pub const VARIABLE: &str = "TERCET_MUTANT";
 
-/// The test layer that is expected to catch a bug first.
+/// The test layer that is expected to be the first to catch a bug planted for mutation testing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layer {
-    /// The tests of this crate.
+    /// The state machine's own tests are expected to catch the planted bug.
     Core,
-    /// The tests of the node.
+    /// The tests of the node crate are expected to catch the planted bug.
     Node,
     Model,
     Simulation,
@@ -36,14 +36,14 @@ macro_rules! planted {
                 }
             }
 
-            /// A description of the bug.
+            /// A description of this bug, which was planted for mutation testing.
             pub fn bug(self) -> &'static str {
                 match self {
                     $(Self::$name => $bug,)*
                 }
             }
 
-            /// The file that contains the bug, relative to the workspace's root.
+            /// The file that contains this planted bug, relative to the workspace's root.
             pub fn place(self) -> &'static str {
                 match self {
                     $(Self::$name => $place,)*
@@ -60,7 +60,7 @@ macro_rules! planted {
 }
 
 planted! {
-    // ---- one cloud: Raft, log, applied state ----
+    // ---- Bugs planted for mutation testing in one cloud's Raft, log and applied state ----
     AcknowledgeBeforeSync, Simulation, "node/src/raft/log_store.rs", "entries count as durable before they are synced";
     ReceivedVotesNotSynced, Simulation, "node/src/raft/log_store.rs", "what other clouds sent counts as durable before it is synced";
     VotesNotSynced, Node, "node/src/raft/log_store.rs", "a Raft vote is given before it is synced";
@@ -74,7 +74,7 @@ planted! {
     DedupOff, Core, "state-machine/src/finality/events/apply.rs", "a repeated submission is taken as a new event";
     VotesTwice, Core, "state-machine/src/finality/events/apply.rs", "an operator's second decision is a second vote";
 
-    // ---- between clouds: signing, sending, verifying ----
+    // ---- Bugs planted for mutation testing in signing, sending and verifying between clouds ----
     SignBeforeCommit, Node, "node/src/federation/sign.rs", "nodes sign what is in their log, committed or not";
     LongerHeadIgnored, Node, "node/src/federation/peer_status.rs", "signing goes on although a peer holds more of the own log";
     SignatureCheckSkipped, Node, "node/src/federation/verify.rs", "the signatures of received notes are not verified";
@@ -83,7 +83,7 @@ planted! {
     ThresholdOneLess, Core, "state-machine/src/base/transparency/note.rs", "a note with one signature too few is valid";
     DomainIgnored, Core, "state-machine/src/base/wire.rs", "hashed and signed bytes do not begin with their domain";
 
-    // ---- mirrors and audits ----
+    // ---- Bugs planted for mutation testing in mirrors and audits ----
     AuditSkipped, Core, "state-machine/src/finality/mirrors/apply.rs", "the root is not recomputed from the leaves before it is audited";
     DoubleVoteNotLookedFor, Core, "state-machine/src/finality/mirrors/apply.rs", "a second, different vote of a cloud raises no suspicion";
     FlaggedStillAudited, Core, "state-machine/src/finality/mirrors/apply.rs", "a convicted cloud is audited on";
@@ -92,7 +92,7 @@ planted! {
     RejoinsWithoutClosings, Core, "state-machine/src/finality/epochs/apply.rs", "a cloud that lost its state votes again without the others' closing statements";
     ClosingsFromOneVoter, Core, "state-machine/src/finality/epochs/recovery.rs", "one closing statement is enough to open the next epoch";
 
-    // ---- votes, levels, certificates ----
+    // ---- Bugs planted for mutation testing in votes, levels and certificates ----
     RandomSalt, Core, "state-machine/src/finality/events/apply.rs", "each leaf salts its content hash anew";
     ContentHashOverEnvelope, Core, "state-machine/src/finality/events/apply.rs", "a vote's content hash covers the envelope";
     QuorumOfOne, Core, "state-machine/src/finality/events/level.rs", "one vote of three is a quorum";
@@ -102,7 +102,7 @@ planted! {
     LevelDependsOnOrder, Core, "state-machine/src/finality/events/level.rs", "only the two votes that arrived first count";
     NodeSignaturesAsClouds, Core, "state-machine/src/finality/certificate/proof.rs", "a certificate's quorum counts signatures of nodes";
 
-    // ---- leases ----
+    // ---- Bugs planted for mutation testing in roles ----
     LeaseWaitTooShort, Core, "state-machine/src/domains/leases/mod.rs", "a cloud waits half a lease before it votes for somebody else";
     LeaseVoteNotNamed, Core, "state-machine/src/domains/leases/judge.rs", "a vote is given away although it is newer than the one that was waited out";
     LeaseSessionIgnored, Core, "state-machine/src/domains/leases/mod.rs", "a restarted holder goes on with its predecessor's token and votes";
@@ -118,7 +118,7 @@ planted! {
     StaleAgentsLead, Core, "state-machine/src/domains/agents/mod.rs", "an agent that has not reported for long is still elected";
     LeaseHeldTooLong, Core, "state-machine/src/domains/leases/campaign.rs", "a holder acts on after its time is over";
 
-    // ---- services ----
+    // ---- Bugs planted for mutation testing in services ----
     PlacementNotJudged, Core, "state-machine/src/domains/services/declared.rs", "a placement is in force although it does not keep its tier";
     DeadDevicesStay, Core, "state-machine/src/domains/services/rebalance.rs", "a service stays on a device that is dead";
     SwitchedBeforeCaughtUp, Core, "state-machine/src/domains/services/rebalance.rs", "a service is switched to devices on which it does not run yet";
@@ -128,7 +128,7 @@ planted! {
     OneWindowAlarms, Core, "state-machine/src/domains/services/compliance.rs", "an alert goes by its long window alone";
     CreditedAgain, Core, "state-machine/src/domains/services/compliance.rs", "a month is credited a second time";
 
-    // ---- traffic ----
+    // ---- Bugs planted for mutation testing in DNS failover ----
     DeadCloudsStay, Core, "state-machine/src/domains/traffic/answers.rs", "the endpoints of a cloud that is down stay in the answers";
     ReturnsAtOnce, Core, "state-machine/src/domains/traffic/outage.rs", "a place that failed gets people as soon as it answers";
     TokenNotBound, Core, "state-machine/src/register/tokens.rs", "a token's bound value is signed without its cloud's name";
@@ -138,7 +138,7 @@ planted! {
     MinorityAnswersForItself, Simulation, "node/src/http/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
     OverwritesZoneAlone, Node, "node/src/domains/traffic/dns/confirm.rs", "a cloud overwrites a higher serial although no other cloud confirms its zones";
 
-    // ---- queues ----
+    // ---- Bugs planted for mutation testing in queues ----
     QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";
     QueueGroupsOvertake, Core, "state-machine/src/queues/line.rs", "messages of one group are handed out side by side";
     QueueAnyReceiptCounts, Core, "state-machine/src/queues/line.rs", "the receipt of an earlier delivery settles a later one";
@@ -152,10 +152,10 @@ planted! {
     QueueOldMarksCount, Core, "state-machine/src/queues/copies.rs", "a renewed cloud sends no copies of pages whose numbers it used before";
     QueueCopiesNotPassedOn, Core, "state-machine/src/queues/copies.rs", "a cloud keeps another one's copies to itself";
 
-    // ---- anchors ----
+    // ---- Bugs planted for mutation testing in anchors ----
     AnchorSignedTwice, Core, "state-machine/src/audit/anchors/attempt.rs", "a second signed transaction replaces the one that was broadcast";
 
-    // ---- the register ----
+    // ---- Bugs planted for mutation testing in the register ----
     MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";
     LastWriterWins, Core, "state-machine/src/register/execute.rs", "a change is made although its object has another version by now";
@@ -165,7 +165,7 @@ planted! {
     GoesOnFromFinalAlone, Model, "state-machine/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
     GoesOnFromAny, Core, "state-machine/src/register/order.rs", "a cloud votes for a link that goes on from any one with two votes";
     NumbersNotAscending, Core, "state-machine/src/register/order.rs", "a cloud votes for a lower number after a higher one";
-    // ---- the audit log ----
+    // ---- Bugs planted for mutation testing in the audit log ----
     SecondVoteListed, Core, "state-machine/src/audit/derive.rs", "a cloud's second vote on an event counts towards listing it";
     CutsNeverRest, Core, "state-machine/src/audit/derive.rs", "the events that carry a cut are reason enough for the next one";
     CutRootNotChecked, Core, "state-machine/src/audit/derive.rs", "a cloud adopts a cut whose root it did not derive";
@@ -174,7 +174,7 @@ planted! {
     ConvictedVotesListed, Core, "state-machine/src/audit/heads.rs", "the votes of a convicted epoch still list events";
     PageNotChecked, Core, "state-machine/src/audit/append.rs", "entries are appended although they do not lead to the cut's root";
     RolledBackCutStays, Core, "state-machine/src/audit/append.rs", "the entries of a cut stay listed after the register rolled it back";
-    // ---- metering ----
+    // ---- Bugs planted for mutation testing in metering ----
     MetersReadAsOfNow, Core, "state-machine/src/billing/layer.rs", "a cloud that counts an old cut uses today's meters";
     EarlierUsageSkipped, Core, "state-machine/src/billing/layer.rs", "usage that precedes its meter is never counted";
     NewMeterRecountsOthers, Core, "state-machine/src/billing/layer.rs", "while a new meter catches up, the others count old events again";
@@ -182,7 +182,7 @@ planted! {
     MalformedUsageDropped, Core, "state-machine/src/billing/layer.rs", "malformed usage is left out without a trace";
     RollbackKeepsCounters, Core, "state-machine/src/billing/layer.rs", "counters keep the usage of a cut that was rolled back";
     LateUsageInClosedMonth, Core, "state-machine/src/billing/counters.rs", "late usage is assigned to an invoice that is closed";
-    // ---- rollouts ----
+    // ---- Bugs planted for mutation testing in rollouts ----
     LastReplicaIsUpdated, Core, "state-machine/src/domains/services/rollout/rule.rs", "a rollout takes the last healthy replica out of service";
     StopsWithinTtl, Core, "state-machine/src/domains/services/rollout/rule.rs", "a replica is stopped as soon as it has left DNS";
     FailedRolloutGoesOn, Core, "state-machine/src/domains/services/rollout/rule.rs", "a crash of the new version does not end its rollout";
@@ -192,9 +192,9 @@ planted! {
     DeviceForgetsHeight, Core, "state-machine/src/domains/services/agreement.rs", "a liar and a lagging cloud can roll a device back";
     RolloutIsIgnored, Node, "node/src/domains/services/assignments.rs", "devices get a new version as soon as it is declared";
     SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
-    // ---- secrets ----
+    // ---- Bugs planted for mutation testing in secrets ----
     ShareOpenedForMac, Node, "node/src/http/resources/secrets.rs", "a cloud opens its share for a MAC, which another cloud can forge";
-    // ---- pricing ----
+    // ---- Bugs planted for mutation testing in pricing ----
     PricingSwitchIgnored, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change prices although automatic pricing is off";
     ContractOverridden, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change the price of a customer with a contract";
     PriceStepsTooClose, Core, "state-machine/src/billing/pricing/bounds.rs", "automatic price steps follow each other on any day";
@@ -213,7 +213,7 @@ planted! {
     BundlePathNotChecked, Core, "state-machine/src/audit/bundle/mod.rs", "a bundle's event is believed without its path to the log's root";
     OmissionEndsEarly, Core, "state-machine/src/audit/bundle/omission.rs", "a proof of omission need not reach the cut that has all votes of the certificate";
     BodiesNotRehashed, Core, "state-machine/src/audit/rehash.rs", "full verification believes the stored hash of a body";
-    // ---- signer sets ----
+    // ---- Bugs planted for mutation testing in signer sets ----
     SignerSetNotChecked, Core, "state-machine/src/base/transparency/note.rs", "a note verifies under a signer set that no root key signed";
     SignerKeyReused, Core, "state-machine/src/finality/epochs/signers.rs", "a signer set may keep a key of an earlier one";
     RetiredSignersAccepted, Core, "state-machine/src/finality/mirrors/apply.rs", "a mirror takes new leaves under a signer set that its cloud has replaced";
@@ -221,13 +221,13 @@ planted! {
     SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
     NextKeyNotStored, Node, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
     NewerSignersIgnored, Node, "node/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
-    // ---- limits of accounts ----
+    // ---- Bugs planted for mutation testing in limits of accounts ----
     ExpiredChangeBlocksLink, Core, "state-machine/src/register/expiry.rs", "a cloud at which a change has expired stops before the link that names it";
     ForeignTierUsable, Core, "state-machine/src/register/tiers.rs", "a tenant puts a service on another customer's tier, and reads its price";
     ChangeStoredUnjudged, Node, "node/src/http/resources/objects/admit.rs", "a change is stored before its author's rights are checked";
     LaggingCloudRefuses, Node, "node/src/http/resources/objects/admit.rs", "a cloud that has not heard of a grant refuses a change for good";
     ClaimedAddressVerified, Node, "node/src/domains/services/device_addresses.rs", "the address that a device claims counts as an administrator's";
-    // ---- erasure ----
+    // ---- Bugs planted for mutation testing in erasure ----
     ErasedEventsReturn, Core, "state-machine/src/finality/events/erased.rs", "an erased event takes a resubmission or a late copy";
     ErasesBeforeSealed, Core, "state-machine/src/erasure/waiting.rs", "an event is erased while the order can still be rolled back";
     ErasesAcrossTenants, Core, "state-machine/src/erasure/waiting.rs", "an order erases the event of another tenant";
@@ -235,27 +235,28 @@ planted! {
     ErasedUsageLost, Core, "state-machine/src/erasure/apply.rs", "a cloud that counts after an erasure misses that usage";
     QueueForgetsUnread, Core, "state-machine/src/queues/forget.rs", "a queue forgets an id before the other clouds have read of its end";
     ScrubSkipsLog, Simulation, "node/src/raft/scrub.rs", "a node counts as clean while its Raft log has the payload";
-    // ---- backups ----
+    // ---- Bugs planted for mutation testing in backups ----
     BackupIsNoClosing, Core, "state-machine/src/finality/epochs/restore.rs", "a restored cloud continues from what its peers hold of its log, and ignores its backup";
     DiscardedVotesRestored, Core, "state-machine/src/finality/epochs/restore.rs", "a backup is restored although a later renewal discarded some of its votes";
     RestoreKeepsRoleVotes, Core, "state-machine/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
     QueueRestoreDecidesAgain, Core, "state-machine/src/queues/store.rs", "a restored home delivers a message whose timeout it had reported after the backup";
     LinkWrittenWithoutHistory, Core, "state-machine/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
     LongStopIgnored, Node, "node/src/federation/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
-    // ---- membership ----
+    // ---- Bugs planted for mutation testing in changes of a cloud's members ----
     RaftIdByPosition, Simulation, "node/src/raft/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
     VotersNotReconciled, Simulation, "node/src/members/change.rs", "the Raft voters do not follow a committed signer set";
     ListsStayInCloud, Simulation, "node/src/members/gossip.rs", "member lists are not sent to the other clouds";
 }
-/// The value of `ON` until the environment variable has been read.
+/// The value of `ON`, which selects the active planted bug, until the `TERCET_MUTANT` environment variable has been
+/// read.
 const UNREAD: u8 = 0;
 const NONE: u8 = 1;
-/// The value of `ON` for the first bug. The other bugs follow in order.
+/// The value of `ON` that activates the first planted bug. The other bugs follow in the order of their declaration.
 const FIRST: u8 = 2;
 
 static ON: AtomicU8 = AtomicU8::new(UNREAD);
 
-/// Switches this bug on, and every other off, in the whole process.
+/// Switches this planted bug on, and every other off, in the whole process.
 pub fn switch_on(mutant: Mutant) {
     ON.store(FIRST + mutant as u8, Ordering::SeqCst);
 }
@@ -268,12 +269,12 @@ pub fn is_on(mutant: Mutant) -> bool {
     on == FIRST + mutant as u8
 }
 
-/// The bug that is on.
+/// The planted bug that is active in this process, if any.
 pub fn on() -> Option<Mutant> {
     Mutant::ALL.iter().copied().find(|mutant| is_on(*mutant))
 }
 
-/// The bug of this name.
+/// Looks up a planted bug by its name.
 pub fn find(name: &str) -> Option<Mutant> {
     Mutant::ALL.iter().copied().find(|mutant| mutant.name() == name)
 }
@@ -285,7 +286,7 @@ fn read_variable() -> u8 {
         let mutant = find(&name).unwrap_or_else(|| panic!("{VARIABLE}={name} names no planted bug"));
         FIRST + mutant as u8
     });
-    // A concurrent `switch_on` takes precedence over the environment variable.
+    // A planted bug that a concurrent `switch_on` selected takes precedence over the one in the environment variable.
     match ON.compare_exchange(UNREAD, on, Ordering::SeqCst, Ordering::SeqCst) {
         Ok(_) => on,
         Err(set) => set,

@@ -26,7 +26,8 @@ pub enum Lane {
     Clients,
     /// Work between the clouds. It is separate so that a flood of client requests cannot stop audits and votes.
     Clouds,
-    /// Lease commands and agents' reports. They are small and urgent: a late renewal loses the lease.
+    /// Commands for roles, and agents' reports. They are small and urgent: a holder whose renewal is late loses its
+    /// role.
     Leases,
 }
 
@@ -90,7 +91,8 @@ macro_rules! domains {
             }
         }
 
-        /// The in-memory state of each [`Stateful`] domain.
+        /// The in-memory state of each domain (part of the state machine) that has any, that is, implements
+        /// [`Stateful`].
         #[derive(Clone, Default)]
         pub(crate) struct Domains {
             $($(pub $module: $state,)?)*
@@ -118,7 +120,7 @@ macro_rules! domains {
 
         impl State {
             $($(
-                /// The in-memory state of this domain.
+                /// The in-memory state of one domain (part of the state machine), such as the register or the queues.
                 pub fn $module(&self) -> &$state {
                     &self.domains.$module
                 }
@@ -148,8 +150,9 @@ macro_rules! told {
     };
 }
 
-// In the order in which Raft's log numbers them: new ones come last. Each line has the variant, the module, its command, its lane and,
-// for a `Stateful` domain, its state.
+// The parts of the state machine. The Raft log identifies a command's part by its position, so new parts come last.
+// Each line has the `Command` variant, the module, its command type, the queue (`Lane`) in which its commands wait for
+// Raft and, for a `Stateful` domain, its in-memory state.
 domains! {
     Tenants: tenants, tenants::Command, Clients;
     Leases: leases, Box<leases::Command>, Leases;
@@ -167,7 +170,8 @@ domains! {
 
 macro_rules! kinds {
     ({ $($domain:ident: $materialized:ty;)* } { $($other:ty;)* }) => {
-        /// All object kinds that domains define, as opposed to the register's own accounts and administrators.
+        /// All kinds of objects that the state machine's domains define: every kind except accounts and administrators,
+        /// which the register defines itself.
         pub(crate) struct Declarable;
 
         impl Kinds for Declarable {
@@ -214,7 +218,8 @@ macro_rules! kinds {
                 match id.kind.as_str() {
                     $(<$other>::KIND => match parse_spec::<$other>(spec) {
                         Ok(spec) => spec.follows(id, others),
-                        // This cannot happen: the spec was parsed when the change was staged.
+                        // A parse error cannot happen here: the register already parsed this spec earlier in executing
+                        // the change.
                         Err(_) => Ok(()),
                     },)*
                     _ => Ok(()),
@@ -253,7 +258,8 @@ macro_rules! kinds {
         impl Declarable {
             const ORDER: &[&str] = &[$(<$materialized>::KIND),*];
 
-            /// The command that copies a changed object into its domain's tables, if its kind is materialized.
+            /// The command that applies an object's update or deletion to its domain's own tables. Returns `None` for
+            /// kinds that are read directly from the register.
             pub fn command(effect: &Effect) -> Option<Command> {
                 match (effect.id.kind.as_str(), &effect.spec) {
                     $(
@@ -271,13 +277,14 @@ macro_rules! kinds {
 }
 
 kinds! {
-    // Materialized kinds, which a domain copies into its own tables. Dependencies come first.
+    // The kinds of objects that a domain copies from the register into its own tables. A kind comes after the kinds
+    // that it depends on.
     {
         Tenants: tenants::TenantSpec;
         Leases: leases::RoleSpec;
         Agents: agents::AgentDefinition;
     }
-    // Kinds that are read directly from the register.
+    // The kinds of objects that are read directly from the register, and not copied into a domain's tables.
     {
         agents::SigningSpec;
         services::DeviceDefinition;
@@ -332,7 +339,7 @@ kinds! {
 }
 
 const LIMITS: &[Limit] = &[
-    // The register's own two tenants count towards the limit.
+    // The register's own two reserved tenants count towards `MAX_TENANTS`, so users may declare two fewer.
     Limit { kind: tenants::TenantSpec::KIND, most: tenants::MAX_TENANTS - 2, is_per_tenant: false },
     Limit { kind: leases::RoleSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
     Limit { kind: sets::SET, most: sets::MAX_SETS, is_per_tenant: true },
@@ -351,7 +358,8 @@ const LIMITS: &[Limit] = &[
 ];
 
 impl Declarable {
-    /// Sorts changed objects for their domains: first deletions, dependents first, then puts, dependencies first.
+    /// Sorts changed objects into the order in which they are copied to the domains' tables: deletions first, each
+    /// before those of the objects it depends on, then puts, each after those of the objects it depends on.
     pub fn sort(effects: &mut [Effect]) {
         effects.sort_by_key(|effect| {
             let at = Self::ORDER.iter().position(|kind| *kind == effect.id.kind).unwrap_or(Self::ORDER.len());
@@ -376,7 +384,7 @@ fn needs<T: Declared>(id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
 }
 
 fn validate<T: Declared>(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
-    // Both specs were parsed when the change was staged.
+    // Parse errors can be ignored: the register has already parsed each object's old and new spec.
     let parse = |spec: Option<&[u8]>| spec.and_then(|spec| parse_spec::<T>(spec).ok());
     let parsed = edits.iter().map(|edit| Edit { id: edit.id, before: parse(edit.before), after: parse(edit.after) });
     T::validate(&parsed.collect::<Vec<_>>(), objects)
@@ -385,12 +393,12 @@ fn validate<T: Declared>(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> An
 fn check_delegated<T: Declared>(before: Option<&[u8]>, after: Option<&[u8]>) -> Result<(), String> {
     match (before.map(parse_spec::<T>).transpose(), after.map(parse_spec::<T>).transpose()) {
         (Ok(before), Ok(after)) => T::check_delegated(before.as_ref(), after.as_ref()),
-        // The register refuses a spec that cannot be parsed as invalid.
+        // A spec that cannot be parsed needs no permission check here, because the register refuses it as invalid.
         _ => Ok(()),
     }
 }
 
-/// Builds the restricted view of the state that a domain's `apply` receives.
+/// Builds the restricted view of the state that a domain (a part of the state machine) receives to apply a command.
 fn scope<'s, F>(tx: &'s mut Tx<'_>, facts: &'s mut Vec<Fact>) -> Scope<'s, F>
 where
     Vec<Fact>: Facts<F>,

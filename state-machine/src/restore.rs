@@ -17,9 +17,9 @@ impl State {
         matches!(key, b"h" | b"g")
     }
 
-    /// Moves the state loaded from a backup into the new epoch `opening`. `note` is the backup's signed checkpoint. The
-    /// caller must verify its signatures first, and store [`State::hot_rows`] afterwards. After a refusal the state
-    /// must be discarded.
+    /// Moves the state loaded from a backup into the new epoch that the epoch certificate `opening` starts. `note` is
+    /// the backup's signed checkpoint. The caller must verify its signatures first, and store [`State::hot_rows`]
+    /// afterwards. After a refusal the state must be discarded.
     pub fn restore(
         &mut self,
         records: &mut dyn RecordsMut,

@@ -32,7 +32,8 @@ pub const MAX_REMEMBERED_EVENTS: usize = 8;
 
 type Replies = VecDeque<(RequestId, Result<Reply, Rejection>)>;
 
-/// The row that holds the ledger's in-memory state and the reply cache. Each flush rewrites it.
+/// The row that holds the ledger's in-memory state and the cached replies to recent requests. Each flush to disk
+/// rewrites it.
 const IN_MEMORY: Table<(InMemory, Replies)> = Table::new(Prefix::InMemory);
 
 impl Record for (InMemory, Replies) {}
@@ -44,8 +45,9 @@ pub struct Applied {
     pub facts: Vec<Fact>,
 }
 
-/// The replicated state of one cloud: its ledger, reply cache and domains. It dereferences to the ledger for queries.
-/// Clones are independent, so model checking can fork histories.
+/// The replicated state of one cloud: its ledger, its cached replies to recent requests, and its domains, such as the
+/// register and the queues. It dereferences to the ledger for queries. Clones are independent, so model checking can
+/// fork histories.
 #[derive(Clone)]
 pub struct State {
     pub(crate) ledger: Ledger,
@@ -62,7 +64,7 @@ impl Deref for State {
 }
 
 impl State {
-    /// The state before any entry.
+    /// A cloud's initial state, before any Raft entry is applied.
     pub fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let mut ledger = Ledger::new(genesis, me, region);
         let own = register::own_tenants(&ledger.fed).map(|tenant| (tenant.id.clone(), Arc::new(tenant)));
@@ -70,7 +72,7 @@ impl State {
         Self { ledger, replies: VecDeque::new(), domains: Domains::default() }
     }
 
-    /// The state as flushed: the in-memory part is read from the records. Empty records give `new`.
+    /// Loads a cloud's state as it was last flushed to the key-value store. An empty store gives the initial state.
     pub fn load(genesis: Genesis, me: CloudId, region: String, records: &dyn Records) -> Result<Self, Broken> {
         let mut state = Self::new(genesis, me, region);
         if let Some((memory, replies)) = IN_MEMORY.get(records, &[])? {
@@ -81,12 +83,14 @@ impl State {
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
         state.domains = Domains::load(records)?;
-        // Until the next change, this is the note for whatever index a leader asks for.
+        // Record the loaded state's checkpoint under Raft index 0. Until an entry changes the checkpoint, this node
+        // then returns it for any Raft index for which the leader asks to have a checkpoint signed.
         state.ledger.remember_note(0);
         Ok(state)
     }
 
-    /// The rows of the in-memory state, to be written in the same flush as the overlay and the last applied log id.
+    /// The rows that persist the in-memory state. They must be flushed to disk together with the buffered writes to the
+    /// key-value store and the id of the last applied Raft entry.
     pub fn hot_rows(&self) -> Vec<Row> {
         [IN_MEMORY.row(&[], &(&self.ledger.memory, &self.replies))]
             .into_iter()
@@ -94,8 +98,8 @@ impl State {
             .collect()
     }
 
-    /// Applies one committed entry. The same entries in the same order give the same state, facts
-    /// and answers on every replica.
+    /// Applies one committed Raft entry. The same entries in the same order give the same state, facts and replies on
+    /// every replica.
     pub fn apply(&mut self, index: u64, entry: &Entry, records: &mut dyn RecordsMut) -> Result<Applied, Broken> {
         if entry.at < self.ledger.memory.now {
             return Err(Broken(format!("entry {index} is stamped before the entry before it")));
@@ -123,22 +127,24 @@ impl State {
         Ok(Applied { reply, facts })
     }
 
-    /// Prepares a dry run of changes, as if they were in a link with this rules version and time.
+    /// Prepares a dry run of changes, as if they were in a block with this timestamp and this version of the register
+    /// rules.
     pub fn dry_run(&self, rules: u32, time: WallMillis) -> register::DryRun {
         register::DryRun::new(self.register(), &Declarable, Genesis::clone(self.genesis()), rules, time)
     }
 
-    /// Whether this cloud has to [learn](register::Command::Learn) newer rules before it takes a change.
+    /// Whether this cloud must [adopt](register::Command::Learn) newer register rules before it accepts this change or
+    /// proposal.
     pub fn is_unlearnt(&self, records: &dyn Records, change: &Content) -> Result<bool, Broken> {
         Ok(self.unlearnt_rules(records, change)?.is_some())
     }
 
-    /// The rules that this cloud must learn before it accepts a change or a motion, if any.
+    /// The version of the register rules that this cloud must adopt before it accepts this change or proposal, if any.
     pub fn unlearnt_rules(&self, records: &dyn Records, change: &Content) -> Result<Option<u32>, Broken> {
         register::unlearnt(records, &Declarable, change)
     }
 
-    /// The ids of the requests in the reply cache, oldest first.
+    /// The ids of the requests whose replies are cached to deduplicate retries, oldest first.
     pub fn request_ids(&self) -> impl Iterator<Item = &RequestId> {
         self.replies.iter().map(|(id, _)| id)
     }
@@ -171,7 +177,7 @@ impl State {
     }
 }
 
-/// One entry while it is being applied.
+/// The working state of one Raft entry while it is being applied.
 struct Phases<'a> {
     tx: Tx<'a>,
     domains: &'a mut Domains,
@@ -179,7 +185,8 @@ struct Phases<'a> {
 }
 
 impl Phases<'_> {
-    /// Lets the command's domain apply it, then runs the effects of its facts on other parts.
+    /// Lets the domain that owns the command (such as tenants or roles) apply it, then updates the ledger according to
+    /// the facts that the command emitted.
     fn execute(&mut self, command: &Command) -> Result<Result<Reply, Rejection>, Broken> {
         let from = self.facts.len();
         let reply = reply(command.execute(self.domains, &mut self.tx, &mut self.facts))?;
@@ -187,7 +194,8 @@ impl Phases<'_> {
         Ok(reply)
     }
 
-    /// Settles event levels and advances the register, in turns until neither changes. Returns the objects that changed.
+    /// Recomputes event levels and advances the register, in turns until neither changes. Returns the objects that
+    /// changed.
     fn settle(&mut self, wall: Option<WallMillis>) -> Result<Vec<Effect>, Broken> {
         let tx = &mut self.tx;
         let mut register = Round::begin(&mut self.domains.register, tx, &Declarable)?;
@@ -206,8 +214,8 @@ impl Phases<'_> {
         }
     }
 
-    /// Passes each changed object to the domains. If an object conflicts with state that was created in this cloud
-    /// alone, that state is kept.
+    /// Passes each changed object to the domains, such as tenants, roles and queues. If an object conflicts with state
+    /// that was created in this cloud alone, outside the register, that state is kept.
     fn objects_changed(&mut self, mut changed: Vec<Effect>) -> Result<(), Broken> {
         Declarable::sort(&mut changed);
         for effect in changed {
@@ -224,7 +232,8 @@ impl Phases<'_> {
         Ok(())
     }
 
-    /// Stores the changed events, lets the domains react to their levels, and returns all facts.
+    /// Stores the events that this Raft entry changed, lets domains such as the queues react to the events' levels, and
+    /// returns all facts of the entry.
     fn after_finality(mut self) -> Result<Vec<Fact>, Broken> {
         self.tx.write_changed();
         self.domains.after_finality(&mut self.tx, &mut self.facts)?;
@@ -233,14 +242,15 @@ impl Phases<'_> {
     }
 }
 
-/// Recomputes the levels of the events that got votes or audits. Returns whether a motion became FINAL.
+/// Recomputes the levels of the events that got votes or audits. Returns whether a proposal became FINAL.
 fn settle_levels(tx: &mut Tx<'_>, register: &mut Round<'_>) -> Result<bool, Broken> {
     let from = tx.facts.len();
     tx.settle()?;
     register.take_motions(tx, &tx.facts[from..])
 }
 
-/// The proposing node's wall clock, if the command carries it. A new link can be written only by such a command.
+/// The wall clock of the node that proposed this Raft command, if the command carries it. Only such a command can write
+/// a new block, because a block needs a timestamp.
 fn wall_time(command: &Command) -> Option<WallMillis> {
     match command {
         Command::Register(register::Command::Go { at }) => Some(*at),
@@ -249,7 +259,8 @@ fn wall_time(command: &Command) -> Option<WallMillis> {
     }
 }
 
-/// Applies the effects of a domain's fact on the ledger.
+/// Updates the ledger after a fact: loads a changed tenant, records a role's new holder as an event, or checks two
+/// conflicting votes on a role for evidence.
 fn follow(tx: &mut Tx<'_>, fact: &Fact) -> Result<(), Broken> {
     match fact {
         Fact::Tenants(tenants::Fact::TenantPut { tenant }) => {
@@ -267,8 +278,9 @@ fn follow(tx: &mut Tx<'_>, fact: &Fact) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The reply to cache for a retry, if any. A refusal is not cached, because a retry may succeed. A large batch is
-/// cached as an empty placeholder, since each flush writes the cache; its retry is deduplicated by the events' keys.
+/// The reply to cache for a retry of the request, if any. A refusal is not cached, because a retry may succeed. The
+/// reply to a large batch of events is cached as an empty placeholder, since each flush to disk writes the whole cache;
+/// a retry of that batch is deduplicated by the events' keys.
 fn to_remember(reply: &Result<Reply, Rejection>) -> Option<Reply> {
     match reply {
         Ok(Reply::Submitted(receipts)) if receipts.iter().any(Result::is_err) => None,
@@ -291,7 +303,7 @@ impl Rights for Ledger {
     }
 }
 
-/// Read-only queries of agents and leases.
+/// Read-only queries of agents and roles.
 impl State {
     pub fn agent(
         &self,
@@ -302,7 +314,7 @@ impl State {
         agents::find(records, tenant, agent)
     }
 
-    /// A tenant's agents by id.
+    /// A tenant's agents, sorted by id.
     pub fn agents(&self, records: &dyn Records, tenant: &TenantId) -> Result<Vec<AgentRecord>, Broken> {
         agents::all(records, tenant)
     }
@@ -311,27 +323,27 @@ impl State {
         leases::find(records, tenant, lease)
     }
 
-    /// A tenant's leases by name.
+    /// A tenant's roles, sorted by name.
     pub fn leases(&self, records: &dyn Records, tenant: &TenantId) -> Result<Vec<Lease>, Broken> {
         leases::all(records, tenant)
     }
 
-    /// The latest `limit` changes of a lease, the newest first.
+    /// The latest `limit` entries of a role's history, the newest first.
     pub fn lease_history(&self, records: &dyn Records, lease: &Lease, limit: u64) -> Result<Vec<Change>, Broken> {
         leases::history(records, lease, limit)
     }
 
-    /// See [`Lease::look`].
+    /// Tells a candidate when it may claim the role, and with which fencing token. See [`Lease::look`].
     pub fn look(&self, lease: &Lease, candidate: Option<&HolderId>, election: &Election, known_for: Duration) -> Look {
         lease.look(&self.cloud(), candidate, election, known_for)
     }
 
-    /// See [`Lease::judge`].
+    /// Decides on the Raft leader whether a candidate's claim on the role gets this cloud's vote. See [`Lease::judge`].
     pub fn judge_claim(&self, lease: &Lease, claim: &Claim, known_for: Duration) -> Result<Option<Ballot>, Rejection> {
         lease.judge(&self.cloud(), claim, known_for)
     }
 
-    /// See [`Lease::least_token`].
+    /// The lowest fencing token that this cloud accepts for a new tenure of the role. See [`Lease::least_token`].
     pub fn least_token(&self, lease: &Lease) -> u64 {
         lease.least_token(&self.cloud())
     }

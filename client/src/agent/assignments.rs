@@ -32,20 +32,23 @@ const STALL_AFTER: Duration = Duration::from_secs(60);
 const EPOCHS_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of services named in one log message.
 const MAX_NAMED: usize = 3;
-/// The file in the device's folder that stores the register heights of the accepted assignments, to prevent a rollback.
-/// The leading dot keeps the name apart from services' folders.
+/// The file in the device's folder that stores the register heights of the accepted service assignments, so that a
+/// cloud cannot replay an older assignment. The leading dot keeps the name apart from services' folders.
 const FILE: &str = ".heights";
 
 pub struct Assignments {
     host: Arc<Host>,
-    /// For each service, the latest instruction on which the clouds agreed: run a revision, or stop.
+    /// For each service, the latest instruction for this device on which the clouds agreed: run a revision of the
+    /// service, or stop.
     orders: BTreeMap<String, Order>,
     memory: Memory,
-    /// The accepted register heights and epochs (`memory`) as last written to disk.
+    /// The copy of `memory` that was last written to disk: the register heights of this device's accepted service
+    /// assignments, and the clouds' epochs.
     stored: Memory,
     trust: TrustBundle,
-    /// When to read the clouds' epochs next. The epochs matter only when the accepted register heights change or an
-    /// assignment is disputed.
+    /// When to read the clouds' epochs next, to detect that all clouds were renewed and the register may have gone
+    /// back. That matters only when the register heights of this device's assignments change, or an assignment is
+    /// disputed.
     epochs_due: Option<Instant>,
     stalled_since: Option<Instant>,
 }
@@ -155,9 +158,9 @@ impl Assignments {
         }));
         let mut answered = Vec::new();
         for (cloud, served) in shown.await.into_iter().flatten() {
-            // `merge` accepts only openings signed by their cloud's root key (PROTOCOL.md, "Epoch certificates"), so one
-            // cloud cannot fake a renewal of all clouds and make the device forget the register heights that protect it
-            // from a rollback.
+            // `merge` accepts only epoch certificates signed by their cloud's root key (PROTOCOL.md, "Epoch
+            // certificates"). So one cloud cannot fake a renewal of all clouds, which would make the device forget the
+            // register heights that protect it from outdated assignments.
             self.trust.merge(served.openings);
             answered.push(cloud);
         }
@@ -185,8 +188,8 @@ impl Memory {
         read.ok().filter(|memory| memory.fed == fed).unwrap_or(fresh)
     }
 
-    /// Forgets the accepted register heights if every cloud has a later epoch, as after a restore from a backup.
-    /// Returns whether they were forgotten.
+    /// Forgets the register heights of this device's accepted assignments if every cloud's epoch in `now` is later than
+    /// the recorded one, as after a restore from a backup. Returns whether the heights were forgotten.
     fn follow_epochs(&mut self, now: BTreeMap<CloudId, u32>) -> bool {
         let is_renewed = !self.epochs.is_empty() && self.epochs.iter().all(|(cloud, then)| now.get(cloud) > Some(then));
         if is_renewed {

@@ -44,8 +44,8 @@ async fn stand(
     mut failing: watch::Receiver<bool>,
 ) -> Option<()> {
     let shared = &host.shared;
-    // Campaign under a separate holder name, because the device's own agent is a witness: it reports, but may not hold
-    // a role.
+    // The replica campaigns for its role under a holder name of its own, because the device's agent is a witness: an
+    // agent that reports to the clouds, but may not hold a role.
     let id = holder(&host.device)?;
     let config =
         Config { id, report_every: shared.report_every, state_dir, engine: None, listen: None, roles: Vec::new() };

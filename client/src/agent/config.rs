@@ -58,7 +58,7 @@ pub struct RoleConfig {
     /// A file with the service's replication position: an integer or a PostgreSQL LSN. A higher position ranks first in
     /// elections. An agent that cannot read a position from the file is not a candidate.
     pub epoch_file: Option<PathBuf>,
-    /// How long the former holder's container keeps running after a handover, to finish its requests.
+    /// How long the former holder's container keeps running after a handover of the role, to finish its requests.
     #[serde(default = "two_seconds", deserialize_with = "duration::deserialize")]
     pub drain: Duration,
     /// The container to run for the role, which needs [`Config::engine`]. Without one, only hooks run.
@@ -82,7 +82,8 @@ pub enum Standby {
 pub struct ContainerConfig {
     /// The container's name on the container engine.
     pub name: String,
-    /// The image, until a deployment replaces it. The engine must have it already, because agents do not pull images.
+    /// The container's image, until a `POST /deploy` request replaces it. The container engine must have the image
+    /// already, because agents do not pull images for roles.
     pub image: String,
     /// The command and its arguments. If it is empty, the image's default command runs.
     #[serde(default)]

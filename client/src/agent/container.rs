@@ -102,7 +102,8 @@ impl Template {
         Ok(body)
     }
 
-    /// Whether an older version of the agent, which wrote no revision label, created the container from this revision.
+    /// Whether the container was created from this service revision by an older version of the agent, which did not
+    /// label containers with their revision.
     pub fn is_earlier_form(&self, container: &Container, revision: &Revision) -> bool {
         let definition = &revision.definition;
         revision_of_spec(&definition.spec()).is_some_and(|earlier| earlier.id() == revision.id())
@@ -193,7 +194,7 @@ impl Container {
         serde_json::from_str(self.label(REVISION)?).ok()
     }
 
-    /// Whether the container was created while the device had this address.
+    /// Whether the device's declared address was `address` when the container was created.
     pub fn has_address(&self, address: Option<&str>) -> bool {
         self.label(ADDRESS).unwrap_or_default() == address.unwrap_or_default()
     }

@@ -40,8 +40,8 @@ pub struct Deployed {
 #[derive(Default)]
 struct Known {
     latest: Option<Deployment>,
-    /// The deployment (`POST /deploy`) in use. It lags behind the latest one while the container engine lacks the newer
-    /// image.
+    /// The deployment (an image set with `POST /deploy`) that the role's container uses. It lags behind the latest
+    /// deployment while the container engine lacks the newer image.
     applied: Option<Deployment>,
     /// The last warning logged, kept to avoid repeating it.
     warning: String,
@@ -83,7 +83,8 @@ impl Deployed {
         let limit = (limit / 2).min(CALL);
         let answers = self.read(&voters, limit).await;
         if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_newer(it))) {
-            // A cloud returned a newer deployed image without a valid signature, so a second cloud must confirm it.
+            // A cloud returned a newer deployed image than this agent knows, but without a valid signature. Ask all
+            // clouds, because a second cloud must confirm that image.
             self.read(&self.clouds(), limit).await;
         }
     }

@@ -25,8 +25,8 @@ const MADE_FROM: &str = "tercet.made-from";
 /// The container label with the image name as configured. Container engines may report an expanded name:
 /// `docker.io/library/nginx:1`.
 const IMAGE: &str = "tercet.image";
-/// The label with the folder that a role's container mounts. Another agent can adopt only a container that has this
-/// label.
+/// The container label with the path of the folder that a role's container mounts to read its grant. Another agent of
+/// the role can take over only a container that has this label.
 const FOLDER: &str = "tercet.folder";
 /// The default time between SIGTERM and SIGKILL when a container is stopped.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -343,7 +343,8 @@ impl Engine {
         let filters = json!({ "label": belongs.purpose().map(|(name, value)| format!("{name}={value}")) });
         let list = Call::new(Method::GET, &["containers", "json"]).query("all", all).query("filters", filters);
         let listed: Vec<Listed> = read(self.socket.call(list).await?)?;
-        // A container of unknown owner counts as this agent's: a watchdog that left it running could cause two leaders.
+        // A container of unknown owner counts as this agent's: if the watchdog process left it running at the end of a
+        // tenure, the role could have two leaders.
         Ok(listed
             .into_iter()
             .filter(|it| it.labels.is_empty() || belongs.is_owner(&it.labels))
@@ -367,8 +368,8 @@ pub(super) fn create_body(config: &ContainerConfig, labels: &Labels, folder: &Pa
     body
 }
 
-/// The mounted folder that a role's container names in its label. The label is ignored on a service's container, which
-/// could only have inherited the label from its image.
+/// Returns the folder that a role's container mounts to read its grant, as named in the container's label. The label is
+/// ignored on a service's container, which could only have inherited the label from its image.
 fn shared_folder(labels: &Labels) -> Option<&Path> {
     labels.get(FOLDER).filter(|_| !labels.contains_key(SERVICE)).map(Path::new)
 }

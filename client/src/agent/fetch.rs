@@ -23,8 +23,8 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// Starts fetching a revision's secrets and image, and notifies `wake` after each attempt. `former` is the id of
-    /// the image that this revision has already run with.
+    /// Starts fetching a service revision's secrets and image, and notifies `wake` after each attempt. `former` is the
+    /// id of the image with which this revision ran earlier on this device, if any.
     pub fn start(
         host: Arc<Host>,
         tenant: TenantId,

@@ -40,8 +40,8 @@ pub fn for_containers(folder: &Path) -> PathBuf {
     folder.join("container")
 }
 
-/// Makes `leader` the owner of the folders through which containers see the grant: the one for its own containers, and
-/// `mounted`, which an existing container mounts.
+/// Makes the agent `leader` the owner of the folders through which containers see the role's grant: the folder for the
+/// agent's own containers, and `mounted`, which an existing container mounts.
 pub fn claim(folder: &Path, mounted: Option<&Path>, leader: &HolderId) -> std::io::Result<()> {
     let own = for_containers(folder);
     std::fs::create_dir_all(&own)?;
@@ -50,8 +50,8 @@ pub fn claim(folder: &Path, mounted: Option<&Path>, leader: &HolderId) -> std::i
     if adopted(folder).is_some_and(|earlier| earlier != mounted) {
         forget(folder, leader);
     }
-    // Record the path of the other agent's folder before taking it over, so that the watchdog process can find and
-    // remove any grant written there.
+    // The container mounts another agent's folder. Record that folder's path before taking it over, so that the
+    // watchdog process can find and remove any grant written there.
     replace(folder, ADOPTED, &mounted.to_string_lossy())?;
     replace(mounted, OWNER, leader.as_str())
 }

@@ -61,7 +61,8 @@ impl Host {
         Ok(own)
     }
 
-    /// Reports the status of a replica, or that the device no longer has the replica.
+    /// Sets the status that the device reports to the clouds for a service's replica. `None` means that the device no
+    /// longer has the replica.
     pub fn publish(&self, service: &str, replica: Option<ReplicaStatus>) {
         self.status.send_if_modified(|status| {
             if status.replicas.get(service) == replica.as_ref() {

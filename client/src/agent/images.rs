@@ -70,8 +70,9 @@ impl Images {
     }
 
     async fn is_allowed(&self, engine: &Engine, tenant: &TenantId, id: &str) -> Result<bool, String> {
-        // Read the files of unfinished image pulls before the records of private images. A pull writes its record
-        // before it removes its file, so this order cannot miss a private image.
+        // Read the marker files of unfinished pulls before the records of private images (those pulled with
+        // credentials). A pull writes its record before it removes its marker, so this order cannot miss a private
+        // image.
         let mut is_private = false;
         for pull in files(&self.pulls)? {
             if let Ok(image) = fs::read_to_string(pull) {
@@ -96,8 +97,8 @@ impl Images {
                 true
             }
             Ok(_) => false,
-            // After a failed pull, keep the marker file of an earlier, interrupted pull if the image exists: that pull
-            // may have fetched the image with credentials.
+            // After a failed pull, keep the marker file of an earlier, interrupted pull if the image exists. That pull
+            // may have fetched the image with credentials, and the marker keeps other tenants from running the image.
             Err(_) => !was_pending || engine.image_id(image).await == Ok(None),
         };
         if is_recorded {

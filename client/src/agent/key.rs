@@ -70,8 +70,9 @@ impl AgentKey {
         Ok((key, is_new.then_some(path)))
     }
 
-    /// Copies an agent's key file that an earlier version of Tercet wrote to [`path_for_new`](Self::path_for_new) if a
-    /// cloud already knows this agent by that key, so that declaring or registering the agent again keeps its secret.
+    /// Copies an agent's key file from the path that an earlier version of Tercet used to
+    /// [`path_for_new`](Self::path_for_new), if a cloud already knows this agent by that key. Declaring or registering
+    /// the agent again then keeps its secret.
     pub async fn recognise(
         client: &Client,
         context: &Context,
@@ -88,8 +89,9 @@ impl AgentKey {
         if answers.iter().any(|answer| matches!(answer, Ok(true))) {
             return key.write(&new);
         }
-        // Fail only if no cloud gave a clear "no" to this key. An unreachable cloud may be the only one that knows the
-        // agent, but it must not block the creation of a new agent.
+        // No cloud confirmed that the existing key file is this agent's. Fail only if no cloud clearly denied it
+        // either: an unreachable cloud may be the only one that knows the agent, but must not block the creation of a
+        // new agent.
         let is_no =
             |answer: &Result<bool, Error>| answer.as_ref().err().is_none_or(|it| it.code() == Some("unknown_agent"));
         if answers.iter().any(is_no) { Ok(()) } else { answers.into_iter().try_for_each(|answer| answer.map(drop)) }
@@ -142,7 +144,8 @@ pub(super) struct Secret {
 impl Secret {
     pub fn new(key: AgentKey, file: Option<PathBuf>) -> Result<Self, ContextError> {
         let path = file.as_deref().map(AgentKey::signing_path);
-        // The file of the agent's HMAC secret may end in `.key`, and must not be read as the signing key.
+        // The signing key's path is that of the agent's HMAC secret file, with the extension `.key`. If the secret's
+        // file has that extension itself, it must not be read as the signing key.
         let path = path.filter(|path| path.exists() && Some(path) != file.as_ref());
         Ok(Self { key, signing: path.as_deref().map(read_signing_key).transpose()?, file })
     }

@@ -36,8 +36,8 @@ const MAX_SERVING: usize = 32;
 /// of the device's polls of that cloud.
 const MAX_SEEN: usize = 1_024;
 const MAX_ID_BYTES: usize = 256;
-/// The maximum number of container log lines searched for a request with a `before` time. Docker's own `until` is of no
-/// use, because Docker applies `until` after `tail`.
+/// The maximum number of container log lines that the agent searches when a request asks for lines before a given time.
+/// Docker's own `until` parameter is of no use, because Docker applies `until` after `tail`.
 const MAX_SEARCHED_LINES: usize = 100_000;
 /// The maximum expected time between the first and the last fragment of one log line.
 const PIECES_NS: u64 = 60 * NANOS_PER_SECOND;
@@ -82,7 +82,7 @@ impl Logs {
     }
 
     /// Records which container holds a service's log. The container's secret values are fetched now, for redacting its
-    /// log: once the container is due to be replaced, the clouds refuse those values.
+    /// log: once the container is due to be replaced, the clouds no longer send those values to the device.
     pub fn attach(&self, service: &str, container: &str, revision: &Revision) {
         let (secrets, service, revision) = (self.secrets.clone(), service.to_owned(), revision.clone());
         let live = Live { container: container.to_owned(), revision: revision.clone() };
@@ -166,7 +166,8 @@ impl Logs {
         let kept = lock(&self.kept);
         for (read, container) in reads {
             match read {
-                // The container was removed while its log was read, and its saved lines are added below.
+                // The container was removed while its log was read. Ignore this read, because the log lines that were
+                // saved at the removal are added below.
                 _ if kept.iter().any(|kept| kept.container == container) => {}
                 Ok(lines) => page.lines.extend(lines),
                 Err(why) => page.error = Some(format!("cannot read the container's log: {why}")),
@@ -178,8 +179,8 @@ impl Logs {
         page
     }
 
-    /// Reads and redacts a container's log. Reads one line more than `tail`, so that the caller can detect truncation,
-    /// and may include lines from before `after`.
+    /// Reads a container's log, and redacts secret values in it. Reads one line more than the requested `tail`, so that
+    /// the caller can detect truncation. The result may include lines older than the time `after`.
     async fn read(&self, key: &str, live: &Live, tail: usize, after: Option<LogTime>) -> Result<Vec<LogLine>, String> {
         let redactor = self.secrets.redactor(key, &live.revision);
         let read = async {
@@ -200,9 +201,9 @@ impl Logs {
                 return Ok(lines);
             };
             // A timestamp in whole seconds means Podman before 5.8, so read the container's log again, from an earlier
-            // time and without `tail`. The decoder must see each second from its start to number its lines. And with
-            // `tail`, Podman 4.3 drops the first fragment of a line that was written in parts, so the rest of a
-            // secret's value would not be redacted.
+            // time and without the `tail` limit. The decoder must see all lines of a second to give them distinct
+            // timestamps. And with `tail`, Podman 4.3 drops the first fragment of a line that was written in parts, so
+            // the rest of a secret's value would not be redacted.
             let mut lines = decode(None, Some(start.0.saturating_sub(PIECES_NS))).await?;
             lines.drain(..lines.len().saturating_sub(tail + 1));
             Ok(lines)

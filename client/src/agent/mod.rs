@@ -71,8 +71,8 @@ const CALL: Duration = Duration::from_secs(5);
 const LOCK: &str = ".lock";
 /// The maximum number of queued `POST /deploy` requests for one role.
 const MAX_DEPLOYMENTS: usize = 4;
-/// The key under which a device's heartbeat report says why the clouds do not agree on its assignments. A service's key
-/// always has a hyphen, so this key cannot collide with one.
+/// The name of the entry in a device's heartbeat report that says why the clouds do not agree on which services the
+/// device runs. The name of a service's entry always has a hyphen, so the two cannot collide.
 const STALL: &str = "assignments";
 
 /// The state that all tasks of an agent share.

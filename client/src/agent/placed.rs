@@ -69,13 +69,14 @@ struct Replicas {
 }
 
 impl Placed {
-    /// Runs the agent without a key file, and with the default options for containers.
+    /// Runs the device's agent with the default options for containers, and without a key file from which to reload a
+    /// rotated HMAC secret.
     #[deprecated(note = "use `Placed::run_with_key_file`")]
     pub async fn run(self, client: Arc<Client>, trust: TrustBundle, stop: watch::Receiver<bool>) -> Result<(), Error> {
         self.run_with_key_file(None, Containers::default(), client, trust, stop).await
     }
 
-    /// Runs the agent without a key file.
+    /// Runs the device's agent without a key file from which to reload a rotated HMAC secret.
     #[deprecated(note = "use `Placed::run_with_key_file`")]
     pub async fn run_with(
         self,

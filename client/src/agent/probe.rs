@@ -108,8 +108,8 @@ fn builder() -> reqwest::ClientBuilder {
     client.tls_danger_accept_invalid_certs(true).tls_info(true).http1_only().pool_max_idle_per_host(0)
 }
 
-/// Returns a TLS certificate's expiry time if that time is near. webpki checks the time first, so its errors for the
-/// earliest and the latest possible time reveal both ends of the validity period.
+/// Returns a TLS certificate's expiry time if that time is near. The webpki crate checks the validity period first, so
+/// its errors for verifying at the earliest and the latest possible time reveal both ends of that period.
 fn expires_soon(certificate: &[u8], now: WallMillis) -> Option<WallMillis> {
     let certificate = CertificateDer::from(certificate);
     let parsed = webpki::EndEntityCert::try_from(&certificate).ok()?;

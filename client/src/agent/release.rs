@@ -27,7 +27,8 @@ const UNKNOWN: &str = "its outcome is unknown, because its container was lost";
 
 pub struct Release {
     host: Arc<Host>,
-    /// The name under which the release command is assigned and reported.
+    /// The name under which the clouds assign this release command (a service's one-off job for each version) to the
+    /// device, and under which the device reports the command's state.
     key: String,
     template: Template,
 }

@@ -60,8 +60,9 @@ pub struct Replica {
     has_answered: bool,
     /// The expiry time of the TLS certificate that the latest probe saw, if that time is near.
     certificate_expires: Option<WallMillis>,
-    /// The time slot in which this replica may restart a running container, as two clouds last gave it. The slot is
-    /// never cleared, because one cloud could withhold it by posing as a node of an older version.
+    /// This replica's turn to restart a running container, as two clouds last assigned it. Turns keep a service's
+    /// replicas from restarting together. The turn is never cleared, because one cloud could withhold it by posing as a
+    /// node of an older version.
     turn: Option<RestartTurn>,
     fetches: BTreeMap<RevisionId, Fetch>,
     replaced: Replaced,
@@ -178,8 +179,8 @@ impl Replica {
                 found.revision().or_else(|| run.filter(|run| self.template.is_earlier_form(found, run)).cloned())
             }
         };
-        // Take the assigned version number if the revision is otherwise the same: a new version may change nothing in
-        // the container. A node of an older version sends version 0 (unknown).
+        // If the assigned service revision differs from the container's only in its version number, take that number: a
+        // new version may change nothing in the container. A node of an older Tercet release sends version 0 (unknown).
         let is_newer = |run: &&Revision| run.version > 0 && revision.as_ref().is_some_and(|it| it.id() == run.id());
         let revision = run.filter(is_newer).cloned().or(revision);
         if self.become_revision(revision) || is_new {
@@ -204,8 +205,8 @@ impl Replica {
         let at = clock::now();
         let Some(container) = &self.container else { return self.count(at, None) };
         let definition = self.revision.as_ref().map(|revision| revision.definition.clone()).or_else(|| {
-            // An older version of the agent created this container. Probe it by the assigned definition, without
-            // published ports, which those versions did not support.
+            // An older version of the agent created this container, so its service revision is unknown. Probe it as the
+            // assigned revision specifies, but without published ports, which older agents did not support.
             let mut guessed = wanted?.assignment.run.definition.clone();
             guessed.ports.clear();
             Some(guessed)
@@ -248,8 +249,8 @@ impl Replica {
     }
 
     /// Runs the container's health checks. Returns the latency of its first readiness check, if it has one, and the
-    /// expiry time of its TLS certificate, if that time is near. Without a `liveness` check, any answer counts as proof
-    /// that the container is alive.
+    /// expiry time of its TLS certificate, if that time is near. Without a `liveness` check, any answer to a readiness
+    /// check, even an HTTP error, shows that the container is alive and needs no restart.
     async fn probe(
         &self,
         container: &Container,
@@ -344,8 +345,8 @@ impl Replica {
             self.replaced.record(old, id);
         }
         if let Some(id) = self.container.as_ref().map(|old| old.id.clone()) {
-            // Report the planned stop to the clouds only for a running container. A container that could not start is
-            // replaced at each attempt, and its error must stay visible.
+            // Report the planned stop for an update to the clouds only if the container runs. A container that could
+            // not start is replaced at each start attempt, and the report would hide its error.
             if self.health.is_running() {
                 crate::tell!("{}: replacing its container with {image}", self.service);
                 self.announce_stop("the container is stopping for an update");
@@ -365,8 +366,8 @@ impl Replica {
         self.attach_logs();
     }
 
-    /// The id of the image that this revision has run with, if the container engine still has that image, but `name` no
-    /// longer refers to it.
+    /// The id of the image that this service revision ran with earlier, if the container engine still has that image
+    /// but the image name `name` now refers to another.
     async fn former_image(&self, revision: &Revision, name: &str) -> Option<String> {
         let engine = self.host.engine();
         let former = engine.image_id(self.replaced.image_of(revision)?).await.ok()??;

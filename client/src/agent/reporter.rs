@@ -41,7 +41,7 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
         let (boot, sent) = (boot(), Notify::new());
         let heartbeats = async {
             // Send the device's status before the first heartbeat. A cloud that gets a heartbeat without a status from
-            // the same run of the agent assumes an older version of the agent.
+            // the same run of the agent assumes that the agent is of an older version, which sends no status.
             let _ = timeout(RETRY, sent.notified()).await;
             report_to(shared, &cloud.name, &boot).await;
         };

@@ -154,7 +154,7 @@ pub async fn run(
 }
 
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // A dropped sender also counts as a request to stop.
+    // If the sender of the `stop` channel is dropped, that also counts as a request to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
@@ -348,8 +348,9 @@ impl Role {
     }
 
     /// Stops the role's containers and runs `on_demote`, within the time that `left` returns. Containers are killed
-    /// after `grace`. An error names the part that may still be running. With `is_late`, the watchdog process is about
-    /// to do the same, so the tenure's `promoted` file stays locked to make the watchdog wait.
+    /// after `grace`. An error names the container or hook that may still be running. With `is_late`, the watchdog
+    /// process is about to start the same cleanup, so the tenure's `promoted` file stays locked to make the watchdog
+    /// wait.
     async fn demote(&self, is_late: bool, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         let folder = &self.tenure.folder;
         self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
@@ -413,7 +414,7 @@ impl Role {
     /// The role holder's loop: serves `POST /deploy` requests, and restarts the container if it exits. Returns when the
     /// role should be handed over, or the container keeps exiting.
     async fn lead(&self, held: &Held, deployments: &mut mpsc::Receiver<Deployment>) -> Ended {
-        // The first and the latest time at which the container was found down.
+        // The first and the latest time at which the role's container was found down, to detect a crash loop.
         let mut down: Option<(Instant, Instant)> = None;
         loop {
             tokio::select! {
@@ -447,8 +448,8 @@ impl Role {
     }
 
     /// Triggers a report to the clouds at every readiness check for a while after this standby becomes the role's
-    /// preferred holder. The leader hands the role over only after a report that is known to be newer than the
-    /// preference.
+    /// preferred holder. The leader hands the role over only after a report that this standby is known to have sent
+    /// since it became preferred.
     async fn report_if_preferred(&self) {
         let shared = &self.shared;
         let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, try_once()).await else {

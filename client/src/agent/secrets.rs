@@ -113,8 +113,8 @@ impl Secrets {
         if versions.is_empty() {
             return Ok(Values::default());
         }
-        // Also compare the ids of the secret values: after a restore from a backup, the same version of a secret may
-        // name another value.
+        // Cached secret values must match the service revision's value ids as well as its secret versions: after a
+        // restore from a backup, the same version of a secret may name another value.
         let has_ids = |values: &Values| {
             revision.value_ids.iter().all(|(name, id)| values.get(name).is_some_and(|it| it.id == *id))
         };

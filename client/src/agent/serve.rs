@@ -89,7 +89,8 @@ fn respond((status, body): Answer) -> Response<String> {
 
 impl Serving {
     async fn answer(&self, request: Request<Incoming>) -> Answer {
-        // The expected bearer token is read for each request, so that a replaced token stops working at once.
+        // The bearer token that the agent's HTTP API expects is read for each request, so that a replaced token stops
+        // working at once.
         let current = self.shared.client.transport().current_bearer();
         let expected = self.fixed.as_ref().map_or(current.as_bytes(), String::as_bytes);
         if !request.headers().get(AUTHORIZATION).is_some_and(|sent| sent.as_bytes().ct_eq(expected).into()) {

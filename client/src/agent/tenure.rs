@@ -116,8 +116,9 @@ impl Promoted {
         self.set("")
     }
 
-    /// Overwrites the record before it cuts off the rest, because an empty file would skip `on_demote` after a power
-    /// cut. Any other content leads to the cleanup. The file is not replaced by a rename, which would lose its lock.
+    /// Replaces the content of the role's `promoted` file, which records an unfinished tenure. Writes before it
+    /// truncates, because after a power cut an empty file would skip `on_demote`, while any other content leads to the
+    /// tenure's cleanup. The file is not replaced by a rename, which would lose its lock.
     fn set(&mut self, token: &str) -> std::io::Result<()> {
         self.0.write_all_at(token.as_bytes(), 0)?;
         self.0.set_len(token.len() as u64)?;

@@ -96,8 +96,8 @@ pub async fn watch() -> Result<(), String> {
     if is_over() {
         return Ok(());
     }
-    // The agent has died or hangs. The lease is still valid until the agent's last deadline, so wait until then before
-    // stopping the role's containers.
+    // The agent has died or hangs. The role's lease is still valid until the last deadline that the agent sent to this
+    // watchdog process, so wait until then before stopping the role's containers.
     sleep_until_boottime(until).await;
     let mut promoted = loop {
         match Promoted::lock(&tenure.folder) {
@@ -110,7 +110,8 @@ pub async fn watch() -> Result<(), String> {
     }
     // Mark the tenure as ending, so that an agent that was only paused gives up the role when it resumes.
     if let Some(promoted) = &mut promoted {
-        // If the write fails, the token stays, and the agent gives up the role once the cleanup has cleared the file.
+        // If `ending` cannot be written to the `promoted` file, the tenure's fencing token stays there. The agent then
+        // gives up the role once the watchdog's cleanup has emptied the file.
         let _ = promoted.ending();
     }
     let (hooks, mut last_logged) = (Hooks::default(), String::new());

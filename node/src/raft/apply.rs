@@ -41,7 +41,8 @@ const RECENT_FACTS: usize = 65_536;
 /// Number of facts in one page of `recent_facts`. A page never splits the facts of one Raft entry, so it may be larger.
 const PIECE_FACTS: usize = 1024;
 
-/// A buffer of the facts of all Raft entries with an index above `after`.
+/// A buffer of recent facts for subscribers that reconnect. It holds the facts of all applied Raft entries with an
+/// index above `after`.
 #[derive(Default)]
 struct Recent {
     after: u64,
@@ -73,7 +74,8 @@ pub struct Store {
     /// The Raft log position and membership of the state in the storage engine.
     stored: Mutex<Stored>,
     pub applied: watch::Sender<u64>,
-    /// The time of the register's next timer.
+    /// When the Raft leader should next propose a `Go` command, which lets the register write a due block or cast a
+    /// delayed vote.
     pub register_due: watch::Sender<Option<Millis>>,
     pub agreed: watch::Sender<Agreed>,
     pub facts: broadcast::Sender<Arc<FactBatch>>,
@@ -290,7 +292,7 @@ fn load(
     })
 }
 
-/// A decoded log entry, ready to be applied.
+/// A decoded Raft log entry, ready to be applied to the state machine.
 enum Decoded {
     Blank,
     Command(Result<command::Entry, CodecError>),

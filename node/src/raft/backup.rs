@@ -62,8 +62,8 @@ impl Drop for StateReader {
     }
 }
 
-/// Restores a backup into the empty storage engine and Raft log of one node. `opening` opens the new epoch of the
-/// backup's cloud. After an error, both the engine and the log must be discarded.
+/// Restores a backup into the empty storage engine and Raft log of one node. `opening` is the epoch certificate for the
+/// new epoch of the backup's cloud. After an error, both the engine and the log must be discarded.
 pub async fn restore(
     mut backup: Reader<impl Read>,
     opening: &Opening,
@@ -97,7 +97,8 @@ pub async fn restore(
     let begin_log = async {
         log.purge(RESTORED)?;
         // A node that has lost its disk and its Raft votes may be started from the restored files again. The `ASKS`
-        // mark in the Raft log makes that node ask the other members before it votes.
+        // marker, saved with the Raft log, makes that node ask the other members for their log positions before it
+        // votes.
         durably(|done| log.save_mark((!is_alone).then_some(ASKS), done)).await?;
         let vote = SavedVote { term: RESTORED.term, node: RESTORED.node, committed: false };
         durably(|done| log.save_vote(vote, done)).await

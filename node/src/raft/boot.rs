@@ -74,8 +74,8 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
     let alone = shared.is_alone();
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     // The configured election timeouts count from the leader's last heartbeat. openraft first waits for its leader
-    // lease, which equals its maximum election timeout, and only then for an election timeout. So the lease is
-    // subtracted here.
+    // lease, which equals its maximum election timeout, and only then for an election timeout. So openraft is given the
+    // configured timeouts minus that lease.
     let election_max = (shared.election_max / 2).max(shared.heartbeat + 2 * TICK);
     let election_min = shared.election_min.saturating_sub(election_max).max(shared.heartbeat + TICK);
     let config = openraft::Config {
@@ -100,8 +100,8 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
         enable_pre_vote: Some(true),
         // A leader that lost power may have lost the end of its log, so it must win a new election after a restart.
         enable_leader_restore: Some(mutant!(LeaderRestoreOn)),
-        // A follower's log must not shrink by default. `reverted.rs` allows one exception at a time, after a follower
-        // that lost entries has stopped voting.
+        // By default, the leader does not accept that a follower's Raft log has shrunk. `reverted.rs` allows one
+        // exception at a time, after a follower that lost entries has stopped voting.
         allow_log_reversion: Some(false),
         enable_elect: shared.may_vote.load(Ordering::SeqCst),
         backoff: "50ms 100ms 200ms ...1s".into(),
@@ -151,7 +151,7 @@ pub fn plan(store: &Store, log: &dyn Log, alone: bool) -> anyhow::Result<Plan> {
     Ok(Plan { needs_state, empty_log, reverted: state.mark == Some(ASKS) })
 }
 
-/// Carries out the plan's recovery steps, and starts Raft.
+/// Carries out the recovery steps that this node needs at startup, such as fetching a lost state, and starts Raft.
 pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     if let Some(purged) = plan.needs_state {
         fetch_state(shared, purged).await;
@@ -204,7 +204,7 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     Ok(raft)
 }
 
-/// Waits until a member list names this node, and returns the node's Raft id.
+/// Waits until a list of the cloud's members names this node, and returns the node's Raft id.
 async fn own_id(shared: &Shared) -> u64 {
     loop {
         let (changed, stored) = (shared.known.changed(), shared.store.stored().membership);
@@ -240,7 +240,8 @@ fn cut_lost_tail(shared: &Shared) -> io::Result<()> {
 }
 
 /// Lets a node that lost its Raft log vote and campaign again, once it has applied entries up to the catch-up position
-/// saved as the log's mark. By voting earlier, the node could help elect a leader that lacks committed entries.
+/// that is saved with its log (`mark`). By voting earlier, the node could help elect a leader that lacks committed
+/// entries.
 pub async fn watch_rejoin(shared: Arc<Shared>, raft: Raft) {
     let Some(target) = shared.store.log.state().mark else { return };
     let mut applied = shared.store.applied.subscribe();
@@ -273,8 +274,8 @@ enum Found {
 }
 
 /// Asks the other members for their Raft votes and log positions, which bound the votes and acknowledgements that this
-/// node may have lost with its log. The round restarts when the member list changes, so removing a dead member unblocks
-/// this node.
+/// node may have lost with its log. Starts over when the cloud's member list changes, so removing a dead member
+/// unblocks this node.
 async fn find_group(shared: &Shared) -> Found {
     let found = loop {
         tokio::select! {
@@ -333,8 +334,8 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
         match call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Status, ASK_TIMEOUT).await {
             Ok(MemberAnswer::Status { vote, last }) => {
                 if last.is_some_and(|last| last.index > 0) && learn_members(shared, member).await {
-                    // The member list has changed, so `find_group` drops this future and starts again with the new
-                    // members.
+                    // The cloud's member list has changed, so wait here until `find_group` cancels this call and asks
+                    // the new members for their Raft log positions.
                     std::future::pending::<()>().await;
                 }
                 return (vote.as_ref().map(saved_vote), last.as_ref().map(position));

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 /// Maximum time that an applied write stays in memory before it is flushed to the storage engine, if the disk keeps up.
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
-/// A flush to the storage engine starts at once when this many bytes of records are unflushed. An event's record
-/// changes with every vote and audit, so a later flush merges more of those updates into one write.
+/// A flush to the storage engine starts at once when this many bytes of records are unflushed. Until then, waiting
+/// saves writes: an event's record changes with every vote and audit, and a flush writes only its latest value.
 const FLUSH_BYTES: usize = 16 << 20;
 /// The node stops applying Raft entries while this many bytes of writes are unflushed.
 const MAX_UNFLUSHED_BYTES: usize = 128 << 20;
@@ -144,8 +144,8 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
         store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
         let frozen = machine.overlay.freeze();
         let stored = machine.stored();
-        // The in-memory state's rows must share no key with the changed records in `frozen`. If one commit has two
-        // values for a key, the storage engine may keep either.
+        // A flush commits the rows of the in-memory state together with the changed records in `frozen`. The two must
+        // share no key: if one commit has two values for a key, the storage engine may keep either.
         let mut rows = machine.state.hot_rows();
         rows.extend([if mutant!(FlushedWithoutLastApplied) { store.stored().row() } else { stored.row() }]);
         (frozen, rows, stored)

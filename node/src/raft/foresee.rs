@@ -9,7 +9,8 @@ use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 use tercet_core::state::State;
 use tercet_core::transparency::NoteBody;
 
-/// Temporary writes on top of the applied state, which are never stored.
+/// Temporary writes on top of the applied state, for a dry run of Raft entries that are not applied yet. These writes
+/// are never stored.
 struct Draft<'a> {
     applied: &'a Overlay,
     changes: MemoryRecords,
@@ -34,8 +35,9 @@ impl RecordsMut for Draft<'_> {
 }
 
 impl Replica {
-    /// Returns the index of the Raft log's last entry, and the signed checkpoint that this cloud would sign at that index. If
-    /// `least` is nonzero, returns the signed checkpoint at index `least` instead, or `None` if the log ends earlier.
+    /// Returns the index of the Raft log's last entry, and the checkpoint that this cloud would sign after applying
+    /// that entry. If `least` is nonzero, returns the checkpoint at Raft index `least` instead, or `None` if the Raft
+    /// log ends earlier.
     pub fn foresee(&self, least: u64) -> Result<Option<(u64, NoteBody)>, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();

@@ -55,7 +55,7 @@ impl Group {
     }
 }
 
-/// The information about its Raft group that this node has outside the Raft log, because the log may be lost.
+/// What this node knows about the members of its Raft group from sources other than the Raft log, which may be lost.
 pub(super) struct Known {
     pub node: NodeId,
     /// The cloud's nodes according to the configuration file, sorted.
@@ -99,7 +99,7 @@ impl Known {
         Group::of(stored).ids.get(&self.node).copied().or_else(|| list?.raft_id(&self.node)).or_else(founding)
     }
 
-    /// Resolves when the members change after this call.
+    /// Resolves when the cloud's member list changes after this call.
     pub fn changed(&self) -> impl Future<Output = ()> + use<> {
         let changed = self.members.as_ref().map(Members::changed);
         async move {
@@ -215,9 +215,9 @@ pub(super) async fn answer_caught_up(shared: &Shared, index: u64) -> MemberAnswe
     MemberAnswer::CaughtUp(has_applied && shared.raft.get().is_some() && shared.may_vote.load(Ordering::SeqCst))
 }
 
-/// Tells a node with an empty Raft log where the leader's log ends, if that node is a learner. No quorum has counted a
-/// learner, so a learner need not wait for all other members as a voter must (`boot.rs`). That matters when the learner
-/// replaces a dead member.
+/// Tells a node with an empty Raft log where the leader's log ends, if that node is a learner. A learner never counted
+/// towards a Raft majority, so it may start on this answer alone, whereas a voter that lost its log must hear from all
+/// other members (`boot.rs`). That matters when the learner replaces a dead member.
 pub(super) async fn answer_learner(replica: &Replica, from: &NodeId) -> Result<MemberAnswer, String> {
     replica.linearize().await.map_err(|error| error.to_string())?;
     let read = replica.read_with_group(|view| Ok(view.state.signer_set().is_some_and(|set| set.key(from).is_some())));
@@ -230,8 +230,9 @@ pub(super) async fn answer_learner(replica: &Replica, from: &NodeId) -> Result<M
     Ok(MemberAnswer::Status { vote: state.vote.map(vote), last: state.last.map(log_id) })
 }
 
-/// Stops this node if it leads a one-node Raft group, yet receives entries from an unknown leader. Its disk is then a
-/// copy from before its cloud grew, and its log may hold different entries under the same log ids.
+/// Stops this node if it leads a one-node Raft group, yet receives entries from an unknown leader. This node's disk is
+/// then a copy from before its cloud got more nodes, and its Raft log may hold other entries than that leader's under
+/// the same log ids.
 pub(super) fn check_sole_voter(replica: &Replica, from: &NodeId) -> Result<(), String> {
     let shared = &replica.inner.shared;
     if !shared.leadership.borrow().is_leader
@@ -239,7 +240,8 @@ pub(super) fn check_sole_voter(replica: &Replica, from: &NodeId) -> Result<(), S
     {
         return Ok(());
     }
-    // The sender may be a former leader that does not know yet that it was removed.
+    // The node that sent these Raft entries may be a former leader that does not know yet that it was removed from the
+    // group. That is no reason to stop this node.
     let requested = replica.read(|view| members::requested(view.records)).map_err(|broken| broken.to_string())?;
     if requested.is_some_and(|change| change.list.get(from).is_some()) {
         return Ok(());

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tokio::time::timeout;
 
-/// Timeout for the leadership transfer at shutdown. The successor needs two round trips and two writes. If the whole
-/// cloud is stopping, no successor takes over.
+/// Timeout for the transfer of Raft leadership at shutdown. The successor needs two round trips and two disk writes to
+/// get elected. The timeout ends the wait if the whole cloud is stopping, so that no successor takes over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Replica {

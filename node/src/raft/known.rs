@@ -10,8 +10,8 @@ use crate::storage::Engine;
 use std::sync::Arc;
 use tercet_core::records::{Broken, EVENTS};
 
-/// Capacity of the Bloom filter's first part, in keys. Each further part is twice as large. Ten million events take 20
-/// MB.
+/// Capacity, in keys, of the first part of the Bloom filter over stored events. The filter grows by adding parts, each
+/// twice as large as the one before. Ten million events take 20 MB.
 const FIRST_KEYS: usize = 1 << 20;
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 5;

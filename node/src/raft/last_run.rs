@@ -9,7 +9,7 @@ use tercet_core::time::WallMillis;
 
 const KEY: &[u8] = b"\xfflast-run";
 
-/// Returns the row that records `at` as the time when this node last ran.
+/// Returns the storage row that records `at` as the wall-clock time when this node was last running.
 pub(crate) fn last_run_row(at: WallMillis) -> Row {
     (KEY.to_vec(), codec::encode(&at))
 }

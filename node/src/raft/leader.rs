@@ -20,7 +20,7 @@ pub trait ForLeader: Serialize + DeserializeOwned + Send + 'static {
     /// The peer RPC method that carries the query.
     const METHOD: Method;
     type Answer: Serialize + DeserializeOwned + Send;
-    /// The part of the node that the leader needs to answer the query.
+    /// The component of the node from which the Raft leader answers this type of query.
     type Node: Send + Sync + 'static;
 
     /// Answers the query on the leader. Fails with `NotLeader` if this node does not lead after all.
@@ -68,9 +68,11 @@ impl Replica {
         let mut leadership = self.leadership();
         let replaced = async {
             let other = |now: &Leadership| now.is_leader || now.leader.as_ref().is_some_and(|now| now != leader);
-            // The wait cannot fail, because the replica, which holds the sender, outlives the call.
+            // Waiting for a new Raft leader cannot fail, because the replica, which holds the sender of the leadership
+            // channel, outlives this call.
             let _ = leadership.wait_for(other).await;
-            // An answer that the old leader has already sent may still be in flight.
+            // The Raft leader has changed. Wait one more heartbeat interval, because the old leader's answer to the
+            // query may still be in flight.
             tokio::time::sleep(self.inner.heartbeat).await;
         };
         let answer = tokio::select! {
@@ -82,7 +84,7 @@ impl Replica {
         answer.unwrap_or_else(|error| {
             tracing::debug!(%leader, ?method, %error, "the leader did not answer");
             match error.kind() {
-                // No connection was made, so the query was certainly not sent.
+                // No connection to the Raft leader was made, so the query was certainly not sent.
                 ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable => Err(ProposeError::NoLeader),
                 _ => Err(ProposeError::OutcomeUnknown),
             }

@@ -21,9 +21,9 @@ const REPLICATION_BYTES: usize = 2 << 20;
 /// Maximum bytes of Raft entries that are read from the log at once to be applied.
 const APPLY_READ_BYTES: usize = 2 << 20;
 
-/// Raft log work up to this many bytes, or entries, runs directly on the async worker. A write is only queued, and a
-/// read usually hits the log's cache. Moving the worker's other tasks to another thread costs more than the rare wait:
-/// a fifth of the CPU time with one client.
+/// A write or read of the Raft log up to this many bytes, or entries, runs directly on the async worker thread. A write
+/// is only queued, and a read usually hits the log's cache. A rare wait for the disk is cheaper than moving the
+/// worker's other tasks to another thread, which takes a fifth of the CPU time under the load of one client.
 pub const IN_PLACE_BYTES: usize = 1 << 20;
 const IN_PLACE_ENTRIES: u64 = 64;
 
@@ -80,8 +80,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut entries = self.read(start, end, REPLICATION_BYTES)?;
-        // A superseded replication stream may ask for purged entries (`network.rs`). Return none, or that stream would
-        // send the later entries and leave a gap.
+        // The replication task for a follower may have been superseded and ask for purged Raft entries (`network.rs`).
+        // Return no entries, or that task would send the later ones and leave a gap in the follower's log.
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }
@@ -98,7 +98,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
             if ready.is_empty() {
                 match store.read(from, to, APPLY_READ_BYTES) {
                     Ok(entries) => ready = entries.into(),
-                    // Setting `from` to `to` ends the stream of entries after this read error.
+                    // After a failed read of the Raft log, return the error and leave an empty range to read, which
+                    // ends the stream of entries.
                     Err(error) => return Some((Err(error), (store, ready, to, to))),
                 }
             }
@@ -110,7 +111,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// For the planted bug `ReceivedVotesNotSynced`: whether all of these Raft log records hold input from other clouds.
+/// Whether all of these Raft log records hold input from other clouds. Only `ReceivedVotesNotSynced` uses this, a bug
+/// that is planted on purpose to check that the tests detect it.
 fn come_from_clouds(records: &[Record]) -> bool {
     records.iter().all(|record| match to_entry(record.clone()).map(|entry| entry.payload) {
         Ok(EntryPayload::Normal(proposal)) => {

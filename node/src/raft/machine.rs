@@ -22,7 +22,8 @@ use tokio::time::Instant;
 /// before this byte.
 pub const NODE_PREFIX: u8 = 0xff;
 const APPLIED_KEY: &[u8] = b"\xffapplied";
-/// A range scan that meets tombstones continues with pages that double in size, up to this many rows.
+/// The maximum number of rows in one page of a range scan. A scan that meets tombstones (deleted rows) reads further
+/// pages, each twice as large as the one before.
 const MAX_PAGE_ROWS: usize = 4096;
 
 /// Metadata of the state in the storage engine, stored in the same engine.
@@ -159,8 +160,8 @@ impl Overlay {
         if frozen.is_empty() && active.is_empty() {
             return Ok(stored);
         }
-        // Tombstones count as rows here, so the first `limit` rows of the merged scan are among the first `limit` of
-        // each source (storage engine, frozen writes, active writes).
+        // Tombstones (deleted rows) count towards `limit` here, so the first `limit` rows of the merged scan are among
+        // the first `limit` of each source: the storage engine, the writes being flushed, and the newer writes.
         let mut merged: BTreeMap<_, _> = stored.into_iter().collect();
         merged.extend(frozen);
         merged.extend(active);
@@ -250,7 +251,8 @@ impl Machine {
         }
     }
 
-    /// Returns the timestamp of the latest applied Raft entry, plus the time since that entry was applied.
+    /// Returns the current time by the Raft log's clock: the timestamp of the latest applied Raft entry, plus the time
+    /// since that entry was applied.
     pub fn now(&self) -> Millis {
         Millis(self.state.now().0 + self.applied_at.elapsed().as_millis() as u64)
     }

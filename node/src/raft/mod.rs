@@ -118,7 +118,7 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// The outcome of a committed command, and the log index that holds it.
+/// The outcome of a committed command, and the index of the Raft log entry that holds the command.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Committed {
     pub index: u64,
@@ -163,7 +163,8 @@ struct Shared {
     store: Arc<Store>,
     raft: OnceLock<Raft>,
     peers: PeerClient,
-    /// The wall clock, used only by the planted bug `WallClockForAt`. The timestamps of Raft entries never follow it.
+    /// The wall clock. Only `WallClockForAt` uses it, a bug that is planted on purpose to check that the tests detect
+    /// it. Otherwise the timestamps of Raft entries never follow the wall clock.
     wall: Arc<dyn WallClock>,
     incoming: Mutex<Option<serve::Incoming>>,
     may_vote: AtomicBool,
@@ -244,9 +245,9 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
-            // A one-node cloud has no peer to repair its state from, so it keeps a second copy in a file, the storage
-            // checkpoint (`checkpoint.rs`). The file is also tried after nodes were added, because they may not have
-            // received the state yet. Only a node that is alone treats a failure as fatal.
+            // A one-node cloud has no peer to repair its state from, so it keeps a second copy in a checkpoint file
+            // (`checkpoint.rs`). A restore from that file is also tried after nodes were added, because they may not
+            // have received the state yet. A failed restore is fatal only for a node that is alone.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
                 checkpoint::restore_if_needed(dir, &*engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
@@ -419,7 +420,8 @@ impl Replica {
         self.inner.shared.store.applied.subscribe()
     }
 
-    /// Watches the time of the register's next timer. The value is `None` while no timer is set.
+    /// Watches when the Raft leader should next propose a `Go` command, which lets the register write a due block or
+    /// cast a delayed vote. The value is `None` while nothing is scheduled.
     pub fn register_due(&self) -> watch::Receiver<Option<Millis>> {
         self.inner.shared.store.register_due.subscribe()
     }
@@ -461,7 +463,8 @@ impl Replica {
         if shared.stopping.swap(true, Ordering::SeqCst) {
             return;
         }
-        // A running snapshot transfer may be blocking flushes, including the final one below.
+        // Close all Raft snapshot transfers, because a running one may block flushes to the storage engine, including
+        // the final flush at shutdown.
         shared.store.sessions.close_all();
         if let Some(raft) = shared.raft.get() {
             // A shutdown error is ignored, because `failed` has already reported any Raft task that panicked.
@@ -510,7 +513,8 @@ impl Replica {
 
 /// Runs the tasks that need a started Raft instance.
 async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose::Pending>) {
-    // Setting the cell cannot fail, because only this task sets `shared.raft`.
+    // Storing the Raft instance in the write-once cell `shared.raft` cannot fail, because only this task sets that
+    // cell.
     let _ = shared.raft.set(raft.clone());
     let leadership = shared.leadership.subscribe();
     tokio::join!(

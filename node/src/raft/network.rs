@@ -260,9 +260,9 @@ impl RaftNetworkV2<TypeConfig> for Member {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let answer = self.ask_vote(Method::RaftPreVote, &request, option).await?;
-        // A refused pre-vote carries the responder's vote. openraft 0.10.0-alpha.37 clears that vote's `committed` flag
-        // only after comparing it with the candidate's own. The same vote, committed at the responder but not at the
-        // candidate, would end the pre-vote round and discard later grants, so the flag is cleared here.
+        // A refused pre-vote carries the responder's Raft vote. openraft 0.10.0-alpha.37 clears that vote's `committed`
+        // flag only after comparing it with the candidate's own. The same vote, committed at the responder but not at
+        // the candidate, would end the round and discard pre-votes that are granted later, so the flag is cleared here.
         Ok(VoteResponse { vote: Vote { committed: false, ..answer.vote }, ..answer })
     }
 

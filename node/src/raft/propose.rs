@@ -110,7 +110,8 @@ impl Limits {
         }
     }
 
-    /// Waits until a command may enter Raft. Only events wait, and an event that times out here has changed nothing.
+    /// Waits until a command may enter Raft. Only client events wait, because their total size inside Raft is limited.
+    /// An event that times out while waiting has changed nothing.
     async fn turn(
         &self,
         command: &Command,
@@ -197,7 +198,7 @@ pub async fn run(
             }
             Err(error) => Err(error),
         };
-        // Sending fails if the caller has stopped waiting. A command that was submitted to Raft proceeds anyway.
+        // Replying to the caller fails if it has stopped waiting. A command that was submitted to Raft proceeds anyway.
         let _ = pending.answer.send(sent);
     }
 }
@@ -304,8 +305,8 @@ impl Replica {
         let (answer, answered) = oneshot::channel();
         let pending = Pending { body: compress(body), answer };
         self.inner.proposals.send(pending).await.map_err(|_| ProposeError::Stopped)?;
-        // On a timeout, dropping `answered` keeps the proposer task from submitting the command later. That task may be
-        // submitting the command at this very moment, so the outcome is unknown.
+        // On a timeout, dropping the reply channel `answered` keeps the proposer task from submitting the command to
+        // Raft later. That task may be submitting the command at this very moment, so the outcome is unknown.
         let sent = tokio::time::timeout_at(deadline, answered).await.map_err(|_| ProposeError::OutcomeUnknown)?;
         let Sent(outcome) = sent.map_err(|_| ProposeError::Stopped)??;
         let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| ProposeError::OutcomeUnknown)?;
@@ -332,10 +333,10 @@ impl Replica {
         }
         let forwarded = Borrowed { request_id, command };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        // Proposals that certainly changed nothing are retried for as long as an election may take.
+        // A command that failed and certainly changed nothing is retried for as long as a Raft election may take.
         let retry_until = (Instant::now() + 2 * self.inner.election_max).min(deadline);
         let mut leadership = self.leadership();
-        // The leader that the previous attempt's error named.
+        // The Raft leader that the error of the previous attempt named. The next attempt sends the command there.
         let mut hint: Option<NodeId> = None;
         loop {
             self.check_running()?;

@@ -25,21 +25,21 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// Minimum time between two checks of whether the Raft log should be purged.
 const CHECK: Duration = Duration::from_secs(1);
-/// Raft entries of this age are purged if the log takes a quarter of the state's size or more. While the log is
-/// shorter, replaying the log is much cheaper than a snapshot.
+/// Raft entries of this age are purged if the Raft log is at least a quarter as large as the applied state. A smaller
+/// log is kept, because replaying it is much cheaper than transferring a Raft snapshot.
 const MIN_AGE: Duration = Duration::from_secs(5 * 60);
 /// Raft entries of this age are purged however small the log is.
 const MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 /// The ages of Raft entries are recorded with this precision.
 const AGE_STEP: Duration = Duration::from_secs(30);
-/// A one-node Raft group writes a checkpoint file at this log size even if its state is larger, because each log file
-/// holds a file descriptor.
+/// A one-node Raft group writes a checkpoint file once its Raft log outgrows both the retention limit and the applied
+/// state. The state counts as at most this many bytes, because each log file holds a file descriptor.
 const MAX_ALONE_BYTES: u64 = 2 << 30;
 /// The pause before retrying after a checkpoint file could not be written.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// Limits for the part of the Raft log that is kept behind a snapshot, so that a returning member rarely needs a
-/// snapshot.
+/// Limits on the Raft entries that are kept although a Raft snapshot includes them. These entries let a returning
+/// member catch up, so that it rarely needs a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
     /// Number of log entries between two Raft snapshots.
@@ -96,8 +96,8 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
         // Without a directory, a one-node group has no place for a checkpoint file, so it never purges its Raft log.
         (true, None) => return std::future::pending().await,
         (false, _) => {
-            // If the member list names only this node while the applied Raft membership differs, the node is still
-            // replaying its Raft log, and may need its checkpoint file.
+            // Keep the checkpoint file if the configured member list names only this node. The applied Raft membership
+            // then differs only because the node is still replaying its Raft log, and the node may need that file.
             if !shared.is_alone() {
                 drop_checkpoint(shared);
             }
@@ -239,8 +239,8 @@ impl<'a> Alone<'a> {
         Self { dir, index, state_bytes: bytes, is_due: index < purged(store) }
     }
 
-    /// Whether the state has shrunk by a quarter since the checkpoint file was written, so that the file may hold many
-    /// deleted rows. The size is measured only when a check of the entries' ages is due.
+    /// Whether the applied state has shrunk by a quarter since the checkpoint file was written, so that the file may
+    /// hold many deleted rows. The state is measured only when the periodic check for old Raft entries is due.
     fn has_shrunk(&self, store: &Store, ages: &Ages) -> bool {
         ages.is_due() && store.engine.size_bytes() < self.state_bytes / 4 * 3
     }

@@ -25,8 +25,8 @@ use tercet_core::ids::NodeId;
 /// Timeout for calls to other members about acknowledged entries.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A marker, saved with the Raft log, that makes the node ask all other members for their log positions before it
-/// votes. No real log reaches this position.
+/// A special log position, saved with the Raft log of a node that lost entries. It makes the node ask all other members
+/// for their log positions before it votes. No real log reaches this position.
 pub const ASKS: Position = Position { term: 0, node: 0, index: u64::MAX };
 
 /// The log position that each member acknowledged to this node, in the last term that this node led.
@@ -36,7 +36,7 @@ pub struct Acknowledged(Mutex<BTreeMap<u64, Upto>>);
 #[derive(Default, Clone, Copy)]
 struct Upto {
     term: u64,
-    /// The index after the last acknowledged entry.
+    /// The Raft index after the last entry that the member acknowledged.
     next: u64,
 }
 
@@ -102,7 +102,7 @@ pub async fn check_refusal(
         Ok(_) => {
             return Err(io::Error::other(format!("{to} has lost entries that it acknowledged, and must be restarted")));
         }
-        // A member that runs an older version does not know the request.
+        // A member that runs an older version does not know the `Rejoin` request, which tells it to stop voting.
         Err(error) if error.kind() == io::ErrorKind::Other => {}
         Err(error) => return Err(error),
     }
@@ -114,8 +114,8 @@ pub async fn check_refusal(
     Ok(())
 }
 
-/// Handles the leader's report that this node has lost acknowledged entries. The node saves the `ASKS` mark in its Raft
-/// log and stops, so that after a restart it catches up before it votes.
+/// Handles the leader's report that this node has lost Raft entries that it acknowledged. The node records the loss
+/// with its Raft log (`ASKS`) and stops, so that after a restart it catches up before it votes.
 pub async fn rejoin(shared: &Shared) -> io::Result<MemberAnswer> {
     if shared.store.log.state().mark.is_some() {
         return Ok(MemberAnswer::Rejoining);

@@ -57,8 +57,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep(duration)
     }
 
-    /// Delays a sleep that is longer than a slot of tokio's timer wheel until the next slot starts, which saves a
-    /// wakeup. In openraft, only ticks are that long.
+    /// Extends a sleep that is longer than one slot of tokio's timer wheel to the start of the next slot, which saves a
+    /// wakeup. In openraft, only the sleeps between its periodic ticks are that long.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         let left = deadline.saturating_duration_since(Self::Instant::now());
         match WHEEL.get().filter(|_| left > SLOT) {

@@ -46,10 +46,11 @@ pub(crate) struct Scrubbed {
 #[derive(Default)]
 pub(super) struct Control {
     scrubbed: watch::Sender<Scrubbed>,
-    /// Asks `retention.rs` to purge the Raft log up to this index after an erasure, and to drop any checkpoint file
-    /// begun earlier.
+    /// After an erasure, asks the retention task to purge the Raft log up to this index, and to drop any checkpoint
+    /// file begun earlier, because both may hold erased payloads.
     pub purge_upto: watch::Sender<u64>,
-    /// The last value of `purge_upto` for which `retention.rs` has replaced or removed the older checkpoint file.
+    /// The Raft index of the last purge request (`purge_upto`) for which the retention task has replaced or removed the
+    /// checkpoint file, which may have held erased payloads.
     pub checkpointed: watch::Sender<u64>,
 }
 

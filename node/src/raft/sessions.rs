@@ -34,15 +34,15 @@ use tokio::time::Instant;
 pub const PIECES_AHEAD: usize = 4;
 /// Number of rows that a snapshot transfer reads from the storage engine at once.
 const READ_ROWS: usize = 256;
-/// Maximum concurrent snapshot transfers from this node, including reads for backups and storage checkpoints.
+/// Maximum concurrent snapshot transfers from this node, including reads for backups and checkpoint files.
 const MAX_SESSIONS: usize = 4;
 /// A snapshot transfer is closed after its receiver has been silent for this long. A disk that writes back gigabytes
 /// may stall for seconds.
 pub const READER_IDLE: Duration = Duration::from_secs(30);
 /// Interval between checks for idle snapshot transfers.
 const SWEEP: Duration = Duration::from_secs(1);
-/// Maximum time that a nearly finished snapshot transfer blocks flushes. Raft entries are still applied meanwhile, up
-/// to the limit of unflushed bytes.
+/// Maximum time that a nearly finished snapshot transfer blocks flushes to the storage engine. Raft entries are still
+/// applied meanwhile, up to the limit of unflushed bytes.
 const HOLD_FLUSH: Duration = Duration::from_secs(5);
 /// Maximum time for a member to install a fetched Raft snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -178,8 +178,8 @@ impl Sessions {
         let reading = |(id, session): (&u64, &Session)| {
             matches!(session.stage, Stage::Reading).then(|| (*id, session.reader.clone()))
         };
-        // A transfer's cursor may be locked while it reads a chunk, so the map of transfers is unlocked before waiting
-        // for any cursor.
+        // A snapshot transfer holds its cursor's lock while it reads a chunk, which is slow. So release the lock on the
+        // map of transfers before waiting for any cursor.
         let readers: Vec<_> = lock(&self.open).iter().filter_map(reading).collect();
         for (id, reader) in readers {
             if let Err(error) = lock(&reader).note(rows) {

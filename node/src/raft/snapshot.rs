@@ -68,7 +68,7 @@ pub enum MemberRequest {
     Rejoin,
     /// A member with an empty Raft log asks whether the leader knows it as a learner.
     Learner,
-    /// A member with an empty Raft log asks for another member's lists of nodes, because its own lists may be outdated.
+    /// A member with an empty Raft log asks another member for its member lists, because its own may be outdated.
     Lists,
     /// The leader asks whether a member has applied the Raft entry at `index` and may vote in elections.
     CaughtUp { index: u64 },
@@ -82,7 +82,7 @@ pub enum MemberAnswer {
     Installed(SnapshotResponse<TypeConfig>),
     Opened {
         session: u64,
-        /// The Raft snapshot will include at least the entries up to this one.
+        /// The last Raft entry that the snapshot is certain to include. It may include later ones.
         applied: Option<LogId>,
     },
     /// One chunk of a Raft snapshot: keys and values, encoded by `pack`.
@@ -246,8 +246,8 @@ async fn fetch_piece(peers: &PeerClient, from: &NodeId, request: MemberRequest) 
 
 /// Replaces the applied state with a Raft snapshot.
 pub async fn install(store: &Arc<Store>, meta: &SnapshotMeta, mut snapshot: SnapshotData) -> Result<(), Broken> {
-    // At a restart, openraft installs a node's own snapshot only if it is newer than the state. That cannot happen
-    // here, because the snapshot is the state.
+    // At a restart, openraft installs a node's own Raft snapshot only if it is newer than the applied state. That
+    // cannot happen, because a node's own snapshot is just a reference to its applied state.
     if matches!(&snapshot, SnapshotData::Own(own) if Arc::ptr_eq(own, store)) {
         return Err(Broken("this node's own state was offered to it as a snapshot".into()));
     }

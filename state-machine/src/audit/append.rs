@@ -17,23 +17,23 @@ pub const MAX_PAGE: usize = 1_024;
 /// cut's agreed root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The number of the cut that adds these entries.
+    /// The number of the cut that adds this page's entries to the audit log.
     pub cut: u64,
     /// The audit log position of the page's first entry.
     pub first: u64,
-    /// The entries from position `first` on. The list is empty only if the cut adds no entries.
+    /// The audit log entries from position `first` on. The list is empty only if the cut adds no entries.
     pub entries: Vec<Entry>,
     /// The Merkle consistency proof from the audit log at the end of this page to the cut's root.
     pub proof: Vec<Hash>,
 }
 
-/// An agreed cut whose entries are not all stored here.
+/// An agreed cut whose audit log entries this cloud has not all stored yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unlisted {
-    /// The previous cut, whose entries are all stored here.
+    /// The cut before the incomplete one. This cloud has stored all of its audit log entries.
     pub before: Cut,
-    /// The cut that lacks entries.
+    /// The cut whose audit log entries this cloud has not all stored yet.
     pub cut: Cut,
     /// The audit log position at which the cut's next page starts.
     pub next: u64,
@@ -63,7 +63,7 @@ impl Page {
         Ok(Some(Self { cut: number, first, entries, proof }))
     }
 
-    /// Whether this is the next page that the audit log stored here needs, and its proof is valid.
+    /// Whether this page of entries is the next one that this cloud's audit log needs, and its Merkle proof is valid.
     pub fn fits(&self, records: &dyn Records) -> Result<bool, Broken> {
         Ok(reply(self.check(records, &Progress::read(records)?))?.is_ok())
     }
@@ -92,7 +92,8 @@ impl Page {
     }
 }
 
-/// Verifies and stores a page of entries. If that completes a cut, returns the cut's number and the audit log's size.
+/// Verifies and stores a page of audit log entries. If that completes a cut, returns the cut's number and the audit
+/// log's size.
 pub(super) fn append(records: &mut dyn RecordsMut, page: &Page) -> Answer<Option<Listed>> {
     let mut progress = Progress::read(records)?;
     let (stored, extension) = page.check(records, &progress)?;
@@ -111,7 +112,7 @@ pub(super) fn append(records: &mut dyn RecordsMut, page: &Page) -> Answer<Option
     Ok(progress.partial.is_none().then_some(progress.listed))
 }
 
-/// Drops the stored cuts that the register has rolled back, even if it executed them again in other links. If any were
+/// Drops the stored cuts that the register has rolled back, even if it executed them again in other blocks. If any were
 /// dropped, returns the last remaining cut and the audit log's size.
 pub(super) fn truncate(records: &mut dyn RecordsMut) -> Result<Option<Listed>, Broken> {
     let mut progress = Progress::read(records)?;

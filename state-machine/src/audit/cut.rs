@@ -25,9 +25,9 @@ const MAX_HEADS: usize = CLOUDS * MAX_EPOCHS as usize;
 pub struct Head {
     /// The cloud that wrote the vote log.
     pub cloud: CloudId,
-    /// The epoch that names the log.
+    /// The cloud's epoch to which the vote log belongs.
     pub epoch: EpochId,
-    /// The number of covered leaves.
+    /// The number of leaves of the vote log that the cut covers.
     pub size: u64,
     /// The Merkle root of the first `size` leaves.
     pub root: Hash,
@@ -42,11 +42,11 @@ pub struct Cut {
     pub number: u64,
     /// The hash of the previous cut, or zeros in cut 1.
     pub previous: Hash,
-    /// The covered prefix of each vote log, sorted by cloud and epoch. No head has size 0.
+    /// The prefix of each vote log that this cut covers, sorted by cloud and epoch. No prefix is empty.
     pub heads: Vec<Head>,
     /// The epochs whose votes no longer count because their cloud was convicted, in sorted order.
     pub convicted: Vec<EpochId>,
-    /// The size and root of the audit log after this cut's entries are appended.
+    /// The number of entries in the audit log after this cut's entries are appended.
     pub size: u64,
     /// The audit log's Merkle root at `size` entries.
     pub root: Hash,
@@ -93,7 +93,7 @@ impl Cut {
         if self.number == 0 { NONE } else { leaf_hash(&self.bytes()) }
     }
 
-    /// The covered prefix of this epoch's log, or `None` if the cut covers none of it.
+    /// The prefix of an epoch's vote log that this cut covers, or `None` if the cut covers none of it.
     pub fn head(&self, epoch: &EpochId) -> Option<&Head> {
         self.heads.iter().find(|head| head.epoch == *epoch)
     }

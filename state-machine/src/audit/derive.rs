@@ -15,13 +15,16 @@ use crate::finality::logs::StoredNodes;
 use crate::register::LINKS;
 use std::ops::Range;
 
-/// The number of leaves that one step of a derivation reads, and the number of tags that one step decides.
+/// A cut's audit log entries are derived in short steps. These are the vote log leaves that one step reads, and the
+/// tags for which one step decides whether they enter the audit log.
 const STEP_LEAVES: u64 = 2_048;
 const STEP_TAGS: usize = 256;
-/// A cut that adds more leaves than this is worth proposing even if it lists only the register's own events.
+/// A cut that covers more new vote log leaves than this is worth proposing, even if it adds only the register's own
+/// blocks and proposals to the audit log.
 const MAX_UNCUT: u64 = 1_024;
 
-/// A cloud's first vote on a tag: `None` if there is none, `Some(None)` if it rejects.
+/// The salted content hash in a cloud's first vote on an event: `None` if the cloud has not voted, and `Some(None)` if
+/// it rejected the event.
 type FirstVote = Option<Option<Hash>>;
 
 struct NewVote {
@@ -40,8 +43,8 @@ pub struct Derivation {
     cut: Cut,
     /// The ranges of vote log leaves that remain to be read, as a stack: the last range is read next.
     unread: Vec<(CloudId, EpochId, Range<u64>)>,
-    /// The new votes, bucketed by the first byte of their tags so that no step has to sort them all. The last bucket
-    /// has the lowest tags and is processed next.
+    /// The votes that the cut newly covers, bucketed by the first byte of their tags so that no single step has to sort
+    /// them all. The last bucket has the lowest tags and is processed next.
     buckets: Vec<Vec<NewVote>>,
     sorted: Vec<NewVote>,
     entries: Vec<Entry>,
@@ -51,8 +54,8 @@ pub struct Derivation {
 }
 
 impl Derivation {
-    /// Starts deriving the entries that `cut` adds to `before`, whose own entries must be stored here. Returns `None`
-    /// if this cloud lacks the vote log leaves that `cut` adds.
+    /// Starts deriving the audit log entries that `cut` adds after the previous cut `before`, whose own entries must be
+    /// stored here. Returns `None` if this cloud lacks the vote log leaves that `cut` newly covers.
     pub fn new(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut) -> Result<Option<Self>, Broken> {
         let mut unread = Vec::new();
         for head in cut.heads.iter().filter(|head| head.size > before.size_of(&head.epoch)) {
@@ -74,7 +77,7 @@ impl Derivation {
         }))
     }
 
-    /// Does a bounded amount of work, and returns whether the derivation is complete.
+    /// Does a bounded part of the work of deriving a cut's audit log entries, and returns whether all are derived.
     pub fn step(&mut self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
         if let Some((cloud, epoch, Range { start, end })) = self.unread.pop() {
             let to = end.min(start + STEP_LEAVES);
@@ -102,7 +105,8 @@ impl Derivation {
         Ok(false)
     }
 
-    /// The next tag in ascending order, with each cloud's first vote among the new leaves.
+    /// Takes the next event tag in ascending order, with each cloud's first vote on it among the leaves that the cut
+    /// adds.
     fn next_tag(&mut self) -> Option<(Tag, [FirstVote; CLOUDS])> {
         while self.sorted.is_empty() {
             self.sorted = self.buckets.pop()?;
@@ -131,8 +135,9 @@ impl Derivation {
         mut votes: [FirstVote; CLOUDS],
     ) -> Result<Option<Hash>, Broken> {
         let genesis = &ledger.genesis;
-        // Fast path: all three clouds voted alike within this cut, so no lookup is needed. Only a Byzantine cloud can
-        // have voted on the tag before. Its vote alone cannot have listed the tag, and the other two form a quorum.
+        // Fast path: all three clouds voted alike on the event within this cut, so earlier votes need no lookup. Only a
+        // Byzantine cloud can also have voted on it earlier. That vote alone cannot have put the event into the audit
+        // log, and the other two clouds form a quorum.
         if votes.iter().all(|vote| *vote == votes[0]) && genesis.clouds().all(|cloud| genesis.lives_without(cloud)) {
             return Ok(votes[0].flatten());
         }
@@ -152,18 +157,18 @@ impl Derivation {
         Ok(votes.iter().flatten().flatten().copied().find(|content| genesis.is_quorum(voters(content))))
     }
 
-    /// The cut with the derived size and root, once the derivation is complete.
+    /// The cut, with the audit log's resulting size and root filled in once all of its entries are derived.
     pub fn cut(&self) -> &Cut {
         &self.cut
     }
 
-    /// Whether a proposed cut equals the derived one, including the audit log's size and root.
+    /// Whether a proposed cut equals the one that this cloud derived, including the audit log's size and root.
     pub fn confirms(&self, cut: &Cut) -> bool {
         self.cut == *cut || mutant!(CutRootNotChecked)
     }
 
-    /// Whether the cut is worth proposing. A few new links and motions are not enough: every cut produces more of them,
-    /// so an idle cluster would make cuts forever.
+    /// Whether the cut is worth proposing. A few new blocks and proposals of the register are not enough: every cut
+    /// produces more of them, so an idle cluster would make cuts forever.
     pub fn has_news(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
         if ledger.genesis.clouds().map(|cloud| self.cut.advance(&self.before, cloud)).sum::<u64>() > MAX_UNCUT {
             return Ok(true);
@@ -186,7 +191,8 @@ impl Derivation {
     }
 }
 
-/// A view of the audit log's Merkle tree that combines the stored nodes with those that a derivation has computed.
+/// A view of the audit log's Merkle tree that combines the stored nodes with the unstored ones that were derived for
+/// the next cut.
 struct WithStored<'a>(&'a Derivation, &'a dyn Records);
 
 impl Nodes for WithStored<'_> {

@@ -29,7 +29,7 @@ pub const MAX_ERASURES: usize = 1_000_000;
 const MIN_KEEP_MS: u64 = 1_000;
 const MAX_KEEP_MS: u64 = 100 * 365 * DAY_MS;
 
-/// The markers of erased events, keyed by the event's tag.
+/// The tombstones of erased events, keyed by the event's tag.
 pub(crate) const MARKERS: Table<StoredMarker> = Table::new(Prefix::ErasureMarkers);
 
 /// The reason why an event is erased.
@@ -51,9 +51,9 @@ pub enum Cause {
 pub struct Order {
     /// The kind of object that ordered the erasure.
     pub cause: Cause,
-    /// The height and time of the register link that ordered the erasure.
+    /// The height of the register block that ordered the erasure.
     pub height: u64,
-    /// The time of the register link that ordered the erasure.
+    /// The time of the register block that ordered the erasure.
     pub time: WallMillis,
 }
 
@@ -74,15 +74,15 @@ pub struct Marker {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredMarker {
     pub marker: Marker,
-    /// The erasure serial of the last Raft entry that erased this event's payload here, or contained a late copy of it.
-    /// Nodes use it to tell whether their disks still need scrubbing.
+    /// The sequence number of the last erasure that removed this event's payload at this cloud, or a late copy of it in
+    /// a Raft entry. Nodes use it to tell whether their files may still hold the payload.
     pub serial: u64,
 }
 
 impl Record for StoredMarker {}
 
 impl Marker {
-    /// Whether this marker retains the erased event's usage for billing.
+    /// Whether this tombstone of an erased event retains the event's usage for billing.
     pub fn is_usage(&self) -> bool {
         !self.usage.is_empty()
     }
@@ -94,7 +94,7 @@ impl Order {
     }
 }
 
-/// The marker of an erased event, or `None` if this cloud has not erased the event.
+/// The tombstone of an erased event, or `None` if this cloud has not erased the event.
 pub fn marker(records: &dyn Records, tag: &Tag) -> Result<Option<Marker>, Broken> {
     Ok(MARKERS.get(records, &tag.0)?.map(|stored| stored.marker))
 }
@@ -174,7 +174,7 @@ impl Declared for RetentionSpec {
 pub struct ExpirySpec {
     /// The first audit log position that has not expired. It can only grow.
     pub position: u64,
-    /// The retention period from which the clouds computed `position`.
+    /// The tenant's retention period, from which the clouds computed the first unexpired audit log position.
     pub keep_ms: u64,
 }
 
@@ -198,8 +198,8 @@ impl Declared for ExpirySpec {
         }
     }
 
-    /// Refuses an expiry that was computed from an outdated retention, or reaches beyond the audit log. Otherwise a
-    /// delayed motion could erase events that a longer retention now keeps.
+    /// Refuses an `expiry` object that was computed from an outdated retention period, or whose position is beyond the
+    /// audit log's end. Otherwise a delayed proposal could erase events that a longer retention now keeps.
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
         let retention = others.get(&ObjectId::new(RETENTION, &id.name))?;
         let retention = read_spec::<RetentionSpec>(retention.as_deref()).map_err(Broken)?;
@@ -249,8 +249,8 @@ pub(crate) fn request(records: &dyn Records, tenant: &TenantId, tag: &Tag) -> Re
     Ok(register::object(records, &erasure_id(tenant, tag))?.map(|object| Order::by(Cause::Request, &object)))
 }
 
-/// The earliest order to erase an event of this tenant, by request or by retention. The result may still change until
-/// [`is_listed_for`] is true for the tenant.
+/// The earliest order to erase an event of this tenant, by request or by retention. The result may change until this
+/// cloud has stored the audit log as far as the tenant's events have expired ([`is_listed_for`]).
 pub(crate) fn order(records: &dyn Records, tenant: &TenantId, tag: &Tag) -> Result<Option<Order>, Broken> {
     let expired = position(records, tag)?.map(|at| expiry_at(records, tenant, at)).transpose()?.flatten();
     Ok(earliest(request(records, tenant, tag)?, expired.map(|(order, _)| order)))

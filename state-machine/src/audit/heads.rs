@@ -31,8 +31,8 @@ fn draft_without(
         for epoch in epochs_of(ledger, cloud).into_iter().filter(|epoch| !convicted.contains(epoch)) {
             let (old, end) = (before.size_of(&epoch), end(ledger, records, cloud, &epoch)?);
             let held = match before.head(&epoch) {
-                // This cloud's copy of the log is shorter than the last cut's head, or is another branch of a fork, so
-                // it cannot advance that head.
+                // This cloud's copy of the vote log is shorter than the prefix that the last cut covers, or is another
+                // branch of a fork, so this cloud cannot propose a longer prefix.
                 Some(head) if !holds(ledger, records, head)? => 0,
                 _ => ledger.log_size(cloud, &epoch).unwrap_or(0),
             };
@@ -82,8 +82,8 @@ pub fn objection(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut
     Ok(None)
 }
 
-/// The clouds whose logs a proposed `cut` covers less of than `view`, an earlier [`draft`] of this cloud, although the
-/// limit per cut left room for more.
+/// The clouds for whose vote logs a proposed `cut` is stale: it covers fewer leaves than `view`, a cut that this cloud
+/// drafted earlier with [`draft`], although the limit on new leaves per cut left room for more.
 pub fn stale_clouds(before: &Cut, cut: &Cut, view: &Cut) -> Vec<CloudId> {
     let is_stale = |seen: &&Head| {
         cut.size_of(&seen.epoch) < seen.size

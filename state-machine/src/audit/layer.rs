@@ -14,10 +14,10 @@ use crate::finality::ledger::{Ledger, Tx};
 use crate::register::{self, Stateful};
 use serde::{Deserialize, Serialize};
 
-/// Auditing starts with the first object of one of these kinds.
+/// The audit log is switched on when the first object of one of these kinds is declared.
 const STARTING: [&str; 4] = ["audit", "snapshot-request", "meter", "retention"];
-/// Object kinds that metering reads as of a cut. Once auditing is on, a change to one of them requests a new cut, so
-/// that the change takes effect.
+/// Object kinds whose changes affect usage metering only from the next cut on. Once the audit log is switched on, a
+/// change to one of them requests a new cut, so that the change takes effect.
 const BILLING: [&str; 3] = ["billing", "customer", "price"];
 
 /// The audit log's layer of the state machine. All of its state is in records, and none in memory.
@@ -35,9 +35,9 @@ pub enum Command {
 #[serde(tag = "fact", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Fact {
-    /// All entries of this cut are stored here.
+    /// This cloud has stored all audit log entries of the cut with this number.
     CutListed { cut: u64, size: u64 },
-    /// The register rolled back the cuts after this one.
+    /// The register rolled back the cuts after number `cut`, so the audit log now has `size` entries.
     AuditLogTruncated { cut: u64, size: u64 },
 }
 
@@ -87,10 +87,11 @@ impl Stateful for AuditLog {
 pub enum Urgency {
     /// Propose a cut at the usual interval, if there are new events.
     Usual,
-    /// Propose a cut as soon as there are new events, because the change that requested a cut is not in the audit log
-    /// yet.
+    /// Propose a cut as soon as there are new events. A change to the audit, retention or billing configuration
+    /// requested a cut, and the cuts since then have not added that change to the audit log.
     Soon,
-    /// Propose a cut at once, because none has been made since the change that requested one.
+    /// Propose a cut at once. A change to the audit, retention or billing configuration requested a cut, and none has
+    /// been made since.
     Now,
 }
 

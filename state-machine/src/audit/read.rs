@@ -10,7 +10,7 @@ use crate::finality::events::Body;
 use crate::finality::ledger::Ledger;
 use crate::register::{self, change};
 
-/// Whether auditing has started. It never stops.
+/// Whether the audit log has been switched on. It is never switched off again.
 pub fn is_on(records: &dyn Records) -> Result<bool, Broken> {
     Ok(PROGRESS.get(records, &[])?.is_some())
 }
@@ -19,7 +19,8 @@ pub fn listed(records: &dyn Records) -> Result<Listed, Broken> {
     Ok(Progress::read(records)?.listed)
 }
 
-/// Looks up a cut by its number. Returns `None` if its entries are not all stored here, or it was rolled back.
+/// Looks up a cut by its number. Returns `None` if this cloud has not stored all of the cut's audit log entries, or the
+/// cut was rolled back.
 pub fn cut(records: &dyn Records, number: u64) -> Result<Option<StoredCut>, Broken> {
     if number > listed(records)?.cut { Ok(None) } else { CUTS.get(records, &number.to_be_bytes()) }
 }
@@ -110,14 +111,14 @@ pub fn content_hash(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Re
     Ok(record.contents.iter().copied().find(|content| tenant.secret.salted_content(content) == entry.content))
 }
 
-/// The result of [`body_if`].
+/// The result of looking up the event body for an audit log entry with [`body_if`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// The event's body, with the content that the entry names.
+    /// The event's body, with the content whose hash is in the audit log entry.
     Body(Box<Body>),
     /// The event belongs to a tenant that the caller did not ask for.
     Unwanted,
-    /// This cloud does not store the content that the entry names.
+    /// This cloud does not store the content whose hash is in the audit log entry.
     Missing,
 }
 
@@ -147,7 +148,7 @@ pub fn body_of(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<
     }
 }
 
-/// The number of the cut that added a register change or motion to the audit log, if one has.
+/// The number of the cut that added a register change or proposal to the audit log, if one has.
 pub fn cut_of_change(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<u64>, Broken> {
     for (tenant, source) in [(register::SYSTEM, register::CHANGES), (register::LINKS, register::MOTIONS)] {
         let tag = TenantId::new(tenant).ok().and_then(|tenant| ledger.tag(&tenant, &change::key(source, change)));

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     pub rows: Vec<Row>,
-    /// The consistency proof from the end of this page to the snapshot's size.
+    /// The Merkle consistency proof from the audit log at the end of this page to the audit log of the snapshot that is
+    /// being verified.
     pub proof: Vec<Hash>,
 }
 
@@ -27,8 +28,8 @@ pub struct Row {
     pub tag: Tag,
     /// The salted hash of the event's content.
     pub content: Hash,
-    /// The event behind this entry. It is absent if the cloud stores no body for it, or the verifier asked for no
-    /// bodies.
+    /// The event that this audit log entry names. It is absent if the cloud stores no body for it, or the verifier
+    /// asked for no bodies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<Event>,
 }
@@ -50,9 +51,9 @@ pub enum Stored {
         salt: Hash,
         signature: Option<Box<TenantSignature>>,
     },
-    /// The body holds a secret, so the cloud checked its hash itself and does not disclose it.
+    /// The event's body holds a secret, so the cloud checked the body's hash itself and does not disclose the body.
     Secret,
-    /// The cloud found this fault in its own copy of the body.
+    /// The cloud found this fault in its own copy of the event's body.
     Damaged(Fault),
 }
 
@@ -77,13 +78,13 @@ pub enum Fault {
 }
 
 impl Row {
-    /// A row with only the entry's tag and content hash, and no body.
+    /// Builds a row for verifying the audit log that has only an entry's tag and content hash, and no event body.
     pub fn bare(entry: &Entry) -> Self {
         Self { tag: entry.tag, content: entry.content, event: None }
     }
 
-    /// A row with the body that this cloud stores for the entry. A damaged body is reported in the row, and does not
-    /// stop the node.
+    /// Builds a row for verifying the audit log, with the event body that this cloud stores for the entry. A damaged
+    /// body is reported in the row, and does not stop the node.
     pub fn stored(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<Self, Broken> {
         Ok(Self { event: Event::stored(ledger, records, entry)?, ..Self::bare(entry) })
     }
@@ -92,7 +93,7 @@ impl Row {
         Entry { tag: self.tag, content: self.content }
     }
 
-    /// The approximate size of the row's disclosed payload and attributes, in bytes.
+    /// The approximate size in bytes of the event payload and attributes that this audit log row discloses.
     pub fn size(&self) -> usize {
         let Some(Event { body: Stored::Disclosed { content, .. }, .. }) = &self.event else { return 0 };
         content.payload.len() + content.attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
@@ -102,8 +103,8 @@ impl Row {
         self.event.as_ref().is_some_and(|event| event.body == Stored::Secret)
     }
 
-    /// Checks that the disclosed key and content hash to the row's entry (PROTOCOL.md section 5), and verifies the
-    /// tenant signature if there is one. Otherwise a cloud could alter a stored event unnoticed.
+    /// Checks that a disclosed event key and content hash to their audit log entry (PROTOCOL.md section 5), and
+    /// verifies the tenant signature if there is one. Otherwise a cloud could alter a stored event unnoticed.
     pub fn check(&self, fed: &FedId) -> Result<(), Fault> {
         let Event { tenant, key, key_salt, body } = self.event.as_ref().ok_or(Fault::Missing)?;
         if tag(fed, tenant, key, key_salt) != self.tag {
@@ -145,7 +146,7 @@ fn disclose(ledger: &Ledger, owner: &Tenant, record: &EventRecord, entry: &Entry
     let Body { envelope, content, signature } = body;
     let hash = content.hash();
     if owner.secret.salted_content(&hash) != entry.content && !mutant!(BodiesNotRehashed) {
-        // The content does not match the entry and could belong to any tenant, so it is not disclosed.
+        // The stored content does not match the audit log entry and could belong to any tenant, so it is not disclosed.
         return Stored::Damaged(Fault::Content);
     }
     // The audit log does not cover envelopes, which differ between clouds, so check the stored envelope against the
@@ -173,14 +174,16 @@ fn is_secret(tenant: &TenantId, key: &EventKey) -> bool {
 #[derive(Debug, Clone)]
 pub struct Replay {
     latest: Snapshot,
-    /// The audit log sizes and roots of the snapshots that the replay has not reached yet, the latest first.
+    /// The audit log sizes and roots of the snapshots that the recomputed audit log has not reached yet, the latest
+    /// first.
     ahead: Vec<(u64, Hash)>,
     log: Frontier,
 }
 
 impl Replay {
-    /// Starts a replay. `chain` must lead from the first snapshot to `latest`, whose certificate the caller has
-    /// verified. If the chain is broken, the error is the number of the last snapshot that is wrong or missing.
+    /// Starts recomputing the audit log to verify it. `chain` must lead from the first snapshot to `latest`, whose
+    /// certificate the caller has verified. If the chain is broken, the error is the number of the last snapshot that
+    /// is wrong or missing.
     pub fn new(latest: &Snapshot, chain: &[Snapshot]) -> Result<Self, u64> {
         let (mut digest, mut ahead) = (latest.digest(), Vec::new());
         for number in (1..=latest.number).rev() {
@@ -204,8 +207,8 @@ impl Replay {
         self.position() == self.latest.log_size
     }
 
-    /// Appends the next page if its entries match the snapshots' roots, and returns whether they did. A refused page
-    /// leaves the replay unchanged.
+    /// Appends the next page to the recomputed audit log if its entries match the snapshots' roots, and returns whether
+    /// they did. A refused page changes nothing.
     pub fn advance(&mut self, page: &Page) -> bool {
         let (mut log, mut ahead) = (self.log.clone(), &self.ahead[..]);
         for row in &page.rows {
@@ -227,8 +230,8 @@ impl Replay {
         true
     }
 
-    /// Finds the position of the first wrong entry in a refused page, by comparing it with `other`, the same page from
-    /// another cloud. Returns `None` unless `other` verifies.
+    /// Finds the first wrong entry in a page of the audit log that failed verification, by comparing it with `other`,
+    /// the same page from another cloud. Returns the entry's position, or `None` unless `other` verifies.
     pub fn first_difference(&self, wrong: &Page, other: &Page) -> Option<u64> {
         let differs = wrong.rows.iter().zip(&other.rows).position(|(one, other)| one.entry() != other.entry())?;
         self.clone().advance(other).then_some(self.position() + differs as u64)

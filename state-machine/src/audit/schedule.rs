@@ -10,8 +10,9 @@ use crate::base::time::WallMillis;
 use crate::finality::ledger::Ledger;
 use crate::register::{self, objects::Object};
 
-/// The cut at which the next snapshot is due: the first since the latest snapshot that starts a new interval, or covers
-/// a new snapshot request or schedule. Returns `None` until this cloud has stored such a cut.
+/// The cut at which the next snapshot is due: the first since the latest snapshot that falls into a new snapshot
+/// interval, or covers a new version of the `snapshot-request` or `audit` object. Returns `None` until this cloud has
+/// stored such a cut.
 pub fn due_cut(ledger: &Ledger, records: &dyn Records) -> Result<Option<StoredCut>, Broken> {
     let Some(latest) = snapshot::latest(records)? else { return cut(records, 1) };
     let Some(last) = cut(records, latest.cut)? else { return Ok(None) };

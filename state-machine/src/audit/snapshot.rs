@@ -36,7 +36,7 @@ pub struct Snapshot {
     pub previous: Hash,
     /// The number of the last cut that this snapshot covers, which is also the size of the tree of cuts.
     pub cut: u64,
-    /// The time of the register link that executed the snapshot's cut.
+    /// The time of the register block that executed the snapshot's cut.
     pub time: WallMillis,
     /// The Merkle root over the cuts numbered 1 to `cut`.
     pub cuts_root: Hash,
@@ -147,7 +147,8 @@ impl Declared for AuditSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RequestSpec {
-    /// A number that differs from the previous request's, so that the object gets a new version.
+    /// A number that differs from the previous snapshot request's, so that the `snapshot-request` object gets a new
+    /// version.
     pub serial: u64,
 }
 

@@ -20,7 +20,7 @@ pub(super) const CUT_HASHES: Tree = Tree { table: Table::new(Prefix::CutTree), w
 pub(super) const POSITIONS: Table<Position> = Table::new(Prefix::AuditPositions);
 /// The fully stored cuts, by number. Rows beyond [`Progress::listed`] are left over from a rollback.
 pub(super) const CUTS: Table<StoredCut> = Table::new(Prefix::Cuts);
-/// A single row that records how much of the audit log is stored. It exists once auditing has started.
+/// A single row that records how much of the audit log is stored. It exists once the audit log is switched on.
 pub(super) const PROGRESS: Table<Progress> = Table::new(Prefix::AuditProgress);
 
 /// One confirmed event in the audit log.
@@ -55,7 +55,7 @@ impl Entry {
     }
 }
 
-/// A cut, with the register link and motion that created it.
+/// A cut, with the register block and the proposal that created it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredCut {
@@ -65,14 +65,14 @@ pub struct StoredCut {
     pub hash: Hash,
     /// The audit log position of the cut's first entry. The cut's entries are at `first..cut.size`.
     pub first: u64,
-    /// The height, time and hash of the link that executed the cut. After a rollback, another link may execute the same
+    /// The height of the register block that executed the cut. After a rollback, another block may execute the same
     /// cut.
     pub height: u64,
-    /// The time of the register link that executed the cut.
+    /// The time of the register block that executed the cut.
     pub time: WallMillis,
-    /// The hash of the register link that executed the cut.
+    /// The hash of the register block that executed the cut.
     pub link: Hash,
-    /// The hash of the motion that proposed the cut.
+    /// The hash of the proposal that created the cut.
     pub change: Hash,
 }
 
@@ -93,9 +93,9 @@ pub(super) fn parse(spec: Option<&[u8]>) -> Result<Cut, Broken> {
 /// The last cut whose entries are all stored here (0 for none), and the size of the audit log at that cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// The cut's number, or 0 if no cut is stored completely.
+    /// The number of the last cut whose audit log entries this cloud has all stored, or 0 if there is none.
     pub cut: u64,
-    /// The number of entries up to and including that cut.
+    /// The number of audit log entries up to and including the last fully stored cut.
     pub size: u64,
 }
 

@@ -19,7 +19,7 @@ impl Record for Tile {}
 
 pub(super) struct Tree {
     pub table: Table<Tile>,
-    /// The length of a leaf in 32-byte words.
+    /// The length of one leaf of this Merkle tree, in 32-byte words.
     pub width: usize,
     pub hash_leaf: fn(&[Hash]) -> Hash,
 }
@@ -76,7 +76,7 @@ pub(super) struct Extension<'a> {
     first: u64,
     pub frontier: Frontier,
     leaves: Vec<Hash>,
-    /// The new Merkle nodes of the stored levels above the leaves: 4, 8 and so on.
+    /// The Merkle nodes that the appended leaves complete, for each stored tree level above the leaves: 4, 8 and so on.
     levels: Vec<Vec<Hash>>,
 }
 
@@ -96,8 +96,8 @@ pub(super) struct Stored<'a> {
 
 impl Nodes for Stored<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
-        // Only every fourth level is stored. A node is computed from 1, 2, 4 or 8 adjacent items of the nearest stored
-        // level.
+        // Only every fourth level of the Merkle tree is stored. A node is computed from 1, 2, 4 or 8 adjacent items of
+        // the nearest stored level at or below its own.
         let above = level % TILE_HEIGHT;
         let mut hashes = self.tree.read(self.records, level - above, index << above, (index + 1) << above)?;
         if level == above {

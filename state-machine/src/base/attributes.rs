@@ -55,7 +55,7 @@ fn is_noncharacter(char: char) -> bool {
     matches!(char, '\u{fdd0}'..='\u{fdef}') || u32::from(char) & 0xfffe == 0xfffe
 }
 
-// ---- times ----
+// ---- Validation of timestamp attributes ----
 
 /// Normalises an RFC 3339 timestamp: UTC, with `Z`, and without trailing zeros in the fraction. Returns `None` for an
 /// invalid timestamp, or one outside the years 0 to 9999 in UTC.
@@ -78,7 +78,7 @@ fn nearest_time(text: &str) -> String {
     }
 }
 
-// ---- URIs (RFC 3986) ----
+// ---- Validation of URI attributes (RFC 3986) ----
 
 fn is_uri(name: &str, text: &str) -> bool {
     let (scheme, rest) = match text.split_once(':') {

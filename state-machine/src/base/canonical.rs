@@ -26,7 +26,7 @@ pub enum Json<'a> {
     Null,
     /// The literal `true` or `false`.
     Bool(bool),
-    /// The canonical text of the number.
+    /// A JSON number, as its canonical text (RFC 8785).
     Number(Cow<'a, str>),
     /// A string, with its escapes resolved.
     String(Cow<'a, str>),
@@ -52,10 +52,10 @@ pub enum Problem {
     /// The text ends inside a value.
     #[error("the text ends too early")]
     Truncated,
-    /// The named token should have come next.
+    /// The JSON text lacks the named token where the syntax requires it.
     #[error("{0} was expected here")]
     Expected(&'static str),
-    /// More data follows the value.
+    /// More data follows the JSON value, but a text may hold only one.
     #[error("there is more data after the value; send exactly one JSON value")]
     Trailing,
     /// The bytes are not UTF-8.
@@ -64,13 +64,13 @@ pub enum Problem {
     /// A string has a control character that is not escaped.
     #[error("a control character must be written as an escape")]
     RawControl,
-    /// An escape is unknown, or is half of a surrogate pair.
+    /// An escape in a JSON string is unknown, or is half of a surrogate pair.
     #[error("this is not a valid JSON escape, or is half of a surrogate pair")]
     BadEscape,
-    /// An object has this member name twice.
+    /// A JSON object has this member name twice.
     #[error("the name {} occurs twice in one object; readers would disagree on its value", shown(.0))]
     Duplicate(String),
-    /// An integer is beyond 2^53, so other readers would change it.
+    /// A JSON integer is beyond 2^53, so parsers that read numbers as doubles could round it.
     #[error("this integer is beyond 2^53 and would change in other readers; send it as a string")]
     IntegerTooLarge,
     /// A number overflows a double.
@@ -85,7 +85,7 @@ pub enum Problem {
     /// Arrays and objects are nested too deeply.
     #[error("arrays and objects are nested deeper than {MAX_DEPTH}")]
     TooDeep,
-    /// The text has too many values.
+    /// The JSON text has more values than `MAX_VALUES`, which bounds the parser's memory.
     #[error("more than {MAX_VALUES} values in one text")]
     TooManyValues,
 }
@@ -459,7 +459,8 @@ fn significant(number: &str) -> (String, i64) {
     (digits[begin..].trim_end_matches('0').to_owned(), exponent + whole.len() as i64 - 1 - begin as i64)
 }
 
-/// How many bytes come before the first quote, backslash or control character.
+/// The length of the prefix that a JSON string holds without escapes: the bytes before the first quote, backslash or
+/// control character.
 fn plain_prefix(bytes: &[u8]) -> usize {
     let is_plain = |byte: &u8| (*byte >= b' ') & (*byte != b'"') & (*byte != b'\\');
     // The `fold` has no early exit, so the compiler can check all 16 bytes of a chunk at once.

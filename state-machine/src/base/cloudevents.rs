@@ -48,22 +48,22 @@ pub enum EventError {
     /// The event is a JSON value of this type, and not an object.
     #[error("an event must be a JSON object, not {0}")]
     NotAnObject(&'static str),
-    /// This required field is absent.
+    /// The event lacks the named field, which is required.
     #[error("{0:?} is missing")]
     Missing(&'static str),
-    /// A field has the wrong JSON type.
+    /// A field of the event has the wrong JSON type.
     #[error("{} must be {expected}, not {found}", shown(name))]
     WrongType { name: String, expected: &'static str, found: &'static str },
-    /// The plain JSON form has no field of this name.
+    /// The event has a field that Tercet's plain JSON form of events does not define.
     #[error("{} is not a field of an event; remove it, or send it inside the payload", shown(.0))]
     UnknownField(String),
-    /// The `specversion` is not 1.0.
+    /// The CloudEvent's `specversion` is not 1.0.
     #[error("specversion {} is not supported; send CloudEvents \"1.0\"", shown(.0))]
     SpecVersion(String),
     /// The event has both of two fields that exclude each other.
     #[error("{0:?} and {1:?} are mutually exclusive; send only one of them")]
     Both(&'static str, &'static str),
-    /// This field is not padded base64 in the standard alphabet.
+    /// The named field of the event is not padded base64 in the standard alphabet.
     #[error("{0:?} is not base64 (standard alphabet, with padding)")]
     NotBase64(&'static str),
     /// The payload is a JSON value other than a string, but the content type is not JSON.
@@ -75,10 +75,10 @@ pub enum EventError {
     /// The content type is malformed, or declares JSON in a charset other than UTF-8.
     #[error("content type {} is not \"type/subtype\", or declares a charset other than UTF-8 for JSON", shown(.0))]
     ContentType(String),
-    /// The `ce-` header of this attribute is malformed, repeated or not allowed.
+    /// The `ce-` HTTP header of the named CloudEvents attribute is malformed, repeated or not allowed.
     #[error("header ce-{0} is not valid: send printable ASCII with percent-encoded UTF-8, once")]
     Header(String),
-    /// The signature's JSON is not that of a tenant signature.
+    /// The JSON that was sent as the event's signature does not have the form of a tenant's signature.
     #[error("the signature is not a tenant signature: {0}")]
     Signature(String),
 }
@@ -90,7 +90,7 @@ enum Payload<'a> {
     Bytes(Vec<u8>),
 }
 
-// ---- structured CloudEvents ----
+// ---- CloudEvents in structured mode: attributes and payload in one JSON object ----
 
 /// Parses a CloudEvent in structured mode (`application/cloudevents+json`).
 pub fn from_structured(tenant: &TenantId, bytes: &[u8]) -> Result<Content, EventError> {
@@ -104,7 +104,7 @@ pub fn from_structured_json(tenant: &TenantId, event: Json<'_>) -> Result<Conten
     for (name, value) in members(event)? {
         match (name.as_ref(), value) {
             ("data", value) => data = Some(value),
-            // A null attribute counts as absent, and so does a null `data_base64`. Null `data` is a payload.
+            // In a CloudEvent, a null attribute or a null `data_base64` counts as absent, but null `data` is a payload.
             (_, Json::Null) => {}
             ("data_base64", value) => base64 = Some(decode_base64("data_base64", value)?),
             (_, Json::String(text)) => attributes.add(&name, text.into_owned()),
@@ -148,7 +148,7 @@ pub fn to_structured(content: &Content) -> Option<Vec<u8>> {
     Some(Json::object(event).canonical())
 }
 
-// ---- binary CloudEvents ----
+// ---- CloudEvents in binary mode: attributes in HTTP headers, payload in the request body ----
 
 /// Parses a CloudEvent in binary mode, from the `ce-` HTTP headers without their prefix, the `Content-Type`, and the
 /// request body.
@@ -216,7 +216,7 @@ pub fn to_header(value: &str) -> String {
     out
 }
 
-// ---- plain form ----
+// ---- events in Tercet's plain JSON form, which is not CloudEvents ----
 
 /// Parses an event in Tercet's plain JSON form, which is not CloudEvents, and the tenant signature that it may contain.
 pub fn from_plain(tenant: &TenantId, bytes: &[u8]) -> Result<(Content, Option<TenantSignature>), EventError> {
@@ -278,7 +278,8 @@ pub fn to_plain(content: &Content, signature: Option<&TenantSignature>) -> Optio
 /// Parses a tenant's signature on an event from a JSON value.
 pub fn signature_from_json(value: &Json<'_>) -> Result<TenantSignature, EventError> {
     serde_json::from_slice(&value.canonical()).map_err(|error| {
-        // Drop serde's line and column: they refer to the canonical form, which the sender never saw.
+        // Drop the line and column from serde's error: they refer to the signature's canonical JSON, which the sender
+        // never saw.
         let text = error.to_string();
         EventError::Signature(text.split(" at line ").next().unwrap_or_default().to_owned())
     })
@@ -301,14 +302,15 @@ fn key_from_json(value: Json<'_>) -> Result<EventKey, EventError> {
     Ok(EventKey::new(source.unwrap_or_default(), id.ok_or(EventError::Missing("id"))?)?)
 }
 
-// ---- shared by all forms ----
+// ---- parsing shared by CloudEvents and Tercet's plain JSON form ----
 
 /// The CloudEvents attributes collected so far while an event is parsed.
 #[derive(Default)]
 struct Attributes {
     content_type: Option<String>,
     others: BTreeMap<String, String>,
-    /// The header values before percent-decoding, which URI validation needs.
+    /// The values of the `ce-` HTTP headers before percent-decoding. Attributes that are URIs are validated in this
+    /// form.
     written: BTreeMap<String, String>,
 }
 

@@ -11,7 +11,8 @@ use std::marker::PhantomData;
 /// `table.rs`).
 pub(crate) const VERSION: u8 = 4;
 
-/// The largest value that is decoded, in bytes. It bounds what a corrupt length can allocate.
+/// The maximum size in bytes of a value that the binary codec decodes. It bounds the memory that a corrupt length field
+/// can allocate.
 pub const MAX_BYTES: usize = 64 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,13 +30,13 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Encodes a value behind the version byte. It reuses a thread-local buffer and copies the result, because growing a
-/// new buffer for each value costs about 5 % of a busy node's time.
+/// Encodes a value in binary, after a first byte with the encoding version. It reuses a thread-local buffer and copies
+/// the result, because growing a new buffer for each value costs about 5 % of a busy node's time.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     encode_as(VERSION, value)
 }
 
-/// Encodes a value with `format` as its first byte, in place of the default version.
+/// Encodes a value in binary, with `format` as its first byte in place of the default encoding version.
 pub(crate) fn encode_as<T: Serialize + ?Sized>(format: u8, value: &T) -> Vec<u8> {
     let mut buffer = BUFFER.take();
     buffer.clear();

@@ -16,9 +16,10 @@ pub const MAX_BATCH: u64 = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TenantSignature {
-    /// A signature of one content hash.
+    /// A tenant's signature of the content hash of a single event.
     Single { key: PublicKey, signature: Signature },
-    /// A signature of a Merkle root over `size` contents. `path` proves that this content is at `index`.
+    /// A tenant's signature of the Merkle root over a batch of `size` event contents. `path` proves that this event's
+    /// content is at `index` in the batch.
     Batch { key: PublicKey, signature: Signature, index: u64, size: u64, path: Vec<Hash> },
 }
 
@@ -33,12 +34,13 @@ pub fn batch_message(fed: &FedId, size: u64, root: &Hash) -> Vec<u8> {
 }
 
 impl TenantSignature {
-    /// Signs one content hash. The signature is valid only in this federation.
+    /// Signs one event's content hash with a tenant's key. The signature is valid only in the given cluster.
     pub fn sign(fed: &FedId, content: &Hash, key: &SigningKey) -> Self {
         Self::Single { key: key.public(), signature: key.sign(&single_message(fed, content)) }
     }
 
-    /// Expands a batch's signature into one `TenantSignature` per content, each with its inclusion path.
+    /// Expands a tenant's signature of a batch into one `TenantSignature` per event, each with its Merkle inclusion
+    /// path.
     pub fn of_batch(contents: &[Hash], key: &PublicKey, signature: &Signature) -> impl Iterator<Item = Self> {
         let (mut frontier, mut tree) = (Frontier::default(), Tree::default());
         for content in contents {
@@ -53,7 +55,7 @@ impl TenantSignature {
         })
     }
 
-    /// The key that signed.
+    /// The public key with which the tenant signed the event.
     pub fn key(&self) -> &PublicKey {
         match self {
             Self::Single { key, .. } | Self::Batch { key, .. } => key,
@@ -73,7 +75,8 @@ impl TenantSignature {
         self.message_along(&mut Paths::default(), fed, content)
     }
 
-    /// Like `message`, but caches inner Merkle hashes in `paths`, which is faster for the items of a batch in order.
+    /// The bytes that the tenant must have signed for an event's content, as `message` returns them. Inner Merkle
+    /// hashes are cached in `paths`, which is faster when the events of a batch are checked in order.
     pub fn message_along(&self, paths: &mut Paths, fed: &FedId, content: &Hash) -> Option<Vec<u8>> {
         match self {
             Self::Single { .. } => Some(single_message(fed, content)),
@@ -87,7 +90,7 @@ impl TenantSignature {
         }
     }
 
-    /// Verifies the signature for this content hash. The caller must check that the key is the tenant's.
+    /// Verifies a tenant's signature on an event's content hash. The caller must check that the key is the tenant's.
     pub fn verify(&self, fed: &FedId, content: &Hash) -> Result<(), SignatureError> {
         let message = self.message(fed, content).ok_or(SignatureError::BadSignature)?;
         self.key().verify(&message, self.signature())

@@ -11,15 +11,15 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use std::cell::RefCell;
 
-/// The largest payload, in bytes.
+/// The maximum size of an event's payload, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 /// The maximum number of an event's CloudEvents attributes other than id and source.
 pub const MAX_ATTRIBUTES: usize = 32;
-/// The longest name of an attribute, in bytes.
+/// The maximum length of the name of an event's attribute, in bytes.
 pub const MAX_ATTRIBUTE_NAME_BYTES: usize = 64;
-/// The longest value of an attribute, in bytes.
+/// The maximum length of the value of an event's attribute, in bytes.
 pub const MAX_ATTRIBUTE_BYTES: usize = 1024;
-/// The longest name of a region, in bytes.
+/// The maximum length of the region name in an event's envelope, in bytes.
 pub const MAX_REGION_BYTES: usize = 1024;
 /// The maximum value of the logical clock in an event's envelope. Larger integers are not exact in JSON.
 pub const MAX_LOGICAL_CLOCK: u64 = 1 << 53;
@@ -52,7 +52,7 @@ pub struct Envelope {
     pub logical_clock: u64,
     /// The region of the cloud that first accepted the event, from that cloud's configuration.
     pub region: String,
-    /// The time of acceptance, by the origin cloud's wall clock. No tenant signs it.
+    /// The time at which a cloud first accepted the event, by that cloud's wall clock. No tenant signs it.
     pub created_at: WallMillis,
 }
 
@@ -67,7 +67,7 @@ pub enum ContentError {
     /// The event has this many attributes, which exceeds the limit.
     #[error("the event has {0} attributes, at most {MAX_ATTRIBUTES} are allowed; move some into the payload")]
     TooManyAttributes(usize),
-    /// This attribute has an invalid name, is out of order, or has too long a value.
+    /// The event's named attribute has an invalid name, is not sorted by name, or has too long a value.
     #[error(
         "attribute {} is not valid: names are 1 to 64 characters of a-z and 0-9, unique and sorted, and values are \
          at most 1024 bytes",
@@ -77,7 +77,7 @@ pub enum ContentError {
     /// The content type exceeds `MAX_ATTRIBUTE_BYTES`.
     #[error("the content type is longer than {MAX_ATTRIBUTE_BYTES} bytes")]
     ContentTypeTooLong,
-    /// `supersedes` is the event's own key.
+    /// The event names itself as the earlier event that it supersedes.
     #[error("an event cannot supersede itself; submit the new event under a new id")]
     SupersedesItself,
 }
@@ -116,8 +116,8 @@ impl Content {
         Ok(())
     }
 
-    /// A copy of the content with its `time` attribute normalised. Returns `None` if it has no valid time, or if the
-    /// time is already normalised.
+    /// A copy of an event's content with its `time` attribute normalised. Returns `None` if the event has no valid
+    /// time, or if the time is already normalised.
     pub fn settled(&self) -> Option<Self> {
         let at = self.attributes.iter().position(|(name, _)| name == "time")?;
         let time = settled_time(&self.attributes[at].1).filter(|time| *time != self.attributes[at].1)?;
@@ -180,18 +180,18 @@ impl TenantSecret {
         self.salt(Writer::new("k").key(key))
     }
 
-    /// The salt that hides a content hash in a vote.
+    /// The salt that hides an event's content hash in a cloud's vote.
     pub fn content_salt(&self, content: &Hash) -> Hash {
         self.salt(Writer::new("c").raw(&content.0))
     }
 
-    /// The salt that hides an envelope hash in a vote.
+    /// The salt that hides the hash of an event's envelope in a cloud's vote.
     pub fn envelope_salt(&self, envelope: &Hash) -> Hash {
         self.salt(Writer::new("e").raw(&envelope.0))
     }
 
-    /// Computes HMAC-SHA-256 under this secret. Half of the work depends only on the key, so each thread caches that
-    /// state for the most recent key.
+    /// Derives a salt as the HMAC-SHA-256 of `message`, keyed by the tenant's secret. Half of the work depends only on
+    /// the secret, so each thread caches that state for the most recent secret.
     fn salt(&self, message: Writer) -> Hash {
         thread_local!(static KEYED: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) });
         let mac = KEYED.with_borrow_mut(|keyed| {

@@ -7,12 +7,12 @@ use crate::base::content::Content;
 use crate::base::ids::{EventKey, Hash, TenantId};
 use crate::base::wire::{Writer, domain};
 
-/// The event source of every operator's decision between conflicting contents of an event.
+/// The `source` of every event that records an operator's choice between conflicting contents of another event.
 pub const SOURCE: &str = "tercet:decision";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The key of the event that the decision is about.
+    /// The key of the event with conflicting contents, between which the operator chose.
     pub of: EventKey,
     /// The hash of the content that the operator chose among the event's conflicting contents.
     pub content: Hash,
@@ -27,7 +27,8 @@ impl Decision {
         EventKey::new(SOURCE, name.to_string()).expect("a hash is an id")
     }
 
-    /// Builds the event that records this decision, for the tenant to sign and submit.
+    /// Builds the event that records an operator's choice between conflicting contents, for the tenant to sign and
+    /// submit.
     pub fn content(&self, tenant: &TenantId) -> Content {
         let text = |text: String| Json::String(text.into());
         let payload = [("content".into(), text(self.content.to_string())), ("why".into(), text(self.why.clone()))];

@@ -54,9 +54,10 @@ pub struct Needs {
     pub cloud: Option<CloudId>,
     /// The other clouds that the object refers to.
     pub other_clouds: Vec<CloudId>,
-    /// The hashes of the secrets that the object refers to.
+    /// The hashes of the secret values that the object's spec refers to.
     pub secrets: Vec<Hash>,
-    /// The tenants, which must also be listed in `objects`, in which the clouds write events on behalf of this object.
+    /// The tenants in which the clouds record events on behalf of this object, such as a role's holders. Each must also
+    /// be listed among the object's dependencies, in `objects`.
     pub ledgers: Vec<TenantId>,
     /// The principals that may change the object.
     pub writers: Writers,
@@ -83,12 +84,12 @@ pub enum Writers {
     Clouds,
 }
 
-/// The author, time and reason of the change that declared an object, for a domain that keeps a history.
+/// The author, time and reason of the change that declared an object, for modules that keep a history of their objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Declarer {
     /// The author's account, or `None` if root keys signed the change.
     pub account: Option<String>,
-    /// The time of the register link that executed the change.
+    /// The time of the register block that executed the change.
     pub at: WallMillis,
     /// The reason for the change, or empty if none was given.
     pub why: String,
@@ -105,12 +106,12 @@ pub(crate) struct Edit<'a, T> {
     pub after: Option<T>,
 }
 
-/// A view of all objects as they would be after the change that is being checked.
+/// A view of all objects as they would be after the register change that is being validated.
 pub(crate) trait Objects {
     /// The spec of one object.
     fn get(&self, id: &ObjectId) -> Result<Option<Vec<u8>>, Broken>;
 
-    /// Whether an object existed before the change.
+    /// Whether an object existed before the register change that is being validated.
     fn existed(&self, id: &ObjectId) -> Result<bool, Broken> {
         Ok(self.get(id)?.is_some())
     }
@@ -125,17 +126,19 @@ pub(crate) trait Objects {
     /// The spec of an earlier version of an object.
     fn version(&self, id: &ObjectId, number: u64) -> Result<Option<Vec<u8>>, Broken>;
 
-    /// The key-value store as it was before the change, for a check that needs an object's history.
+    /// The state machine's key-value store as it was before the register change that is being validated, for a check
+    /// that needs an object's history.
     fn stored(&self) -> &dyn Records;
 
     /// The version of the register's rules under which the change is executed. A check that later rules introduced must
     /// not run, or replaying a stored change could give another result.
     fn rules(&self) -> u32;
 
-    /// The time of the change's link. It is the same on every cloud, and never goes backwards.
+    /// The time of the register block that contains the change. It is the same on every cloud, and never goes
+    /// backwards.
     fn time(&self) -> WallMillis;
 
-    /// Whether the change is a motion, which the clouds propose, and not a change by an account.
+    /// Whether the change being validated is a proposal by the clouds' controllers, and not a change by an account.
     fn is_motion(&self) -> bool;
 }
 
@@ -145,8 +148,8 @@ pub(crate) trait Declared: DeserializeOwned {
     /// The version of the register's rules that introduced this kind.
     const SINCE: u32 = 1;
 
-    /// The minimum rules version for this encoded spec. A field that is newer than its kind needs the later rules even
-    /// if it is empty, because older programs refuse the unknown field.
+    /// The minimum version of the register rules that this JSON spec needs. A field that was added after its object
+    /// kind needs the later rules even if it is empty, because older programs refuse the unknown field.
     fn since(_spec: &[u8]) -> u32 {
         0
     }
@@ -159,8 +162,8 @@ pub(crate) trait Declared: DeserializeOwned {
         false
     }
 
-    /// Validates an update, or a deletion if the argument is `None`. It refuses to change an immutable field or to
-    /// delete a permanent object.
+    /// Validates an update of an object to the given spec, or its deletion if the argument is `None`. It refuses to
+    /// change an immutable field or to delete a permanent object.
     fn may_become(&self, _: Option<&Self>) -> Result<(), String> {
         Ok(())
     }
@@ -171,7 +174,7 @@ pub(crate) trait Declared: DeserializeOwned {
     }
 
     /// Checks all objects of this kind that one change puts or deletes. The check runs only from register rules 5 on,
-    /// so older links execute as they did, and a stored object that the check would refuse can still be corrected or
+    /// so older blocks execute as they did, and a stored object that the check would refuse can still be corrected or
     /// deleted.
     fn validate(_: &[Edit<'_, Self>], _: &dyn Objects) -> Answer {
         Ok(())
@@ -184,25 +187,28 @@ pub(crate) trait Declared: DeserializeOwned {
     }
 }
 
-/// An object kind whose objects a domain copies into its own tables, by a command.
+/// An object kind whose objects are also copied, by a command, from the register into the tables of the module that
+/// implements the kind.
 pub(crate) trait Materialized: Declared {
     type Command;
 
-    /// Returns the command that applies a validated object to the domain's tables, given the secrets that the object
-    /// names.
+    /// Returns the command that copies a validated object into the tables of the module that implements its kind, given
+    /// the secrets that the object names.
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command;
 
-    /// Like `put`, but also passes the change's author, for a domain that records it.
+    /// Like `put`, returns the command that copies an object into its module's tables, but is also given the author of
+    /// the change, for a module that records it.
     fn put_by(self, id: &ObjectId, secrets: &[[u8; 32]], _: &Declarer) -> Self::Command {
         self.put(id, secrets)
     }
 
-    /// Returns the command that removes a deleted object from the domain's tables, or `None` if none is needed.
+    /// Returns the command that removes a deleted object from the tables of the module that implements its kind, or
+    /// `None` if no command is needed.
     fn remove(id: &ObjectId) -> Option<Self::Command>;
 }
 
-/// Returns 0 if `Older`, the spec type of older programs, can parse the spec. Otherwise returns the rules version
-/// `since`.
+/// The version of the register rules that a spec needs: 0 if `Older`, the spec type of older programs, can parse the
+/// spec, and otherwise `since`.
 pub(crate) fn since_unless<Older: DeserializeOwned>(spec: &[u8], since: u32) -> u32 {
     if serde_json::from_slice::<Older>(spec).is_ok() { 0 } else { since }
 }
@@ -213,7 +219,7 @@ pub(crate) fn has_any_field(spec: &[u8], fields: &[&str]) -> bool {
     members.is_ok_and(|members| fields.iter().any(|field| members.contains_key(*field)))
 }
 
-/// Checks that the only object of a kind has the required name. Such an object has no dependencies.
+/// Checks the name of an object whose kind allows only one object, with a fixed name. It has no dependencies.
 pub(crate) fn singleton(id: &ObjectId, name: &str) -> Result<Needs, String> {
     match id.name == name {
         true => Ok(Needs::default()),

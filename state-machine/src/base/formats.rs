@@ -1,7 +1,7 @@
 //! Macros for the formatting and string conversions that many small types implement in the same way.
 
-/// Implements `Display` or `Debug` by writing `as_str`. With `pad` the text obeys a width such as `{:8}`, and with
-/// `write_str` it does not.
+/// Implements `Display` or `Debug` for a type by writing the result of its `as_str`. If the macro is given `pad`, the
+/// text obeys a width such as `{:8}`; if it is given `write_str`, it does not.
 macro_rules! format_as_str {
     ($format:ident for $name:ty, $write:ident) => {
         impl std::fmt::$format for $name {

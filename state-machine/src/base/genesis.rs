@@ -15,9 +15,9 @@ pub const CLOUDS: usize = 3;
 pub struct Voter {
     /// The cloud's name.
     pub cloud: CloudId,
-    /// The weight of the cloud's vote. It is at least 1, and below the quorum.
+    /// The weight of the cloud's vote. It is at least 1, and below the total weight that a quorum needs.
     pub weight: u32,
-    /// The key that signs the cloud's epochs, signer sets and member lists.
+    /// The cloud's public root key, which verifies its epoch certificates, signer sets and lists of member nodes.
     pub root_key: PublicKey,
 }
 
@@ -29,7 +29,7 @@ pub struct Genesis {
     pub voters: Vec<Voter>,
     /// The total weight of votes that an event's content needs to become FINAL.
     pub quorum: u32,
-    /// 32 random bytes, so that two federations never share an ID.
+    /// 32 random bytes in the genesis, so that two clusters never share an id, which is the hash of the genesis.
     #[serde(with = "hex::serde")]
     pub nonce: [u8; 32],
 }
@@ -40,7 +40,7 @@ pub struct Genesis {
 pub struct CloudSet(u8);
 
 impl CloudSet {
-    /// This set, plus the cloud at index `at` of the genesis.
+    /// This set of clouds, plus the cloud at index `at` of the genesis.
     #[must_use]
     pub fn with(self, at: usize) -> Self {
         Self(self.0 | 1 << at)
@@ -99,23 +99,24 @@ pub enum GenesisError {
     /// This cloud has weight 0.
     #[error("cloud {0} has weight 0; give every cloud a weight of at least 1")]
     ZeroWeight(CloudId),
-    /// The quorum is at most half of the total weight, so two contents could both reach it.
+    /// The quorum is at most half of the clouds' total voting weight, so two conflicting contents of an event could
+    /// both reach it.
     #[error(
         "ambiguous weights: the quorum {quorum} is not more than half of the total weight {total}; two contents could both reach it"
     )]
     NoMajority { quorum: u32, total: u64 },
-    /// The quorum exceeds the total weight.
+    /// The quorum exceeds the total voting weight of all clouds, so it could never be reached.
     #[error("the quorum {quorum} is more than the total weight {total}; nothing could ever be FINAL")]
     Unreachable { quorum: u32, total: u64 },
-    /// One cloud's weight alone reaches the quorum.
+    /// One cloud's voting weight alone reaches the quorum, so that cloud could decide by itself.
     #[error("cloud {cloud} has weight {weight}, which alone reaches the quorum {quorum}; no cloud may decide alone")]
     Dictator { cloud: CloudId, weight: u32, quorum: u32 },
 }
 
 impl Genesis {
-    /// Enforces PROTOCOL.md section 2, for quorum Q and total weight W. Without 2Q > W, two disjoint quorums could
-    /// finalize different contents. Without Q <= W, nothing could become FINAL. Every weight must be below Q, or one
-    /// cloud could decide alone.
+    /// Validates the genesis (PROTOCOL.md section 2), with quorum Q and total voting weight W. Without 2Q > W, two
+    /// disjoint quorums could finalize different contents of an event. Without Q <= W, nothing could become FINAL.
+    /// Every cloud's weight must be below Q, or one cloud could decide alone.
     pub fn check(&self) -> Result<(), GenesisError> {
         if self.voters.len() != CLOUDS {
             return Err(GenesisError::NotThree(self.voters.len()));
@@ -205,7 +206,7 @@ impl Genesis {
         self.total_weight() + self.weight(cloud) < 2 * u64::from(self.quorum)
     }
 
-    /// The encoding from which the federation's id is computed.
+    /// The binary encoding of the genesis, whose hash is the cluster's id.
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::GENESIS).raw(&self.nonce).u32(self.quorum);
         out.list(&self.voters, |out, it| out.lp(it.cloud.as_bytes()).u32(it.weight).raw(&it.root_key.to_bytes()))

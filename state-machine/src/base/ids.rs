@@ -14,12 +14,13 @@ pub struct InvalidId {
     pub what: &'static str,
     /// The rejected text, shortened if it is long.
     pub value: String,
-    /// Advice that describes the valid form.
+    /// Advice for the error message, which describes the form of a valid identifier.
     pub rule: &'static str,
 }
 
 impl InvalidId {
-    /// Keeps only the first 80 characters of the rejected text, because it may be of any length.
+    /// Builds the error for an invalid identifier. It keeps only the first 80 characters of the rejected text, which
+    /// may be of any length.
     pub(crate) fn new(what: &'static str, text: &str, rule: &'static str) -> Self {
         Self { what, value: text.chars().take(80).collect(), rule }
     }
@@ -33,7 +34,7 @@ pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Orderin
     one.as_chunks().0.iter().map(word).cmp(other.as_chunks().0.iter().map(word))
 }
 
-/// Defines a validated type for a human-chosen name. A domain writes `name_id!(/** Its doc. */ QueueId, "queue", 64)`.
+/// Defines a validated type for a human-chosen name, as in `name_id!(/** Its doc. */ QueueId, "queue", 64)`.
 macro_rules! name_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
         $(#[$doc])*
@@ -143,11 +144,11 @@ impl TenantId {
 }
 
 name_id!(
-    /// The name of a lease within its tenant. A lease has at most one holder at a time.
+    /// The name of a role within its tenant. A role has at most one holder at a time.
     LeaseId, "lease", 64
 );
 name_id!(
-    /// The name of a lease's holder or candidate: an agent, a process or a person.
+    /// The name of a role's holder or candidate: an agent, a process or a person.
     HolderId, "holder", 64
 );
 
@@ -167,16 +168,17 @@ struct RawKey {
 }
 
 impl EventKey {
-    /// The longest id and the longest source, in bytes each.
+    /// The maximum length in bytes of an event's id, and also of its source.
     pub const MAX_BYTES: usize = 256;
 
     /// Validates an event's source and id. The source may be empty.
     pub fn new(source: impl Into<String>, id: impl Into<String>) -> Result<Self, InvalidId> {
         let (source, id) = (source.into(), id.into());
-        // The `fold` has no early exit, so the compiler can check many bytes at once.
+        // This test for printable ASCII uses `fold`, which has no early exit, so the compiler can check many bytes at
+        // once.
         let is_plain = |s: &str| s.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
         let printable = |s: &str| s.len() <= Self::MAX_BYTES && (is_plain(s) || !s.chars().any(char::is_control));
-        // The ids `.` and `..` are refused because a URL path cannot name them (PROTOCOL.md section 1).
+        // The event ids `.` and `..` are refused because a URL path cannot name them (PROTOCOL.md section 1).
         if id.is_empty() || !printable(&id) || [".", ".."].contains(&id.as_str()) {
             return Err(InvalidId {
                 what: "event id",
@@ -282,7 +284,8 @@ hash_id!(
     FedId, 32
 );
 hash_id!(
-    /// Names an epoch of a cloud's log: the first 16 bytes of the hash of its opening, which contains new keys.
+    /// Names an epoch of a cloud's log: the first 16 bytes of the hash of the epoch certificate, which contains new
+    /// keys.
     EpochId, 16
 );
 hash_id!(

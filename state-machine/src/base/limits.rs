@@ -4,7 +4,7 @@
 pub const MAX_TENANTS: usize = 10_000;
 /// The maximum number of public keys that may sign one tenant's events.
 pub const MAX_KEYS: usize = 16;
-/// The maximum number of leases (roles) of one tenant.
+/// The maximum number of roles of one tenant.
 pub const MAX_LEASES: usize = 1_000;
 /// The most agents of one tenant.
 pub const MAX_AGENTS: usize = 256;

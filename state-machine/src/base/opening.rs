@@ -11,27 +11,27 @@ use serde::{Deserialize, Serialize};
 /// The most nodes that a cloud may have.
 pub const MAX_NODES_PER_CLOUD: usize = 9;
 
-/// The maximum number of epochs of one cloud. A note names all epochs of both other clouds, so this limit bounds a
-/// note's size.
+/// The maximum number of epochs of one cloud. A checkpoint names all epochs of both other clouds, so this limit bounds
+/// a checkpoint's size.
 pub const MAX_EPOCHS: u32 = 60;
 
-/// The root-signed record that starts an epoch (PROTOCOL.md section 3). The epoch's id is a hash over its new keys, so
-/// an id cannot be reused.
+/// An epoch certificate (PROTOCOL.md section 3): the node keys with which a cloud starts an epoch, signed by its root
+/// key. The epoch's id is a hash over these new keys, so an id cannot be reused.
 ///
 /// The lists of keys that verifiers take also use this type for later signer sets; [`Opening::is_epoch`] tells the two
 /// apart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opening {
-    /// The cloud for which these nodes sign.
+    /// The cloud for which the nodes in this epoch certificate sign.
     pub cloud: CloudId,
     /// The epoch's number: 0 for a cloud's first epoch, then one more for each renewal.
     pub number: u32,
-    /// Keys of the nodes that sign notes in this epoch, sorted by node id.
+    /// The public keys of the nodes that sign the cloud's checkpoints in this epoch, sorted by node id.
     pub keys: Vec<(NodeId, PublicKey)>,
-    /// The exact number of node signatures that a note must carry.
+    /// The exact number of node signatures that a checkpoint must carry.
     pub threshold: u32,
-    /// The signature of the other fields by the cloud's root key.
+    /// The signature of the epoch certificate's other fields by the cloud's root key.
     pub root_signature: Signature,
 }
 
@@ -41,22 +41,22 @@ pub enum OpeningError {
     /// The genesis does not list this cloud.
     #[error("cloud {0} is not a voter of this federation")]
     UnknownCloud(CloudId),
-    /// There are no nodes or too many, they are not sorted, or two share a key.
+    /// The signer set has no nodes or too many, its nodes are not sorted, or two of them share a key.
     #[error("an epoch has 1 to {MAX_NODES_PER_CLOUD} nodes with distinct keys, sorted by id")]
     BadKeys,
-    /// The threshold is not a majority of the nodes, or exceeds their number.
+    /// The number of signatures that the signer set requires is not a majority of its nodes, or exceeds their number.
     #[error("the threshold {threshold} is not a majority of {nodes} nodes, or more than all of them")]
     BadThreshold { threshold: u32, nodes: usize },
-    /// The epoch's number or the signer set's serial exceeds its limit.
+    /// The epoch's number, or the signer set's serial number within its epoch, exceeds its limit.
     #[error("a cloud has at most {MAX_EPOCHS} epochs; this would be number {0}, counting from 0")]
     TooMany(u32),
-    /// This cloud's root key did not sign the record.
+    /// The named cloud's root key did not sign the epoch certificate or signer set.
     #[error("the epoch is not signed by the root key of cloud {0}")]
     BadSignature(CloudId),
 }
 
 impl Opening {
-    /// The bytes of the opening that the root key signs. The epoch's id is derived from their hash.
+    /// The bytes of the epoch certificate that the root key signs. The epoch's id is derived from their hash.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
         let start =
             |domain| Writer::new(domain).raw(&fed.0).lp(self.cloud.as_str().as_bytes()).u32(self.epoch_number());
@@ -66,7 +66,7 @@ impl Opening {
             .finish()
     }
 
-    /// The epoch's id: the first 16 bytes of the SHA-256 of its encoding.
+    /// The epoch's id: the first 16 bytes of the SHA-256 of the encoded epoch certificate.
     pub fn id(&self, fed: &FedId) -> EpochId {
         let hash = crate::base::wire::sha256(&self.bytes(fed));
         EpochId(hash.0[..16].try_into().expect("16 of 32 bytes"))
@@ -77,7 +77,8 @@ impl Opening {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
     }
 
-    /// Checks the limits, the list of keys and the signature of the cloud's root key.
+    /// Validates an epoch certificate or signer set: its epoch and serial numbers, its node keys, the number of
+    /// signatures that it requires, and the signature of the cloud's root key.
     pub fn check(&self, genesis: &Genesis) -> Result<(), OpeningError> {
         let voter = genesis.voter(&self.cloud).ok_or_else(|| OpeningError::UnknownCloud(self.cloud.clone()))?;
         if self.epoch_number() >= MAX_EPOCHS || self.serial() > MAX_SIGNER_SETS {
@@ -92,8 +93,8 @@ impl Opening {
             return Err(OpeningError::BadKeys);
         }
         let threshold = self.threshold;
-        // The number of signatures that a note needs must be a majority of the nodes (PROTOCOL.md section 3), or two
-        // disjoint groups of nodes could sign conflicting notes for the cloud.
+        // The number of signatures that a checkpoint needs must be a majority of the nodes (PROTOCOL.md section 3), or
+        // two disjoint groups of nodes could sign conflicting checkpoints for the cloud.
         if 2 * threshold as usize <= nodes || threshold as usize > nodes {
             return Err(OpeningError::BadThreshold { threshold, nodes });
         }
@@ -102,16 +103,16 @@ impl Opening {
     }
 }
 
-/// A cloud's signed promise about an old epoch of another cloud: it holds that epoch's log at this size and root, and
-/// accepts no leaves beyond the point from which the next epoch continues. The promise is a `closed` line in the
-/// promising cloud's note (PROTOCOL.md section 9).
+/// A closing: a cloud's signed promise about an old epoch of another cloud. It holds that epoch's log at this size and
+/// root, and accepts no leaves beyond the point from which the next epoch continues. The promise is a `closed` line in
+/// the promising cloud's checkpoint (PROTOCOL.md section 9).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closing {
-    /// The cloud whose log is closed.
+    /// The cloud whose old log the closing is about.
     pub cloud: CloudId,
-    /// The epoch that names the closed log.
+    /// The id of the old epoch whose log the closing is about.
     pub epoch: EpochId,
-    /// The number of leaves that the promising cloud holds.
+    /// The number of leaves of the closed log that the cloud which signs the closing holds.
     pub size: u64,
     /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,

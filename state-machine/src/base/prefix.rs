@@ -8,11 +8,11 @@
 #[repr(u8)]
 pub(crate) enum Prefix {
     // Events
-    /// Event records, by tag.
+    /// The table of each event's stored state, keyed by the event's tag.
     Events = b'e',
-    /// Event bodies, by position.
+    /// The table of event bodies, keyed by position: each new body sorts after all earlier ones.
     Bodies = b'b',
-    /// Each tenant's events in order.
+    /// The table that lists each tenant's events in order.
     EventLists = b's',
     Tenants = b't',
 
@@ -20,28 +20,30 @@ pub(crate) enum Prefix {
     Leaves = b'l',
     MerkleNodes = b'n',
     Evidence = b'v',
-    /// Votes that a convicted cloud showed to other clouds.
+    /// The table of proven votes that a convicted cloud showed to others, on a fork of its log that is not mirrored
+    /// here.
     ShownVotes = b'w',
-    /// The state that is kept in memory, and the latest replies.
+    /// The row that saves the event ledger's in-memory state, and the cached replies to the latest commands.
     InMemory = b'h',
 
     // Register
     Objects = b'o',
     ObjectVersions = b'p',
-    /// Outcomes of changes.
+    /// The table of the outcome of each executed or refused register change, by change id.
     Outcomes = b'c',
     Links = b'r',
     /// For each object, the objects that refer to it.
     References = b'd',
-    /// Undo records of unsealed links.
+    /// The table of undo records, with which register blocks that are not yet sealed can be rolled back.
     Undo = b'z',
     RegisterProgress = b'g',
-    /// Motions, by operation.
+    /// The table of the clouds' proposals, indexed by the hash of the proposed operation.
     Motions = b'M',
-    /// The rules versions adopted and executed.
+    /// The table of two versions of the register rules: the one that this cloud adopted, and the highest that it
+    /// executed.
     Rules = b'G',
     ObjectCounts = b'O',
-    /// The values that a change of secrets names.
+    /// The table of the event keys of the secret values that each register change names, by change id.
     SecretValues = b'S',
 
     // Accounts
@@ -52,12 +54,12 @@ pub(crate) enum Prefix {
     // Roles and agents
     Roles = b'k',
     RoleHistory = b'j',
-    /// Deleted roles with their last votes.
+    /// The table of deleted roles with their last votes, so that a re-created role never reuses a fencing token.
     DeletedRoles = b'q',
     RoleLedgers = b'i',
     Agents = b'a',
     Deployments = b'Y',
-    /// Counters of signed reports.
+    /// The table of the boot and sequence numbers of each agent's latest signed report, which prevent replays.
     ReportCounters = b'&',
     DeploymentSignatures = b'^',
 
@@ -66,26 +68,26 @@ pub(crate) enum Prefix {
     ProbeDays = b'D',
     RequestMinutes = b'T',
     RequestDays = b'U',
-    /// A service's first answer and its diversity over time.
+    /// The table of each service's history: when it first answered, and how its diversity score changed.
     ServiceHistory = b'C',
     ReplicaStatuses = b'R',
 
     // Queues
     Queues = b'Q',
-    /// Metadata of messages.
+    /// The table of the metadata of queue messages, without their payloads.
     Messages = b'H',
     Payloads = b'B',
     FinishedMessages = b'E',
     JournalPages = b'J',
     JournalPositions = b'I',
-    /// The last deleted page.
+    /// The row that identifies the last page that was trimmed from this cloud's journal of queue operations.
     JournalTrimmed = b'P',
     QueueClock = b'K',
 
     // Audit log
-    /// Entries and their Merkle tree.
+    /// The table of the audit log's entries and their Merkle tree.
     AuditEntries = b'L',
-    /// Positions by tag.
+    /// The table of each event's position in the audit log, by the event's tag.
     AuditPositions = b'X',
     CutTree = b'0',
     Cuts = b'1',
@@ -95,29 +97,31 @@ pub(crate) enum Prefix {
     // Metering
     Counters = b'f',
     MonthlyTotals = b'V',
-    /// Counters at earlier cuts.
+    /// The table of the values that usage counters had at earlier cuts of the audit log.
     EarlierCounters = b'%',
     MeteringProgress = b'F',
-    /// The roots of usage and of the invoice ledger, by cut.
+    /// The table of the Merkle roots of metered usage and of the invoice ledger, after each cut that changed them.
     BillingRoots = b'$',
     MalformedUsage = b'7',
 
     // Invoices
-    /// The months on each invoice.
+    /// The table that lists the months whose usage goes on each invoice.
     InvoicedMonths = b'6',
-    /// Each customer's unpriced usage and invoiced months.
+    /// The table of what each customer carries over to the next invoice, such as unpriced usage and the months
+    /// invoiced.
     CustomerAccounts = b'8',
-    /// Closed invoices and their costs.
+    /// The table of closed invoices with their costs, by month and customer.
     Invoices = b'W',
     InvoiceTree = b'Z',
-    /// Closed months and progress.
+    /// The row with the state of the invoice ledger: the closed months, and how far the closing of a month has got.
     InvoiceLedger = b'9',
 
     // Erasure
     ErasureMarkers = b'3',
     WaitingErasures = b'4',
     ErasureCounts = b'@',
-    /// When finished messages were first swept.
+    /// The table of the time at which the retention scan of a queue first saw each finished message, whose id it
+    /// deletes later.
     QueueSweeps = b'#',
 
     // Operations

@@ -29,7 +29,8 @@ pub const LEDGER: [u8; 3] = [Prefix::Leaves as u8, Prefix::MerkleNodes as u8, Pr
 /// The key prefix of event bodies. Each new body's key sorts after all earlier ones.
 pub const BODIES: u8 = Prefix::Bodies as u8;
 
-/// The key prefix of event records. The rest of the key is a tag (a hash), so these rows are never scanned in order.
+/// The key prefix of the rows with each event's stored state. The rest of the key is the event's tag (a hash), so these
+/// rows are never scanned in order.
 pub const EVENTS: u8 = Prefix::Events as u8;
 
 /// A fast hasher for tags and for keys that end with one. A Byzantine cloud could choose colliding tags, so all bytes
@@ -66,7 +67,8 @@ impl Hasher for TagHasher {
         }
     }
 
-    /// Ignores length prefixes, because all keys of a map have the same length.
+    /// The hasher ignores the length that precedes a key's bytes, because all keys of one hash map have the same
+    /// length.
     fn write_usize(&mut self, _: usize) {}
 }
 
@@ -86,7 +88,8 @@ pub trait Records {
 pub trait RecordsMut: Records {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>);
 
-    /// Deletes a row. The default writes a tombstone, which a node's store turns into a real deletion.
+    /// Deletes a row. The default implementation writes a tombstone (an empty value), which a node's store turns into a
+    /// real deletion.
     fn delete(&mut self, key: Vec<u8>) {
         self.put(key, Vec::new());
     }
@@ -99,7 +102,8 @@ pub trait RecordsMut: Records {
             let Some((last, _)) = rows.last() else { break };
             from = [last, &[0][..]].concat();
             for (key, value) in rows {
-                // Replicas differ in the tombstones that they still hold, so tombstones do not count as deleted rows.
+                // Count only live rows as deleted. Replicas differ in the tombstones (empty rows) that they still hold,
+                // and must all get the same count.
                 deleted += usize::from(!value.is_empty());
                 self.delete(key);
             }

@@ -9,7 +9,7 @@ use crate::base::records::Broken;
 use serde::{Deserialize, Serialize};
 
 /// The reason why a command was refused. Add variants only at the end, because nodes exchange them by index. A new
-/// domain needs no variant of its own; it uses [`Rejection::Refused`].
+/// feature needs no variant of its own; it uses [`Rejection::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// This cloud does not know the tenant.
@@ -18,7 +18,7 @@ pub enum Rejection {
     /// This cloud has no body of the event.
     #[error("event {key} of tenant {tenant} is unknown here; submit it first, or wait until this cloud has caught up")]
     UnknownEvent { tenant: TenantId, key: EventKey },
-    /// The event key already names another content, whose hash is `first`.
+    /// The event's key was already used for different content, whose hash is `first`.
     #[error(
         "id {key} was already used for different content, first seen with content hash {first}; submit the new \
          content under a new id"
@@ -42,19 +42,20 @@ pub enum Rejection {
     /// An event or a queue request is malformed. The text says why.
     #[error("{0}")]
     InvalidContent(String),
-    /// The command would change the tenant's secret or its `unsigned` flag.
+    /// The command would change the secret that salts a tenant's event hashes, or whether its events must be signed.
     #[error("a tenant's id, secret and unsigned flag cannot be changed; create another tenant")]
     TenantFixed(TenantId),
     /// The federation has reached its limit of tenants.
     #[error("a federation has at most {} tenants", MAX_TENANTS)]
     TooManyTenants,
-    /// A tenant has too many keys, none although it signs, or some although it is unsigned.
+    /// A tenant has too many signing keys, has none although its events must be signed, or has some although its events
+    /// are unsigned.
     #[error("a tenant has 1 to {} keys, or none if it is unsigned", MAX_KEYS)]
     BadTenantKeys,
     /// An epoch or a signer set is invalid or out of order. The text says why.
     #[error("the epoch was refused: {0}")]
     BadEpoch(String),
-    /// The evidence does not prove a fault. The text says why.
+    /// The submitted evidence does not prove that a cloud signed contradictory statements. The text says why.
     #[error("the evidence was refused: {0}")]
     BadEvidence(String),
     /// This cloud lost its state, and may not vote until its new epoch is open.
@@ -80,16 +81,16 @@ pub enum Rejection {
     /// A role's settings or a request about it are invalid. The text says why.
     #[error("{0}")]
     BadLease(String),
-    /// Another holder's lease has not expired at this cloud.
+    /// The role has another holder, whose lease has not expired at this cloud.
     #[error("{holder} holds role {lease} with token {token}; retry when its lease has expired")]
     LeaseHeld { lease: LeaseId, holder: HolderId, token: u64 },
-    /// The claim's fencing token is too low. A new tenure needs at least `least`.
+    /// The fencing token in a claim on a role is too low. A new tenure needs at least `least`.
     #[error("that fencing token of role {lease} is stale; a new tenure needs {least} or more")]
     StaleToken { lease: LeaseId, least: u64 },
-    /// The role is frozen, so no new tenure gets a vote.
+    /// An operator has frozen the role, so this cloud votes for no new holder.
     #[error("role {0} is frozen: it cannot get a new holder until an operator thaws it")]
     LeaseFrozen(LeaseId),
-    /// A grant fails verification. The text says why.
+    /// The grant of a role fails verification. The text says why.
     #[error("the grant was refused: {0}")]
     BadGrant(String),
     /// This cloud does not know the agent.
@@ -103,22 +104,24 @@ pub enum Rejection {
     /// An agent's settings or its report are invalid. The text says why.
     #[error("{0}")]
     BadAgent(String),
-    /// The report is not authenticated by this agent's key.
+    /// A report in this agent's name is not authenticated by the agent's key.
     #[error(
         "the report is not signed with the key of agent {0}; check whether its key file is outdated or belongs to \
          another agent"
     )]
     ForgedReport(HolderId),
-    /// The report is not newer than the latest accepted one, whose counters are given.
+    /// An agent's report is not newer than its latest accepted one, whose boot and sequence numbers are given.
     #[error("agent {agent} already reported up to boot {boot}, sequence {sequence}; a report is accepted only once")]
     ReplayedReport { agent: HolderId, boot: u64, sequence: u64 },
-    /// This agent is a witness, which cannot hold a role.
+    /// This agent is a witness: it only reports, and cannot hold a role.
     #[error("{0} is a witness: it only reports, and cannot hold a role")]
     Witness(HolderId),
-    /// This cloud may have forgotten a vote on the role, and waits `left_ms` more milliseconds.
+    /// This cloud may have lost its state and forgotten an earlier vote on the role, whose holder may still be acting.
+    /// It waits `left_ms` more milliseconds before it votes.
     #[error("this cloud may have forgotten a vote on role {lease}; retry in {left_ms} ms")]
     LeaseWaits { lease: LeaseId, left_ms: u64 },
-    /// This cloud does not vote on roles until another cloud has reported how much of its log it holds.
+    /// This cloud does not vote on roles until, after this node's start, another cloud has reported how much of this
+    /// cloud's log it mirrors.
     #[error(
         "this cloud does not vote on roles yet: since this node started, no other cloud has reported how much of \
          this cloud's log it holds; check the network links to the other clouds"

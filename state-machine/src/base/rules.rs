@@ -7,74 +7,83 @@
 //! To add a feature, append its constant, and raise [`RULES`] if a release already has that value. A released constant
 //! never changes. `register/rules.rs` decides when a cloud adopts a version.
 
-/// The highest rules version that this program knows.
+/// The highest version of the register rules that this program knows.
 pub const RULES: u32 = 9;
 
-/// Devices, tiers, services and placements.
+/// The version of the register rules that added devices, tiers, services and placements.
 pub const SERVICES_SINCE: u32 = 2;
 
-/// Motions, and the kinds that record the clouds' decisions: alerts, surveys, moves, credits and DNS traffic.
+/// The version of the register rules that added proposals, and the object kinds that record the clouds' decisions:
+/// alerts, surveys, moves, credits and DNS traffic.
 pub const MOTIONS_SINCE: u32 = 3;
 
-/// Queues and their homes. Programs of this version also read motions and service measurements from Raft.
+/// The version of the register rules that added queues and their homes. Programs of this version can also read
+/// proposals and service measurements from the Raft log.
 pub const QUEUES_SINCE: u32 = 4;
 
-/// Each change is checked by `Declared::validate`, and for credential ownership, delegated rights and limits.
+/// From this version of the register rules, each change is checked by `Declared::validate`, and for credential
+/// ownership, delegated rights and limits.
 pub const VALIDATED_SINCE: u32 = 5;
-/// `targets` on a `global-quorum` queue, and the command that upgrades the stored state of queues.
+/// The version of the register rules that added `targets` (the clouds that each deliver every message) to
+/// `global-quorum` queues, and the command that upgrades the stored state of queues.
 pub const QUORUM_TARGETS_SINCE: u32 = 5;
-/// Further subdivisions of countries.
+/// The version of the register rules that recognises more states and provinces in the locations of devices.
 pub const LATER_STATES_SINCE: u32 = 5;
 
-/// Rollouts, ports, resource limits, constraints of tiers, and the commands that store deployments, replica statuses
-/// and reported requests.
+/// The version of the register rules that added rollouts, ports, resource limits, constraints of tiers, and the
+/// commands that store deployments, replica statuses and reported requests.
 pub const ROLLOUTS_SINCE: u32 = 6;
-/// Secrets.
+/// The version of the register rules that added secrets.
 pub const SECRETS_SINCE: u32 = 6;
-/// Sets of objects.
+/// The version of the register rules that added the `set` kind: a list of the objects applied under one name.
 pub const SETS_SINCE: u32 = 6;
-/// Routing policies, weights, and grants of zones.
+/// The version of the register rules that added DNS routing policies, endpoint weights, and zones granted to tenants.
 pub const POLICIES_SINCE: u32 = 6;
-/// Trimming of the queues' journals.
+/// The version of the register rules from which a cloud may delete old pages of its journal of queue operations.
 pub const TRIMMING_SINCE: u32 = 6;
 
-/// The audit log, snapshots and anchors; billing and pricing.
+/// The version of the register rules that added the audit log, snapshots, anchors, billing and pricing.
 pub const AUDIT_SINCE: u32 = 7;
 
-/// Signer sets.
+/// The version of the register rules that introduced signer sets, which replace the node keys of an epoch.
 pub const SIGNER_SETS_SINCE: u32 = 8;
-/// Member lists and membership changes.
+/// The version of the register rules that added lists of a cloud's member nodes, and membership changes.
 pub const MEMBERS_SINCE: u32 = 8;
-/// Erasure and retention. Deleting a secret erases its values.
+/// The version of the register rules that added erasure and retention. From it on, deleting a secret erases its values.
 pub const ERASED_SINCE: u32 = 8;
-/// Backups. A renewed cloud writes no links until it has recovered its history.
+/// The version of the register rules that added backups. From it on, a renewed cloud writes no blocks until it has
+/// recovered its history.
 pub const RESTORED_SINCE: u32 = 8;
 
-/// Backup policies.
+/// The version of the register rules that added backup policies.
 pub const BACKUP_POLICIES_SINCE: u32 = 9;
-/// The `authentication` kind. An account may store a public key for each of its 64 tokens, and those keys do not count
-/// as tokens.
+/// The version of the register rules that added the `authentication` kind. From it on, an account may store a public
+/// key for each of its 64 tokens, and those keys do not count as tokens.
 pub const AUTHENTICATION_SINCE: u32 = 9;
-/// A non-administrator's free text (`why`, token names) is limited in size. Every account may change itself and changes
-/// are kept forever, so any account could otherwise fill the disks.
+/// From this version of the register rules, a non-administrator's free text (`why`, token names) is limited in size.
+/// Every account may change itself and changes are kept forever, so any account could otherwise fill the disks.
 pub const BOUNDED_SINCE: u32 = 9;
-/// A change expires if its secrets do not arrive in time.
+/// From this version of the register rules, a waiting change expires if the secret values that it names do not arrive
+/// in time.
 pub const EXPIRY_SINCE: u32 = 9;
-/// A tenant may not use another customer's tier.
+/// From this version of the register rules, a tenant may not use a tier that belongs to another customer.
 pub const CUSTOMER_TIERS_SINCE: u32 = 9;
-/// Agents' signing keys.
+/// The version of the register rules that added the keys with which agents sign their reports and requests.
 pub const KEYS_SINCE: u32 = 9;
-/// The command that releases a role for a program that has died.
+/// The version of the register rules that added the command that releases a role on behalf of a holder that has died.
 pub const ABANDON_SINCE: u32 = 9;
-/// Secrets whose key is split into shares.
+/// The version of the register rules that added secrets whose encryption key is split into shares among the clouds.
 pub const SHARED_SINCE: u32 = 9;
-/// Release commands, pinned volumes, liveness checks and deployers.
+/// The version of the register rules that added a service's release command (such as a database migration), volumes
+/// that pin a replica to its device, liveness checks, and `deployers` (accounts that may update a service's image).
 pub const RELEASES_SINCE: u32 = 9;
-/// MX, CAA, NS and wildcard records, and ACME challenges.
+/// The version of the register rules that added MX, CAA, NS and wildcard DNS records, and ACME challenges.
 pub const RECORDS_SINCE: u32 = 9;
-/// A correction rates its month again, new terms start on the next day, and invoices have parties, tax and fees.
+/// From this version of the register rules, a correction of usage has its month priced again, a customer's new billing
+/// terms start on the next day, and invoices have parties, tax and fees.
 pub const CORRECTIONS_SINCE: u32 = 9;
-/// A QUARANTINED event can be erased.
+/// From this version of the register rules, a QUARANTINED event can be erased.
 pub const QUARANTINED_SINCE: u32 = 9;
-/// The results in a link must be those of one of its ancestors.
+/// From this version of the register rules, the hash of execution results that a block carries must be that of one of
+/// the block's ancestors, and not of a block on another branch of a fork.
 pub const BRANCH_RESULTS_SINCE: u32 = 9;

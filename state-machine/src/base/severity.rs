@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// The least urgent grade.
+    /// The least urgent severity of an alert.
     Low,
-    /// More urgent than `Low`.
+    /// The alert severity between `Low` and `High`.
     Medium,
-    /// More urgent than `Medium`.
+    /// The second most urgent severity of an alert.
     High,
-    /// The most urgent grade.
+    /// The most urgent severity of an alert.
     Critical,
 }
 

@@ -13,11 +13,13 @@ use std::sync::LazyLock;
 const DECODED: usize = 16;
 
 thread_local! {
-    /// A cache of decoded public keys. Decoding takes a fifth of a verification, and a few keys sign most messages.
+    /// A cache of decoded Ed25519 public keys. Decoding a key takes a fifth of the time of verifying a signature, and a
+    /// few keys sign most messages.
     static KEYS: RefCell<[Option<VerifyingKey>; DECODED]> = const { RefCell::new([None; DECODED]) };
 }
 
-/// The points of small order, in the compressed encoding that signatures use.
+/// The Ed25519 curve points of small order, which strict verification rejects, in the compressed encoding that
+/// signatures use.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().to_bytes()));
 
 /// An Ed25519 public key. A key from a user or the API is checked to be a curve point. A key from storage or another
@@ -31,7 +33,7 @@ pub enum SignatureError {
     /// The bytes are not a point of Ed25519, or are a point of small order.
     #[error("the public key is not 32 bytes that encode a point of Ed25519")]
     BadKey,
-    /// The key did not sign this message.
+    /// The signature is not valid for this message and public key.
     #[error("the signature does not verify")]
     BadSignature,
 }
@@ -129,7 +131,7 @@ impl SigningKey {
         Self(DalekSigningKey::from_bytes(seed))
     }
 
-    /// The secret bytes from which the key derives.
+    /// The secret seed from which this Ed25519 private key is derived.
     pub fn seed(&self) -> [u8; 32] {
         self.0.to_bytes()
     }

@@ -21,17 +21,18 @@ const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SignerSet {
-    /// The cloud for which these nodes sign.
+    /// The cloud for which the nodes of this signer set sign.
     pub cloud: CloudId,
     /// The number of the epoch in which this signer set signs.
     pub epoch: u32,
-    /// The signer set's serial number within its epoch: 0 for the epoch's opening, then one more for each set.
+    /// The signer set's serial number within its epoch: 0 for the keys in the epoch certificate, then one more for each
+    /// set.
     pub serial: u32,
     /// The nodes' public keys, sorted by node.
     pub keys: Vec<(NodeId, PublicKey)>,
-    /// The exact number of node signatures on a note or a role vote.
+    /// The exact number of node signatures that a checkpoint or a vote on a role must carry.
     pub threshold: u32,
-    /// The signature of the other fields by the cloud's root key.
+    /// The signature of the signer set's other fields by the cloud's root key.
     pub root_signature: Signature,
 }
 
@@ -44,7 +45,7 @@ impl SignerSet {
         Self { cloud, epoch, serial, keys, threshold, root_signature: Signature([0; 64]) }
     }
 
-    /// Signs the set with its cloud's root key.
+    /// Signs the signer set with its cloud's root key.
     #[must_use]
     pub fn signed_by(self, fed: &FedId, root: &SigningKey) -> Self {
         Self { root_signature: root.sign(&self.bytes(fed)), ..self }
@@ -61,12 +62,12 @@ impl SignerSet {
         Opening::from(self.clone()).check(genesis)
     }
 
-    /// The nodes that have a key in this set.
+    /// The nodes that have a key in this signer set.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.keys.iter().map(|(node, _)| node)
     }
 
-    /// A node's public key in this set.
+    /// A node's public key in this signer set.
     pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
     }
@@ -89,12 +90,12 @@ impl From<&Opening> for SignerSet {
 }
 
 impl Opening {
-    /// Whether this value opens an epoch. Otherwise it is a later [`SignerSet`] of an epoch.
+    /// Whether this value is an epoch certificate. Otherwise it is a later [`SignerSet`] of an epoch.
     pub fn is_epoch(&self) -> bool {
         self.serial() == 0
     }
 
-    /// The number of the epoch that these keys belong to.
+    /// The number of the epoch that this epoch certificate or signer set belongs to.
     pub fn epoch_number(&self) -> u32 {
         self.number & EPOCH_MASK
     }
@@ -104,7 +105,7 @@ impl Opening {
         self.number >> EPOCH_BITS
     }
 
-    /// The signer sets of this epoch among `known`, newest first, followed by the epoch's opening itself.
+    /// The signer sets of this epoch among `known`, newest first, followed by the epoch certificate itself.
     pub fn with_signer_sets<'a>(&'a self, known: &'a [Self]) -> impl Iterator<Item = &'a Self> {
         let is_set = |set: &&Self| !set.is_epoch() && set.epoch_number() == self.number && set.cloud == self.cloud;
         known.iter().rev().filter(is_set).chain([self])

@@ -9,7 +9,7 @@ use crate::base::records::{Broken, Records, RecordsMut, Row};
 use serde::{Serialize, de::DeserializeOwned};
 use std::marker::PhantomData;
 
-/// The number of the row format with which every table starts.
+/// The first version number of a table's row encoding. Every table uses it until its record type changes.
 pub(crate) const FIRST: u8 = codec::VERSION;
 
 /// A type of record that a table stores.
@@ -84,7 +84,8 @@ impl<R: Record> Table<R> {
 
     /// A tenant's records, at most `limit`, in a table whose keys are made by [`named`].
     pub fn of(&self, records: &dyn Records, tenant: &TenantId, limit: usize) -> Result<Vec<R>, Broken> {
-        // `~` sorts after every character that a name may contain.
+        // `~` sorts after every character that a name may contain, so the key for the name `~` ends the tenant's key
+        // range.
         self.between(records, &self.key(&named(tenant, "")), &self.key(&named(tenant, "~")), limit)
     }
 
@@ -103,15 +104,15 @@ impl<R: Record> Table<R> {
     ) -> Result<Vec<(Vec<u8>, R)>, Broken> {
         let from = after.map_or_else(|| self.key(prefix), |after| [&self.key(after), &[0][..]].concat());
         let mut to = self.key(prefix);
-        // The byte 0xff after the prefix is a safe end for the scan: UTF-8 never contains it, and the numbers in keys
-        // never begin with it.
+        // The key prefix followed by 0xff sorts after every key with that prefix, so it can end the scan: UTF-8 never
+        // contains that byte, and the numbers in keys never begin with it.
         to.push(u8::MAX);
         self.rows(records, &from, &to, limit)
     }
 
     fn rows(&self, records: &dyn Records, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, R)>, Broken> {
         let (mut found, mut from) = (Vec::new(), from.to_vec());
-        // Tombstones are skipped, so it may take several scans to collect `limit` records.
+        // Tombstones (deleted rows) are skipped, so it may take several scans to collect `limit` records.
         loop {
             let wanted = limit - found.len();
             let page = records.scan(&from, to, wanted)?;
@@ -139,7 +140,8 @@ pub(crate) fn named(tenant: &TenantId, name: &str) -> Vec<u8> {
     [&[of.len() as u8], of, name.as_bytes()].concat()
 }
 
-/// The key of a Merkle tree's node, or of a tile of nodes: its level, and then its index within that level.
+/// The storage key of a Merkle tree's node, or of a group of nodes that share a row: its level, and then its index
+/// within that level.
 pub(crate) fn node_key(level: u8, index: u64) -> Vec<u8> {
     [&[level][..], &index.to_be_bytes()].concat()
 }

@@ -43,7 +43,8 @@ pub fn encoding(head: &[u8]) -> Result<(Encoding, usize), NotText> {
         [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => refused("UTF-32"),
         [0xff, 0xfe, ..] => Ok((Encoding::Utf16 { big_endian: false }, 2)),
         [0xfe, 0xff, ..] => Ok((Encoding::Utf16 { big_endian: true }, 2)),
-        // A zero byte suggests UTF-16, but without a byte-order mark the encoding would be a guess.
+        // A zero among a file's first two bytes suggests UTF-16. Without a byte-order mark that would be a guess, so
+        // the file is refused.
         [0, 1..=0xff, ..] | [1..=0xff, 0, ..] => refused("UTF-16 without a byte-order mark"),
         _ => Ok((Encoding::Utf8, 0)),
     }

@@ -40,7 +40,7 @@ pub(crate) struct Timestamp<'a> {
     /// The instant in whole minutes since 0000-03-01T00:00Z.
     minutes: i64,
     seconds: &'a str,
-    /// The fraction of a second, with its dot and without trailing zeros. It is empty for zero.
+    /// The timestamp's fraction of a second, with its dot and without trailing zeros. It is empty for a whole second.
     fraction: &'a str,
 }
 

@@ -53,8 +53,8 @@ pub mod domain {
 const KEPT_BYTES: usize = 4 << 10;
 
 thread_local! {
-    /// A reusable buffer for `Writer`. It saves allocations: each event needs eight writers per node, mostly only to
-    /// compute a hash.
+    /// A reusable buffer in which `Writer` encodes messages to be hashed or signed. It saves allocations: each node
+    /// encodes eight such messages per event, mostly only to compute a hash.
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -220,7 +220,8 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| item(self)).collect()
     }
 
-    /// Reads what [`Writer::option`] wrote. `what` names the item in the error for another first byte.
+    /// Reads an optional item as [`Writer::option`] wrote it: the byte 0, or the byte 1 and the item. For any other
+    /// first byte, the error names the item as `what`.
     pub(crate) fn option<T>(
         &mut self,
         what: &str,

@@ -9,11 +9,11 @@ use std::str::FromStr;
 /// The grace period after a month's end, during which late usage still goes on that month's invoice.
 pub const GRACE_MS: u64 = 4 * DAY_MS;
 
-/// Days since 1970-01-01, written `2023-11-01`.
+/// A UTC calendar day, stored as the number of days since 1970-01-01, and written as `2023-11-01`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Day(pub u32);
 
-/// Months since January 1970, written `2023-11`.
+/// A UTC calendar month, stored as the number of months since January 1970, and written as `2023-11`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Month(pub u32);
 
@@ -56,7 +56,8 @@ impl Month {
         Day::of(time).month()
     }
 
-    /// The earliest month that is not due to close at this time.
+    /// The earliest month that is still open for billing at this time, because its grace period for late usage has not
+    /// ended.
     pub fn open_at(time: WallMillis) -> Self {
         Self::of(WallMillis(time.0.saturating_sub(GRACE_MS)))
     }
@@ -83,7 +84,8 @@ impl Month {
         self.next().start()
     }
 
-    /// The end of this month's grace period. The first cut at or after this time closes the month.
+    /// The end of this month's grace period for late usage. The first cut of the audit log at or after this time closes
+    /// the month's invoices.
     pub fn closes_at(self) -> WallMillis {
         WallMillis(self.end().0 + GRACE_MS)
     }
@@ -103,7 +105,8 @@ impl Month {
     }
 }
 
-/// Splits a date into its numbers, which callers read as year, month and day. Any other order would be ambiguous.
+/// Splits a date's text into its numbers, which callers read as year, month and day. Dates in other orders are not
+/// supported, because they would be ambiguous.
 fn numbers<const N: usize>(text: &str) -> Option<[u32; N]> {
     let numbers: Option<Vec<u32>> = text.trim().split(['-', '/', '.']).map(|part| part.parse().ok()).collect();
     numbers?.try_into().ok()

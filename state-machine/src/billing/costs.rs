@@ -8,15 +8,15 @@ use crate::base::ids::HolderId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The kind of the objects whose spec is a `BillSpec`.
+/// The name of the object kind for a bill imported from a provider. Its spec is a `BillSpec`.
 pub const BILL: &str = "bill";
 /// The maximum number of imported bills in a cluster.
 pub const MAX_BILLS: usize = 10_000;
 const MAX_SERVICES: usize = 512;
-/// The longest name of a provider, an account or a service, in bytes.
+/// The maximum length in bytes of the name of a provider, a billing account or a service on an imported bill.
 pub const MAX_BILL_TEXT_BYTES: usize = 256;
 
-/// One billing account's bill for one month.
+/// A provider's bill for one billing account and one month, imported as a record of costs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -49,7 +49,7 @@ impl Declared for BillSpec {
     const SINCE: u32 = crate::audit::SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        // Slashes are refused, because an object named `TENANT/NAME` is visible to that tenant.
+        // A bill's name may not contain a slash, because an object named `TENANT/NAME` is visible to that tenant.
         HolderId::new(&id.name).map_err(|_| "use 1 to 64 lowercase letters, digits and '-' in its name")?;
         if self.services.len() > MAX_SERVICES {
             return Err(format!("a bill may list at most {MAX_SERVICES} services"));

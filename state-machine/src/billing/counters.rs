@@ -15,7 +15,7 @@ use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 use std::ops::{Range, RangeInclusive};
 
-/// The maximum number of counters per month, customer and meter. An event that would need one more is recorded as
+/// The maximum number of usage counters per month, customer and meter. An event that would need one more is recorded as
 /// malformed.
 pub const MAX_COUNTERS: u32 = 10_000;
 
@@ -25,13 +25,15 @@ const COUNTERS: Table<Stored> = Table::new(Prefix::Counters);
 const TOTALS: Table<Total> = Table::new(Prefix::MonthlyTotals);
 /// An index of the months whose usage goes on each invoice, keyed by invoice month, customer and the event's month.
 const INVOICED: Table<Month> = Table::new(Prefix::InvoicedMonths);
-/// The value that a counter had before a cut added to it, keyed by the counter's key and that cut's number.
+/// The value that a usage counter had before a cut of the audit log added events to it, keyed by the counter's key and
+/// that cut's number.
 const EARLIER: Table<Earlier> = Table::new(Prefix::EarlierCounters);
-/// The malformed events, stored under two keys: (0, position, meter) for the full list, and, if the customer is known,
-/// (1, month, customer, position, meter).
+/// The events that a meter could not count, stored under two keys: (0, audit log position, meter) for the full list,
+/// and, if the customer is known, (1, month, customer, audit log position, meter).
 const MALFORMED: Table<Malformed> = Table::new(Prefix::MalformedUsage);
 
-/// The usage of one customer, meter and day that has the same dimensions and goes on the same invoice.
+/// A usage counter: the usage of one customer, meter and day that has the same dimensions (values of the fields by
+/// which the meter groups events) and goes on the same invoice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Counter {
@@ -39,18 +41,19 @@ pub struct Counter {
     pub customer: String,
     /// The name of the meter that counted the usage.
     pub meter: String,
-    /// The values of the meter's `by` fields, by lower-case name.
+    /// The values of the event fields by which the meter groups usage (its `by` list), by lower-case field name.
     pub dimensions: Dimensions,
     /// The UTC day on which the usage happened.
     pub day: Day,
     /// The month whose invoice charges this usage: the month of `day`, or the earliest open month if that one was
     /// already closed.
     pub invoice_month: Month,
-    /// The number of events.
+    /// The number of usage events that were added to this counter.
     pub count: u64,
-    /// The sum of the events' quantities.
+    /// The sum of the quantities of the usage events in this counter.
     pub sum: Quantity,
-    /// The Merkle root over each event's position in the audit log and its quantity.
+    /// The Merkle root over this counter's events. Each leaf holds an event's position in the audit log and its
+    /// quantity.
     pub root: Hash,
 }
 
@@ -62,7 +65,7 @@ struct Stored {
     invoice_month: Month,
     sum: Quantity,
     events: Frontier,
-    /// The numbers of the first and the latest cut that added to this counter.
+    /// The numbers of the first and the latest cut of the audit log that added events to this usage counter.
     cuts: (u64, u64),
 }
 
@@ -84,9 +87,9 @@ impl Stored {
 /// One meter's usage by one customer in one month.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Total {
-    /// The number of events that were counted.
+    /// The number of the customer's events that the meter counted in the month.
     pub count: u64,
-    /// The sum of the events' quantities.
+    /// The sum of the quantities of the customer's events that the meter counted in the month.
     pub sum: Quantity,
     counters: u32,
 }
@@ -103,40 +106,41 @@ pub struct Malformed {
     pub tenant: TenantId,
     /// The event's key, or a placeholder once the event is erased.
     pub key: EventKey,
-    /// The customer, if the event's subject is a valid name.
+    /// The customer that the usage event names in its `subject`, if that is a valid name.
     pub customer: Option<String>,
     /// The month of the event's `time` attribute or, if it has no valid one, of the cut at which it was read.
     pub month: Month,
-    /// The reason, in words.
+    /// The reason why the meter could not count the event, in words.
     pub why: String,
 }
 
 /// Selects whether usage is grouped by the month in which it happened, or by the month whose invoice charges it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
-    /// Groups by the month of the event's `time`.
+    /// Groups usage by the month of the event's `time` attribute.
     EventMonth,
-    /// Groups by the month of the invoice, which is later for usage that arrived after its month closed.
+    /// Groups usage by the month of the invoice that charges it. That is later than the event's month if the usage
+    /// arrived after its month closed.
     InvoiceMonth,
 }
 
-/// The cut whose events are being counted, with the height and time of its register link.
+/// The cut of the audit log whose events the meters are counting, with the height and time of its register block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct At {
     /// The cut's number.
     pub cut: u64,
-    /// The height of the register link that executed the cut.
+    /// The height of the register block that executed the cut.
     pub height: u64,
-    /// The time of the register link that executed the cut.
+    /// The time of the register block that executed the cut.
     pub time: WallMillis,
-    /// The earliest month that is not closed.
+    /// The earliest month whose invoices are not closed yet.
     pub open: Month,
 }
 
 /// The state of the invoice ledger after a cut: the earliest open month, and the ledger's Merkle root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Closed {
-    /// The earliest month that is not closed.
+    /// The earliest month whose invoices are not closed yet.
     pub open: Month,
     /// The Merkle root over all closed invoices.
     pub ledger: Hash,
@@ -148,8 +152,8 @@ impl Record for Total {}
 impl Record for Month {}
 impl Record for Malformed {}
 
-/// Adds one event's usage to its counter, and returns the usage tree's leaf for the counter's new state (PROTOCOL.md,
-/// "The ledger and the usage tree"). On an error no counter changes.
+/// Adds one event's usage to its counter, and returns a leaf with the counter's new state for the Merkle tree of usage
+/// (PROTOCOL.md, "The ledger and the usage tree"). On an error no counter changes.
 pub(super) fn add(
     records: &mut dyn RecordsMut,
     (position, meter): (u64, &str),
@@ -201,7 +205,7 @@ pub(super) fn counted(records: &dyn Records, meter: &str, usage: &Usage) -> Resu
     Ok(Quantity(same.fold(0, |sum, (_, stored)| sum.saturating_add(stored.sum.0))))
 }
 
-/// Stores a malformed event, and returns its leaf for the usage tree.
+/// Stores an event that a meter could not count, and returns the leaf that records this in the Merkle tree of usage.
 pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
     let key = malformed_key(event.position, &event.meter);
     MALFORMED.put(records, &key, event);
@@ -211,7 +215,8 @@ pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
     leaf_hash(&Writer::new("tercet/v1/malformed").lp(&key).finish())
 }
 
-/// Deletes up to `limit` rows of each usage table, for a recount. Returns whether the tables are now empty.
+/// Deletes up to `limit` rows of each usage table, so that all usage can be counted again. Returns whether the tables
+/// are now empty.
 pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     let deleted = [
         COUNTERS.remove_range(records, &[], &[u8::MAX], limit)?,
@@ -238,7 +243,8 @@ pub fn counters(records: &dyn Records, by: By, month: Month, customer: &str) -> 
     Ok(found)
 }
 
-/// A customer's counters for the events of one month, as they were after a given cut. That cut must have been counted.
+/// A customer's usage counters for the events of one month, as they were after a given cut of the audit log. The meters
+/// must already have counted that cut's events.
 pub fn counters_at(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Vec<Counter>, Broken> {
     let mut found = Vec::new();
     let all = COUNTERS.starting(records, &prefix(month, customer), None, usize::MAX)?;
@@ -253,8 +259,8 @@ pub fn counters_at(records: &dyn Records, month: Month, customer: &str, cut: u64
     Ok(found)
 }
 
-/// A range of audit log positions that contains all of a customer's events that the wanted meters counted for these
-/// days. The range contains other events too.
+/// A range of audit log positions that contains all of a customer's events that the meters selected by `is_wanted`
+/// counted for these days. The range contains other events too.
 pub fn positions(
     records: &dyn Records,
     customer: &str,
@@ -268,7 +274,8 @@ pub fn positions(
                 continue;
             }
             let declared = register::version(records, &ObjectId::new(METER, &it.meter), 1)?.map_or(0, |it| it.height);
-            // In its first cut, a meter also counts all earlier events, so the range then starts at position 0.
+            // In the first cut after a meter is declared, it also counts all earlier events of the audit log. For a
+            // counter from that cut, the range of positions therefore starts at 0.
             let before = audit::cut(records, it.cuts.0 - 1)?.filter(|before| before.height >= declared);
             (from, last) = (from.min(before.map_or(0, |before| before.cut.size)), last.max(it.cuts.1));
         }
@@ -286,7 +293,8 @@ pub fn months_with_usage(records: &dyn Records) -> Result<Vec<Month>, Broken> {
     Ok(months)
 }
 
-/// The first `limit` customers after `after` that have usage in a month, whether or not they are declared.
+/// The first `limit` customers after the name `after` that have usage in a month, whether or not a `customer` object
+/// exists for them.
 pub fn customers_with_usage(
     records: &dyn Records,
     by: By,
@@ -313,7 +321,7 @@ pub fn total(records: &dyn Records, month: Month, customer: &str, meter: &str) -
     Ok(TOTALS.get(records, &total_key(month, customer, meter))?.unwrap_or_default())
 }
 
-/// The first `limit` malformed events after this position and meter.
+/// The first `limit` events that a meter could not count, after the given audit log position and meter.
 pub fn malformed(records: &dyn Records, after: Option<(u64, &str)>, limit: usize) -> Result<Vec<Malformed>, Broken> {
     let after = after.map(|(position, meter)| malformed_key(position, meter));
     Ok(MALFORMED.starting(records, &[0], after.as_deref(), limit)?.into_iter().map(|(_, event)| event).collect())
@@ -323,7 +331,7 @@ pub(super) fn malformed_at(records: &dyn Records, position: u64, meter: &str) ->
     MALFORMED.get(records, &malformed_key(position, meter))
 }
 
-/// The first `limit` malformed events that name a customer in a month.
+/// The first `limit` events of this customer and month that a meter could not count.
 pub fn malformed_of(
     records: &dyn Records,
     month: Month,

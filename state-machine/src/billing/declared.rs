@@ -44,10 +44,10 @@ pub struct PriceSpec {
     /// The dimension values that usage must have for this price to apply.
     #[serde(rename = "match", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub matches: Dimensions,
-    /// The provider that serves this usage. Scenarios select costs by it.
+    /// The provider that serves the priced usage. A what-if scenario selects its cost changes by provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
-    /// The region in which the usage is served.
+    /// The region in which the priced usage is served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The quantity of usage that `cost` and `price` refer to, such as 1,000 tokens.
@@ -74,7 +74,7 @@ impl PriceSpec {
         Self { meter, matches, provider: None, region: None, per: one(), cost: None, price: None, from }
     }
 
-    /// Whether the price has started by this day and matches these dimensions. It does not check the meter.
+    /// Whether this price entry has started by `day` and matches the usage's `dimensions`. It does not check the meter.
     pub fn applies(&self, dimensions: &Dimensions, day: Day) -> bool {
         self.from <= day && self.matches.iter().all(|(name, value)| dimensions.get(name) == Some(value))
     }
@@ -91,7 +91,8 @@ impl PriceSpec {
         self.meter == other.meter && self.matches.iter().all(agrees)
     }
 
-    /// The fields that decide what customers pay, if the entry has a price that starts before this day.
+    /// The fields of this price entry that decide what customers pay, if it has a selling price that starts before the
+    /// day `before`.
     fn in_force(&self, before: Day) -> Option<(&str, &Dimensions, Quantity, Money, Day)> {
         let price = self.price.filter(|_| self.from < before)?;
         Some((&self.meter, &self.matches, self.per, price, self.from))
@@ -99,8 +100,8 @@ impl PriceSpec {
 
     fn check_meter(&self, id: &ObjectId, objects: &dyn Objects) -> Answer {
         let meter = ObjectId::new(METER, &self.meter);
-        // A price may name a deleted meter, whose counters are still charged. A meter never changes, so its first
-        // version is enough.
+        // A price may name a deleted meter, because usage that the meter counted is still charged. A meter never
+        // changes, so reading its first version is enough.
         let meter = match objects.get(&meter)? {
             None if objects.rules() >= CORRECTIONS_SINCE => objects.version(&meter, 1)?,
             declared => declared,
@@ -142,14 +143,14 @@ impl Declared for PriceSpec {
             return Err(format!("match may name at most {MAX_DIMENSIONS} dimensions"));
         }
         check_texts(self.matches.values().chain(&self.provider).chain(&self.region), "match, provider and region")?;
-        // A price declares no dependency on its meter. A price that was invoiced is never deleted, so the meter could
-        // never be deleted either.
+        // A price declares no dependency on its meter. An invoiced price is never deleted, so such a dependency would
+        // prevent the meter's deletion forever.
         Ok(Needs::default())
     }
 
-    /// Refuses changes to the prices of a closed month, so that its invoices stay reproducible. Before register rules
-    /// 9, every day that had begun was protected. Costs may always be corrected, because no customer is charged by
-    /// them.
+    /// Refuses changes to the selling prices of a closed month, so that its invoices stay reproducible. Register rules
+    /// before version 9 protect every day that has begun. Provider costs may always be corrected, because they do not
+    /// affect what customers pay.
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         let (open, fixed_days) = match objects.rules() >= CORRECTIONS_SINCE {
             true => (Month::open_at(objects.time()).first_day(), "in a closed month"),
@@ -171,7 +172,8 @@ impl Declared for PriceSpec {
         let all = objects.all(PRICE)?;
         let all = all.iter().filter_map(|(name, spec)| Some((name, serde_json::from_slice::<Self>(spec).ok()?)));
         let mut all: Vec<_> = all.filter(|(_, spec)| spec.price.is_some()).collect();
-        // Sort by precedence, so that a refusal names the price that applies and not a fallback.
+        // Sort prices by precedence, so that an error about overlapping prices names the one that applies, and not a
+        // fallback.
         all.sort_by_key(|(_, spec)| std::cmp::Reverse(spec.rank()));
         for Edit { id, after, .. } in edits {
             let Some(new) = after.as_ref().filter(|spec| spec.price.is_some()) else { continue };
@@ -203,7 +205,7 @@ pub struct CustomerSpec {
     /// The tenant whose services are billed to this customer, and whose viewers may read the invoices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
-    /// The customer's region. Scenarios select latencies by it.
+    /// The customer's region, by which a what-if scenario selects a latency change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The customer's market segment, such as `self-serve` or `enterprise`.
@@ -227,14 +229,14 @@ pub struct CustomerSpec {
     /// The price of usage beyond the included quantity, by meter.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub overage: BTreeMap<String, Overage>,
-    /// The day from which a changed tier, overage price, fee or tax applies. The default is the day after the change.
-    /// This day is ignored for changes that are made after its month has closed.
+    /// The day from which a changed tier, overage price, fee or tax applies. The default is the day after the change,
+    /// which is also used if the requested day is in a month whose invoices are already closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terms_from: Option<Day>,
     /// A fixed amount on each month's invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub monthly_fee: Option<Money>,
-    /// Manual lines, each for the invoice of one month.
+    /// Manually entered charges and discounts, each of which is a line on one month's invoice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub charges: Vec<Charge>,
     /// The customer's company and address, as the invoice prints them.
@@ -378,16 +380,17 @@ pub struct BillingSpec {
     /// Price multipliers by tier, in thousandths. They override the tiers' own multipliers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tiers: BTreeMap<String, u32>,
-    /// The day from which a change of `tiers` applies, with the same rules as [`CustomerSpec::terms_from`].
+    /// The day from which changed price multipliers in `tiers` apply, with the same rules as
+    /// [`CustomerSpec::terms_from`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terms_from: Option<Day>,
     /// The company that issues the invoices. If it is set, invoices get a running number and a due date.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seller: Option<Party>,
-    /// The start of each running invoice number, at most 16 bytes. It needs a `seller`.
+    /// The prefix of each sequential invoice number, at most 16 bytes. It can be set only together with `seller`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number_prefix: Option<String>,
-    /// The days from closing until an invoice is due, 30 by default. It needs a `seller`.
+    /// The days from an invoice's issue until payment is due, 30 by default. It can be set only together with `seller`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_days: Option<u32>,
     /// A text that is printed below each invoice's total, such as the bank account.
@@ -472,8 +475,8 @@ impl Declared for BillingSpec {
     }
 }
 
-/// Whether no month has closed since the object was created, so that no invoice depends on it. Always false before
-/// register rules 9.
+/// Whether no billing month has closed since the object was created, so that no invoice depends on the object. Always
+/// false under register rules before version 9.
 fn is_uninvoiced(objects: &dyn Objects, id: &ObjectId) -> Result<bool, Broken> {
     let created = register::created_at(objects.stored(), id)?.unwrap_or(objects.time());
     Ok(objects.rules() >= CORRECTIONS_SINCE && Month::open_at(created) == Month::open_at(objects.time()))

@@ -18,11 +18,11 @@ use crate::base::time::WallMillis;
 use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 
-/// The reason shown for a malformed event after its erasure. It replaces the original reason, which may quote the
+/// The error shown for a malformed usage event after its erasure. It replaces the original error, which may quote the
 /// payload.
 const WAS_MALFORMED: &str = "it was malformed, and has since been erased";
 
-/// One meter's reading of an event, as stored in the marker of the erased event.
+/// The usage that one meter read from an event, kept in the marker that replaces the event when it is erased.
 #[derive(Serialize, Deserialize)]
 enum Reading {
     Used { customer: String, day: Day, dimensions: Dimensions, quantity: Quantity },
@@ -49,7 +49,7 @@ impl Counted {
         Some(Self { usage, customer, day })
     }
 
-    /// Decodes each meter's reading of an erased event from its marker, with the meter's name.
+    /// Decodes from an erased event's marker the usage that each meter read from the event, with the meter's name.
     pub fn all_of(marker: &Marker) -> Result<Vec<(String, Self)>, Broken> {
         let counted = |reading| match reading {
             Reading::Used { customer, day, dimensions, quantity } => {
@@ -70,7 +70,7 @@ fn readings(marker: &Marker) -> Result<Vec<(String, Reading)>, Broken> {
     Ok(if marker.is_usage() { codec::decode(&marker.usage)? } else { Vec::new() })
 }
 
-/// A placeholder for the key of an erased event in the list of malformed usage.
+/// The placeholder that replaces an erased event's key in the list of usage events that meters found malformed.
 pub(super) fn erased_key() -> EventKey {
     EventKey::new("", "(erased)").expect("a valid id")
 }
@@ -100,8 +100,8 @@ impl AllMeters {
         Ok(Self(all))
     }
 
-    /// Encodes the readings that an event's erasure marker retains: one for each meter that was declared by `height`,
-    /// the register height of the erasure order.
+    /// Encodes the event's usage for the marker that remains after its erasure: one result for each meter that was
+    /// declared by `height`, the register height at which the erasure was ordered.
     pub fn usage_of(&self, event: &Content, height: u64) -> Vec<u8> {
         let read = |(name, spec, _): &(String, MeterSpec, u64)| {
             let Counted { usage, customer, day } = Counted::of(spec, event)?;
@@ -118,7 +118,7 @@ impl AllMeters {
     }
 }
 
-/// Removes an erased event's id, and any part of its payload, from the list of malformed usage.
+/// Removes an erased event's id, and any quote of its payload, from the list of events that meters found malformed.
 pub(crate) fn redact(records: &mut dyn RecordsMut, tag: &Tag, marker: &Marker) -> Result<(), Broken> {
     let position = if marker.is_usage() { audit::position(records, tag)? } else { None };
     let Some(position) = position else { return Ok(()) };

@@ -24,7 +24,8 @@ use std::collections::BTreeMap;
 
 /// The maximum number of audit log entries that one `Count` command processes.
 pub const MAX_PAGE: u32 = 1_024;
-/// A page ends early once meters have read this much event data, so that large events do not hold up the Raft log.
+/// One metering command stops early once meters have read this many bytes of events, so that large events do not hold
+/// up the Raft log.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
 /// The metering layer of the state machine. All of its state is in records, and none in memory.
@@ -54,17 +55,17 @@ impl Fact {
     }
 }
 
-/// The work that the next [`Command::Count`] would find.
+/// The metering work that the next [`Command::Count`] would find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
     /// There is nothing to do: the usage in all cuts stored here has been counted.
     Idle,
-    /// There is usage to count, or there are counters to delete.
+    /// There is usage to count, or there are usage counters to delete before a recount.
     Due,
     /// Counting is blocked: this cloud lacks the body of the event at this audit log position, and cannot tell whether
     /// it is usage.
     Paused {
-        /// The event's index in the audit log.
+        /// The audit log position of the event whose body this cloud lacks.
         position: u64,
     },
 }
@@ -137,10 +138,11 @@ fn next_cut(records: &dyn Records, progress: &Progress) -> Result<Option<StoredC
 
 /// The meters that count the events of one cut.
 struct Meters {
-    /// Each meter's name, spec and next audit log position, sorted by name. A new meter starts at 0, or where the meter
-    /// that it replaces stopped.
+    /// Each meter's name, spec and next audit log position to read, sorted by name. A new meter starts at position 0,
+    /// or where the meter that it replaces stopped.
     all: Vec<(String, MeterSpec, u64)>,
-    /// The lowest audit log position that any meter reads next, or the cut's size if there are no meters.
+    /// The lowest audit log position that any meter reads next, or the audit log's size at the cut if there are no
+    /// meters.
     position: u64,
 }
 
@@ -149,8 +151,9 @@ impl Meters {
         let height = if mutant!(MetersReadAsOfNow) { u64::MAX } else { cut.height };
         let start = if mutant!(EarlierUsageSkipped) { cut.first } else { 0 };
         let mut specs = BTreeMap::from_iter(specs_at::<MeterSpec>(records, METER, None, MAX_METERS, height)?);
-        // Usage that was confirmed just before a meter's deletion may be in a later cut. So a deleted meter keeps
-        // counting until the end of the first cut that leaves no backlog of votes.
+        // Usage that was confirmed just before a meter's deletion may enter the audit log in a later cut, because a cut
+        // takes a limited number of votes. So a deleted meter keeps counting through the first cut that stays below
+        // that limit.
         for name in progress.meters.keys() {
             if !specs.contains_key(name)
                 && let Some((deletion, spec)) = deletion_at(records, METER, name, height)?
@@ -269,8 +272,8 @@ fn count_event(
     Ok(())
 }
 
-/// Does one page of closing the months that are due at this cut. If none remains, stores the cut's billing roots, marks
-/// the cut as counted, and returns true.
+/// Closes one batch of invoices for the months that are due to close at this cut. If no month remains, stores the cut's
+/// usage and invoice Merkle roots, marks the cut as counted, and returns true.
 fn finish(tx: &mut Tx<'_>, progress: &mut Progress, cut: &StoredCut, at: &At) -> Result<bool, Broken> {
     let Some(closed) = invoices::on_cut(tx, at)? else { return Ok(false) };
     let roots = Roots { usage: progress.usage.root(), ledger: closed.ledger };

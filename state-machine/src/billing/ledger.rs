@@ -28,13 +28,13 @@ pub(super) struct Ledger {
 struct Closing {
     month: Month,
     cut: u64,
-    /// The number of rows in the ledger after this month closed.
+    /// The number of rows in the invoice ledger after this month closed.
     size: u64,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    /// The index of the invoice's row in the ledger. The row with its costs is the next one.
+    /// The position of the invoice's row in the invoice ledger. The next row holds the invoice's provider costs.
     index: u64,
     salt: Hash,
     invoice: Vec<u8>,
@@ -61,7 +61,7 @@ impl Ledger {
         self.tree.root()
     }
 
-    /// The number of invoices in the ledger. Each takes two rows.
+    /// The number of invoices in the ledger. Each takes two rows: the invoice, and its provider costs.
     pub fn invoices(&self) -> u64 {
         self.tree.size() / 2
     }
@@ -70,8 +70,8 @@ impl Ledger {
         self.closings.last().map(|closing| closing.month)
     }
 
-    /// Appends an invoice's row and its costs' row to the ledger. Their salts are derived from `secret`, which is
-    /// specific to the customer.
+    /// Appends two rows to the invoice ledger: an invoice, and its provider costs. The salts of their Merkle leaves are
+    /// derived from `secret`, which is specific to the customer.
     pub fn append(
         &mut self,
         records: &mut dyn RecordsMut,
@@ -100,8 +100,8 @@ pub(super) fn rows(records: &dyn Records, month: Month, customer: &str) -> Resul
     Ok(INVOICES.get(records, &key(month, customer))?.map(|stored| [stored.invoice, stored.costs]))
 }
 
-/// Builds an invoice's inclusion proof against the ledger's root after a counted cut. Returns `None` if the invoice was
-/// not in the ledger at that cut.
+/// Builds an invoice's Merkle inclusion proof against the invoice ledger's root as of a cut whose usage has been
+/// counted. Returns `None` if the invoice was not in the ledger at that cut.
 pub fn proof(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Option<LedgerRow>, Broken> {
     let size = Ledger::read(records)?.closings.iter().rfind(|it| it.cut <= cut).map_or(0, |it| it.size);
     let Some(stored) = INVOICES.get(records, &key(month, customer))?.filter(|it| it.index < size) else {
@@ -111,7 +111,8 @@ pub fn proof(records: &dyn Records, month: Month, customer: &str, cut: u64) -> R
     Ok(Some(LedgerRow { row: stored.invoice, salt: stored.salt, path }))
 }
 
-/// Deletes up to `limit` rows of each ledger table, for a recount. Returns whether the tables are now empty.
+/// Deletes up to `limit` rows of each table of the invoice ledger, before all usage is counted again. Returns whether
+/// the tables are now empty.
 pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     LEDGER.remove(records, &[]);
     let invoices = INVOICES.remove_range(records, &[], &[u8::MAX], limit)?;

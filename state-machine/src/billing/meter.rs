@@ -193,8 +193,8 @@ impl Declared for MeterSpec {
             return Err("replaces must name another meter, and does not go with recount".into());
         }
         let since = if self.replaces.is_some() || self.recount { CORRECTIONS_SINCE } else { 0 };
-        // The tenant must be declared in the register, because only then does every cloud, even a renewed one, get its
-        // events.
+        // A meter's tenant must be declared in the register, because only then does every cloud, even a renewed one,
+        // get that tenant's events.
         Ok(Needs { objects: vec![ObjectId::new("tenant", self.tenant.as_str())], since, ..Needs::default() })
     }
 

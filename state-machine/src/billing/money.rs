@@ -14,14 +14,14 @@ macro_rules! decimal {
         pub struct $name(pub i128);
 
         impl $name {
-            /// The number of decimal places that are stored.
+            /// The number of decimal places that this fixed-point type stores.
             pub const DECIMALS: u32 = $decimals;
             /// The amount 0.
             pub const ZERO: Self = Self(0);
             /// The amount 1.
             pub const ONE: Self = Self(10_i128.pow($decimals));
 
-            /// An amount of whole units.
+            /// Converts an integer to a fixed-point amount.
             pub const fn whole(units: i64) -> Self {
                 Self(units as i128 * Self::ONE.0)
             }
@@ -31,22 +31,22 @@ macro_rules! decimal {
                 self.0 == 0
             }
 
-            /// The sum, or `None` if it is out of range.
+            /// Adds two amounts. Returns `None` on overflow.
             pub fn checked_add(self, other: Self) -> Option<Self> {
                 self.0.checked_add(other.0).map(Self)
             }
 
-            /// The difference, or `None` if it is out of range.
+            /// Subtracts `other` from this amount. Returns `None` on overflow.
             pub fn checked_sub(self, other: Self) -> Option<Self> {
                 self.0.checked_sub(other.0).map(Self)
             }
 
-            /// Multiplies by a fraction. `None` on overflow, or if the denominator is zero.
+            /// Multiplies the amount by a fraction. Returns `None` on overflow, or if the denominator is zero.
             pub fn scale(self, numerator: i128, denominator: i128) -> Option<Self> {
                 mul_div(self.0, numerator, denominator).map(Self)
             }
 
-            /// Rounds to this many decimals. `None` on overflow.
+            /// Rounds the amount half to even, to `decimals` places. Returns `None` on overflow.
             pub fn round(self, decimals: u32) -> Option<Self> {
                 let step = 10_i128.pow(Self::DECIMALS.saturating_sub(decimals));
                 mul_div(self.0, 1, step)?.checked_mul(step).map(Self)
@@ -57,7 +57,8 @@ macro_rules! decimal {
                 text(self.0, Self::DECIMALS, decimals)
             }
 
-            /// Like `parse`, but rounds surplus decimals. It refuses a nonzero number that would round to zero.
+            /// Parses a decimal number, and rounds away the decimals that this type cannot store. Refuses a nonzero
+            /// number that would round to zero.
             pub fn parse_rounded(text: &str) -> Result<Self, String> {
                 match parse(text, Self::DECIMALS)? {
                     (0, false) => Err(too_fine(text, Self::DECIMALS)),

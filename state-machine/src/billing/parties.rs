@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 const MAX_TEXT_BYTES: usize = 512;
 const MAX_ADDRESS_LINES: usize = 8;
-/// The largest fee or manual line, so that no sum overflows.
+/// The largest monthly fee or manual charge on an invoice, chosen so that no total overflows.
 const MAX_AMOUNT: Money = Money::whole(10_i64.pow(15));
 
 /// The seller or the buyer, as printed on an invoice.
@@ -42,7 +42,7 @@ pub struct Charge {
     pub month: Month,
     /// The description that the invoice prints.
     pub text: String,
-    /// The amount without tax.
+    /// The amount of the manual charge, without tax.
     pub amount: Money,
 }
 

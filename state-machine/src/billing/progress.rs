@@ -22,14 +22,13 @@ pub(super) const ROOTS: Table<Roots> = Table::new(Prefix::BillingRoots);
 pub struct Progress {
     /// The number of the last cut whose usage is fully counted, or 0.
     pub cut: u64,
-    /// The time and height of the register link that executed the last counted cut, and the audit log's size at that
-    /// cut.
+    /// The time of the block that executed the last cut whose usage is fully counted.
     pub time: WallMillis,
-    /// The height of the register link that executed the cut.
+    /// The height of the block that executed the last cut whose usage is fully counted.
     pub height: u64,
     /// The number of entries in the audit log at the last counted cut.
     pub size: u64,
-    /// The time of the last counted cut that left no backlog of votes for later cuts.
+    /// The time of the last counted cut that stayed below the limit of votes per cut, and so left none for later cuts.
     pub complete_at: WallMillis,
     /// The earliest month that is not closed, once billing has started.
     pub open: Option<Month>,
@@ -37,7 +36,7 @@ pub struct Progress {
     pub meters: BTreeMap<String, MeterProgress>,
     /// Set while all counters are being deleted for a recount, because the register rolled back a counted cut.
     pub is_clearing: bool,
-    /// The number and register link hash of the latest cut on which counting has started. They are used to detect a
+    /// The number and block hash of the latest cut whose usage this cloud has started to count, kept to detect a
     /// rollback of that cut.
     pub(super) started: Option<(u64, Hash)>,
     /// The frontier of the usage tree, a Merkle tree with one leaf for each change of a counter and each malformed
@@ -55,7 +54,7 @@ pub struct MeterProgress {
     pub events: u64,
     /// The number of events that this meter could not count.
     pub malformed: u64,
-    /// The earliest open month at the time when this meter last found a malformed event.
+    /// The earliest billing month that was still open when this meter last found a malformed event.
     pub malformed_in: Option<Month>,
 }
 

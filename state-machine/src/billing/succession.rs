@@ -28,9 +28,9 @@ pub(super) fn predecessors(records: &dyn Records, meter: &MeterSpec) -> Result<V
     Ok(names)
 }
 
-/// Chooses the meter under which an event's usage is counted, and returns that meter's name and reading. A negative
-/// correction that exceeds its own meter's count for that day goes to a replaced meter with a positive count. `read`
-/// applies such a meter to the event.
+/// Chooses the meter under which an event's usage is counted, and returns that meter's name and the usage. Negative
+/// usage that exceeds its own meter's count for that day goes to a meter that this one replaced, if that has a positive
+/// count. `read` applies a replaced meter to the event.
 pub(super) fn attribute(
     records: &dyn Records,
     (name, meter): (&str, &MeterSpec),
@@ -43,8 +43,8 @@ pub(super) fn attribute(
         && counters::counted(records, name, usage)?.0 < -usage.quantity.0
     {
         for old in predecessors(records, meter)? {
-            // The old meter may be unable to read an event that has only the new meter's field. Then the new meter's
-            // reading is used.
+            // The replaced meter may be unable to read an event that has only its successor's quantity field. In that
+            // case, use the usage that the successor read.
             let own = spec(records, &old)?.and_then(|spec| read(&old, &spec)?.usage.ok());
             let usage = own.unwrap_or_else(|| usage.clone());
             if counters::counted(records, &old, &usage)?.0 > 0 {
@@ -99,8 +99,9 @@ pub(super) fn validate(edits: &[Edit<'_, MeterSpec>], objects: &dyn Objects) -> 
                     shown(old)
                 ));
             }
-            // A cluster without any meters skips this check, because a file restored into it may name replaced meters
-            // that it never had.
+            // `replaces` must name an earlier meter of the same tenant, unless the cluster never had a meter: a
+            // configuration file restored into such a cluster may name replaced meters that existed only in the
+            // original one.
             if earlier.get(old).is_none_or(|old| old.tenant != meter.tenant) && !earlier.is_empty() {
                 return invalid(format!("{id} replaces {}, which was never a meter of its tenant", shown(old)));
             }

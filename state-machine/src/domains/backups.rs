@@ -59,7 +59,7 @@ pub fn recipient(text: &str) -> Result<[u8; 32], String> {
     })
 }
 
-/// By the policy's name; the empty key has the latest of all.
+/// The latest backup under each backup policy, by the policy's name. The empty key holds the latest backup overall.
 const LATEST: Table<Backup> = Table::new(Prefix::LatestBackup);
 
 impl Record for Backup {}
@@ -83,7 +83,7 @@ impl Backup {
 #[non_exhaustive]
 pub enum Command {
     Record(Backup),
-    /// The same for a backup under the named policy.
+    /// Records a backup that was taken under the named backup policy.
     RecordUnder(String, Backup),
 }
 

@@ -19,9 +19,9 @@ use std::collections::BTreeSet;
 
 /// The register rules that introduced member lists.
 pub const SINCE: u32 = crate::base::rules::MEMBERS_SINCE;
-/// The most nodes of one list, including the removed ones.
+/// The maximum number of nodes in a cloud's member list, including removed nodes.
 pub const MAX_LISTED_NODES: usize = 500;
-/// The most versions of a list in one epoch.
+/// The maximum number of changes to a cloud's member list within one epoch.
 pub const MAX_SERIAL: u32 = 2_000;
 /// The maximum length of an address: a host name, a colon and a port.
 const MAX_ADDRESS_BYTES: usize = 260;
@@ -34,9 +34,9 @@ const CHANGE: Table<Change> = Table::new(Prefix::MembershipChange);
 #[non_exhaustive]
 pub struct ListedNode {
     pub node: NodeId,
-    /// `HOST:PORT`, for other nodes.
+    /// The `HOST:PORT` at which other nodes reach this node.
     pub peer_addr: String,
-    /// `HOST:PORT`, for clients.
+    /// The `HOST:PORT` at which clients reach this node.
     pub client_addr: String,
     /// A removed node stays in the list, so that its name and its Raft id are never used again.
     #[serde(default)]
@@ -49,7 +49,8 @@ impl ListedNode {
     }
 }
 
-/// Every node that a cloud has had. Within an epoch, nodes are only appended, and a node's position, counted from 1, is its Raft id.
+/// A cloud's member list: every node that the cloud has had. Within an epoch, nodes are only appended, and a node's
+/// position, counted from 1, is its Raft id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -57,7 +58,7 @@ pub struct MemberList {
     pub cloud: CloudId,
     /// The epoch's number.
     pub epoch: u32,
-    /// 0 for the nodes that an epoch begins with. It grows with each change.
+    /// The member list's version within its epoch: 0 for the initial nodes, and higher after each membership change.
     pub serial: u32,
     pub nodes: Vec<ListedNode>,
     pub root_signature: Signature,
@@ -74,7 +75,7 @@ impl MemberList {
         self
     }
 
-    /// The bytes that the root key signs.
+    /// The bytes of the member list that the cloud's root key signs.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
         let head = Writer::new(domain::MEMBERS).raw(&fed.0).lp(self.cloud.as_str().as_bytes());
         let head = head.u32(self.epoch).u32(self.serial);
@@ -85,12 +86,13 @@ impl MemberList {
         head.list(&self.nodes, node).finish()
     }
 
-    /// Of two lists of a cloud, the one with the greater version is current.
+    /// The member list's version: its epoch, then its serial number. Of a cloud's member lists, the one with the
+    /// greatest version is current.
     pub fn version(&self) -> (u32, u32) {
         (self.epoch, self.serial)
     }
 
-    /// The nodes that were not removed.
+    /// The cloud's current members: the listed nodes that were not removed.
     pub fn members(&self) -> impl Iterator<Item = &ListedNode> {
         self.nodes.iter().filter(|it| !it.removed)
     }
@@ -111,7 +113,7 @@ impl MemberList {
         (1..).zip(&self.nodes).find(|(_, it)| it.node == *node).map(|(id, _)| id)
     }
 
-    /// Checks the bounds and the root key's signature.
+    /// Checks that the member list is well-formed, and signed by its cloud's root key.
     pub fn check(&self, genesis: &Genesis) -> Result<(), String> {
         self.check_form()?;
         let voter = genesis.voter(&self.cloud).ok_or_else(|| format!("this cluster has no cloud {}", self.cloud))?;
@@ -119,14 +121,14 @@ impl MemberList {
         verified.map_err(|_| format!("the member list is not signed by the root key of cloud {}", self.cloud))
     }
 
-    /// Checks everything but the signature.
+    /// Checks that the member list is well-formed and within its size limits. It does not verify the signature.
     pub fn check_form(&self) -> Result<(), String> {
         if self.nodes.len() > MAX_LISTED_NODES || self.serial > MAX_SERIAL {
             return Err(format!(
                 "a cloud can have {MAX_LISTED_NODES} nodes in its lifetime, and {MAX_SERIAL} member lists in one epoch"
             ));
         }
-        // Allow one extra member, for the learner that replaces a node of a full cloud.
+        // Allow one node more than a cloud's maximum, for the Raft learner that replaces a node of a full cloud.
         if !(1..=MAX_NODES_PER_CLOUD + 1).contains(&self.members().count()) {
             return Err(format!("a cloud has 1 to {MAX_NODES_PER_CLOUD} nodes"));
         }
@@ -153,12 +155,12 @@ pub fn owner_of_name<'a>(node: &NodeId, clouds: impl IntoIterator<Item = &'a Clo
     clouds.into_iter().filter(begins).max_by_key(|cloud| cloud.as_str().len())
 }
 
-/// The membership that an administrator requested.
+/// A change of a cloud's nodes that an administrator requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Change {
     pub list: MemberList,
-    /// The signer set of the new voters, if the voters change.
+    /// The cloud's new signer set, if the membership change alters which nodes are Raft voters.
     pub signers: Option<SignerSet>,
 }
 
@@ -173,11 +175,12 @@ impl Record for Change {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// Replaces the stored change. The node has verified its signatures.
+    /// Stores a requested membership change in place of the previous one. The receiving node has verified its
+    /// signatures.
     Request(Change),
 }
 
-/// Membership is not reported to watchers.
+/// Membership changes emit no facts, so watchers are not notified of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 

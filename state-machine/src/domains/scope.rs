@@ -9,7 +9,7 @@ use crate::base::time::Millis;
 use std::collections::BTreeMap;
 
 pub(crate) struct Scope<'a, F> {
-    /// The logged time of the command that is being applied.
+    /// The time of the command that is being applied, as recorded in the Raft log.
     pub now: Millis,
     pub cloud: Cloud<'a>,
     pub records: &'a mut dyn RecordsMut,
@@ -23,13 +23,14 @@ pub struct Cloud<'a> {
     pub id: &'a CloudId,
     pub fed: &'a FedId,
     pub genesis: &'a Genesis,
-    /// Whether this cloud may vote: its epoch is open, and it is not waiting for closing statements.
+    /// Whether this cloud may vote: its epoch is open, and it is not waiting for the other clouds' closings of its old
+    /// epoch.
     pub may_vote: bool,
-    /// The openings of all known epochs of all clouds.
+    /// The epoch certificates of all known epochs of all clouds.
     pub openings: &'a [Opening],
-    /// The cloud and epoch id of each entry of `openings`, in the same order.
+    /// The cloud and epoch id of each epoch certificate in `openings`, in the same order.
     pub(crate) epochs: &'a [(CloudId, EpochId)],
-    /// The signer sets that were added to the known epochs after their openings.
+    /// The signer sets that key rotations and membership changes added to the known epochs.
     pub(crate) signer_sets: &'a [Opening],
     /// The current epoch of each cloud.
     pub(crate) current: &'a BTreeMap<CloudId, EpochId>,
@@ -42,7 +43,7 @@ pub(crate) trait Rights {
 
     fn is_tenant(&self, tenant: &TenantId) -> bool;
 
-    /// Whether the holder is a witness: an agent that reports, but may never hold a lease.
+    /// Whether this holder name belongs to a witness: an agent that sends reports, but may never hold a role.
     fn is_witness(&self, records: &dyn Records, tenant: &TenantId, holder: &HolderId) -> Result<bool, Broken>;
 }
 
@@ -63,19 +64,20 @@ impl<F> Scope<'_, F> {
 }
 
 impl<'a> Cloud<'a> {
-    /// The sum of all clouds' epoch numbers, times 2^32. Each renewal of a cloud raises it, so a counter that continues
-    /// above it cannot repeat a value that the renewed cloud has forgotten.
+    /// A lower bound for counters such as fencing tokens: the sum of all clouds' epoch numbers, times 2^32. It rises
+    /// when a cloud that lost its data gets a new epoch, so a counter that continues above it cannot repeat a value
+    /// that the cloud has forgotten.
     pub(crate) fn renewals_floor(&self) -> u64 {
         let renewals = self.genesis.clouds().filter_map(|cloud| self.opening(cloud)).map(|opening| opening.number);
         renewals.map(u64::from).sum::<u64>() << 32
     }
 
-    /// The opening of a cloud's current epoch.
+    /// The epoch certificate of a cloud's current epoch.
     pub fn opening(&self, cloud: &CloudId) -> Option<&'a Opening> {
         self.opening_of(self.current.get(cloud)?)
     }
 
-    /// The opening of any known epoch, by its id.
+    /// The epoch certificate of any known epoch, by the epoch's id.
     pub fn opening_of(&self, epoch: &EpochId) -> Option<&'a Opening> {
         let at = self.epochs.iter().position(|(_, known)| known == epoch)?;
         self.openings.get(at)

@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const SET: &str = "set";
-/// The most objects of a set.
+/// The maximum number of objects in a set, which lists the objects that were applied under one name.
 pub const MAX_MEMBERS: usize = 10_000;
-/// The most sets of a tenant, and the most that belong to no tenant.
+/// The maximum number of `set` objects of one tenant, and also of those that belong to no tenant.
 pub const MAX_SETS: usize = 1_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SetSpec {
-    /// Object names, by kind.
+    /// The names of the objects that were applied under this set's name, by kind.
     pub members: BTreeMap<String, BTreeSet<String>>,
 }
 

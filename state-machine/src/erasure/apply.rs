@@ -13,14 +13,16 @@ use crate::finality::events::{self, Body, EventRecord};
 use crate::finality::ledger::Tx;
 use crate::queues::QueueName;
 
-/// A page of retention ends early once it has erased this many bytes, so that large events do not hold up the Raft log.
+/// A command that erases expired events stops once it has erased this many payload bytes, so that large events do not
+/// hold up the Raft log.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
 pub(super) struct Eraser<'a, 't> {
     tx: &'a mut Tx<'t>,
     facts: &'a mut dyn Facts<Fact>,
     meters: AllMeters,
-    /// The erasure serial that this command gets if it erases anything.
+    /// The serial number that this command gets if it erases anything. Nodes track by these numbers which erasures they
+    /// have scrubbed from their files.
     serial: u64,
     erased: usize,
     bytes: usize,
@@ -48,8 +50,8 @@ impl<'a, 't> Eraser<'a, 't> {
         Ok(())
     }
 
-    /// Erases a tenant's events on the next expired page of the audit log. Those that cannot be erased yet go into
-    /// `WAITING`, so that they do not block the others.
+    /// Erases a tenant's events among the next batch of audit log entries that have outlived the tenant's retention.
+    /// Events that cannot be erased yet go into the `WAITING` table, so that they do not block the others.
     pub fn expire(&mut self, tenant: &TenantId) -> Result<(), Broken> {
         let mut position = Counts::of(self.tx.records, tenant)?.position;
         let expiry = expiry_at(self.tx.records, tenant, position)?;
@@ -61,7 +63,8 @@ impl<'a, 't> Eraser<'a, 't> {
             let waiting = Waiting { tenant: tenant.clone(), tag: entry.tag, secret: None };
             let record = self.tx.ledger.record(self.tx.records, &entry.tag)?;
             let key = record.as_ref().and_then(|record| record.key.as_ref());
-            // Only the leader can tell whether a queue still holds the message.
+            // An event that is a queue message is not erased here but left waiting, because only the Raft leader checks
+            // whether the queue still holds the message.
             let is_message = key.is_some_and(|(of, key)| of == tenant && QueueName::of_event(of, key).is_some());
             if key.is_none_or(|(of, _)| of == tenant) {
                 let order = earliest(request(self.tx.records, tenant, &entry.tag)?, Some(expired));
@@ -91,7 +94,8 @@ impl<'a, 't> Eraser<'a, 't> {
 
     fn erase(&mut self, tenant: &TenantId, order: Order, record: EventRecord, body: &Body) -> Result<(), Broken> {
         self.bytes += body.content.payload.len();
-        // No meter ever reads a QUARANTINED event.
+        // The billable usage of an erased event is kept, unless the event is QUARANTINED: no meter ever reads such an
+        // event.
         let is_counted = record.settled.is_some() && !mutant!(ErasedUsageLost);
         let usage = if is_counted { self.meters.usage_of(&body.content, order.height) } else { Vec::new() };
         self.mark(record, Marker { tenant: tenant.clone(), order, usage })
@@ -100,7 +104,8 @@ impl<'a, 't> Eraser<'a, 't> {
     fn mark(&mut self, record: EventRecord, marker: Marker) -> Result<(), Broken> {
         let tag = record.tag;
         events::erase(self.tx, record);
-        // Write the record now, because the checks for the next event read from the records.
+        // Write the erased event's record to the store now, because the checks for erasing the next event read from the
+        // store.
         self.tx.write_changed();
         redact(self.tx.records, &tag, &marker)?;
         let before = Counts::of(self.tx.records, &marker.tenant)?;
@@ -113,7 +118,8 @@ impl<'a, 't> Eraser<'a, 't> {
     }
 }
 
-/// Gives an erased event a new serial, so that no node counts as clean before it has scrubbed its files again.
+/// Gives an erased event a new erasure serial number, so that its payload counts as gone from a node only after that
+/// node has scrubbed its files again.
 pub(super) fn renumber(records: &mut dyn RecordsMut, tag: &Tag, serial: u64) -> Result<(), Broken> {
     let Some(StoredMarker { marker, .. }) = MARKERS.get(records, &tag.0)? else { return Ok(()) };
     let counts = Counts { serial, ..Counts::of(records, &marker.tenant)? };

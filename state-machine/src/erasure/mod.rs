@@ -40,20 +40,21 @@ use crate::register::{self, Stateful, values};
 use apply::Eraser;
 use serde::{Deserialize, Serialize};
 
-/// The rules version that introduced erasure.
+/// The version of the register rules that introduced erasure.
 pub const SINCE: u32 = values::ERASED_SINCE;
 /// The maximum number of events that one erasure command processes.
 pub const MAX_PAGE: usize = 256;
 
-/// Erasure counters, by tenant. The row with the empty key holds the cloud's serial, and exists once erasure is in use.
+/// Erasure counters, by tenant. The row with the empty key holds the serial number of this cloud's latest erasure, and
+/// exists once erasure is in use.
 const COUNTS: Table<Counts> = Table::new(Prefix::ErasureCounts);
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Counts {
-    /// The serial of the latest erasure.
+    /// The serial number of the latest Raft entry that erased a payload, or carried a copy of an erased one.
     serial: u64,
     erased: u64,
-    /// The next position of the audit log that retention looks at.
+    /// The position in the audit log from which this cloud continues to erase the tenant's expired events.
     position: u64,
 }
 
@@ -65,23 +66,26 @@ impl Counts {
     }
 }
 
-/// This cloud's state of erasure.
+/// This cloud's in-memory erasure state: whether erasure is in use, and the serial number of the latest erasure.
 #[derive(Debug, Clone, Default)]
 pub struct Erasure {
-    /// The latest erasure serial, or `None` until the register first orders an erasure or declares a retention.
+    /// The serial number of this cloud's latest erasure, or `None` until the register first orders an erasure or
+    /// declares a retention period.
     serial: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// Erases those of these waiting events that are due.
+    /// Erases those of the listed events that wait for erasure and may be erased now.
     Erase { events: Vec<(TenantId, Tag)> },
-    /// Erases a tenant's events on the next expired page of the audit log.
+    /// Erases a tenant's events among the next batch of audit log entries that have outlived the tenant's retention.
     Expire { tenant: TenantId },
-    /// Stores the markers that the other clouds agree on, for events whose bodies this cloud lacks.
+    /// Marks events as erased whose bodies this cloud lacks, by storing the erasure markers (records of why a payload
+    /// is gone) that the other clouds agree on.
     Adopt { markers: Vec<(Tag, Marker)> },
-    /// Applies a queue's retention to the next page of the message ids that it remembers.
+    /// Forgets the message ids that have outlived a queue's retention, among the next batch of ids that the queue
+    /// remembers.
     ForgetIds { queue: QueueName, after: Option<Key> },
 }
 
@@ -160,8 +164,8 @@ impl Stateful for Erasure {
         Ok(())
     }
 
-    /// Advances the serial if this entry carried a copy of an erased payload. The copy was refused, but it is now in
-    /// the Raft log, so nodes must scrub again.
+    /// Advances the erasure serial number if this Raft entry carried a copy of an erased payload. The copy was refused,
+    /// but it is now in the Raft log, so nodes must scrub their files again.
     fn after_finality(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>) -> Result<(), Broken> {
         if !tx.erased_copies.is_empty() {
             let serial = self.serial() + 1;

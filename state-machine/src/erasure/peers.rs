@@ -34,7 +34,9 @@ pub fn holding(ledger: &Ledger, records: &dyn Records, tag: &Tag) -> Result<Hold
     Ok(if is_held { Holding::Body } else { Holding::Nothing })
 }
 
-/// The marker to adopt, given the answers of all other clouds that are not convicted.
+/// The erasure marker (the record of why a payload is gone) that this cloud should store for an event whose body it
+/// lacks, given the answers of all other unconvicted clouds. Returns `None` if none has a marker, their markers differ,
+/// or one still has the body.
 pub fn agreed_marker<'a>(answers: impl IntoIterator<Item = &'a Holding>) -> Option<&'a Marker> {
     let mut agreed = None;
     for answer in answers {
@@ -48,8 +50,8 @@ pub fn agreed_marker<'a>(answers: impl IntoIterator<Item = &'a Holding>) -> Opti
     agreed
 }
 
-/// Whether this cloud may adopt other clouds' erasure marker for an event whose body it lacks. The event must be FINAL
-/// or unable to become so; otherwise a Byzantine cloud could block an id before its owner uses it.
+/// Whether this cloud may mark an event whose body it lacks as erased, on the word of the other clouds. The event must
+/// be FINAL or unable to become so; otherwise a Byzantine cloud could block an event id before its owner uses it.
 pub(super) fn may_adopt(ledger: &Ledger, records: &dyn Records, record: &EventRecord) -> Result<bool, Broken> {
     let lacks_body = match record.level >= Level::Final {
         true => confirmed_place(ledger, records, record)?.is_none(),
@@ -58,8 +60,8 @@ pub(super) fn may_adopt(ledger: &Ledger, records: &dyn Records, record: &EventRe
     Ok(lacks_body && !record.is_erased())
 }
 
-/// The events on the next page of missing bodies for which an erasure marker may be adopted. `cursor` is `None` before
-/// the first page and after the last.
+/// Scans the next page of events whose bodies this cloud lacks, and returns those that it may mark as erased if the
+/// other clouds report their erasure. `cursor` is `None` before the first page and after the last.
 pub fn unexplained(ledger: &Ledger, records: &dyn Records, cursor: &mut Option<Tag>) -> Result<Vec<Tag>, Broken> {
     use std::ops::Bound::{Excluded, Unbounded};
     let missing = ledger.memory.missing.range((cursor.map_or(Unbounded, Excluded), Unbounded));

@@ -12,10 +12,12 @@ use crate::base::records::{Broken, Records};
 use crate::base::time::{DAY_MS, Millis, WallMillis};
 use crate::register;
 
-/// Events expire in this many steps per retention period, and at least daily. Each step makes every node rewrite its store.
+/// Expired events are erased in this many batches per retention period, and at least daily. They are batched because
+/// each erasure makes every node rewrite its store.
 const STEPS: u64 = 24;
 
-/// The expiry that this cloud would propose now; `None` if no further cut is older than the tenant's retention.
+/// The `expiry` object that this cloud would propose now: the audit log position below which a tenant's events have
+/// outlived its retention. Returns `None` if no further cut is old enough.
 pub fn due_expiry(
     records: &dyn Records,
     tenant: &TenantId,
@@ -30,8 +32,9 @@ pub fn due_expiry(
         None => audit::last_cut(records)?,
     };
     let Some(last_old) = last_old else { return Ok(None) };
-    // One cloud chose the cut's time, and may have named an early one. So this cloud must also have held the cut for a while by its
-    // own logged time, which stands still during an outage and starts again after a renewal.
+    // A cut's time determines when its events expire, but one cloud chose that time, and may have named an early one.
+    // So this cloud must also have held the cut for half the retention period by the clock of its own Raft log, which
+    // stands still during an outage and starts again after a renewal.
     let held_ms = register::held_since(records, &last_old.change)?.map_or(0, |since| logged.0.saturating_sub(since.0));
     let is_due = held_ms >= keep_ms / 2 && last_old.cut.size > expired_below(records, tenant, u64::MAX)?;
     Ok(is_due.then_some(ExpirySpec { position: last_old.cut.size, keep_ms }))

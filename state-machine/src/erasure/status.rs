@@ -10,7 +10,7 @@ use crate::finality::events;
 use crate::finality::ledger::Ledger;
 use crate::queues::Queues;
 
-/// A summary counts this many waiting events at most.
+/// A tenant's erasure summary counts at most this many of the events that wait to be erased.
 const MAX_COUNTED: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,9 +18,11 @@ const MAX_COUNTED: usize = 10_000;
 pub enum Progress {
     /// This cloud knows of no order to erase the event.
     NotOrdered,
-    /// Erasure is ordered. It is imminent unless there is an obstacle.
+    /// The register has ordered the event's erasure. This cloud erases the event shortly, unless an `Obstacle` is
+    /// given.
     Ordered(Order, Option<Obstacle>),
-    /// The payload is gone from the state, and from the files of each node that has scrubbed up to this serial.
+    /// The payload is gone from the replicated state, and from the files of each node that has scrubbed all erasures up
+    /// to number `serial`.
     Erased { marker: Marker, serial: u64 },
 }
 
@@ -62,13 +64,15 @@ fn waits_for(state: (&Ledger, &Queues), records: &dyn Records, waiting: &Waiting
 #[non_exhaustive]
 pub struct Summary {
     pub erased: u64,
-    /// The serial of the tenant's latest erasure.
+    /// The serial number of the tenant's latest erasure. A node that has scrubbed its files up to this number holds
+    /// none of the tenant's erased payloads.
     pub serial: u64,
     /// The number of events that wait to be erased, up to `MAX_COUNTED`. `obstacle` is the reason why the first one
     /// waits.
     pub waiting: u64,
     pub obstacle: Option<Obstacle>,
-    /// The position in the audit log below which events have expired. This cloud has handled those below `processed`.
+    /// The position in the audit log below which the tenant's events have outlived its retention. This cloud has
+    /// erased, or queued for erasure, those below `processed`.
     pub expired_below: u64,
     pub processed: u64,
 }
@@ -85,7 +89,8 @@ pub fn summary(state: (&Ledger, &Queues), records: &dyn Records, tenant: &Tenant
     })
 }
 
-/// Whether the event with this key is erased. It costs nothing in a cloud that has erased none.
+/// Whether the event with this key is erased. The check reads nothing from the store if this cloud has never erased an
+/// event.
 pub fn is_erased(
     (ledger, erasure): (&Ledger, &Erasure),
     records: &dyn Records,

@@ -19,7 +19,8 @@ use crate::queues::{QueueName, Queues};
 use crate::register::{self, SYSTEM, values};
 use serde::{Deserialize, Serialize};
 
-/// The waiting events that the leader looks at under one lock. Each of them may have its body read.
+/// The number of events waiting for erasure that the Raft leader examines while it holds the state's lock once. The
+/// number is small, because each event's body may have to be read.
 const PAGE: usize = 64;
 
 /// The events that wait to be erased, by tenant and tag.
@@ -29,7 +30,7 @@ pub(super) const WAITING: Table<Waiting> = Table::new(Prefix::WaitingErasures);
 pub(super) struct Waiting {
     pub tenant: TenantId,
     pub tag: Tag,
-    /// `TENANT/NAME`, if the event holds a value of that secret.
+    /// If the event to erase holds a value of a deleted secret, the name of that secret as `TENANT/NAME`.
     pub secret: Option<String>,
 }
 
@@ -67,11 +68,13 @@ pub(super) enum Verdict {
     /// The event can be erased now. The body is the one that a quorum confirmed, or any body of a QUARANTINED event.
     Erase(Order, Box<EventRecord>, Box<Body>),
     Wait(Obstacle),
-    /// There is nothing to do: the event is already erased or belongs to another tenant, or its order was rolled back.
+    /// There is nothing to erase: the event is already erased or belongs to another tenant, or the block that ordered
+    /// its erasure was rolled back.
     Nothing,
 }
 
-/// Queues the event that an `erasure` object names. Returns false if the object's name is not a tag.
+/// Adds the event that an `erasure` object names to those that wait to be erased. Returns false if the object's name is
+/// not an event's tag.
 pub(super) fn add_request(records: &mut dyn RecordsMut, id: &ObjectId) -> bool {
     let Some((tenant, Ok(tag))) = id.in_tenant().ok().map(|(tenant, name)| (tenant, name.parse())) else {
         return false;
@@ -95,8 +98,8 @@ fn tag_of_value(ledger: &Ledger, value: &EventKey) -> Option<Tag> {
     ledger.tag(&TenantId::new(SYSTEM).ok()?, value)
 }
 
-/// Whether the link of an erasure order is sealed (ordering.md, "Byzantine and renewed clouds"). Until then the order
-/// can be rolled back, but an erasure cannot.
+/// Whether the block that ordered an erasure is sealed (ordering.md, "Byzantine and renewed clouds"). Until then the
+/// block can be rolled back, but an erasure cannot.
 pub(super) fn is_seen(records: &dyn Records, order: &Order) -> Result<bool, Broken> {
     Ok(register::is_sealed(records, order.height)? || mutant!(ErasesBeforeSealed))
 }
@@ -158,9 +161,9 @@ fn is_settled(ledger: &Ledger, record: &EventRecord) -> bool {
     record.level == Level::Sealed || (record.level == Level::Final && !ledger.memory.flagged.is_empty())
 }
 
-/// Whether no further vote can make the event FINAL, not even a second vote of a lying cloud. Either all clouds have audited all three
-/// votes, so that they would convict the liar, or every cloud that is not convicted has rejected it. Erasing any earlier could leave
-/// the audit log with an entry that no cloud can meter.
+/// Whether no further vote can make the event FINAL, not even a second vote of a Byzantine cloud. Either all clouds
+/// have audited all three votes, so that a second vote would convict its cloud, or every unconvicted cloud has rejected
+/// the event. An event erased any earlier could still enter the audit log, with no payload left for billing to meter.
 pub(super) fn is_never_final(ledger: &Ledger, records: &dyn Records, record: &EventRecord) -> Result<bool, Broken> {
     let rejects =
         |cloud| record.vote_of(cloud).is_some_and(|vote| vote.verdict() == transparency::Verdict::RejectOperator);
@@ -170,23 +173,24 @@ pub(super) fn is_never_final(ledger: &Ledger, records: &dyn Records, record: &Ev
         && register::rules::learnt(records)? >= QUARANTINED_SINCE)
 }
 
-/// The index in `record.contents` of the content that the audit log lists, or else that a quorum confirmed. Returns
-/// `None` if its body is not here.
+/// The index in `record.contents` of the event's content that the audit log lists, or else that a quorum confirmed.
+/// Returns `None` if this cloud lacks the body with that content.
 pub(super) fn confirmed_place(
     ledger: &Ledger,
     records: &dyn Records,
     record: &EventRecord,
 ) -> Result<Option<usize>, Broken> {
     let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| ledger.tenant(tenant)) else { return Ok(None) };
-    // The listed and the settled content differ only if a Byzantine cloud made two contents FINAL.
+    // The content in the audit log can differ from the one that this cloud saw confirmed only if a Byzantine cloud made
+    // two contents of the event FINAL.
     let position = if record.marks.conflict { audit::position(records, &record.tag)? } else { None };
     let listed = position.map(|at| audit::entries(records, at, 1)).transpose()?.and_then(|mut found| found.pop());
     let wanted = listed.map(|entry| entry.content).or(record.settled);
     Ok(record.contents.iter().position(|content| Some(tenant.secret.salted_content(content)) == wanted))
 }
 
-/// Whether a queue or a rollout still uses the event's payload. Only the Raft leader checks this; safety does not
-/// depend on it.
+/// Returns the obstacle to erasing an event if a queue or a rollout still uses its payload. Only the Raft leader checks
+/// this, before it proposes the erasure; safety does not depend on the check.
 pub(super) fn user_of(
     queues: &Queues,
     records: &dyn Records,
@@ -218,7 +222,8 @@ pub(super) fn user_of(
     }
 }
 
-/// Like [`judge`], with the leader's own checks.
+/// Decides whether an event can be erased now, like [`judge`], and adds the check that only the Raft leader makes: that
+/// no queue or rollout still uses the payload.
 pub(super) fn judge_fully(
     (ledger, queues): (&Ledger, &Queues),
     records: &dyn Records,
@@ -229,8 +234,8 @@ pub(super) fn judge_fully(
     Ok(user_of(queues, records, waiting, &body.content.key)?.map_or(verdict, Verdict::Wait))
 }
 
-/// The commands that reject events on the page after `cursor` which are to be erased but still await manual
-/// confirmation.
+/// Returns commands that vote to reject events which are to be erased but still await manual confirmation. Looks at the
+/// page of events waiting for erasure that follows `cursor`.
 pub fn rejections(
     ledger: &Ledger,
     records: &dyn Records,
@@ -258,8 +263,8 @@ pub fn rejections(
     Ok(commands)
 }
 
-/// Looks at the page of waiting events behind `cursor`, and returns the command for those that are due. The cursor is `None` before
-/// the first page and after the last.
+/// Looks at the page of events waiting for erasure that follows `cursor`, and returns an `Erase` command for those that
+/// need not wait any longer. The cursor is `None` before the first page and after the last.
 pub fn due(
     (ledger, queues): (&Ledger, &Queues),
     records: &dyn Records,

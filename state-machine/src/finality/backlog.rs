@@ -18,11 +18,12 @@ pub(crate) type Places = BTreeMap<TenantId, u64>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backlog {
-    /// Ranges of leaves whose events need their level recomputed, after a large audit or a conviction.
+    /// Ranges of log leaves whose events still need their level recomputed, after a conviction or an audit of many
+    /// leaves.
     pub leaves: BTreeMap<(CloudId, EpochId), (u64, u64)>,
     /// Cursors of the scan that re-evaluates events below FINAL after a conviction.
     pub unsettled: Places,
-    /// Cursors of the scan that casts this cloud's missing votes after a recovery.
+    /// Cursors of the scan that casts the votes which this cloud could not cast while it was recovering from lost data.
     pub held: Places,
 }
 
@@ -45,7 +46,8 @@ pub(crate) fn process_page(tx: &mut Tx<'_>) -> Result<(), Broken> {
     events::vote_on_held(tx, left.held)
 }
 
-/// Returns the next page of events, and the cursors for the remaining ones.
+/// Returns the next page of a scan over the tenants' event lists, and the cursor of each tenant that may have more
+/// events.
 pub(crate) fn page(tx: &mut Tx<'_>, places: Places) -> Result<(Vec<EventRecord>, Places), Broken> {
     tx.write_changed();
     let (mut events, mut rest) = (Vec::new(), Places::new());

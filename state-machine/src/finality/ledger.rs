@@ -19,8 +19,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The number of recent versions of this cloud's note that are kept, so that a Raft follower can still sign a slightly
-/// older one.
+/// The number of recent versions of this cloud's checkpoint that are kept, so that a Raft follower can still sign a
+/// slightly older one.
 pub const MAX_NOTES: usize = 4096;
 
 /// The maximum number of decoded event records in the cache, about 1 KiB each. A full cache is cleared entirely.
@@ -37,16 +37,17 @@ pub struct Ledger {
     pub(crate) region: String,
     pub(crate) memory: InMemory,
     pub(crate) tenants: BTreeMap<TenantId, Arc<Tenant>>,
-    /// The ids of the epochs in `memory.openings`, in the same order. Stored event records name an epoch by its index
-    /// here.
+    /// The ids of all known epochs, in the order of their certificates in `memory.openings`. Stored event records name
+    /// an epoch by its index here.
     pub(crate) epochs: Vec<(CloudId, EpochId)>,
-    /// An in-memory copy of the table of signer sets: the node keys that each cloud certified after an epoch's opening.
+    /// An in-memory copy of the table of signer sets: the node keys that each cloud certified after the start of an
+    /// epoch.
     pub(crate) signer_sets: Vec<Opening>,
     /// A cache of the decoded records of events that are not SEALED. Each such record is updated several times within a
     /// second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
-    /// This cloud's recent notes, by the Raft index that produced them. They are not written to disk: a later note
-    /// covers all earlier ones.
+    /// This cloud's recent checkpoints, by the Raft index that produced them. They are not written to disk: a later
+    /// checkpoint covers all earlier ones.
     notes: VecDeque<(u64, NoteBody)>,
 }
 
@@ -81,8 +82,8 @@ pub(crate) struct InMemory {
     pub flagged: BTreeSet<CloudId>,
     pub frozen: BTreeSet<(CloudId, EpochId)>,
     pub evidence: Vec<Hash>,
-    /// Events on which a cloud was seen to vote twice, but for which it has not yet signed notes that cover both votes,
-    /// as evidence requires. One event per cloud and pair of epochs is kept, because one is enough to convict.
+    /// Events on which a cloud was seen to vote twice, but for which it has not yet signed checkpoints that cover both
+    /// votes, as evidence requires. One event per cloud and pair of epochs is kept, because one is enough to convict.
     pub suspected: BTreeMap<(CloudId, EpochId, EpochId), Tag>,
     /// Events whose level may depend on votes that a convicted cloud with a forked log showed only to other clouds.
     pub testimony: BTreeSet<Tag>,
@@ -102,7 +103,7 @@ pub(crate) struct Tx<'a> {
     pub erased_copies: Vec<Tag>,
 }
 
-/// Notifications about events and logs.
+/// The facts (change notifications) that the state machine emits about events, logs, epochs and convictions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
@@ -126,13 +127,13 @@ pub enum Fact {
         level: Level,
         marks: Marks,
     },
-    /// This cloud mirrored more leaves of another cloud's log, or accepted a newer note of that log.
+    /// This cloud mirrored more leaves of another cloud's log, or accepted a newer checkpoint of that log.
     MirrorAdvanced {
         cloud: CloudId,
         size: u64,
         audited: u64,
     },
-    /// This cloud's log, audits or closings changed, so its nodes must sign a new note (checkpoint).
+    /// This cloud's log, audits or closings changed, so its nodes must sign a new checkpoint.
     NoteDue,
     /// Evidence proved that a cloud signed contradictory statements.
     Convicted {
@@ -190,7 +191,8 @@ impl Ledger {
         self.epochs = self.memory.openings.iter().map(name).collect();
     }
 
-    /// A read-only view of this cloud's identity, epochs and keys, for the domains.
+    /// A read-only view of this cloud's identity, epochs and keys, for the state machine's domains, such as roles and
+    /// agents.
     pub fn cloud(&self) -> Cloud<'_> {
         Cloud {
             id: &self.me,
@@ -204,7 +206,7 @@ impl Ledger {
         }
     }
 
-    /// A cheap fingerprint of this cloud's note (checkpoint), which changes when a new note must be signed. The
+    /// A cheap fingerprint of this cloud's checkpoint, which changes when a new checkpoint must be signed. The
     /// fingerprint needs only sizes, since logs and audits only grow.
     pub(crate) fn note_signature(&self) -> (u64, u64, usize) {
         let own = self.own_log().map_or(0, Log::size);
@@ -265,7 +267,7 @@ impl Ledger {
         self.memory.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0)
     }
 
-    /// The note that this cloud's nodes would sign now, or `None` if it has no epoch yet.
+    /// The checkpoint that this cloud's nodes would sign now, or `None` if it has no epoch yet.
     pub fn note_body(&self) -> Option<NoteBody> {
         let epoch = *self.memory.current.get(&self.me)?;
         let log = self.own_log()?;
@@ -284,8 +286,8 @@ impl Ledger {
         })
     }
 
-    /// This cloud's note as it was after the Raft entry `index` was applied. Only the last [`MAX_NOTES`] versions since
-    /// this process started are available.
+    /// This cloud's checkpoint as it was after the Raft entry `index` was applied. Only the last [`MAX_NOTES`] versions
+    /// since this process started are available.
     pub fn note_body_at(&self, index: u64) -> Option<&NoteBody> {
         self.notes.iter().rev().find(|(at, _)| *at <= index).map(|(_, body)| body)
     }
@@ -350,7 +352,7 @@ impl<'a> Tx<'a> {
     /// Saves an event's record after its level was recomputed. A user's event is written at once, while it is in the
     /// CPU cache. An event of the register is written only at the end of the command. Until then the register must read
     /// the record as the previous command left it, as older versions of Tercet do, or a replay of old Raft entries
-    /// would produce different links.
+    /// would produce different blocks.
     fn put_settled(&mut self, record: Box<EventRecord>) {
         match &record.key {
             Some((tenant, _)) if !tenant.is_reserved() => self.write(record),

@@ -8,24 +8,23 @@ use crate::base::transparency::{Audit, Frontier, Leaf, Nodes, SignedNote, leaf_h
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of notes (signed checkpoints) kept per epoch that do not match this cloud's mirror of the epoch's
-/// log.
+/// The maximum number of signed checkpoints kept per epoch that do not match this cloud's mirror of the epoch's log.
 pub(crate) const MAX_STRAYS: usize = 4;
 
 /// The state of one cloud's log in one epoch: either this cloud's own log, or its mirror of another cloud's.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Log {
     pub frontier: Frontier,
-    /// The latest note (signed checkpoint) of this log for which all leaves are mirrored here. A cloud does not use
-    /// this field for its own current log.
+    /// The latest signed checkpoint of this log for which all leaves are mirrored here. A cloud does not use this field
+    /// for its own current log.
     pub note: Option<SignedNote>,
     /// For each auditing cloud, the (size, root) up to which it audited this log. Each root matches the leaves stored
     /// here.
     pub audits: BTreeMap<CloudId, (u64, Hash)>,
     /// Audits of this log that other clouds reported, but that are ahead of the leaves stored here or contradict them.
     pub claims: BTreeMap<CloudId, (u64, Hash)>,
-    /// Notes that this log's cloud signed, but that do not match this mirror or arrived after a conviction ended the
-    /// auditing of this epoch. The audits in them count once that cloud is convicted.
+    /// Checkpoints that this log's cloud signed, but that do not match this mirror or arrived after a conviction ended
+    /// the auditing of this epoch. The audits in them count once that cloud is convicted.
     pub strays: Vec<SignedNote>,
     /// Whether a later epoch has replaced this log's epoch. A closed log accepts no leaves beyond the point that the
     /// later epoch continues from.
@@ -37,16 +36,16 @@ impl Log {
         self.frontier.size()
     }
 
-    /// Whether the note's root equals the root of the leaves stored here, at the note's size.
+    /// Whether the checkpoint's root equals the root of the leaves stored here, at the checkpoint's size.
     pub fn fits(&self, nodes: &StoredNodes<'_>, note: &SignedNote) -> Result<bool, Broken> {
         let (size, root) = (note.body.size, note.body.root);
         Ok(size <= self.size() && nodes.root(&self.frontier, size)? == root)
     }
 
-    /// Keeps a note that could not be audited, because it does not match the mirror or its cloud is convicted. The note
-    /// is skipped if a kept one already covers as much of every log, and it replaces the kept notes that it covers.
-    /// Only the notes that `alike` marks are compared with it, so that notes from different branches of a forked log do
-    /// not replace each other.
+    /// Keeps a checkpoint that could not be audited, because it does not match the mirror or its cloud is convicted.
+    /// The checkpoint is skipped if a kept one already covers as much of every log, and it replaces the kept
+    /// checkpoints that it covers. Only the checkpoints that `alike` marks are compared with it, so that checkpoints
+    /// from different branches of a forked log do not replace each other.
     pub fn keep_stray(&mut self, note: &SignedNote, alike: &[bool]) {
         let says_all_of = |more: &SignedNote, less: &SignedNote| {
             let audits = less.body.audits.iter().all(|audit| {

@@ -58,18 +58,18 @@ impl Ledger {
         self.memory.now
     }
 
-    /// The openings (certified node keys) of all known epochs, of this cloud and of the others.
+    /// The epoch certificates of all known epochs, of this cloud and of the others.
     pub fn openings(&self) -> Vec<Opening> {
         self.memory.openings.clone()
     }
 
-    /// The opening (certified node keys) of a cloud's current epoch.
+    /// The epoch certificate of a cloud's current epoch.
     pub fn opening(&self, cloud: &CloudId) -> Option<&Opening> {
         let epoch = self.memory.current.get(cloud)?;
         self.opening_of(epoch)
     }
 
-    /// The opening of the epoch with this id, whether that epoch is current or closed.
+    /// The epoch certificate of the epoch with this id, whether that epoch is current or closed.
     pub fn opening_of(&self, epoch: &EpochId) -> Option<&Opening> {
         let at = self.epochs.iter().position(|(_, known)| known == epoch)?;
         self.memory.openings.get(at)
@@ -88,7 +88,7 @@ impl Ledger {
         Some(Head { cloud: cloud.clone(), epoch, size: log.size(), root: log.frontier.root() })
     }
 
-    /// Another cloud's latest note (signed checkpoint) for which this cloud has mirrored all leaves.
+    /// Another cloud's latest signed checkpoint for which this cloud has mirrored all leaves.
     pub fn note(&self, cloud: &CloudId) -> Option<&SignedNote> {
         self.log(cloud)?.note.as_ref()
     }
@@ -130,7 +130,7 @@ impl Ledger {
         self.tenants.values().map(|tenant| &**tenant).filter(|tenant| !tenant.id.is_reserved()).collect()
     }
 
-    /// Event counts by level. The register's PENDING links and motions are excluded, because abandoned ones stay
+    /// Event counts by level. The register's PENDING blocks and proposals are excluded, because abandoned ones stay
     /// PENDING forever.
     pub fn counts(&self) -> Counts {
         let is_own = |tenant: &TenantId| self.tenants.get(tenant).is_some_and(|tenant| tenant.is_written_by_clouds());
@@ -156,7 +156,7 @@ impl Ledger {
         Some(self.tenants.get(tenant)?.secret.tag(&self.fed, tenant, key))
     }
 
-    /// Reads the encoded body of the content at index `at` of `record.contents`.
+    /// Reads an event's encoded body for the content at index `at` of `record.contents`.
     pub(crate) fn packed(&self, records: &dyn Records, record: &EventRecord, at: usize) -> Result<PackedBody, Broken> {
         let bytes = match record.seq {
             Some(seq) => records.get(&keys::body(seq, at))?,
@@ -222,8 +222,8 @@ impl Ledger {
         logs::listed(records, tenant, after.saturating_add(1), limit)?.into_iter().map(record).collect()
     }
 
-    /// Lists a tenant's events at one level from the cache. Returns `None` unless the cache holds all events at that
-    /// level.
+    /// Lists a tenant's events at one level from the in-memory cache of event records. Returns `None` unless the cache
+    /// holds all events at that level.
     pub fn events_at(
         &self,
         tenant: &TenantId,

@@ -17,19 +17,22 @@ use std::collections::BTreeMap;
 
 type Lines = BTreeMap<QueueName, Line>;
 
-/// The scan position at which the next catch-up parcel starts.
+/// A position in the scan of all queue messages that brings another cloud up to date after it lost state. The next
+/// batch of messages sent to that cloud starts here.
 #[derive(Clone, Copy, Default)]
 struct Cursor {
-    /// The index of the part being scanned. Each queue has two parts: first come the held messages of all queues, then
-    /// their tombstones.
+    /// The index of the part that the scan of all queue messages has reached. The scan has two parts per queue: first
+    /// come the stored messages of every queue, then every queue's tombstones (records of ended messages).
     part: usize,
-    /// The position within the part: a held message's sequence number, or the upper half of a tombstone's key.
+    /// The position within the queue that is being scanned: a stored message's sequence number, or the upper half of
+    /// the key of a tombstone (the record of an ended message).
     from: u64,
 }
 
 impl Cursor {
-    /// Encodes the cursor as a `Mark`. Its `session` is a hash of the state that the position depends on, so the scan
-    /// restarts if that state changes.
+    /// Encodes a position in the scan of all queue messages as a `Mark`, which the receiving cloud stores and returns.
+    /// The mark's `session` is a hash of the sender's state that the position depends on, so the scan restarts if that
+    /// state changes.
     fn mark(self, journal: &Journal, lines: &Lines) -> Mark {
         let hash = sha256(&codec::encode(&(journal.trimmed, lines.len(), lines.keys().nth(self.part % lines.len()))));
         let session = u64::from_be_bytes(*hash.0.first_chunk().expect("a hash is longer"));
@@ -69,13 +72,14 @@ pub(super) fn pack(
     Ok(parcel)
 }
 
-/// The remaining capacity of a parcel.
+/// The number of queue messages and bytes that still fit into the batch being packed for another cloud.
 struct Room {
     messages: usize,
     bytes: u64,
 }
 
-/// The copies taken from one part, and the position of the remainder if the parcel filled up.
+/// The copies of one queue's messages or tombstones that were packed for another cloud, and the position from which to
+/// continue if the batch filled up.
 type Taken = (Vec<Copied>, Option<u64>);
 
 fn held(
@@ -86,7 +90,8 @@ fn held(
     room: &mut Room,
 ) -> Result<Taken, Broken> {
     let mut copies = Vec::new();
-    // No other cloud may hold a message before its quorum is reached.
+    // Skip messages whose event still waits for a quorum of votes: no other cloud may store such a message in its queue
+    // yet.
     for (seq, held) in line.held.range(from..).filter(|(_, held)| held.stage != Stage::Voting) {
         if room.messages == 0 || room.bytes == 0 {
             return Ok((copies, Some(*seq)));
@@ -99,7 +104,8 @@ fn held(
 
 fn tombstones(records: &dyn Records, queue: &QueueName, from: u64, room: &mut Room) -> Result<Taken, Broken> {
     let (prefix, mut copies) = (queue.row(&[]), Vec::new());
-    // The 8-byte prefix sorts before every full key that begins with it, so the range includes them all.
+    // The scan of tombstones resumes from the first 8 bytes of a message key. That prefix sorts before every full key
+    // that begins with it, so the range includes all those keys.
     let (first, last) = (queue.row(&from.to_be_bytes()), queue.row(&[u8::MAX; size_of::<Key>() + 1]));
     for (row, ended) in ENDED.range(records, &first, &last, room.messages + 1)? {
         let key = row[prefix.len()..].try_into().map(u128::from_be_bytes);

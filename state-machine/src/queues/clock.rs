@@ -12,34 +12,40 @@ use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
-/// A gap in logged time that is shorter than this is ignored as measurement noise.
+/// Downtime of a cloud that is shorter than this is ignored as measurement noise, and does not advance the queues'
+/// clock.
 const MIN_GAP_MS: u64 = 100;
-/// The most messages that one command rewrites in order to count a gap. If it would take more, the gap is not counted.
+/// The most messages whose deadlines one command may rewrite when it adds a cloud's downtime to the queues' clock. If
+/// more would need rewriting, the downtime is not added.
 pub(super) const MAX_POSTPONED: usize = 131_072;
 
-/// The queue clock. Its single row exists once [`Step::Upgrade`](super::Step::Upgrade) has been applied.
+/// The clock for the deadlines of queue messages: the Raft log's time plus this cloud's confirmed downtime. Its single
+/// row exists once [`Step::Upgrade`](super::Step::Upgrade) has been applied.
 pub(super) const CLOCK: Table<Clock> = Table::new(Prefix::QueueClock);
 
 impl Record for Clock {}
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Clock {
-    /// Queue time minus logged time.
+    /// This cloud's total confirmed downtime, by which the queues' clock is ahead of the Raft log's time.
     pub downtime_ms: u64,
-    /// Each cloud's wall clock minus queue time, at the last comparison.
+    /// The offset of each cloud's wall clock from the queues' clock when downtime was last measured. Growth of these
+    /// offsets reveals new downtime.
     origins: [Option<i128>; CLOUDS],
-    /// The queue time at which the next gap is assumed to have occurred: the first leader change since the last
-    /// comparison, or else that comparison. A deadline that was set later is not affected by the gap.
+    /// The time, on the queues' clock, at which downtime found by the next measurement is assumed to have occurred: the
+    /// first change of Raft leader since the last measurement, or else that measurement. That downtime does not bring
+    /// closer a message's deadline that was set later.
     pub gap_at: Millis,
-    /// Whether the leader has changed since the last comparison.
+    /// Whether the Raft leader has changed since this cloud's downtime was last measured. If so, `gap_at` holds the
+    /// time of the first such change, and later ones do not move it.
     pub is_interrupted: bool,
 }
 
-/// Wall clocks by position in the genesis; `None` for a cloud that did not answer.
+/// One reading of each cloud's wall clock, in the order of the genesis; `None` for a cloud that did not answer.
 pub type Readings = [Option<WallMillis>; CLOUDS];
 
 impl Clock {
-    /// Converts logged time to queue time.
+    /// Converts a time of the Raft log to the queues' clock, by adding this cloud's confirmed downtime.
     pub fn time(&self, logged: Millis) -> Millis {
         Millis(logged.0.saturating_add(self.downtime_ms))
     }
@@ -50,23 +56,28 @@ impl Clock {
         }
     }
 
-    /// The uncounted downtime according to one cloud's wall clock; `None` if there is no earlier reading of that clock.
+    /// This cloud's downtime that the queues' clock does not include yet, as measured by one cloud's wall clock; `None`
+    /// if there is no earlier reading of that wall clock.
     pub fn gap_by(&self, cloud: usize, wall: WallMillis, logged: Millis) -> Option<u64> {
         let gap = i128::from(wall.0) - i128::from(self.time(logged).0) - self.origins[cloud]?;
-        // A longer gap would change nothing, because no deadline is more than `MAX_TIME_MS` away.
+        // Cap the measured downtime. More would change nothing, because no message's deadline is more than
+        // `MAX_TIME_MS` away.
         let gap = gap.clamp(0, MAX_TIME_MS.into()) as u64;
         Some(if gap < MIN_GAP_MS { 0 } else { gap })
     }
 
-    /// The longest gap that two clocks confirm; `None` if fewer than two can be compared.
+    /// The longest new downtime of this cloud that the wall clocks of two clouds confirm; `None` if fewer than two
+    /// clouds have both a current and an earlier clock reading.
     pub fn confirmed_gap(&self, readings: &Readings, logged: Millis) -> Option<u64> {
         let mut gaps = Vec::from_iter((0..CLOUDS).filter_map(|cloud| self.gap_by(cloud, readings[cloud]?, logged)));
         gaps.sort_unstable();
         gaps.into_iter().nth_back(1)
     }
 
-    /// Stores readings that were taken between the logged times `asked` and `logged`. After a comparison they replace all earlier
-    /// ones. Without one the earlier readings stay, so that the gap can still be confirmed later.
+    /// Stores readings of the clouds' wall clocks, taken between the Raft log times `asked` and `logged`, as the
+    /// baseline for measuring this cloud's downtime. If they were just used to measure downtime (`was_compared`), they
+    /// replace all earlier readings. Otherwise the earlier ones stay, so that downtime since then can still be
+    /// confirmed later.
     pub fn record(&mut self, readings: &Readings, (asked, logged): (Millis, Millis), was_compared: bool) {
         if was_compared || self.origins == [None; CLOUDS] {
             (self.origins, self.gap_at, self.is_interrupted) = ([None; CLOUDS], self.time(logged), false);
@@ -79,16 +90,17 @@ impl Clock {
 }
 
 impl Held {
-    /// Whether the message has a deadline that downtime at `gap_at` must not bring closer: it entered its stage after
-    /// the gap, or has a lease or a quorum timeout running.
+    /// Whether the message has a deadline that must not come closer when this cloud's downtime at `gap_at` is added to
+    /// the queues' clock: the message entered its stage after the downtime, or has a lease or a quorum timeout running.
     pub fn is_exempt_from(&self, gap_at: Millis) -> bool {
         self.since >= gap_at || matches!(self.stage, Stage::Voting | Stage::InFlight)
     }
 }
 
 impl Work<'_, '_> {
-    /// Moves deadlines forward together with queue time: leases and quorum timeouts, which run on the monotonic clock, and all
-    /// deadlines of a message that entered its stage after the gap.
+    /// Postpones a message's deadlines by the downtime `gap_ms` that is being added to the queues' clock, so that they
+    /// come no closer. This applies to leases and quorum timeouts, which do not count downtime, and to all deadlines of
+    /// a message that entered its stage after the downtime.
     pub(super) fn postpone(&mut self, seq: u64, gap_at: Millis, gap_ms: u64) {
         let later = |time: Millis| Millis(time.0.saturating_add(gap_ms));
         let mut held = self.line.remove(seq);

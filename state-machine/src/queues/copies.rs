@@ -20,27 +20,31 @@ use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A journal page or a parcel is full once its messages reach this many bytes.
+/// A page of the queues' replication journal, or a batch of messages for another cloud, is full once its messages reach
+/// this many bytes.
 pub(super) const FULL_BYTES: u64 = 512 << 10;
-/// The delay before changes received from one cloud are relayed. By then the third cloud normally has them directly,
-/// unless those two are partitioned.
+/// The delay before this cloud relays to the third cloud the updates of queue messages that it received from another.
+/// By then the third cloud normally has them directly, unless it is partitioned from their source.
 const RELAY_MS: u64 = 500;
-/// A retry backoff up to this long is not replicated, because it ends before another cloud could become the home.
+/// A message's retry backoff up to this long is not replicated to the other clouds, because it ends before one of them
+/// could become the queue's home.
 pub(super) const LOCAL_BACKOFF_MS: u64 = 1_000;
 
 pub(super) const JOURNAL: Table<Journal> = Table::new(Prefix::JournalPositions);
 const PAGES: Table<Page> = Table::new(Prefix::JournalPages);
-/// The last journal page that was trimmed. The row does not exist before the first trim.
+/// The last page that was deleted from the queues' replication journal. The row does not exist before the first
+/// deletion.
 const TRIMMED: Table<Mark> = Table::new(Prefix::JournalTrimmed);
-/// The most pages that one command deletes.
+/// The most pages that one command deletes from the queues' replication journal.
 const MAX_TRIMMED: u64 = 1_024;
 
 impl Record for Mark {}
 impl Record for Journal {}
 impl Record for Page {}
 
-/// Identifies a journal page. A cloud that was restored from a backup or renewed reuses page numbers, so the mark also
-/// has the leader's session and the time of writing.
+/// Identifies a page of a cloud's journal of changed queue messages. A cloud that was restored from a backup or renewed
+/// reuses page numbers, so a `Mark` also has the time of writing and the `session`, a number that identifies the Raft
+/// leadership under which the page was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub page: u64,
@@ -52,11 +56,12 @@ pub struct Mark {
 pub(super) struct Journal {
     pub session: u64,
     pub end: Mark,
-    /// The last page that records changes made by this cloud, as opposed to relayed ones.
+    /// The last page of the queues' replication journal that lists messages changed by this cloud, as opposed to
+    /// updates relayed from another cloud.
     pub own: u64,
-    /// This cloud's read position in each other cloud's journal.
+    /// This cloud's read position in each other cloud's journal of changed queue messages.
     pub read: [Mark; CLOUDS],
-    /// The last page that was trimmed. It is stored in its own table.
+    /// The last page that was deleted from the queues' replication journal. This field is stored in its own table.
     #[serde(skip)]
     pub trimmed: Mark,
 }
@@ -66,13 +71,13 @@ struct Page {
     mark: Mark,
     queue: QueueName,
     keys: Vec<Key>,
-    /// For a page of relayed changes, the end of the source cloud's journal when it sent them. A receiver that has read
-    /// that journal this far does not need the page.
+    /// For a journal page that relays another cloud's updates of queue messages, the end of that cloud's journal when
+    /// it sent them. A receiver that has read that journal this far does not need the page.
     known_by: Option<Mark>,
 }
 
-/// A receiver's read positions in the clouds' journals. They are valid only for the leader with this session, because
-/// the next leader may start from a backup.
+/// A receiving cloud's read positions in the clouds' journals of changed queue messages. They are valid only under the
+/// receiver's Raft leadership that `session` identifies, because its next leader may start from a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Has {
     pub session: u64,
@@ -81,9 +86,10 @@ pub struct Has {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parcel {
-    /// The session of the receiving leader for which the parcel was packed.
+    /// Identifies the Raft leadership of the receiving cloud for which this batch of queue messages was packed.
     pub session: u64,
-    /// `upto` is the last journal page that the parcel covers, and `end` the last page of the sender's journal.
+    /// `upto` is the last page of the sender's replication journal that this batch of queue messages covers, and `end`
+    /// the last page of that journal.
     pub upto: Mark,
     pub(super) end: Mark,
     #[serde(deserialize_with = "list::<MAX_BATCH, _, _>")]
@@ -99,7 +105,8 @@ pub(super) struct Copies {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Copied {
-    /// A message that has not ended. Its delay and TTL are the remaining durations, because clouds share no clock.
+    /// A copy, for another cloud, of a message that is still in its queue. Its delay and TTL are the remaining
+    /// durations, because clouds share no clock.
     Held {
         message: Box<Content>,
         turns: u32,
@@ -121,7 +128,8 @@ impl Copied {
     pub fn held(message: Content, held: &Held, queue_time: Millis) -> Self {
         Self::Held {
             message: Box::new(message),
-            // A message with targets becomes a dead letter in each cloud separately, so that state is not replicated.
+            // A message that each of several target clouds delivers becomes a dead letter in each separately, so its
+            // moves into and out of the dead letters (`turns`) are not replicated.
             turns: if held.targets.is_empty() { held.turns } else { 0 },
             targets: held.targets,
             done: held.done,
@@ -137,14 +145,14 @@ impl Journal {
         Ok(Self { trimmed, ..JOURNAL.get(records, &[])?.unwrap_or_default() })
     }
 
-    /// An empty parcel whose `upto` marks the next batch of pages to trim, not beyond page `upto`; `None` if there are
-    /// none.
+    /// Prepares the next deletion of pages from the queues' replication journal, not beyond page `upto`. Returns a
+    /// `Parcel` without messages whose `upto` is the last page to delete, or `None` if there is no such page.
     pub fn next_trim(&self, records: &dyn Records, upto: u64) -> Result<Option<Parcel>, Broken> {
         let last = PAGES.get(records, &upto.min(self.trimmed.page + MAX_TRIMMED).to_be_bytes())?;
         Ok(last.map(|last| Parcel { session: self.session, upto: last.mark, end: self.end, queues: Vec::new() }))
     }
 
-    /// Deletes the pages up to a mark.
+    /// Deletes the pages of the queues' replication journal up to and including `upto`.
     pub fn trim(&mut self, records: &mut dyn RecordsMut, upto: Mark) -> Result<(), Broken> {
         if self.pages_upto(records, &upto)? > self.trimmed.page {
             let [from, to] = [self.trimmed.page + 1, upto.page + 1].map(u64::to_be_bytes);
@@ -155,7 +163,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Appends pages with the keys of the changed messages (`news`) to the journal, in queue order.
+    /// Appends pages with the keys of a queue's changed messages (`news`) to the replication journal, in queue order.
     pub fn write(
         &mut self,
         records: &mut dyn RecordsMut,
@@ -182,22 +190,25 @@ impl Journal {
         }
     }
 
-    /// The number of journal pages covered by a reader's mark. It is 0 if the mark belongs to another journal, such as
-    /// one from before a restore, or lies before the last trimmed page.
+    /// The number of pages of this cloud's queue replication journal that another cloud has read, given its read
+    /// position `mark`. Returns 0 if the position belongs to another journal, such as one from before a restore, or
+    /// lies before the last deleted page.
     pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
         let is_ours = [self.end, self.trimmed].contains(mark)
             || PAGES.get(records, &mark.page.to_be_bytes())?.is_some_and(|it| it.mark == *mark);
         Ok(if is_ours || mutant!(QueueOldMarksCount) { mark.page } else { 0 })
     }
 
-    /// Whether the page following `after` is due to be sent, even if it holds only relayed changes. The wait is twice
-    /// the minimum age of such a page in a parcel, so that relayed pages are batched into few parcels.
+    /// Whether the replication journal's page following `after` must be sent to another cloud now, even if it only
+    /// relays the third cloud's updates of queue messages. Such a page may be sent after `RELAY_MS` and must be after
+    /// twice that, so that relayed pages are combined into few batches.
     pub fn is_overdue(&self, records: &dyn Records, after: u64, now: Millis) -> Result<bool, Broken> {
         let next = if after < self.end.page { PAGES.get(records, &(after + 1).to_be_bytes())? } else { None };
         Ok(after < self.trimmed.page || next.is_some_and(|page| page.mark.at.0 + 2 * RELAY_MS <= now.0))
     }
 
-    /// Packs the messages on the pages following `after` into a parcel; `None` if no page is due.
+    /// Packs the current state of the queue messages on the journal pages following `after` into one batch for another
+    /// cloud; `None` if no page is due to be sent.
     pub fn pack(
         &self,
         records: &dyn Records,
@@ -238,8 +249,9 @@ impl Journal {
 }
 
 impl Work<'_, '_> {
-    /// Merges another cloud's copy of a message, keeping the more advanced state. A quorum timeout ranks lowest: it
-    /// ends one request at one home, and the publisher's retry may have succeeded at another home.
+    /// Merges another cloud's copy of a queue message with the local one, keeping the more advanced state. A timeout
+    /// while waiting for a quorum is the least advanced: it ends one publish request at one home, and the publisher's
+    /// retry may have succeeded at another home.
     pub(super) fn merge(&mut self, copied: &Copied) -> Result<(), Broken> {
         match copied {
             Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.overrides(*key, ended)? => {}
@@ -247,8 +259,8 @@ impl Work<'_, '_> {
             Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
                 Some(seq) => {
                     let held = self.line.remove(seq);
-                    // A message with targets keeps its local receipt, so that this cloud's consumer can repeat its
-                    // acknowledgement.
+                    // A message that each of several target clouds delivers keeps this cloud's receipt rather than the
+                    // sender's, so that this cloud's consumer can repeat its acknowledgement.
                     let receipt = if held.targets.is_empty() { ended.receipt } else { held.receipt };
                     if ended.stage == Stage::Expired {
                         self.tell(&held, Stage::Expired)?;
@@ -294,7 +306,8 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Delays a copy whose message was given back at the home, so that the backoff survives a move of the home.
+    /// Applies to this cloud's copy of a message the retry backoff that began when a consumer returned the message at
+    /// the queue's home, so that the backoff survives a move of the home.
     fn merge_backoff(&mut self, key: Key, turns: u32, delay_ms: u64) {
         let is_copy = self.is_upgraded && !self.declared.is_some_and(|it| it.delivers_at(&self.tx.ledger.me));
         let Some(held) = self.line.find(key).filter(|it| is_copy && it.targets.is_empty() && it.turns == turns) else {
@@ -309,13 +322,15 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Whether the queue forgets ids, and this cloud knows a message with different content under this id.
+    /// Whether a message id has been reused: the queue has or had a retention, after which it forgets ids, and this
+    /// cloud knows a message with different content under this id.
     fn is_reused(&self, key: Key, content: impl FnOnce() -> Hash) -> Result<bool, Broken> {
         Ok(self.forgets_ids && self.known(key)?.is_some_and(|(_, known)| known != content()))
     }
 
-    /// Whether the local state overrides another cloud's tombstone. A quorum timeout never replaces a known message,
-    /// and a message that is in flight here does not expire by another cloud's clock.
+    /// Whether this cloud ignores another cloud's report that a queue message has ended. A timeout while waiting for a
+    /// quorum never replaces a known message, and a message that is in flight here does not expire by another cloud's
+    /// clock.
     fn overrides(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
         Ok(match ended.stage {
             Stage::TimeoutExceeded => self.known(key)?.is_some(),
@@ -324,8 +339,8 @@ impl Work<'_, '_> {
         })
     }
 
-    /// Whether a copy may be stored under a key that is not held: the key has no tombstone, or only that of a quorum
-    /// timeout, which this deletes.
+    /// Whether another cloud's copy of a message that is not in this cloud's queue may be stored. It may if this cloud
+    /// has no tombstone (record of an ended message) for it, or only one for a quorum timeout, which this deletes.
     fn clear_for_copy(&mut self, key: Key) -> Result<bool, Broken> {
         match self.name.ended(self.tx.records, key)?.map(|ended| ended.stage) {
             Some(Stage::TimeoutExceeded) => {

@@ -33,7 +33,7 @@ pub enum Guarantee {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QueueSpec {
-    /// The delivery guarantee. It cannot be changed.
+    /// The queue's delivery guarantee. It cannot be changed once the queue is declared.
     #[serde(default)]
     pub guarantee: Guarantee,
     /// The cloud that accepts the queue's messages, unless a `home` object names another.
@@ -47,7 +47,8 @@ pub struct QueueSpec {
     /// A message becomes a dead letter after this many deliveries without an acknowledgement.
     #[serde(default = "usually::<20>")]
     pub max_deliveries: u64,
-    /// The maximum number of messages that are delivered and not yet settled.
+    /// The maximum number of messages in flight: delivered to a consumer, and not yet acknowledged, returned or timed
+    /// out.
     #[serde(default = "usually::<100_000>")]
     pub max_in_flight: u64,
     /// The maximum number of messages in the queue, including dead letters.
@@ -60,7 +61,8 @@ pub struct QueueSpec {
     /// The clouds that each deliver every message. If empty: all clouds for a broadcast, only the home for a `global-quorum` queue.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub targets: BTreeSet<CloudId>,
-    /// A fixed quorum timeout. If absent, the timeout adapts to the measured quorum latency.
+    /// How long a message of a `global-quorum` queue may take to become FINAL as an event. If absent, this timeout
+    /// adapts to the measured time that recent messages took.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// The TTL of messages that set none themselves.
@@ -72,7 +74,7 @@ fn usually<const N: u64>() -> u64 {
     N
 }
 
-/// The temporary home of the queue of the same name, which overrides its declared home.
+/// The spec of a `home` object. It gives the queue of the same name a temporary home, which overrides the declared one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HomeSpec {
@@ -85,9 +87,9 @@ pub struct HomeSpec {
 pub struct Declaration {
     /// The queue's declared settings.
     pub spec: QueueSpec,
-    /// The cloud of the `home` object if there is one, or else the declared home.
+    /// The queue's current home: the cloud that its `home` object names after a failover, or else the declared home.
     pub home: CloudId,
-    /// The queue's fencing token: the height of the register link that last changed its `queue` or `home` object. It
+    /// The queue's fencing token: the height of the register block that last changed its `queue` or `home` object. It
     /// increases with each new home.
     pub fencing: u64,
 }
@@ -100,9 +102,10 @@ impl Guarantee {
 }
 
 impl QueueSpec {
-    /// The maximum quorum timeout.
+    /// The longest time that a message of a `global-quorum` queue may be given to become FINAL as an event.
     pub const MAX_TIMEOUT_MS: u64 = 20_000;
-    /// The default TTL in a queue with targets, so that no message waits for a cloud forever.
+    /// The default TTL in a queue whose messages each target cloud must deliver, so that none waits for a cloud
+    /// forever.
     const FAN_OUT_TTL_MS: u64 = DAY_MS;
 
     pub(super) fn default_ttl_ms(&self) -> Option<u64> {
@@ -114,7 +117,8 @@ impl QueueSpec {
         self.guarantee == Guarantee::Broadcast || !self.targets.is_empty()
     }
 
-    /// Whether this cloud delivers every message. It is false if only the home delivers.
+    /// Whether `cloud` is a target of the queue: one of the clouds that each deliver every message. A queue whose home
+    /// alone delivers has no targets.
     pub fn is_target(&self, cloud: &CloudId) -> bool {
         self.fans_out() && (self.targets.is_empty() || self.targets.contains(cloud))
     }

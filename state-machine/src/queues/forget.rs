@@ -21,21 +21,22 @@ use serde::{Deserialize, Serialize};
 pub const QUEUE_RETENTION: &str = "queue-retention";
 const MIN_IDS_MS: u64 = 1_000;
 
-/// The stamps of tombstones, by queue and message key.
+/// When the sweep that deletes old tombstones of ended messages first saw each tombstone, by queue and message key.
 const STAMPS: Table<Stamp> = Table::new(Prefix::QueueSweeps);
 
-/// The moment at which a sweep first saw a tombstone.
+/// When the periodic sweep first saw an ended message's tombstone. The retention of the message's id counts from then.
 #[derive(Serialize, Deserialize)]
 struct Stamp {
-    /// The queue time of the sweep.
+    /// The time at which the tombstone was first seen, by the queues' clock (Raft log time plus confirmed downtime).
     at: Millis,
-    /// The last page of this cloud's journal at the time of the sweep. The tombstone stays until that page is trimmed.
+    /// The last page of this cloud's replication journal when the tombstone was first seen. The tombstone stays until
+    /// that page is trimmed, which shows that both other clouds have read of the message's end.
     page: u64,
 }
 
 impl Record for Stamp {}
 
-/// How long the queue of the same name remembers the ids of ended messages.
+/// The spec of a `queue-retention` object: how long the queue of the same name remembers the ids of ended messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -56,7 +57,7 @@ impl Declared for QueueRetentionSpec {
     }
 }
 
-/// The queues that forget ids, each with its retention in milliseconds.
+/// The queues that forget the ids of ended messages, each with the time for which it keeps an id, in milliseconds.
 pub fn declared(records: &dyn Records) -> Result<Vec<(QueueName, u64)>, Broken> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
@@ -70,12 +71,13 @@ pub fn declared(records: &dyn Records) -> Result<Vec<(QueueName, u64)>, Broken> 
     }
 }
 
-/// Whether any cloud may have forgotten an id of this queue.
+/// Whether any cloud may have forgotten an ended message's id, because the queue has or had a `queue-retention` object.
 pub(super) fn has_ever_forgotten(records: &dyn Records, queue: &QueueName) -> Result<bool, Broken> {
     Ok(register::object(records, &ObjectId::new(QUEUE_RETENTION, queue.to_string()))?.is_some())
 }
 
-/// One page of a sweep over a queue's tombstones: those to stamp, and those to delete.
+/// One page of a sweep over the tombstones of a queue's ended messages: the new ones, which get a timestamp, and those
+/// whose retention has passed, which are deleted.
 #[derive(Default)]
 pub struct Sweep {
     unstamped: Vec<Key>,
@@ -106,12 +108,12 @@ impl Sweep {
         Ok(sweep)
     }
 
-    /// Whether a command for this page would change anything.
+    /// Whether this page of the sweep has any message tombstone to timestamp or to delete.
     pub fn has_work(&self) -> bool {
         !self.unstamped.is_empty() || !self.expired.is_empty()
     }
 
-    /// The key after which the next page starts; `None` after the last one.
+    /// The message key after which the sweep's next page of tombstones starts; `None` after the last page.
     pub fn next(&self) -> Option<Key> {
         self.next
     }
@@ -124,7 +126,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, queue: &QueueName, after: Option<Key>) -> R
     sweep.expired.iter().try_for_each(|key| remove(tx.records, queue, *key))
 }
 
-/// Deletes a tombstone with its stamp.
+/// Deletes an ended message's tombstone, and the record of when a sweep first saw that tombstone.
 pub(super) fn remove(records: &mut dyn RecordsMut, queue: &QueueName, key: Key) -> Result<(), Broken> {
     let row = row(queue, key);
     ENDED.remove(records, &row);

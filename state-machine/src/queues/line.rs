@@ -19,7 +19,7 @@ const KEPT_KEYS: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The message waits for its event to reach the quorum.
+    /// The message of a `global-quorum` queue is also an event, and waits for that event to become FINAL.
     Voting,
     /// The message waits for its causes, the messages named in its `after`.
     Waiting,
@@ -31,7 +31,7 @@ pub enum Stage {
     InFlight,
     /// The message is a dead letter: it is kept, but not delivered unless it is redriven.
     Dead,
-    /// This cloud has no delivery left to make, but other targets of the message still do.
+    /// This cloud has no delivery of the message left to make, but other clouds that must each deliver it still do.
     Elsewhere,
     // The remaining stages are terminal: the message has ended.
     /// A consumer has processed the message.
@@ -40,7 +40,7 @@ pub enum Stage {
     Expired,
     /// A purge deleted the message.
     Purged,
-    /// The message's event did not reach its quorum in time.
+    /// The message of a `global-quorum` queue is also an event, which did not become FINAL in time.
     TimeoutExceeded,
 }
 
@@ -49,7 +49,8 @@ impl Stage {
     pub const HELD: [Self; 7] =
         [Self::Voting, Self::Waiting, Self::Delayed, Self::Ready, Self::InFlight, Self::Dead, Self::Elsewhere];
 
-    /// Whether a message in this stage no longer blocks its dependents or the rest of its group.
+    /// Whether a message in this stage no longer blocks the messages that must be delivered after it: those that name
+    /// it in `after`, and the rest of its FIFO group.
     pub fn is_done(self) -> bool {
         self >= Self::Dead
     }
@@ -72,23 +73,24 @@ pub(super) struct Held {
     /// The storage slot that keys the message's rows. Free slots are reused.
     pub slot: u32,
     pub stage: Stage,
-    /// `since` is the time at which the current stage began, and `until` the time at which it times out.
+    /// `since` is the time at which the message entered its current stage, and `until` the time at which that stage
+    /// times out.
     pub since: Millis,
     pub until: Option<Millis>,
     pub not_before: Millis,
     pub expires: Option<Millis>,
-    /// The message's causes that are not done yet.
+    /// The keys of the messages that this one names in `after`, and for which its delivery still waits.
     pub after: Vec<Key>,
     pub group: Option<Key>,
     /// The receipt of the message's latest delivery.
     pub receipt: Option<Receipt>,
     /// The number of deliveries since the message was published or redriven.
     pub tries: u64,
-    /// The number of moves into and out of the dead letters. The message is a dead letter while this is odd.
+    /// How often the message has moved into or out of the dead letters. It is a dead letter while this count is odd.
     pub turns: u32,
     /// Whether this cloud has seen the message's event become FINAL.
     pub has_quorum: bool,
-    /// For a message with targets: the clouds that must deliver it, and those that have done so.
+    /// For a message that each target cloud delivers: the clouds that must deliver it, and those that have done so.
     pub targets: CloudSet,
     pub done: CloudSet,
 }
@@ -102,7 +104,7 @@ pub struct Totals {
     pub expired: u64,
     /// The messages that a purge deleted.
     pub purged: u64,
-    /// The messages that did not reach their quorum in time.
+    /// The messages of a `global-quorum` queue whose events did not become FINAL in time.
     pub timed_out: u64,
 }
 
@@ -111,7 +113,8 @@ pub struct Totals {
 pub(super) struct Counters {
     pub seq: u64,
     pub totals: Totals,
-    /// The recent quorum latency, from which the default quorum timeout is derived.
+    /// How long this queue's recent messages took to become FINAL as events. The default timeout for that is derived
+    /// from it.
     pub quorum_ms: u64,
 }
 
@@ -121,7 +124,8 @@ pub(super) struct Line {
     pub held: BTreeMap<u64, Box<Held>>,
     pub bytes: u64,
     pub waiting_bytes: u64,
-    /// For each cloud, the number of messages that it has yet to deliver as a target.
+    /// For each cloud, the number of this queue's messages that it has yet to deliver, if each target cloud delivers
+    /// them all.
     pub behind: [u64; CLOUDS],
     /// The sequence numbers of deliverable messages: they are ready, and first in their group if they have one.
     pub next: BTreeSet<u64>,
@@ -129,9 +133,11 @@ pub(super) struct Line {
     seqs: ByHash<Key, u64>,
     stages: [BTreeSet<u64>; Stage::HELD.len()],
     groups: BTreeSet<(Key, u64)>,
-    /// Pairs of a cause's key and the sequence number of a message that waits for it.
+    /// Which message waits for which: pairs of the key of a message named in an `after`, and the sequence number of the
+    /// message that waits for it.
     effects: BTreeSet<(Key, u64)>,
-    /// Slots below `slots` that are not in use.
+    /// The storage slots for messages that are free for reuse. All are below `slots`, the first slot that was never
+    /// used.
     free: BTreeSet<u32>,
     slots: u32,
 }

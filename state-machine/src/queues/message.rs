@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The names of a message's attributes: its causes' ids, separated by spaces; its group; its delay and TTL in
-/// milliseconds; and the original source of a CloudEvent.
+/// The attribute that lists the ids of the messages that must be done before this one is delivered, separated by
+/// spaces.
 pub const AFTER: &str = "after";
 /// The attribute that names a message's FIFO group.
 pub const GROUP: &str = "group";
@@ -23,14 +23,14 @@ pub const DELAY: &str = "delayms";
 pub const TTL: &str = "ttlms";
 /// The attribute that keeps a CloudEvent's own source, because the queue replaces the source with its own.
 pub const ORIGIN: &str = "originsource";
-/// The CloudEvents `type` of a message that was published in the plain form.
+/// The CloudEvents `type` of a message that was published as plain JSON rather than as a CloudEvent.
 pub const PLAIN: &str = "tercet.message";
-/// The maximum number of causes in a message's `after`.
+/// The maximum number of messages that one message may wait for by naming them in its `after`.
 pub const MAX_AFTER: usize = 32;
 const SOURCES: &str = "/queues/";
 
 name_id!(
-    /// A queue of a tenant.
+    /// The name of a queue within its tenant.
     QueueId, "queue", 64
 );
 
@@ -79,8 +79,8 @@ impl QueueName {
         [SOURCES, self.queue.as_str()].concat()
     }
 
-    /// Parses a message from JSON, as a structured CloudEvent or in the plain form. `unnamed` supplies the id of a
-    /// plain message that has none.
+    /// Parses a message from JSON, which is a structured CloudEvent or a plain object with a payload and delivery
+    /// options. `unnamed` supplies the id of a plain message that has none.
     pub fn read(&self, json: Json<'_>, unnamed: impl FnOnce() -> String) -> Result<Content, String> {
         let Json::Object(members) = json else {
             return Err(format!("a message must be a JSON object, not {}", json.kind()));

@@ -45,7 +45,7 @@ use crate::finality::ledger::Tx;
 use crate::register::Stateful;
 use serde::{Deserialize, Serialize};
 
-/// The most messages or receipts of one request, and the most bytes of its messages.
+/// The maximum number of messages or receipts in one request to a queue.
 pub const MAX_BATCH: usize = 1_024;
 /// The size in bytes at which a batch of messages is full.
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
@@ -54,15 +54,15 @@ pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
 const MIN_LEASE_MS: u64 = 100;
 /// The maximum delay, TTL or `max_wait` of a message: one year.
 pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
-/// The maximum number of queues that ever had a message, and of messages held in all queues together. Each held message
-/// takes about 400 bytes of memory.
+/// The maximum number of queues that ever had a message.
 pub const MAX_QUEUES: usize = 10_000;
-/// The maximum number of messages that all queues together may hold.
+/// The maximum number of messages that all queues together may hold. Each takes about 400 bytes of memory.
 pub const MAX_HELD: u64 = 4_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// A number that the proposing Raft leader chose to identify its leadership: see [`copies::Mark`].
+    /// A number that the proposing Raft leader chose to identify its leadership. It tells apart the pages of the
+    /// replication journal whose numbers a restored or renewed cloud reuses: see [`copies::Mark`].
     pub session: u64,
     pub step: Step,
 }
@@ -72,19 +72,20 @@ pub struct Command {
 pub enum Step {
     /// A batch of client requests. Each one succeeds or fails independently.
     Requests { at: WallMillis, requests: Vec<(QueueName, Request)> },
-    /// Copies of messages from another cloud. A parcel from this cloud itself trims its journal instead: see
-    /// [`Queues::trim`].
+    /// Stores the copies of messages that another cloud sent. If `from` is this cloud itself, the step instead deletes
+    /// old pages of this cloud's replication journal: see [`Queues::trim`].
     Copy { from: CloudId, parcel: copies::Parcel },
     /// Applies the timeouts, delays and expiries that are due.
     Tick,
-    /// Records that every node of this cloud knows the steps below. From this entry on, retry backoff is replicated,
-    /// and a message that can never fit is refused as too large. Earlier entries are applied without either, so that
-    /// replaying them gives the same result.
+    /// Records that every node of this cloud supports the steps `Clocks` and `Retarget`. From this Raft entry on, a
+    /// message's retry backoff is replicated to other clouds, and a message that can never fit its queue is refused as
+    /// too large. Earlier entries are applied without either, so that replaying them gives the same result.
     Upgrade,
-    /// The clouds' wall clocks, read after the logged time `asked`. Downtime that two of them confirm is added to queue
-    /// time.
+    /// The clouds' wall clocks, read after the Raft log time `asked`. That time stands still while this cloud has no
+    /// leader, so downtime that two of the clocks confirm is added to the clock that times messages' delays and TTLs.
     Clocks { asked: Millis, readings: Readings },
-    /// Stops these messages from waiting for removed targets, unless the queue's fencing token has changed.
+    /// Stops these messages from waiting for delivery by clouds that were removed from the queue's targets. Does
+    /// nothing if the queue's fencing token is no longer `fencing`.
     Retarget { queue: QueueName, fencing: u64, seqs: Vec<u64> },
 }
 

@@ -15,8 +15,8 @@ use crate::base::time::WallMillis;
 use crate::base::transparency::Verdict;
 use crate::finality::events::{self, Level, Submission};
 
-/// The default quorum timeout is this multiple of the recent quorum latency. Its minimum leaves a cloud time to elect a
-/// leader.
+/// By default, a message of a `global-quorum` queue has this multiple of the time that recent messages took to become
+/// FINAL. The minimum timeout leaves a cloud time to elect a Raft leader.
 const HEADROOM: u64 = 4;
 const MIN_TIMEOUT_MS: u64 = 3_000;
 
@@ -48,14 +48,14 @@ impl Work<'_, '_> {
             self.news.push(*key);
             self.place(held);
         }
-        // The estimate of the quorum latency rises at once, and falls slowly.
+        // Update the estimate of how long a message takes to become FINAL. It rises at once, and falls slowly.
         let usual = &mut self.line.counters.quorum_ms;
         *usual = took.map_or(*usual, |took| took.max((7 * *usual + took) / 8));
         Ok(())
     }
 
-    /// Whether this cloud has itself seen the message's event become FINAL. A copy is no proof of that, because a
-    /// Byzantine cloud could send a copy of a message without a quorum.
+    /// Whether this cloud has itself seen the message's event become FINAL. Receiving a copy of the message is no proof
+    /// of that, because a Byzantine cloud could send a copy of a message without a quorum.
     pub fn has_quorum(&self, held: &mut Held) -> Result<bool, Broken> {
         if !held.has_quorum
             && let Some(tag) = self.tag(held)?
@@ -72,7 +72,8 @@ impl Work<'_, '_> {
         let votes = record.iter().flat_map(|record| &record.votes);
         let votes = votes.filter(|it| it.verdict() == Verdict::Confirm && Some(it.vote.content) == salted);
         (held.targets, held.done) = (ledger.genesis.everybody(), ledger.genesis.set(votes.map(|vote| &vote.cloud)));
-        // The latency between the clouds may have risen, so the next message gets twice the timeout.
+        // The message got no quorum in time. The latency between the clouds may have risen, so the next one gets twice
+        // as long.
         let given = held.until.map_or(0, |until| until.0 - held.since.0);
         self.line.counters.quorum_ms = self.line.counters.quorum_ms.max(2 * given / HEADROOM);
         self.tell(&held, Stage::TimeoutExceeded)?;
@@ -89,7 +90,8 @@ impl Work<'_, '_> {
         if let Some(level) = ledger.level_of(self.tx.records, tag, Some(&held.content))? {
             return Ok(level >= Level::Final);
         }
-        // The event may have been erased before the copy of its message arrived.
+        // The message's event may have been erased before this cloud received its copy of the message. An erased event
+        // that had settled on this content counts as FINAL.
         let salted = ledger.tenant(&self.name.tenant).map(|tenant| tenant.secret.salted_content(&held.content));
         Ok(ledger.seen(self.tx.records, tag)?.is_some_and(|record| record.is_erased() && record.settled == salted))
     }

@@ -26,12 +26,13 @@ pub struct Shown {
     pub message: Option<(u64, Content)>,
     /// The number of the message's latest delivery, or 0 if it has had none.
     pub deliveries: u64,
-    /// The ids in the message's `after` that are not done yet.
+    /// The ids of the messages that this one names in `after`, and for which its delivery still waits.
     pub waits_for: Vec<String>,
-    /// `reached` has the targets that delivered the message, or the clouds that had voted when its quorum timed out.
-    /// `missing` has the others.
+    /// The target clouds that have delivered the message. If the message timed out waiting for a quorum: the clouds
+    /// that had voted for it by then.
     pub reached: CloudSet,
-    /// The targets that have not delivered the message, or the clouds that had not voted in time.
+    /// The target clouds that have not delivered the message. If the message timed out waiting for a quorum: the clouds
+    /// that had not voted for it by then.
     pub missing: CloudSet,
 }
 
@@ -46,9 +47,10 @@ pub struct Stats {
     pub totals: Totals,
     /// The time for which the next deliverable message has been ready.
     pub oldest_ms: Option<u64>,
-    /// For each cloud, the number of messages that it has yet to deliver as a target.
+    /// For each cloud, the number of this queue's messages that it has yet to deliver, if each target cloud delivers
+    /// them all.
     pub behind: [u64; CLOUDS],
-    /// The current quorum timeout.
+    /// The time that a new message of a `global-quorum` queue currently gets to become FINAL as an event.
     pub timeout_ms: u64,
 }
 
@@ -63,14 +65,15 @@ impl Queues {
         self.declared.is_empty() && self.lines.is_empty()
     }
 
-    /// Whether [`Step::Upgrade`](super::Step::Upgrade) has been applied.
+    /// Whether this cloud has applied [`Step::Upgrade`](super::Step::Upgrade), which records that all its nodes support
+    /// the newer queue features, such as counting downtime towards deadlines.
     pub fn is_upgraded(&self) -> bool {
         self.clock.is_some()
     }
 
-    /// Whether the leader with this session should compare clocks before it delivers from `queue`, or before it sends
-    /// any copies if `queue` is `None`. That is so if its own wall clock shows downtime that no second clock has
-    /// confirmed yet, and that could affect a deadline.
+    /// Whether the Raft leader identified by `session` should compare the clouds' wall clocks before it delivers from
+    /// `queue`, or before it sends any copies of messages if `queue` is `None`. That is so if its own wall clock shows
+    /// downtime that no second cloud's clock has confirmed yet, and that could affect a message's deadline.
     pub fn awaits_clocks(
         &self,
         ledger: &Ledger,
@@ -120,7 +123,8 @@ impl Queues {
         }
     }
 
-    /// The logged time at which the next timer is due, and so a [`Step::Tick`](super::Step::Tick) is needed.
+    /// The Raft log time at which the next timer of any message is due, and so a [`Step::Tick`](super::Step::Tick) is
+    /// needed.
     pub fn due(&self) -> Option<Millis> {
         let due = self.lines.values().filter_map(|line| line.timers.first()).map(|(due, _)| *due).min()?;
         Some(Millis(due.0.saturating_sub(self.clock.map_or(0, |clock| clock.downtime_ms))))
@@ -155,8 +159,8 @@ impl Queues {
         }))
     }
 
-    /// Lists up to `limit` messages, and at most one batch, with a sequence number above `after`. Without `stage`, it
-    /// lists all but the dead letters.
+    /// Lists up to `limit` of a queue's messages with a sequence number above `after`, within the count and size limits
+    /// of a batch. Without `stage`, it lists all but the dead letters.
     pub fn peek(
         &self,
         records: &dyn Records,
@@ -178,7 +182,7 @@ impl Queues {
         fitting.map(|held| show(records, name, held)).collect()
     }
 
-    /// The queue's figures at this logged time. An unknown queue gives zeros.
+    /// The queue's depth and totals at the Raft log time `now`. An unknown queue gives zeros.
     pub fn stats(&self, name: &QueueName, now: Millis) -> Stats {
         let empty = Line::default();
         let line = self.lines.get(name).unwrap_or(&empty);
@@ -192,43 +196,50 @@ impl Queues {
         }
     }
 
-    /// The number of pages ever written to this cloud's journal.
+    /// The number of pages ever written to the journal from which this cloud replicates changed messages to the other
+    /// clouds.
     pub fn pages(&self) -> u64 {
         self.journal.end.page
     }
 
-    /// The number of journal pages that were trimmed.
+    /// The number of pages deleted from this cloud's message replication journal, once both other clouds had read them.
     pub fn trimmed_pages(&self) -> u64 {
         self.journal.trimmed.page
     }
 
-    /// The step that deletes the next batch of the pages up to `upto`; `None` if they are all deleted. Every node of this cloud must
-    /// know register rules 6, because an older one cannot serve a trimmed journal.
+    /// The step that deletes the next batch of the replication journal's pages up to `upto`; `None` if they are all
+    /// deleted. Every node of this cloud must know version 6 of the register rules, because an older node cannot send
+    /// copies of messages from a journal that lacks pages.
     pub fn trim(&self, records: &dyn Records, me: &CloudId, upto: u64) -> Result<Option<Step>, Broken> {
         Ok(self.journal.next_trim(records, upto)?.map(|parcel| Step::Copy { from: me.clone(), parcel }))
     }
 
-    /// The last journal page that records changes made by this cloud, as opposed to relayed ones.
+    /// The last page of the replication journal that records this cloud's own updates of messages, as opposed to
+    /// updates that it relays from another cloud.
     pub fn own_pages(&self) -> u64 {
         self.journal.own
     }
 
-    /// The number of this journal's pages that a reader's mark covers.
+    /// How many pages of this cloud's message replication journal another cloud has read, given its read position
+    /// `mark`.
     pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
         self.journal.pages_upto(records, mark)
     }
 
-    /// Whether the next page is overdue for a cloud that has read `pages` pages of this journal.
+    /// Whether it is overdue to send the next page of this cloud's message replication journal to a cloud that has read
+    /// `pages` pages.
     pub fn is_overdue(&self, records: &dyn Records, pages: u64, now: Millis) -> Result<bool, Broken> {
         self.journal.is_overdue(records, pages, now)
     }
 
-    /// The read positions that this cloud's leader reports to the clouds that send it copies.
+    /// How far this cloud has read each other cloud's message replication journal. Its Raft leader reports this to
+    /// them.
     pub fn has(&self, session: u64) -> Has {
         Has { session, read: self.journal.read }
     }
 
-    /// The next parcel for a cloud that has read `pages` pages of this journal; `None` if nothing is due.
+    /// The next batch of message copies for a cloud that has read `pages` pages of this cloud's replication journal;
+    /// `None` if nothing is due.
     pub fn parcel(&self, records: &dyn Records, pages: u64, has: &Has, now: Millis) -> Result<Option<Parcel>, Broken> {
         if pages < self.journal.trimmed.page {
             return catch_up::pack(records, (&self.journal, &self.lines), has, self.time(now)).map(Some);

@@ -16,11 +16,12 @@ pub enum Request {
     /// Publishes messages. `signature` is the tenant's batch signature over them, which the proposing leader has
     /// verified.
     Publish {
-        /// The messages, at most `MAX_BATCH`. Each succeeds or fails on its own.
+        /// The messages to publish, at most `MAX_BATCH`. Each succeeds or fails on its own.
         messages: Vec<Content>,
-        /// The tenant's key, and its signature of the batch.
+        /// The tenant's public key, and its signature of this batch of messages.
         signature: Option<(PublicKey, Signature)>,
-        /// How long to wait for a quorum, in milliseconds. `None` uses the queue's timeout.
+        /// How long each message of a `global-quorum` queue may take to become FINAL, in milliseconds. `None` uses the
+        /// queue's timeout.
         timeout_ms: Option<u64>,
     },
     /// Delivers ready messages, and hides them from other consumers for the lease.
@@ -32,9 +33,10 @@ pub enum Request {
     },
     /// Acknowledges, returns or extends deliveries.
     Settle {
-        /// The deliveries, at most `MAX_BATCH`. Each succeeds or fails on its own.
+        /// The receipts of the deliveries to acknowledge, return or extend, at most `MAX_BATCH`. Each succeeds or fails
+        /// on its own.
         receipts: Vec<Receipt>,
-        /// The response that applies to all of the receipts.
+        /// What the consumer does with all of these deliveries: acknowledge them, return them or extend their leases.
         settlement: Settlement,
     },
     /// Returns dead letters to the queue: those with these keys, or else the oldest batch.
@@ -56,7 +58,7 @@ pub enum Settlement {
     Acknowledge,
     /// Returns the message for another delivery. After `max_deliveries` it becomes a dead letter.
     GiveBack {
-        /// The time until the next delivery, in milliseconds.
+        /// The time until the returned message may be delivered again, in milliseconds.
         delay_ms: u64,
     },
     /// Extends the delivery's lease, counted from now.
@@ -73,13 +75,15 @@ pub enum Done {
     Published(Vec<Result<bool, Rejection>>),
     /// One receipt for each delivered message.
     Received(Vec<Receipt>),
-    /// The result for each receipt, in the order of the request.
+    /// For each receipt, in the order of the request: whether acknowledging, returning or extending its delivery
+    /// succeeded.
     Settled(Vec<Result<(), Rejection>>),
     /// The number of messages that were redriven or purged, and the number that remain.
     Moved {
         /// The number of messages that this request redrove or purged.
         count: u64,
-        /// The number of messages that remain for a further request.
+        /// The number of messages that are left for a further redrive or purge request, because each handles only one
+        /// batch.
         left: u64,
     },
 }
@@ -87,9 +91,9 @@ pub enum Done {
 /// Names one delivery of one message, by one cloud under one fencing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The key of the delivered message's id.
+    /// The hash of the delivered message's id, which identifies the message within its queue.
     pub key: Key,
-    /// The delivery's number, from 1.
+    /// Which delivery of the message this is, counted from 1.
     pub delivery: u64,
     /// The queue's fencing token at the time of the delivery.
     pub fencing: u64,
@@ -97,7 +101,8 @@ pub struct Receipt {
     pub cloud: u8,
 }
 
-/// Returns a lease in milliseconds unchanged if its length is allowed, and refuses it otherwise.
+/// Returns a delivery's lease (visibility timeout) in milliseconds unchanged if its length is allowed, or else refuses
+/// it.
 pub fn lease_within_limits(ms: u64) -> Result<u64, Rejection> {
     match ms {
         MIN_LEASE_MS..=MAX_LEASE_MS => Ok(ms),

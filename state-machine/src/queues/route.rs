@@ -5,13 +5,13 @@ use crate::base::ids::CloudId;
 use crate::base::rejection::{Code, Rejection};
 use serde::{Deserialize, Serialize};
 
-/// The default limit on the number of times that a request is forwarded.
+/// The default limit on the number of times that clouds forward a request on its way to the queue's home.
 pub const HOPS: u8 = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub hops: u8,
-    /// The clouds that the request has visited, in order.
+    /// The clouds that the request has visited on its way to the queue's home, in order.
     #[serde(deserialize_with = "crate::base::codec::list::<256, _, _>")]
     pub path: Vec<CloudId>,
 }
@@ -34,8 +34,8 @@ impl Route {
         Ok(())
     }
 
-    /// Uses up one hop, and chooses the next cloud: `goal` if it is connected, or else a connected cloud that the
-    /// request has not visited.
+    /// Uses up one of the request's hops, and chooses the cloud to forward it to: its destination `goal` if that is
+    /// connected, or else a connected cloud that the request has not visited.
     pub fn leave<'a>(&mut self, goal: &CloudId, connected: &'a [CloudId]) -> Result<&'a CloudId, Rejection> {
         let no_hops = || {
             refusal(

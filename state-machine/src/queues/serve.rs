@@ -15,10 +15,11 @@ use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
 use crate::base::time::{Millis, WallMillis};
 use std::collections::BTreeMap;
 
-/// The maximum number of a queue's messages that await their quorum at once. More would only cause each other to time
-/// out.
+/// The maximum number of a `global-quorum` queue's messages that wait at once for their events to become FINAL. More
+/// would only cause each other to time out.
 const MAX_VOTING: usize = 8_192;
-/// The delay before rechecking a copied message whose event is not yet FINAL in this cloud.
+/// The delay before trying again to deliver a `global-quorum` message that was copied from another cloud, and whose
+/// event is not yet FINAL in this cloud.
 const QUORUM_PAUSE_MS: u64 = 500;
 
 impl Work<'_, '_> {
@@ -122,8 +123,8 @@ impl Work<'_, '_> {
         refuse(Code::TooLarge, format!("the message cannot fit into queue {}: {why}", self.name))
     }
 
-    /// Refuses a message if the queue is full. Messages that wait for causes may fill only half of it, so that their
-    /// causes still find room.
+    /// Refuses a message if the queue is full. Messages that wait for others (named in `after`) may fill only half of
+    /// the queue, so that the messages they wait for still find room.
     fn expect_room(&self, spec: &QueueSpec, new: &Held) -> Answer {
         let (line, waits) = (&self.line, !new.after.is_empty());
         let (waiting, voting) = (line.at(Stage::Waiting).len() as u64, line.at(Stage::Voting).len() as u64);
@@ -234,7 +235,8 @@ impl Work<'_, '_> {
         refuse(Code::StaleReceipt, detail)
     }
 
-    /// Completes a message in this cloud. A message with targets stays until the other targets have completed it too.
+    /// Completes a message in this cloud. A message that each target cloud must deliver stays until the other targets
+    /// have completed it too.
     fn finish(&mut self, seq: u64, stage: Stage) {
         let mut held = self.line.remove(seq);
         if held.targets.is_empty() {
@@ -262,8 +264,8 @@ impl Work<'_, '_> {
         Ok(Done::Moved { count, left: self.line.at(Stage::Dead).len() as u64 })
     }
 
-    /// Purges one batch. Waiting messages go first, because purging their causes would make them deliverable. A dead
-    /// letter with targets is purged only in this cloud.
+    /// Purges one batch of messages. Messages that wait for others go first, because purging those others would make
+    /// them deliverable. A dead letter that each target cloud must deliver is purged only in this cloud.
     fn purge(&mut self, dead: bool) -> Done {
         let others = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
         let stages = if dead { &[Stage::Dead] } else { &others[..] };

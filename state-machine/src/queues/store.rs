@@ -31,15 +31,17 @@ pub struct Queues {
     /// The index of each queue that ever had a message.
     pub(super) lines: BTreeMap<QueueName, Line>,
     pub(super) journal: Journal,
-    /// The queue clock. It is `None` until [`Step::Upgrade`] has been applied.
+    /// The clock for messages' deadlines: Raft log time plus confirmed downtime. It is `None` until [`Step::Upgrade`]
+    /// has been applied.
     pub(super) clock: Option<Clock>,
-    /// The queues that have, or had, a `queue-retention` object.
+    /// The queues that may have forgotten the ids of ended messages, because they have or had a `queue-retention`
+    /// object.
     forgetting: BTreeSet<QueueName>,
     /// The number of messages held in all queues.
     held: usize,
 }
 
-/// The command that is being applied, and where its facts go.
+/// The transaction of the queue command that is being applied, and the sink for the facts that the command emits.
 type Applying<'a, 't> = (&'a mut Tx<'t>, &'a mut dyn Facts<Fact>);
 
 impl Queues {
@@ -126,9 +128,9 @@ impl Queues {
         Ok(answers)
     }
 
-    /// Drops the messages that await their quorum from state that is restored from a backup. The cloud decided them
-    /// after the backup, and may have reported a timeout, so it must not decide again. A message that it accepted
-    /// returns as a copy from another cloud.
+    /// Drops, from state that is restored from a backup, the messages that still await their quorum. The cloud accepted
+    /// them or timed them out after the backup, and may have reported a timeout, so it must not decide again. A message
+    /// that it accepted returns as a copy from another cloud.
     pub(crate) fn drop_undecided(&mut self, records: &mut dyn RecordsMut) {
         for (name, line) in self.lines.iter_mut().filter(|_| !mutant!(QueueRestoreDecidesAgain)) {
             for seq in Vec::from_iter(line.at(Stage::Voting).iter().copied()) {
@@ -145,7 +147,7 @@ impl Queues {
         self.lines.get(queue).is_some_and(|line| line.find(Key::of(id)).is_some())
     }
 
-    /// Converts logged time to queue time.
+    /// Converts Raft log time to the time of messages' deadlines, by adding this cloud's confirmed downtime.
     pub(super) fn time(&self, logged: Millis) -> Millis {
         self.clock.map_or(logged, |clock| clock.time(logged))
     }
@@ -168,7 +170,8 @@ impl Queues {
         self.clock = Some(clock);
     }
 
-    /// The messages whose deadlines a gap must not bring closer; `None` if there are too many for one command.
+    /// The messages whose deadlines must not come closer when this cloud's downtime at `gap_at` is added to the queues'
+    /// clock; `None` if there are too many to postpone in one command.
     fn exempt_from(&self, gap_at: Millis) -> Option<Vec<(QueueName, Vec<u64>)>> {
         let (mut all, mut room) = (Vec::new(), MAX_POSTPONED);
         for (name, line) in &self.lines {
@@ -180,7 +183,7 @@ impl Queues {
         Some(all)
     }
 
-    /// Accepts the messages whose events became FINAL in the current command.
+    /// Accepts the messages of `global-quorum` queues whose events became FINAL in the current command.
     pub(crate) fn settle(&mut self, (tx, facts): Applying<'_, '_>) -> Result<(), Broken> {
         let mut voted = BTreeMap::<QueueName, Vec<(Key, Tag)>>::new();
         for fact in &tx.facts {
@@ -213,7 +216,8 @@ impl Queues {
 
     fn unpack(&mut self, (tx, facts): Applying<'_, '_>, from: &CloudId, parcel: &Parcel) -> Answer {
         let Some(from) = tx.ledger.genesis.position(from) else { return Ok(()) };
-        // Copies get a higher limit, because partitioned clouds may each have accepted the full limit plus one request.
+        // Copies from another cloud may exceed the cluster's limits on messages and queues several times over, because
+        // partitioned clouds may each have accepted the full limit plus one request.
         parcel.queues.iter().try_for_each(|of| self.expect_room(&of.queue, CLOUDS + 1))?;
         for of in &parcel.queues {
             self.work((tx, facts), &of.queue, Some(parcel.end), |work| {

@@ -11,13 +11,14 @@ use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 
 pub(super) const LINES: Table<(QueueName, Counters)> = Table::new(Prefix::Queues);
-/// The metadata and the contents of held messages, by queue and slot.
+/// The metadata and the contents of the messages that have not ended, by queue and storage slot.
 pub(super) const HELD: Table<Held> = Table::new(Prefix::Messages);
 pub(super) const CONTENTS: Table<Content> = Table::new(Prefix::Payloads);
 /// The tombstones of ended messages, by queue and message key.
 pub(super) const ENDED: Table<Ended> = Table::new(Prefix::FinishedMessages);
 
-/// Starting a scan costs about as much as this many lookups.
+/// The fewest consecutive messages that are read with one range scan, which costs about as much to start as this many
+/// lookups.
 const MIN_SCANNED: usize = 32;
 
 impl Record for (QueueName, Counters) {}
@@ -32,8 +33,8 @@ pub struct Ended {
     pub(super) stage: Stage,
     pub(super) content: Hash,
     pub(super) receipt: Option<Receipt>,
-    /// `reached` has the targets that delivered the message, or the clouds that had voted when its quorum timed out.
-    /// `missing` has the others.
+    /// `reached` has the target clouds that delivered the message or, if it timed out waiting for a quorum, the clouds
+    /// that had voted for it. `missing` has the other targets or clouds.
     pub(super) reached: CloudSet,
     pub(super) missing: CloudSet,
 }
@@ -48,7 +49,8 @@ impl QueueName {
         content.ok_or_else(|| Broken(format!("queue {self} lacks the content in slot {}", held.slot)))
     }
 
-    /// The contents of these messages, in their order. A batch mostly has consecutive slots, which one scan reads faster than lookups.
+    /// The contents of these messages, in their order. A batch of messages mostly has consecutive storage slots, which
+    /// one range scan reads faster than single lookups.
     pub(super) fn contents(&self, records: &dyn Records, all: &[&Held]) -> Result<Vec<Content>, Broken> {
         let mut contents = Vec::with_capacity(all.len());
         for run in all.chunk_by(|one, next| one.slot + 1 == next.slot) {
@@ -56,7 +58,8 @@ impl QueueName {
             if run.len() >= MIN_SCANNED {
                 let [from, to] = [0, run.len() as u32].map(|offset| self.row(&(run[0].slot + offset).to_be_bytes()));
                 let rows = CONTENTS.range(records, &from, &to, run.len())?;
-                // If a row is missing, fall back to the lookups below, whose error names the slot.
+                // If the scan lacks a message's row, fall back to one lookup per message, whose error names the missing
+                // storage slot.
                 if rows.len() == run.len() {
                     contents.extend(rows.into_iter().map(|(_, content)| content));
                 }

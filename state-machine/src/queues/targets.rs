@@ -10,7 +10,8 @@ use crate::base::genesis::{CLOUDS, CloudSet, Genesis};
 use std::ops::RangeInclusive;
 
 impl Queues {
-    /// The queues in which messages wait for a removed target, each with its highest sequence number.
+    /// The queues in which messages still wait for delivery by a cloud that is no longer a target of the queue, each
+    /// with the queue's highest sequence number.
     pub fn with_removed_targets(&self, genesis: &Genesis) -> Vec<(QueueName, u64)> {
         let found = self.lines.iter().filter(|(name, line)| {
             let behind: CloudSet = (0..CLOUDS).filter(|cloud| line.behind[*cloud] > 0).collect();
@@ -20,8 +21,8 @@ impl Queues {
         found.map(|(name, line)| (name.clone(), line.counters.seq)).collect()
     }
 
-    /// Builds the step for the first batch of messages in `seqs` that wait for a removed target. Also returns the
-    /// batch's last sequence number.
+    /// Builds the step that stops the first batch of messages in `seqs` from waiting for a cloud that is no longer a
+    /// target of the queue. Also returns the batch's last sequence number.
     pub fn retarget(&self, genesis: &Genesis, name: &QueueName, seqs: RangeInclusive<u64>) -> Option<(Step, u64)> {
         let (line, declared) = (self.lines.get(name)?, self.declared.get(name)?);
         let targets = declared.spec.targets_in(genesis);
@@ -34,16 +35,17 @@ impl Queues {
 }
 
 impl Held {
-    /// Whether the message waits for a cloud outside `targets`. A message that awaits its quorum is left alone until
-    /// its publisher has an answer.
+    /// Whether the message waits for delivery by a cloud outside `targets`, the queue's current target clouds. It is
+    /// false for a message that awaits its quorum, which is left alone until its publisher has an answer.
     fn has_removed_target(&self, targets: CloudSet) -> bool {
         self.stage != Stage::Voting && !targets.holds_all(self.missing())
     }
 }
 
 impl Work<'_, '_> {
-    /// Removes all clouds but `targets` from a message. If the queue has no targets any more, a message that no cloud has
-    /// acknowledged becomes an ordinary one, which the home delivers.
+    /// Stops a message from waiting for delivery by clouds outside `targets`, the queue's current target clouds. If the
+    /// queue has no targets any more, a message that no cloud has acknowledged becomes an ordinary one, which the home
+    /// delivers.
     pub(super) fn retarget(&mut self, seq: u64, targets: CloudSet) {
         if !self.line.held.get(&seq).is_some_and(|held| held.has_removed_target(targets)) {
             return;

@@ -14,22 +14,24 @@ use crate::base::time::Millis;
 use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 
-/// The interval at which a waiting message is rechecked if its queue is not declared in this cloud.
+/// The interval at which a message that waits for others is rechecked if its queue is not declared in this cloud.
 const UNDECLARED_WAIT_MS: u64 = 3_600_000;
 
 pub(super) struct Work<'a, 't> {
     pub tx: &'a mut Tx<'t>,
     pub facts: &'a mut dyn Facts<Fact>,
     pub name: &'a QueueName,
-    /// The queue's declaration. It may be absent, because copies can arrive before it, and messages outlast its
-    /// deletion.
+    /// The queue's spec and home. They may be absent, because copies of messages can arrive before the queue is
+    /// declared here, and messages outlast the queue's deletion.
     pub declared: Option<&'a Declaration>,
     pub line: &'a mut Line,
-    /// Queue time (`clock.rs`).
+    /// The current time by the clock for messages' deadlines: Raft log time plus confirmed downtime (`clock.rs`).
     pub now: Millis,
-    /// Whether [`Step::Upgrade`](super::Step::Upgrade) has been applied.
+    /// Whether this cloud has applied [`Step::Upgrade`](super::Step::Upgrade). Only then is retry backoff replicated,
+    /// and a message that can never fit its queue refused as too large.
     pub is_upgraded: bool,
-    /// Whether the queue has, or had, a `queue-retention`.
+    /// Whether the queue may have forgotten the ids of ended messages, because it has or had a `queue-retention`
+    /// object.
     pub forgets_ids: bool,
     /// This cloud's position in the genesis.
     pub me: usize,
@@ -91,7 +93,7 @@ impl Work<'_, '_> {
     }
 
     /// Stores a message that is neither awaiting its quorum nor in flight, in the stage that its other fields imply. A
-    /// message that all its targets have delivered ends instead.
+    /// message that all its target clouds have delivered ends instead.
     pub fn place(&mut self, mut held: Box<Held>) {
         let is_broadcast = !held.targets.is_empty();
         if is_broadcast && (held.missing().is_empty() || mutant!(QueueBroadcastOfOne) && !held.done.is_empty()) {
@@ -161,8 +163,8 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Moves a message into or out of the dead letters. A redriven message goes to the end of the queue and loses its
-    /// causes, because a missing cause may be why it became a dead letter.
+    /// Moves a message into or out of the dead letters. A redriven message goes to the end of the queue and stops
+    /// waiting for the messages in its `after`, because a missing one may be why it became a dead letter.
     pub fn turn(&mut self, held: &mut Held, turns: u32) {
         held.turns = turns;
         if !held.is_dead() {
@@ -205,9 +207,9 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Whether a waiting message should become a dead letter: a cause is missing, or is a later message that is itself
-    /// blocked, as happens in every cycle. A message that only waits behind others is not stuck, so that a period
-    /// without consumers does not break the queue's order.
+    /// Whether a message that waits for others (its `after`) should become a dead letter: one of them is missing, or is
+    /// a later message that is itself blocked, as happens in every cycle. A message that only waits behind others is
+    /// not stuck, so that a period without consumers does not break the queue's order.
     fn is_stuck(&self, held: &Held) -> bool {
         let moves = |cause: &Held| {
             let is_held_up =

@@ -45,15 +45,17 @@ name_id!(
     AccountId, "account", 64
 );
 
-/// An account's right in a tenant. Each right includes the ones before it.
+/// An account's right in a tenant. Each right includes the lower ones: viewer, then operator, then tenant
+/// administrator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Right {
     /// The account may read the tenant's data.
     Viewer,
-    /// The account may also submit, confirm and reject events, and change which candidate holds a role.
+    /// The account may read the tenant's data, submit, confirm and reject events, and change which candidate holds a
+    /// role.
     Operator,
-    /// The account may also change the tenant's objects.
+    /// The account has an operator's rights, and may also change the tenant's objects.
     TenantAdmin,
 }
 
@@ -95,8 +97,8 @@ pub struct Named {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administrators {
     named: BTreeSet<AccountId>,
-    /// The position in the register of the link that last changed the list of administrators. Accounts that it added
-    /// get their rights only once that link is sealed: audited by every cloud, so that it cannot be rolled back.
+    /// The position in the register of the block that last changed the list of administrators. Accounts that it added
+    /// get their rights only once that block is sealed: audited by every cloud, so that it cannot be rolled back.
     pub(super) height: u64,
     /// The accounts that were administrators before the latest change to the list. While that change can still be
     /// rolled back, only accounts that are in both the old and the new list have an administrator's rights.
@@ -104,10 +106,10 @@ pub struct Administrators {
 }
 
 impl Administrators {
-    /// The accounts that have an administrator's rights, given that the first `sealed` links of the register can no
-    /// longer be rolled back. A removal from the list applies at once. An addition applies only once its link is among
-    /// those (ordering.md, "Byzantine and renewed clouds"), or an account could use rights that a rollback then takes
-    /// away.
+    /// The accounts that have an administrator's rights, given that the first `sealed` blocks of the register can no
+    /// longer be rolled back. A removal from the list of administrators applies at once. An addition applies only once
+    /// its block is sealed (ordering.md, "Byzantine and renewed clouds"), or an account could use rights that a
+    /// rollback then takes away.
     pub fn at(&self, sealed: u64) -> BTreeSet<AccountId> {
         let is_seen = sealed >= self.height;
         self.named.iter().filter(|account| is_seen || self.before.contains(*account)).cloned().collect()
@@ -206,8 +208,8 @@ pub(super) fn remove(records: &mut dyn RecordsMut, id: &AccountId) {
     ACCOUNTS.remove(records, id.as_str().as_bytes());
 }
 
-/// Stores a new list of administrators, set by the link at position `height` in the register. `sealed` is the number of
-/// links that can no longer be rolled back, as that link states it.
+/// Stores a new list of administrators, set by the block at position `height` in the register. `sealed` is the number
+/// of blocks that can no longer be rolled back, as that block states it.
 pub(super) fn name(records: &mut dyn RecordsMut, named: Named, height: u64, sealed: u64) -> Result<(), Broken> {
     let before = administrators(records)?.at(sealed);
     ADMINISTRATORS_ROW.put(records, &[], &Administrators { named: named.accounts, height, before });

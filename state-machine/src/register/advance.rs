@@ -16,12 +16,14 @@ use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 use std::sync::Arc;
 
-/// Once a command has executed this many changes, it starts no further link. Later commands execute the rest.
+/// Once one Raft command has executed this many changes of the register, it starts no further block. Later commands
+/// execute the remaining blocks.
 const PAGE: usize = 4_096;
-/// The number of executed links whose result hashes are kept, to compare them with the hashes in other clouds' links.
+/// The number of executed blocks for which the hash of the execution results is kept, to compare it with the hash that
+/// other clouds put into their blocks.
 const MAX_RECENT: usize = 64;
 
-/// Wraps the key-value store and saves the previous value of each row that is written, so that a link can be rolled
+/// Wraps the key-value store and saves the previous value of each row that is written, so that a block can be rolled
 /// back.
 struct Journal<'a> {
     records: &'a mut dyn RecordsMut,
@@ -50,8 +52,8 @@ impl RecordsMut for Journal<'_> {
 }
 
 impl Register {
-    /// Executes the links that have come into force (ordering.md, rule 3). Returns whether the last executed link or
-    /// the sealed height changed, which may allow more votes.
+    /// Executes the blocks that have come into force (ordering.md, rule 3). Returns whether the last executed block or
+    /// the highest sealed block changed, which may let this cloud vote for more blocks.
     pub(super) fn execute_in_force(
         &mut self,
         tx: &mut Tx<'_>,
@@ -78,8 +80,8 @@ impl Register {
         Ok(before != (self.head(), self.sealed))
     }
 
-    /// Makes `best` the last executed link: rolls back the executed links that are not its ancestors, then executes the
-    /// links up to it.
+    /// Makes `best` the last executed block: rolls back the executed blocks that are not its ancestors, then executes
+    /// the blocks up to it.
     fn go_to(
         &mut self,
         tx: &mut Tx<'_>,
@@ -88,7 +90,7 @@ impl Register {
         facts: &mut dyn Facts<Fact>,
         changed: &mut Changed,
     ) -> Result<(), Broken> {
-        // Walk back from `best` and from the last executed link to their common ancestor.
+        // Walk back from `best`, the highest block in force, and from the last executed block to their common ancestor.
         let (mut ahead, mut back, mut at, mut mine) = (Vec::new(), 0, best, self.head().place);
         let height = |place: Place| -> Result<u64, Broken> {
             Ok(LINKS.get(tx.records, &key_of_link(&place))?.map_or(0, |written| written.link.height))
@@ -108,8 +110,9 @@ impl Register {
         }
         if back > 0 {
             let kept = self.head().results.height.saturating_sub(back);
-            // A sealed link is never rolled back (ordering.md, "Byzantine and renewed clouds"), and its undo record is
-            // gone. A fork below a sealed link arises only after two clouds lost their state, and execution then stops.
+            // A sealed block is never rolled back (ordering.md, "Byzantine and renewed clouds"), and its undo record is
+            // gone. A fork below a sealed block arises only after two clouds lost their state, and execution then
+            // stops.
             if kept < self.sealed {
                 self.index.stopped = Some(format!(
                     "the other clouds continue from link {kept}, but every cloud had seen link {}",
@@ -138,8 +141,9 @@ impl Register {
         Ok(())
     }
 
-    /// The results of the highest link that this cloud has executed among `place` and its ancestors, or the empty
-    /// results if that link is too old. After a fork, the last executed link may be on another branch than `place`.
+    /// The hash of the execution results up to the highest block that this cloud has executed among `place` and its
+    /// ancestors, or the empty hash if that block is too old. After a fork, the last executed block may be on another
+    /// branch than `place`.
     pub(super) fn results_on_branch(&self, tx: &Tx<'_>, mut place: Place) -> Result<Results, Broken> {
         if rules::learnt(tx.records)? < BRANCH_RESULTS_SINCE {
             return Ok(self.head().results);
@@ -154,8 +158,9 @@ impl Register {
         Ok(Results::default())
     }
 
-    /// Whether the results in a link are empty, or belong to an ancestor of the link whose results this cloud still has
-    /// (PROTOCOL.md section 18). Results from another branch, or false ones, would stop every cloud that executes the link.
+    /// Whether the hash of execution results in a block is empty, or is that of an ancestor of the block for which this
+    /// cloud still has the hash (PROTOCOL.md section 18). A hash from another branch, or a false one, would stop every
+    /// cloud that executes the block.
     pub(super) fn names_an_ancestor(&self, tx: &Tx<'_>, link: &Link) -> Result<bool, Broken> {
         if link.results.height == 0 || rules::learnt(tx.records)? < BRANCH_RESULTS_SINCE {
             return Ok(true);
@@ -164,8 +169,9 @@ impl Register {
             && self.recent.iter().any(|executed| executed.results == link.results))
     }
 
-    /// Whether this cloud can execute a link now. The cloud stops at an unknown rules version or a differing result
-    /// hash (ordering.md, "Safety argument"), because its objects would otherwise diverge from the other clouds'.
+    /// Whether this cloud can execute a block now. The cloud stops at an unknown version of the register rules, or if
+    /// the block's hash of earlier execution results differs from its own (ordering.md, "Safety argument"), because its
+    /// objects would otherwise diverge from the other clouds'.
     fn may_execute(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds, link: &Link) -> Result<bool, Broken> {
         self.index.stopped = match self.agrees(link) {
             _ if link.rules > RULES => {
@@ -240,7 +246,7 @@ impl Register {
         Ok(())
     }
 
-    /// Rolls back the last executed link, and queues its changes again.
+    /// Rolls back the last executed block, and queues its changes again.
     fn roll_back(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, changed: &mut Changed) -> Result<(), Broken> {
         let height = self.head().results.height;
         let undo = UNDO.get(tx.records, &height.to_be_bytes())?;
@@ -265,8 +271,8 @@ impl Register {
         Ok(())
     }
 
-    /// Marks the register as sealed up to `seen`. Sealed links are never rolled back, so their undo records are
-    /// deleted.
+    /// Marks the register as sealed up to the block `seen`. Sealed blocks are never rolled back, so their undo records
+    /// are deleted.
     fn seal(&mut self, tx: &mut Tx<'_>, seen: Head) -> Result<(), Broken> {
         for height in self.sealed + 1..=seen.results.height {
             UNDO.remove(tx.records, &height.to_be_bytes());
@@ -276,7 +282,8 @@ impl Register {
     }
 }
 
-/// Builds the notification for the domain that owns a changed object, and emits `Fact::ObjectChanged`.
+/// Builds the notification for the domain (such as queues or roles) that owns a changed object, and emits
+/// `Fact::ObjectChanged`.
 pub(super) fn effect(
     tx: &Tx<'_>,
     kinds: &dyn Kinds,

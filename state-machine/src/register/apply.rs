@@ -24,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The delay before voting for a link that omits a long-waiting change. A change counts as long-waiting after the same
-/// time.
+/// The delay before voting for a block that omits a change which has itself waited longer than this. It gives another
+/// cloud time to write a block that includes the change.
 const VOTE_DELAY_MS: u64 = 2_000;
 
-/// The number of executed links whose votes are still tracked, to find out when every cloud has audited them and they
+/// The number of executed blocks whose votes are still tracked, to find out when every cloud has audited them and they
 /// can no longer be rolled back.
 const MAX_WATCHED: usize = 16;
 
@@ -36,25 +36,26 @@ const REGISTER_ROW: Table<Register> = Table::new(Prefix::RegisterProgress);
 
 impl Record for Register {}
 
-/// One cloud's in-memory state of the register. Objects, links and outcomes are in the key-value store.
+/// One cloud's in-memory state of the register. Objects, blocks and outcomes are in the key-value store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Register {
-    /// The most recently executed links, oldest first. The last one is the head.
+    /// The most recently executed blocks, oldest first. The last one is the head.
     pub(super) recent: VecDeque<Head>,
-    /// The height up to which every cloud has audited the register, so that no link can be rolled back.
+    /// The height up to which every cloud has audited the register, so that no block can be rolled back.
     pub(super) sealed: u64,
-    /// The changes and FINAL motions that have not been executed yet, by id.
+    /// The changes and FINAL proposals that have not been executed yet, by id.
     pub(super) waiting: BTreeMap<Hash, Waiting>,
-    /// The time, by the Raft log's clock, at which the latest link arrived.
+    /// The time, by the Raft log's clock, at which this cloud last received a block of the register.
     pub(super) moved: Millis,
-    /// The time, by the Raft log's clock, at which the register must run again, even if no message arrives.
+    /// The time, by the Raft log's clock, at which the register next has work, such as a block to write or a delayed
+    /// vote, even if no message arrives.
     pub(super) due: Option<Millis>,
     around: Around,
     #[serde(skip)]
     pub(super) index: Index,
 }
 
-/// An executed link, and the hash of all results up to and including it.
+/// An executed block, and the hash of the outcomes of all changes up to and including that block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub place: Place,
@@ -65,13 +66,13 @@ pub struct Head {
 pub(super) struct Waiting {
     pub since: Millis,
     pub bytes: u32,
-    /// The ids of the secrets that the change names. This cloud must hold them before it votes for the change's link.
+    /// The ids of the secrets that the change names. This cloud must hold them before it votes for the change's block.
     pub secrets: Vec<Hash>,
 }
 
 /// The state outside the register that affects its decisions, as the register last saw it: whether this cloud may vote,
 /// and how many clouds were convicted or renewed. When any of these changes, the register checks again whether it can
-/// write, vote on or execute a link. The values are stored, so that a restarted replica does so at the same Raft
+/// write, vote on or execute a block. The values are stored, so that a restarted replica does so at the same Raft
 /// entries as the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Around {
@@ -80,28 +81,28 @@ struct Around {
     floor: u64,
 }
 
-/// The register's in-memory index of links. It is not stored, but rebuilt from the stored rows after a start, and is
-/// empty until the first link arrives.
+/// The register's in-memory index of blocks. It is not stored, but rebuilt from the stored rows after a start, and is
+/// empty until the first block arrives.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Index {
-    /// Maps the event tags of upcoming link numbers to those numbers. A vote names only a tag, and may arrive before
-    /// its link.
+    /// Maps the event tags of upcoming blocks to their block numbers. A vote names only a tag, and may arrive before
+    /// its block.
     pub tags: Arc<ByTag<u64>>,
-    /// The link numbers for which a vote or a link's body has arrived, with their event tags.
+    /// The block numbers for which a vote or a block's body has arrived, with their event tags.
     pub heard: BTreeMap<u64, Tag>,
     pub parents: BTreeMap<Place, Place>,
-    /// A vote names only its link's tag, so this cloud computes the tags of upcoming link numbers in advance. This is
-    /// the highest number computed so far, for each count of cloud renewals. That count forms the upper 32 bits of a
-    /// link number.
+    /// A vote names only its block's tag, so this cloud computes the tags of upcoming block numbers in advance. This is
+    /// the highest block number whose tag is computed, for each count of cloud renewals. That count forms the upper 32
+    /// bits of a block number.
     listening: BTreeMap<u64, u64>,
-    /// Whether the current command may allow the register to write a link, vote on one or execute one.
+    /// Whether the current command may allow the register to write a block, vote on one or execute one.
     pub has_work: bool,
     /// Whether the current command adopted newer register rules. Waiting changes may then contain objects that could
     /// not be parsed before, so the secrets that those changes refer to must be determined again.
     pub knows_more_kinds: bool,
-    /// Whether links in force remain to be executed by a later command.
+    /// Whether blocks in force remain to be executed by a later command.
     pub is_behind: bool,
-    /// The reason why this cloud has stopped executing links, if it has.
+    /// The reason why this cloud has stopped executing blocks, if it has.
     pub stopped: Option<String>,
 }
 
@@ -138,29 +139,29 @@ impl Register {
         self.waiting.is_empty() && self.moved == Millis(0)
     }
 
-    /// The last executed link.
+    /// The last executed block.
     pub fn head(&self) -> Head {
         self.recent.back().copied().unwrap_or_default()
     }
 
-    /// The lowest link number whose votes this cloud still tracks. It lies below the last executed link, because a
-    /// slower cloud's votes and audits may still arrive, and are needed to make executed links safe from rollback.
+    /// The lowest block number whose votes this cloud still tracks. It lies below the last executed block, because a
+    /// slower cloud's votes and audits may still arrive, and are needed to make executed blocks safe from rollback.
     pub(super) fn first(&self) -> u64 {
         let at = self.recent.len().saturating_sub(MAX_WATCHED);
         self.recent.get(at).map_or(0, |head| head.place.number)
     }
 
-    /// The height up to which every cloud has audited the register, so that no link can be rolled back.
+    /// The height up to which every cloud has audited the register, so that no block can be rolled back.
     pub fn sealed(&self) -> u64 {
         self.sealed
     }
 
-    /// The number of changes and motions that wait to be executed.
+    /// The number of changes and proposals that wait to be executed.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The ids of the changes and motions that wait to be executed.
+    /// The ids of the changes and proposals that wait to be executed.
     pub fn waiting_ids(&self) -> impl Iterator<Item = &Hash> {
         self.waiting.keys()
     }
@@ -175,12 +176,13 @@ impl Register {
         self.due
     }
 
-    /// The reason why this cloud has stopped executing links, such as differing results or an unknown rules version.
+    /// The reason why this cloud has stopped executing blocks, such as execution results that differ from the other
+    /// clouds', or an unknown version of the register rules.
     pub fn stopped(&self) -> Option<&str> {
         self.index.stopped.as_deref()
     }
 
-    /// Queues a motion for the next link, if it is FINAL and has not been executed.
+    /// Queues a proposal for the next block, if it is FINAL and has not been executed.
     pub(super) fn take_motion(&mut self, tx: &Tx<'_>, id: Hash) -> Result<(), Broken> {
         if !motion::is_carried(tx, &id)? || OUTCOMES.get(tx.records, &id.0)?.is_some() {
             return Ok(());
@@ -192,8 +194,8 @@ impl Register {
         Ok(())
     }
 
-    /// Marks the register as having work if its timer is due, or if this cloud's right to vote, the convictions or the
-    /// count of cloud renewals changed.
+    /// Marks the register as having work if its timer is due, or if this cloud's right to vote, the number of convicted
+    /// clouds or the count of cloud renewals changed.
     pub(super) fn wake_if_due(&mut self, tx: &Tx<'_>) {
         if self.is_unused() {
             return;
@@ -208,7 +210,7 @@ impl Register {
         self.around = around;
     }
 
-    /// Records the changes, links and motions that the command accepted, and wakes the register if votes on a link
+    /// Records the changes, blocks and proposals that the command accepted, and wakes the register if votes on a block
     /// changed. `read` counts the entries of `tx.facts` that were already scanned.
     pub(super) fn notice(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, read: &mut usize) -> Result<(), Broken> {
         while let Some(fact) = tx.facts.get(*read) {
@@ -222,9 +224,9 @@ impl Register {
                 (LINKS, MOTIONS) => {
                     let Ok(id) = key.id().parse() else { continue };
                     motion::hear(tx, id, content_hash)?;
-                    // A motion (a change that the clouds propose) can become FINAL before its body arrives here,
-                    // because votes travel separately. Its level will not change again to announce it, so it is queued
-                    // for the next block now. The register is woken too, since a block may have waited for this body.
+                    // A proposal can become FINAL before its body arrives here, because votes travel separately. Its
+                    // level will not change again to announce it, so it is queued for the next block now. The register
+                    // is woken too, since a block may have waited for this body.
                     self.take_motion(tx, id)?;
                     self.index.has_work = true;
                 }
@@ -272,9 +274,9 @@ impl Register {
         Ok(())
     }
 
-    /// Computes the event tags of the next `MAX_JUMP` link numbers, because a vote names only a tag, and records which
-    /// of those links already have votes or contents. Link numbers jump to a new range whenever a cloud is renewed. A
-    /// cloud that is catching up can receive links of several ranges at once, so this covers each range.
+    /// Computes the event tags of the next `MAX_JUMP` block numbers, because a vote names only a tag, and records which
+    /// of those blocks already have votes or contents. Block numbers jump to a new range whenever a cloud is renewed. A
+    /// cloud that is catching up can receive blocks of several ranges at once, so this covers each range.
     fn listen(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
         let (links, first) = (own(LINKS), self.first());
         if self.index.listening.is_empty() {
@@ -310,7 +312,8 @@ impl Register {
         Ok(())
     }
 
-    /// The votes and parents of all tracked links, in ascending order of number. This is the input to `order.rs`.
+    /// The votes and parents of the recent and upcoming blocks, in ascending order of block number. `order.rs` decides
+    /// from them which blocks may get a vote and which are in force.
     pub(super) fn known(&self, tx: &Tx<'_>) -> Result<Vec<Known>, Broken> {
         let Some(tenant) = tx.ledger.tenants.get(&own(LINKS)).cloned() else { return Ok(Vec::new()) };
         let convicted = tx.ledger.genesis.set(&tx.ledger.memory.flagged);
@@ -330,7 +333,7 @@ impl Register {
                 let parent = held.and_then(|_| self.index.parents.get(&place).copied());
                 let link = links.entry(vote.content).or_insert(Known { place, parent, votes: Default::default() });
                 // While this cloud recovers from lost data, it does not know yet which of its earlier votes its new
-                // epoch will keep (PROTOCOL.md section 7). Those votes must not bring a link into force, so their
+                // epoch will keep (PROTOCOL.md section 7). Those votes must not bring a block into force, so their
                 // audits are ignored until the recovery ends.
                 let is_sure = Some(vote.cloud) != me || !tx.ledger.is_recovering();
                 let audited_by = if is_sure { vote.audited_by } else { CloudSet::default() };
@@ -342,7 +345,7 @@ impl Register {
         Ok(all)
     }
 
-    /// Writes the next link if it is this cloud's turn.
+    /// Writes the register's next block if it is this cloud's turn to do so.
     pub(super) fn write(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, at: WallMillis) -> Result<(), Broken> {
         let known = self.known(tx)?;
         let Some(turn) = self.turn(tx, &known)?.filter(|turn| turn.from <= tx.ledger.now()) else { return Ok(()) };
@@ -350,7 +353,8 @@ impl Register {
         events::write(tx, &content, at)
     }
 
-    /// Votes for the lowest-numbered valid link whose vote is not being delayed. Returns whether this cloud voted.
+    /// Votes for the lowest-numbered valid block, skipping those whose vote is delayed because they omit a long-waiting
+    /// change. Returns whether this cloud voted.
     pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<bool, Broken> {
         for (place, written) in self.votable(tx)? {
             if self.fits(tx, kinds, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
@@ -360,7 +364,8 @@ impl Register {
         Ok(false)
     }
 
-    /// The links that this cloud may vote for under rules 1 and 2 of ordering.md.
+    /// The blocks that this cloud may vote for (ordering.md, rules 1 and 2): those numbered above all that it has voted
+    /// for, whose parent is the highest block with a quorum of votes.
     fn votable(&self, tx: &Tx<'_>) -> Result<Vec<(Place, Written)>, Broken> {
         let Some(me) = tx.ledger.genesis.position(&tx.ledger.me).filter(|_| tx.ledger.may_vote()) else {
             return Ok(Vec::new());
@@ -372,8 +377,9 @@ impl Register {
         written.filter_map(Result::transpose).collect()
     }
 
-    /// Whether a link is valid (PROTOCOL.md section 18, "A block") and this cloud holds everything that it names.
-    /// `false` means wait, never reject (ordering.md, rule 2): the missing parts may still arrive.
+    /// Whether a block is valid (PROTOCOL.md section 18, "A block") and this cloud holds its parent, changes and
+    /// secrets. On `false` the cloud waits, and never votes against the block (ordering.md, rule 2): the missing parts
+    /// may still arrive.
     fn fits(&self, tx: &Tx<'_>, kinds: &dyn Kinds, place: &Place, written: &Written) -> Result<bool, Broken> {
         let link = &written.link;
         let (height, time, before) = match link.parent == Place::default() {
@@ -383,13 +389,13 @@ impl Register {
                 None => return Ok(false),
             },
         };
-        // A link must not name older register rules than its parent (PROTOCOL.md section 18), or a Byzantine cloud
+        // A block must not name older register rules than its parent (PROTOCOL.md section 18), or a Byzantine cloud
         // could get valid changes refused under the older rules. Versions up to 2 are exempt, because stored registers
-        // contain links that alternate between them.
+        // contain blocks that alternate between them.
         let has_rules = link.rules <= rules::learnt(tx.records)? && (link.rules >= before || before <= rules::LEAST);
         let is_next = has_rules && link.height == height + 1 && link.time >= time;
         let floor = tx.ledger.cloud().renewals_floor();
-        // A link number more than `MAX_JUMP` above its parent's could hide a vote beyond the numbers that other clouds
+        // A block number more than `MAX_JUMP` above its parent's could hide a vote beyond the numbers that other clouds
         // watch (ordering.md, "Byzantine and renewed clouds").
         let is_near = place.number <= link.parent.number.max(floor) + MAX_JUMP;
         Ok(is_next
@@ -400,7 +406,7 @@ impl Register {
             && self.is_whole(tx, kinds, link, false)?)
     }
 
-    /// Whether the hash of execution results in a link matches this cloud's hash at the same height. Returns `None` if
+    /// Whether the hash of execution results in a block matches this cloud's hash at the same height. Returns `None` if
     /// this cloud has not executed that height yet, and `true` if the height is too old to compare.
     pub(super) fn agrees(&self, link: &Link) -> Option<bool> {
         if link.results.height > self.head().results.height {
@@ -410,9 +416,9 @@ impl Register {
         Some(known.is_none_or(|head| head.results == link.results))
     }
 
-    /// Whether this cloud holds all of a link's changes, and their secrets. A vote without them could commit a link
-    /// that no cloud can execute (ordering.md, rule 2). If the link `is_in_force`, its motions need not be FINAL here,
-    /// because an honest voter has checked that.
+    /// Whether this cloud holds all of a block's changes, and their secrets. A vote without them could commit a block
+    /// that no cloud can execute (ordering.md, rule 2). If the block `is_in_force`, its proposals need not be FINAL
+    /// here, because an honest voter has checked that.
     pub(super) fn is_whole(
         &self,
         tx: &Tx<'_>,
@@ -435,9 +441,9 @@ impl Register {
             if !is_in_force && !values::are_held(tx, change, link.rules)? {
                 return Ok(false);
             }
-            // Under the link's older rules, some of the change's objects may be unknown, and the secrets that they
-            // refer to do not count. Older versions of Tercet vote without those secrets, so this version must not wait
-            // for them either.
+            // Under the block's older register rules, some of the change's objects may be unknown, and the secrets that
+            // they refer to are not required. Older versions of Tercet vote without those secrets, so this version must
+            // not wait for them either.
             if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
                 && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
             {
@@ -447,8 +453,8 @@ impl Register {
         Ok(true)
     }
 
-    /// The time until which the vote for a link is delayed, if the link omits a change that has waited long. The delay
-    /// gives another cloud time to write a link that includes the change.
+    /// The time until which the vote for a block is delayed, if the block omits a change that has waited long. The
+    /// delay gives another cloud time to write a block that includes the change.
     fn waits_until(&self, tx: &Tx<'_>, written: &Written) -> Result<Option<Millis>, Broken> {
         let (now, until) = (tx.ledger.now(), Millis(written.since.0 + VOTE_DELAY_MS));
         if now >= until || written.link.changes.len() >= MAX_CHANGES {
@@ -463,7 +469,7 @@ impl Register {
         Ok(self.listable(tx)?.into_iter().any(is_left_out).then_some(until))
     }
 
-    /// The earliest time at which this cloud casts a vote that it delays because the link omits a long-waiting change.
+    /// The earliest time at which this cloud casts a vote that it delays because the block omits a long-waiting change.
     pub(super) fn held_back(&self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
         let mut until = None;
         for (_, written) in self.votable(tx)? {
@@ -473,7 +479,7 @@ impl Register {
     }
 }
 
-/// The ids of the secrets that a change names under this rules version. A motion names none.
+/// The ids of the secrets that a change names under this version of the register rules. A proposal names none.
 pub(super) fn named_secrets(tx: &Tx<'_>, kinds: &dyn Kinds, change: &Hash, rules: u32) -> Result<Vec<Hash>, Broken> {
     let found = content(tx, SYSTEM, &change::key(CHANGES, change), None)?;
     let change = found.and_then(|(content, _)| Change::read(&content).ok());

@@ -18,7 +18,7 @@ const CONTENT_TYPE: &str = "application/json";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Change {
-    /// The register's height as the author saw it. The change expires `MAX_AGE` links later.
+    /// The register's height as the change's author saw it. The change expires `MAX_AGE` blocks later.
     pub after: u64,
     /// The key that signs the change. It identifies the author's account.
     pub key: PublicKey,
@@ -29,7 +29,7 @@ pub struct Change {
     /// Signatures by root keys. Those of a quorum of clouds give the change an administrator's rights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roots: Vec<RootSignature>,
-    /// The author's reason for the change, shown in the history.
+    /// The author's reason for the change, shown in the history of the changed objects.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
 }
@@ -42,7 +42,7 @@ pub struct Operation {
     pub kind: String,
     /// The object's name, which begins with its tenant if it has one (`shop/primary`).
     pub name: String,
-    /// The hash of the version that this operation replaces. It is absent if the object has never existed.
+    /// The hash of the object's version that this operation replaces. It is absent if the object has never existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Hash>,
     /// The object's new spec as JSON, or `None` to delete the object.
@@ -56,7 +56,7 @@ pub struct Operation {
 pub struct RootSignature {
     /// The cloud whose root key signed.
     pub cloud: CloudId,
-    /// The Ed25519 signature. For a change, it covers `Change::root_message`.
+    /// The root key's Ed25519 signature. For a change, it covers `Change::root_message`.
     pub signature: Signature,
 }
 
@@ -106,7 +106,7 @@ pub fn read_secret(content: &Content) -> Result<[u8; 32], String> {
     FromHex::from_hex(text).map_err(|_| "a secret must have 32 bytes".to_owned())
 }
 
-/// The event key with this source, and the hash `named` as its id.
+/// The key of the event with this source whose id is the hash `named`, such as the event of a change or of a secret.
 pub fn key(source: &str, named: &Hash) -> EventKey {
     EventKey::new(source, named.to_string()).expect("a hash is an id")
 }

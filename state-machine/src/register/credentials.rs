@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// A public key, or the hash of a token. One table maps both to the account that owns them.
 type Bytes = [u8; 32];
 
-/// The credentials that a change adds, with their new owners.
+/// The keys and token hashes that a change adds to accounts, each with the account that will own it.
 pub(super) struct Claims(BTreeMap<Bytes, AccountId>);
 
 impl Claims {
@@ -26,8 +26,8 @@ impl Claims {
     }
 }
 
-/// Checks the keys and tokens that a change adds. Only an administrator may move one to another account, and only if the previous
-/// owner no longer lists it after the change.
+/// Checks the keys and tokens that a change adds to accounts. Only an administrator may move one to another account,
+/// and only if the previous owner no longer lists it after the change.
 pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], author: &Author) -> Answer<Claims> {
     let edited: BTreeMap<AccountId, (Account, Account)> = edits
         .iter()
@@ -66,16 +66,16 @@ pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], author: &A
     Ok(Claims(claims))
 }
 
-/// Makes an account the owner of every key and token in its spec, as rules versions before 5 require.
+/// Makes an account the owner of every key and token in its spec, as the register rules before version 5 require.
 pub(super) fn claim_all(records: &mut dyn RecordsMut, id: &AccountId, account: &Account) {
     for credential in listed(account) {
         CREDENTIALS.put(records, &credential, id);
     }
 }
 
-/// Runs once, before the first link of rules version 5: makes one account the owner of each key and token that accounts
-/// list. Among several accounts the first to list it wins, except that a key assigned by an administrator beats one
-/// that an account added to itself.
+/// Runs once, before the first block of version 5 of the register rules: makes one account the owner of each key and
+/// token that accounts list. Among several accounts the first to list it wins, except that a key assigned by an
+/// administrator beats one that an account added to itself.
 pub(super) fn assign_owners(records: &mut dyn RecordsMut) -> Result<(), Broken> {
     let mut holders: BTreeMap<Bytes, (bool, Vec<AccountId>)> = BTreeMap::new();
     for (id, object) in objects(records, Some(ACCOUNT), None, usize::MAX)? {
@@ -104,14 +104,15 @@ pub(super) fn assign_owners(records: &mut dyn RecordsMut) -> Result<(), Broken> 
 }
 
 /// Finds the first version of an account that lists a key or token. Returns whether the account wrote that version
-/// itself, and the height of its link.
+/// itself, and the height of its block.
 fn listed_since(records: &dyn Records, name: &AccountId, credential: &Bytes) -> Result<(bool, u64), Broken> {
     let versions = history(records, &ObjectId::new(ACCOUNT, name.as_str()), usize::MAX)?;
     let first = versions.iter().rev().find(|version| lists(&parse(version.spec.as_deref()), credential));
     Ok(first.map_or((true, u64::MAX), |first| (first.by.as_ref() == Some(name), first.height)))
 }
 
-/// Parses an account's spec. A deleted account gives an empty one; any other spec was validated when it was staged.
+/// Parses an account's spec. A deleted account gives an empty one. Any other spec parses, because it was validated
+/// earlier in the execution of its change.
 fn parse(spec: Option<&[u8]>) -> Account {
     spec.and_then(|spec| parse_spec(spec).ok()).unwrap_or_default()
 }

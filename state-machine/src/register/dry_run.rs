@@ -12,8 +12,8 @@ use crate::base::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 use crate::base::rejection::{Rejection, reply};
 use crate::base::time::WallMillis;
 
-/// Executes changes as if they were in the next link. It borrows nothing from the state, so it can run without the
-/// state lock.
+/// A dry run: executes changes as if they were in the next block, without storing anything. It borrows nothing from the
+/// state machine, so it can run without the lock on that state.
 pub struct DryRun {
     kinds: &'static (dyn Kinds + Sync),
     genesis: Genesis,
@@ -33,7 +33,7 @@ impl DryRun {
         Self { kinds, genesis, link: Link { changes: Vec::new(), height, parent, results, rules, sealed, time } }
     }
 
-    /// The hashes of the tenants' and agents' secrets that a change names. No link lists the change until the link's
+    /// The hashes of the tenants' and agents' secrets that a change names. No block lists the change until the block's
     /// writer holds them all.
     pub fn secrets(&self, change: &Change) -> Vec<Hash> {
         rules::secrets_of(self.kinds, change, self.link.rules)
@@ -45,7 +45,8 @@ impl DryRun {
         Ok(self.execute(records, changes)?.0)
     }
 
-    /// Like [`DryRun::refusals`], and also returns a view of the store as the accepted changes would leave it.
+    /// Returns each change's refusal in a dry run, like [`DryRun::refusals`], and also a view of the key-value store as
+    /// the accepted changes would leave it.
     pub fn execute<'a>(
         &self,
         records: &'a dyn Records,

@@ -23,13 +23,14 @@ pub(super) struct Context<'a> {
     pub genesis: &'a Genesis,
     pub fed: &'a FedId,
     pub link: &'a Link,
-    /// The rules version to execute under: the link's, unless an earlier link had a higher one.
+    /// The version of the register rules to execute the change under: its block's, unless an earlier block had a higher
+    /// one.
     pub rules: u32,
     /// The hash of the change.
     pub change: Hash,
 }
 
-/// An entry of a link: an account's change, or a motion of the clouds.
+/// An entry of a block: a change signed by an account, or a proposal on which a quorum of clouds agreed.
 pub(super) enum Listed {
     Change(Box<Change>),
     Motion(Motion),
@@ -44,7 +45,8 @@ impl Listed {
     }
 }
 
-/// An object's new version, with its previous one. It is written only after all checks of the change have passed.
+/// An object's new version, with its previous one. The new version is written only after all checks of the change have
+/// passed.
 struct Staged {
     object: Object,
     before: Option<Object>,

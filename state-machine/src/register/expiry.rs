@@ -14,7 +14,8 @@ use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
 
 impl Register {
-    /// Drops the changes that have waited too long for a secret. Returns the time at which the next one expires.
+    /// Drops the waiting changes whose secrets have not reached this cloud in time. Returns the time at which the next
+    /// such change expires.
     pub(super) fn expire(&mut self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
         if self.waiting.is_empty() || rules::learnt(tx.records)? < EXPIRY_SINCE {
             return Ok(None);

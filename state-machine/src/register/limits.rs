@@ -21,7 +21,7 @@ impl Record for Count {}
 pub(crate) struct Limit {
     pub kind: &'static str,
     pub most: usize,
-    /// Whether the limit applies to each tenant rather than to the whole cluster.
+    /// Whether the maximum number of objects applies to each tenant rather than to the whole cluster.
     pub is_per_tenant: bool,
 }
 
@@ -35,7 +35,8 @@ impl Limit {
     }
 }
 
-/// The new values of the object counters that a change affects.
+/// The new values of the counters that a change affects. Each counts the objects of one kind, to enforce that kind's
+/// limit.
 #[derive(Default)]
 pub(super) struct Counts(BTreeMap<String, u64>);
 
@@ -50,7 +51,8 @@ impl Counts {
 pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], kinds: &dyn Kinds) -> Answer<Counts> {
     let mut counts = Counts::default();
     for limit in kinds.limits() {
-        // For each object counter: the objects that the change creates, and the number that it deletes.
+        // For each counter of objects of this kind: the objects that the change creates, and the number that it
+        // deletes.
         let mut changed: BTreeMap<String, (Vec<&ObjectId>, u64)> = BTreeMap::new();
         for edit in edits.iter().filter(|edit| edit.id.kind == limit.kind) {
             match (edit.before, edit.after) {
@@ -74,7 +76,8 @@ pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], kinds: &dy
     Ok(counts)
 }
 
-/// Initializes the object counters from the stored objects. Runs once, before the first link of rules version 5.
+/// Counts the stored objects of each kind that has a limit, to initialize the counters that enforce the limits. Runs
+/// once, before the first block under version 5 of the register rules.
 pub(super) fn count_all(records: &mut dyn RecordsMut, kinds: &dyn Kinds) -> Result<(), Broken> {
     let mut counts = Counts::default();
     for limit in kinds.limits() {

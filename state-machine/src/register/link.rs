@@ -8,7 +8,7 @@ use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Identifies a link by its number and content hash. The default value is the parent of the first link.
+/// Identifies a block by its number and content hash. The default value is the parent of the first block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Place {
@@ -25,21 +25,23 @@ impl Default for Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Link {
-    /// The ids of the link's changes, in execution order. The list may be empty: a link cannot come into force by its
-    /// own votes once a voter has also voted for a higher, competing link, but it does come into force with a child. An
-    /// empty link serves as that child.
+    /// The ids of the block's changes, in execution order. The list may be empty: a block cannot come into force by its
+    /// own votes once a voter has also voted for a higher, competing block, but it does come into force with a child.
+    /// An empty block serves as that child.
     pub changes: Vec<Hash>,
-    /// The link's position in the chain, starting at 1. Unlike link numbers, heights have no gaps.
+    /// The block's position in the register, starting at 1. Heights have no gaps, unlike the block numbers that clouds
+    /// vote on.
     pub height: u64,
     pub parent: Place,
-    /// The hash of the execution results up to an earlier height. A cloud that computed another hash stops executing.
+    /// The hash of the outcomes of all changes up to an earlier block. A cloud that computed another hash stops
+    /// executing blocks.
     pub results: Results,
-    /// The rules version under which the link is executed.
+    /// The version of the register rules under which the block is executed.
     pub rules: u32,
-    /// The height up to which the cloud that wrote the link knew the register to be sealed, that is, audited by every
+    /// The height up to which the cloud that wrote the block knew the register to be sealed, that is, audited by every
     /// cloud.
     pub sealed: u64,
-    /// The wall-clock time of the cloud that wrote the link, but never earlier than the parent link's time. Execution
+    /// The wall-clock time of the cloud that wrote the block, but never earlier than the parent block's time. Execution
     /// uses it as the current time.
     pub time: WallMillis,
 }
@@ -58,7 +60,7 @@ impl Default for Results {
     }
 }
 
-/// The event key of the link with this number.
+/// The event key of the block with this number.
 pub fn key(number: u64) -> EventKey {
     EventKey::new(REGISTER, number.to_string()).expect("digits are an id")
 }
@@ -70,7 +72,7 @@ impl Link {
         Content::json(TenantId::new(LINKS).expect("a sound name"), key(number), payload)
     }
 
-    /// Parses an event as a link, and returns its number too. Returns `None` if it is malformed or not canonical.
+    /// Parses an event as a block, and returns its number too. Returns `None` if it is malformed or not canonical.
     pub fn read(content: &Content) -> Option<(u64, Self)> {
         let number = content.key.id().parse().ok()?;
         let link: Self = serde_json::from_slice(&content.payload).ok()?;

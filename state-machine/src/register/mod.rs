@@ -70,25 +70,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The reserved tenant that holds changes and secrets. The next two constants are the sources of those events.
+/// The reserved tenant whose events carry changes and secrets. `CHANGES` and `SECRETS` are the sources of those events.
 pub const SYSTEM: &str = "system";
 pub const CHANGES: &str = "/changes";
 pub const SECRETS: &str = "/secrets";
-/// The reserved tenant that holds links and motions. The next two constants are the sources of those events.
+/// The reserved tenant whose events carry blocks and proposals. `REGISTER` and `MOTIONS` are the sources of those
+/// events.
 pub const LINKS: &str = "system-links";
 pub const REGISTER: &str = "/register";
 pub const MOTIONS: &str = "/motions";
 
-/// The maximum number of changes in one link. `MAX_LINK_BYTES` limits their total size, unless there is only one.
+/// The maximum number of changes in one block. `MAX_LINK_BYTES` limits their total size, unless there is only one.
 pub const MAX_CHANGES: usize = 1_024;
 pub const MAX_LINK_BYTES: usize = 1 << 20;
 /// The maximum number of operations in one change.
 pub const MAX_OPERATIONS: usize = 1_024;
-/// A change records how many links had been executed when its author read the register. The change expires if more than
-/// this many further links are executed before it.
+/// A change records how many blocks had been executed when its author read the register. The change expires if more
+/// than this many further blocks are executed before it.
 pub const MAX_AGE: u64 = 10_000;
-/// The maximum gap between a link's number and its parent's. Clouds watch only this many numbers ahead, so a larger gap
-/// could hide a vote from them (ordering.md, "Byzantine and renewed clouds").
+/// The maximum gap between a block's number and its parent's. Clouds watch only this many numbers ahead, so a larger
+/// gap could hide a vote from them (ordering.md, "Byzantine and renewed clouds").
 pub const MAX_JUMP: u64 = 256;
 /// The maximum number of changes that may be pending in one cloud.
 pub const MAX_WAITING: u64 = 4_096;
@@ -97,22 +98,24 @@ pub const MAX_WAIT_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A timer tick: a link or a delayed vote may be due. `at` is the Raft leader's wall clock.
+    /// A timer tick of the register: this cloud may be due to write a block, or to cast a vote that it delayed. `at` is
+    /// the Raft leader's wall clock.
     Go { at: WallMillis },
-    /// Adopts a rules version: from this entry on, this cloud votes on links of that version and executes those links.
+    /// Adopts a version of the register rules: from this Raft entry on, this cloud votes on blocks of that version and
+    /// executes them.
     Learn { rules: u32 },
-    /// Proposes these changes as motions, or votes for other clouds' motions that propose the same.
+    /// Writes a proposal for each of these object changes, or votes for another cloud's proposal of the same change.
     Move { at: WallMillis, wishes: Vec<motion::Wish> },
-    /// Agrees with other clouds' motions whose timestamps are too far from this cloud's clock to vote on. For each one,
-    /// this cloud writes a motion with the same object change and the same timestamp, which the other cloud can then
-    /// vote for.
+    /// Agrees with other clouds' proposals whose timestamps are too far from this cloud's clock to vote on. For each
+    /// one, this cloud writes a proposal with the same object change and the same timestamp, which the other cloud can
+    /// then vote for.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::Wish)> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
-    /// A change was executed or refused in the link at `height`.
+    /// A change was executed or refused in the block at `height`.
     ChangeDone { change: Hash, height: u64, refused: bool },
     /// An object was created, updated, deleted or rolled back.
     ObjectChanged {
@@ -124,7 +127,8 @@ pub enum Fact {
     /// A declared object could not take effect in this cloud, because it conflicts with state that was created directly
     /// in this cloud, outside the register.
     ObjectNotHere { kind: String, name: String, why: String },
-    /// A Byzantine cloud brought two conflicting links into force, and this cloud rolled the register back to `height`.
+    /// A Byzantine cloud brought two conflicting blocks into force, and this cloud rolled the register back to
+    /// `height`.
     ListTurned { height: u64 },
 }
 
@@ -138,8 +142,8 @@ impl Fact {
     }
 }
 
-/// Validation of the object kinds that other domains define. The register itself defines only accounts and
-/// administrators.
+/// Validation of the object kinds that other domains, such as queues and services, define. The register itself defines
+/// only accounts and administrators.
 pub(crate) trait Kinds {
     /// The version of the register rules that introduced this kind of object, or `None` if the kind is unknown.
     fn since(&self, kind: &str) -> Option<u32>;
@@ -165,14 +169,14 @@ pub(crate) trait Kinds {
     /// Validates together all objects of one kind that a change puts or deletes.
     fn validate(&self, kind: &str, edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer;
 
-    /// Refuses an edit that only a cluster administrator may make.
+    /// Refuses an edit of an object if only a cluster administrator may make that edit.
     fn check_delegated(&self, id: &ObjectId, before: Option<&[u8]>, after: Option<&[u8]>) -> Result<(), String>;
 
     /// The object kinds that have a maximum number of objects, with those limits.
     fn limits(&self) -> &'static [Limit];
 }
 
-/// A created, updated or deleted object, to be handed to the domain that owns its kind.
+/// A created, updated or deleted object, to be handed to the domain (such as queues or roles) that owns its kind.
 pub(crate) struct Effect {
     pub id: ObjectId,
     pub spec: Option<Vec<u8>>,
@@ -183,7 +187,7 @@ pub(crate) struct Effect {
 /// The objects that changed, each with the reason (`why`) given in its latest change.
 pub(crate) type Changed = BTreeMap<ObjectId, Arc<str>>;
 
-/// The two built-in tenants whose events carry the register's changes and links. The secrets that salt their tags
+/// The two built-in tenants whose events carry the register's changes and blocks. The secrets that salt their tags
 /// derive from the federation id, so a cloud that lost its data can still read the register (PROTOCOL.md section 18).
 /// As a result, anyone who has a log's leaf can test a guess of a change's content against it. Tenants' and agents'
 /// secrets stay safe, because they are random and cannot be guessed.
@@ -196,6 +200,7 @@ pub(crate) fn own_tenants(fed: &FedId) -> [Tenant; 2] {
         unsigned,
         max_pending,
     };
-    // Links use manual confirmation, so that the register decides when to vote on them.
+    // This cloud does not vote automatically on events of the tenant that carries blocks: the register decides when to
+    // vote.
     [tenant(SYSTEM, Confirm::Auto, false, MAX_WAITING), tenant(LINKS, Confirm::Manual, true, u64::MAX)]
 }

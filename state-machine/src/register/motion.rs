@@ -21,55 +21,58 @@ use crate::finality::events::{self, Level};
 use crate::finality::ledger::{Ledger, Tx};
 use serde::{Deserialize, Serialize};
 
-/// The author that histories show for a motion. It is only a label: an account of that name gets no rights from it.
+/// The author that an object's history shows for a proposal. It is only a label: an account of that name gets no rights
+/// from it.
 pub const BY: &str = "the-clouds";
-/// The rules version that introduced motions.
+/// The version of the register rules that introduced proposals.
 pub const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;
-/// The maximum age of a motion that a cloud votes for (PROTOCOL.md section 18, "A proposal"). Without it, one cloud's
+/// The maximum age of a proposal that a cloud votes for (PROTOCOL.md section 18, "A proposal"). Without it, one cloud's
 /// observation from last week and another's from today would count as agreement.
 pub const LIFE_MS: u64 = 300_000;
-/// The maximum number of proposed changes in one command.
+/// The maximum number of object changes that one Raft command may propose or agree to.
 pub const MAX_WISHES: usize = 256;
 const MAX_WHY_CHARS: usize = 256;
-/// The maximum number of motions with the same operation that a cloud votes for at once. Several can exist, because
+/// The maximum number of proposals of the same object change that a cloud votes for at once. Several can exist, because
 /// each cloud may have written its own.
 const MAX_ALIKE: usize = 4;
-/// The maximum number of stored motions for one object change that a cloud reads when it looks for one that it has not
-/// yet agreed to.
+/// The maximum number of stored proposals for one object change that a cloud reads when it looks for one that it has
+/// not yet agreed to.
 const MAX_ANSWERED: usize = 32;
 
-/// The kinds whose objects one cloud proposes and another verifies and adopts, because no two clouds would compute the
-/// same bytes.
+/// The kinds of objects that one cloud computes and proposes, and another only verifies and agrees to, because no two
+/// clouds would compute the same bytes.
 pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
-/// The maximum number of one cloud's latest motions that [`proposals`] returns for another cloud to verify and agree
+/// The maximum number of one cloud's latest proposals that [`proposals`] returns for another cloud to verify and agree
 /// to.
 const MAX_PROPOSALS: usize = 8;
 
-/// An index of motions by the hash of their operation, newest first. Motions for [`ADOPTED`] kinds are also indexed by
-/// kind and proposing cloud.
+/// An index of proposals by the hash of their object change, newest first. Proposals for the kinds that one cloud
+/// computes and another only verifies ([`ADOPTED`]) are also indexed by kind and proposing cloud.
 const HEARD: Table<Heard> = Table::new(Prefix::Motions);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Motion {
-    /// The time of the motion, by the proposing cloud's wall clock.
+    /// The time of the proposal, by the proposing cloud's wall clock.
     pub at: WallMillis,
     pub operation: Operation,
-    /// The proposing cloud's reason, shown in the history. Other clouds do not verify it.
+    /// The proposing cloud's reason for the change, shown in the object's history. Other clouds do not verify it.
     pub why: String,
 }
 
-/// A change to one object that this cloud wants. It becomes a new motion, or a vote for another cloud's equal motion.
+/// A change to one object that this cloud wants. It becomes a new proposal, or a vote for another cloud's equal
+/// proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wish {
     pub id: ObjectId,
-    /// The hash of the object's version on which this cloud based its decision.
+    /// The hash of the object's version on which this cloud based the change that it proposes.
     pub replaces: Option<Hash>,
     /// The new spec as JSON, or `None` to delete the object.
     pub spec: Option<Vec<u8>>,
     pub why: String,
-    /// The maximum time since another cloud's equal motion arrived for this cloud to vote for it. After that, this
-    /// cloud writes a new motion, so that the other cloud must confirm that it still wants the change.
+    /// This cloud votes for another cloud's proposal of the same change only if that arrived at most this long ago.
+    /// After that, this cloud writes a new proposal, so that the other cloud must confirm that it still wants the
+    /// change.
     pub fresh_ms: u64,
 }
 
@@ -91,20 +94,20 @@ impl Heard {
 }
 
 impl Motion {
-    /// The event that carries this motion. Returns `None` if the spec cannot be encoded as canonical JSON.
+    /// The event that carries this proposal. Returns `None` if the spec cannot be encoded as canonical JSON.
     pub fn content(&self) -> Option<Content> {
         let payload = canonicalise(&serde_json::to_vec(self).ok()?).ok()?;
         Some(Content::json(own(LINKS), key(MOTIONS, &sha256(&payload)), payload))
     }
 
-    /// Parses an event as a motion. Returns `None` if it is malformed or not canonical.
+    /// Parses an event as a proposal. Returns `None` if it is malformed or not canonical.
     pub fn read(content: &Content) -> Option<Self> {
         let motion: Self = serde_json::from_slice(&content.payload).ok()?;
         (motion.why == plain(&motion.why) && motion.content()? == *content).then_some(motion)
     }
 
-    /// The two parts of the key under which this motion is indexed. The first is the hash of the object change that it
-    /// proposes, so that motions for the same change are adjacent. The second is its timestamp subtracted from a
+    /// The two parts of the key under which this proposal is indexed. The first is the hash of the object change that
+    /// it proposes, so that proposals for the same change are adjacent. The second is its timestamp subtracted from a
     /// maximum, so that the newest of them sorts first.
     fn row(&self) -> Option<(Hash, [u8; 8])> {
         let wanted = sha256(&canonicalise(&serde_json::to_vec(&self.operation).ok()?).ok()?);
@@ -113,8 +116,7 @@ impl Motion {
 }
 
 impl Wish {
-    /// Whether another cloud has a recent motion that proposes this same change, which this cloud has not voted for
-    /// yet.
+    /// Whether another cloud has a recent proposal of this same change, which this cloud has not voted for yet.
     pub fn is_shared(
         &self,
         ledger: &Ledger,
@@ -130,9 +132,8 @@ impl Wish {
         Ok(false)
     }
 
-    /// Looks for a recently received motion that proposes this same object change, and that this cloud has not agreed
-    /// to yet. Returns that motion's timestamp, under which this cloud can then write an equal motion
-    /// (`Command::Answer`).
+    /// Looks for a recently received proposal of this same object change, and that this cloud has not agreed to yet.
+    /// Returns that proposal's timestamp, under which this cloud can then write an equal proposal (`Command::Answer`).
     pub fn unanswered(
         &self,
         ledger: &Ledger,
@@ -176,7 +177,8 @@ impl Wish {
     }
 }
 
-/// For each wanted change, votes for other clouds' recent motions with the same operation, or else writes a new motion.
+/// For each object change that this cloud wants, votes for other clouds' recent proposals of the same change, or else
+/// writes a new proposal.
 pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());
@@ -193,16 +195,16 @@ pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(
     Ok(())
 }
 
-/// Agrees to other clouds' motions without voting on them, because their timestamps are too far from this cloud's
-/// clock. For each one, writes a motion with the same object change and the same timestamp, which the other cloud can
+/// Agrees to other clouds' proposals without voting on them, because their timestamps are too far from this cloud's
+/// clock. For each one, writes a proposal with the same object change and the same timestamp, which the other cloud can
 /// vote for.
 pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, Wish)]) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());
     }
     for (date, wish) in wishes.iter().take(MAX_WISHES) {
-        // A motion's id is the hash of its content. This motion repeats another cloud's object change and timestamp, so
-        // its reason must differ to give it an id of its own.
+        // A proposal's id is the hash of its content. This proposal repeats another cloud's object change and
+        // timestamp, so its reason must differ to give it an id of its own.
         let why = format!("{} agrees: {}", tx.ledger.me, wish.why);
         write(tx, &Wish { why, ..wish.clone() }, *date, at)?;
     }
@@ -218,7 +220,7 @@ fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMillis) -> Resu
     Ok(())
 }
 
-/// Adds a motion to the index `HEARD`, so that it can be found by its operation.
+/// Adds a received proposal to the index `HEARD`, so that it can be found by the object change that it proposes.
 pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broken> {
     let Some(motion) = held(tx, &id)? else { return Ok(()) };
     let heard = Heard { id, content, since: tx.ledger.now(), at: motion.at };
@@ -235,16 +237,16 @@ pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broke
     Ok(())
 }
 
-/// The index key prefix for the motions that one cloud wrote about one kind of object. Each cloud has its own prefix,
-/// so that a flood of motions from a Byzantine cloud cannot hide another's. `writer` is `None` if the motion arrived
-/// before any vote on it, so that its author is still unknown.
+/// The index key prefix for the proposals that one cloud wrote about one kind of object. Each cloud has its own prefix,
+/// so that a flood of proposals from a Byzantine cloud cannot hide another's. `writer` is `None` if the proposal
+/// arrived before any vote on it, so that its author is still unknown.
 fn by_writer(kind: &str, writer: Option<&CloudId>) -> Hash {
     sha256(format!("{kind} {}", writer.map_or("", CloudId::as_str)).as_bytes())
 }
 
-/// Other clouds' recent motions, newest first, that this cloud has not voted on and that concern a kind of object which
-/// one cloud computes and another only verifies, such as a cut. To agree with one, the caller verifies it and proposes
-/// the same bytes.
+/// Other clouds' recent proposals, newest first, that this cloud has not voted on and that concern a kind of object
+/// which one cloud computes and another only verifies, such as a cut. To agree with one, the caller verifies it and
+/// proposes the same bytes.
 pub fn proposals(ledger: &Ledger, records: &dyn Records, kind: &str, logged: Millis) -> Result<Vec<Operation>, Broken> {
     let mut found = Vec::new();
     for writer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me).map(Some).chain([None]) {
@@ -264,8 +266,8 @@ pub(super) fn held(tx: &Tx<'_>, id: &Hash) -> Result<Option<Motion>, Broken> {
     Ok(content(tx, LINKS, &key(MOTIONS, id), None)?.and_then(|(content, _)| Motion::read(&content)))
 }
 
-/// Whether a motion is FINAL or SEALED. Only then may a link list it (PROTOCOL.md section 18, "A proposal"); otherwise
-/// one cloud could change objects alone.
+/// Whether a proposal is FINAL or SEALED. Only then may a block list it (PROTOCOL.md section 18, "A proposal");
+/// otherwise one cloud could change objects alone.
 pub(super) fn is_carried(tx: &Tx<'_>, id: &Hash) -> Result<bool, Broken> {
     let Some(tag) = tx.ledger.tag(&own(LINKS), &key(MOTIONS, id)) else { return Ok(false) };
     let is_final = |level| matches!(level, Level::Final | Level::Sealed) || mutant!(MotionOfOneCloud);

@@ -21,10 +21,10 @@ pub(super) const VERSIONS: Table<Object> = Table::new(Prefix::ObjectVersions);
 pub(super) const NEEDED: Table<ObjectId> = Table::new(Prefix::References);
 /// The outcome of each executed or refused change, by change id.
 pub(super) const OUTCOMES: Table<Outcome> = Table::new(Prefix::Outcomes);
-/// Links, by number and hash.
+/// The register's stored blocks, by block number and hash.
 pub(super) const LINKS: Table<Written> = Table::new(Prefix::Links);
-/// The undo record of each executed link, by height, for a rollback after a Byzantine fork. The record is deleted once
-/// its link is sealed.
+/// The undo record of each executed block, by height, for a rollback after a Byzantine fork. The record is deleted once
+/// its block is sealed.
 pub(super) const UNDO: Table<Undo> = Table::new(Prefix::Undo);
 
 /// A version of an object.
@@ -34,9 +34,9 @@ pub struct Object {
     pub version: u64,
     /// The spec as canonical JSON, or `None` if this version is a deletion.
     pub spec: Option<Vec<u8>>,
-    /// The id of the change that wrote this version.
+    /// The id of the change that wrote this version of the object.
     pub change: Hash,
-    /// The height of the link that executed the change.
+    /// The height of the block that executed the change which wrote this version of the object.
     pub height: u64,
     pub time: WallMillis,
     /// The account that made the change, or `None` if the clouds' root keys authorized it without an account.
@@ -44,13 +44,13 @@ pub struct Object {
 }
 
 impl Object {
-    /// The hash of the link that put this version into force.
+    /// The hash of the block that put this version of the object into force.
     pub(crate) fn link(&self, records: &dyn Records) -> Result<Hash, Broken> {
         let outcome = OUTCOMES.get(records, &self.change.0)?;
         outcome.map(|it| it.place.link).ok_or_else(|| Broken(format!("the outcome of change {} is gone", self.change)))
     }
 
-    /// The hash that an operation must give in `replaces` to replace this version.
+    /// The hash that a change's operation must give in `replaces` to replace this version of the object.
     pub fn hash(&self, id: &ObjectId) -> Hash {
         version_hash(id, self.version, self.spec.as_deref())
     }
@@ -62,7 +62,7 @@ pub fn version_hash(id: &ObjectId, version: u64, spec: Option<&[u8]>) -> Hash {
     out.option(spec, Writer::lp).hash()
 }
 
-/// The result of executing a change, and the link that executed it.
+/// The result of executing a change, and the block that executed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub place: Place,
@@ -72,22 +72,22 @@ pub struct Outcome {
     pub result: Result<Vec<ObjectId>, Rejection>,
 }
 
-/// A stored link, and the cloud that wrote it.
+/// A stored block, and the cloud that wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
     pub link: Link,
     pub by: CloudId,
-    /// The time, by the Raft log's clock, at which this cloud received the link.
+    /// The time, by the Raft log's clock, at which this cloud received the block.
     pub since: Millis,
 }
 
-/// The undo log of one executed link (a block of the register): the earlier head, the overwritten rows and the ids of
-/// the executed changes. If the link loses a fork, they restore the state before it. The log is deleted once every cloud
-/// has seen the link.
+/// The undo record of one executed block: the block executed before it, the overwritten rows and the ids of the
+/// executed changes. If the block loses a fork, they restore the state before it. The record is deleted once the block
+/// is sealed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Undo {
     pub before: Head,
-    /// The previous values of the rows that the link wrote, in the order of the writes.
+    /// The previous values of the rows that executing the block wrote, in the order of the writes.
     pub rows: Vec<Row>,
     pub changes: Vec<Hash>,
 }

@@ -6,14 +6,14 @@ use crate::base::genesis::{CLOUDS, CloudSet, Genesis};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// A link and the votes that this cloud knows for it. Votes may arrive before the link's content.
+/// A block and the votes that this cloud knows for it. Votes may arrive before the block's content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
     pub place: Place,
-    /// The parent link, or `None` until the link's content has arrived.
+    /// The parent block, or `None` until the block's content has arrived.
     pub parent: Option<Place>,
-    /// For each cloud, by its index: the clouds that audited that cloud's vote for this link, or `None` if that cloud
-    /// has not voted for the link.
+    /// For each cloud, by its index: the clouds that audited that cloud's vote for this block, or `None` if that cloud
+    /// has not voted for the block.
     pub votes: [Option<CloudSet>; CLOUDS],
 }
 
@@ -26,25 +26,25 @@ impl Known {
         genesis.is_quorum(self.voters())
     }
 
-    /// Whether every cloud in `members` voted for this link, and every cloud in `by` audited those votes.
+    /// Whether every cloud in `members` voted for this block, and every cloud in `by` audited those votes.
     fn is_audited(&self, members: CloudSet, by: CloudSet) -> bool {
         members.iter().all(|of| self.votes[of].is_some_and(|audits| audits.with(of).holds_all(by)))
     }
 
-    /// The quorums that make this link FINAL: their members voted for it and audited each other's votes.
+    /// The quorums that make this block FINAL: their members voted for it and audited each other's votes.
     fn final_by(&self, genesis: &Genesis) -> impl Iterator<Item = CloudSet> {
         let all = self.voters().subsets();
         all.filter(|members| genesis.is_quorum(*members) && self.is_audited(*members, *members))
     }
 
-    /// The sort key among conflicting links: the higher number wins, then the smaller hash.
+    /// The sort key among conflicting blocks: the higher number wins, then the smaller hash.
     fn rank(&self) -> (u64, Reverse<Place>) {
         rank(self.place)
     }
 }
 
-/// Whether link `this` wins over link `other`: the higher number wins, then the smaller hash. Honest clouds thus choose
-/// the same branch after a fork (ordering.md, "Byzantine and renewed clouds").
+/// Whether block `this` wins over block `other`: the higher number wins, then the smaller hash. Honest clouds thus
+/// choose the same branch after a fork (ordering.md, "Byzantine and renewed clouds").
 pub fn goes_before(this: Place, other: Place) -> bool {
     rank(this) > rank(other)
 }
@@ -53,7 +53,7 @@ fn rank(place: Place) -> (u64, Reverse<Place>) {
     (place.number, Reverse(place))
 }
 
-/// The tip, which new links must extend (ordering.md, rule 2): the highest link with matching votes of a quorum,
+/// The tip, which new blocks must extend (ordering.md, rule 2): the highest block with matching votes of a quorum,
 /// whether or not it is FINAL or in force. Model checking shows that requiring a FINAL parent fails.
 pub fn tip(genesis: &Genesis, known: &[Known], head: Place) -> Place {
     let wanted = known.iter().filter(|link| {
@@ -62,20 +62,21 @@ pub fn tip(genesis: &Genesis, known: &[Known], head: Place) -> Place {
     wanted.map(|link| link.place).chain([head]).max_by_key(|place| rank(*place)).expect("the head is one")
 }
 
-/// The links that cloud `me` may vote for under rules 1 and 2 of ordering.md, in the order of `known`.
+/// The blocks that cloud `me` may vote for (ordering.md, rules 1 and 2), in the order of `known`: those numbered above
+/// all that it has voted for, whose parent is the highest block with a quorum of votes.
 pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize) -> Vec<&'a Known> {
     let tip = tip(genesis, known, head);
     let own = || known.iter().filter(|link| link.votes[me].is_some()).map(|link| link.place.number);
     let highest = own().max();
-    // Rule 1 of ordering.md: a cloud votes only for a link number above all that it has voted for. Otherwise two links
-    // with one number could both get a quorum, or a cloud could vote for a link that it has already passed over by
-    // voting for a higher, competing one.
+    // Rule 1 of ordering.md: a cloud votes only for a block number above all that it has voted for. Otherwise two
+    // blocks with one number could both get a quorum, or a cloud could vote for a block that it has already passed over
+    // by voting for a higher, competing one.
     let is_next = |number: u64| match mutant!(NumbersNotAscending) {
         true => own().all(|voted| voted != number),
         false => Some(number) > highest,
     };
-    // Rule 2 of ordering.md: a link's parent must be the tip, the highest link with a quorum of votes. Otherwise a
-    // later link could branch off below a link in force, and an acknowledged change would be lost.
+    // Rule 2 of ordering.md: a block's parent must be the tip, the highest block with a quorum of votes. Otherwise a
+    // later block could branch off below a block in force, and an acknowledged change would be lost.
     let goes_on = |parent: Place| {
         parent == tip
             || mutant!(GoesOnFromAny) && known.iter().any(|link| link.place == parent && link.has_quorum(genesis))
@@ -83,8 +84,8 @@ pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize
     known.iter().filter(|link| is_next(link.place.number) && link.parent.is_some_and(goes_on)).collect()
 }
 
-/// The clouds that passed over link `at`: they voted for a higher link that does not descend from it (ordering.md,
-/// rule 3). A vote for a link whose content has not arrived also counts, because its parent is unknown.
+/// The clouds that passed over block `at`: they voted for a higher block that does not descend from it (ordering.md,
+/// rule 3). A vote for a block whose content has not arrived also counts, because its parent is unknown.
 fn passed_over(known: &[Known], at: Place) -> CloudSet {
     let mut higher: Vec<&Known> = known.iter().filter(|other| other.place.number > at.number).collect();
     higher.sort_unstable_by_key(|link| link.place.number);
@@ -104,11 +105,11 @@ fn passed_over(known: &[Known], at: Place) -> CloudSet {
     passed
 }
 
-/// Returns the highest link in force and the highest sealed link.
+/// Returns the highest block in force and the highest sealed block.
 ///
-/// A link is in force once a quorum has voted for it, audited those votes, and not passed it over, that is, not voted
-/// for a higher link that does not descend from it (ordering.md, rule 3). It is sealed once every unconvicted cloud has
-/// audited the votes and none has passed it over.
+/// A block is in force once a quorum has voted for it, audited those votes, and not passed it over, that is, not voted
+/// for a higher block that does not descend from it (ordering.md, rule 3). It is sealed once every unconvicted cloud
+/// has audited the votes and none has passed it over.
 pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Option<Place>, Option<Place>) {
     let mut ranked: Vec<&Known> = known.iter().filter(|link| link.parent.is_some()).collect();
     ranked.sort_unstable_by_key(|link| Reverse(link.rank()));
@@ -118,9 +119,9 @@ pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Opt
         if link.final_by(genesis).next().is_none() {
             continue;
         }
-        // Rule 3 of ordering.md: FINAL is not enough. A voter that passed over this link, by voting for a higher one
-        // that does not descend from it, may have helped a conflicting link to a quorum, and clouds would then execute
-        // different changes.
+        // Rule 3 of ordering.md: a block is not in force merely because it is FINAL. A voter that passed over this
+        // block, by voting for a higher one that does not descend from it, may have helped a conflicting block to a
+        // quorum, and clouds would then execute different changes.
         let passed = if mutant!(PassedOverCounts) { CloudSet::default() } else { passed_over(known, link.place) };
         let stays = |members: CloudSet| members.iter().all(|cloud| !passed.contains(cloud));
         if !link.final_by(genesis).any(&stays) {

@@ -37,8 +37,8 @@ impl Register {
         Ok(OUTCOMES.get(records, &change.0)?.map(|outcome| Progress::Done(outcome.into())))
     }
 
-    /// The objects that changed after the link `since`. Returns `None` if finding them takes more than about `most`
-    /// reads or results, or if the last executed link does not descend from that link.
+    /// The objects that changed after the block `since`. Returns `None` if finding them takes more than about `most`
+    /// reads or results, or if the last executed block does not descend from that block.
     pub fn changed_since(
         &self,
         records: &dyn Records,
@@ -56,18 +56,18 @@ impl Register {
         Ok((place == since).then_some(changed))
     }
 
-    /// Whether this cloud has executed no link yet, or has heard of a higher one than it has executed.
+    /// Whether this cloud has executed no block yet, or has heard of a higher one than it has executed.
     pub fn may_be_behind(&self) -> bool {
         self.recent.is_empty() || self.index.heard.keys().next_back() > Some(&self.head().place.number)
     }
 
-    /// The last executed link.
+    /// The last executed block.
     pub fn last_link(&self, records: &dyn Records) -> Result<Option<Link>, Broken> {
         link_at(records, &self.head().place)
     }
 }
 
-/// Loads a link. Returns `None` if this cloud does not hold it.
+/// Loads a block. Returns `None` if this cloud does not hold it.
 pub fn link_at(records: &dyn Records, place: &Place) -> Result<Option<Link>, Broken> {
     Ok(LINKS.get(records, &key_of_link(place))?.map(|written| written.link))
 }
@@ -79,8 +79,7 @@ pub fn written(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<
 }
 
 /// Looks up the author's free-text reason (`why`) for the change with this id, as an object's history shows it. The id
-/// may name an account's signed change or a motion, which is a change that the clouds propose. Returns `None` if this
-/// cloud holds neither.
+/// may name an account's signed change or a proposal of the clouds. Returns `None` if this cloud holds neither.
 pub fn why(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<String>, Broken> {
     if let Some(change) = written(ledger, records, change)? {
         return Ok(Some(change.why));
@@ -94,8 +93,9 @@ pub fn needing(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec
     Ok(NEEDED.starting(records, &key_of_need(id, None), None, limit)?.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Admission check for an event of the tenant `system`: the event must be well formed, and `key` must belong or have
-/// belonged to an account, unless root keys signed the change. The caller verifies the signature by `key`.
+/// Admission check for an event of the tenant `system`, which carries a change or a secret: the event must be well
+/// formed, and its signing key `key` must belong or have belonged to an account, unless root keys signed the change.
+/// The caller verifies the signature by `key`.
 pub fn admits(
     records: &dyn Records,
     genesis: &Genesis,
@@ -123,20 +123,21 @@ pub fn admits(
     }
 }
 
-/// The timestamp in a link, if this event is a link; `None` for any other event.
+/// The timestamp in a block, if this event is a block; `None` for any other event.
 pub fn link_time(content: &Content) -> Option<WallMillis> {
     Link::read(content).map(|(_, link)| link.time)
 }
 
-/// Whether a link has the same time as its parent. Such a link is exempt from the check against the receiving cloud's
-/// clock, because a link's time may not be earlier than its parent's (PROTOCOL.md section 18, "A block").
+/// Whether a block has the same timestamp as its parent. A receiving cloud does not check such a timestamp against its
+/// own clock, because the writer may have had no choice: a block's time may not be earlier than its parent's
+/// (PROTOCOL.md section 18, "A block").
 pub fn inherits_time(records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let Some((_, link)) = Link::read(content) else { return Ok(false) };
     Ok(LINKS.get(records, &key_of_link(&link.parent))?.is_some_and(|parent| parent.link.time == link.time))
 }
 
-/// Whether a quorum voted for this link. An honest cloud has then checked the link's time, so this cloud accepts the
-/// link whatever its own clock says (PROTOCOL.md section 18, "A block").
+/// Whether a quorum voted for this block. An honest cloud has then checked the block's time, so this cloud accepts the
+/// block whatever its own clock says (PROTOCOL.md section 18, "A block").
 pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let (Some(tenant), Some(tag)) = (ledger.tenant(&content.tenant), ledger.tag(&content.tenant, &content.key)) else {
         return Ok(false);
@@ -147,12 +148,12 @@ pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> R
     Ok(ledger.genesis.is_quorum(ledger.genesis.set(votes.map(|vote| &vote.cloud))))
 }
 
-/// Whether the executed link at this height is sealed: every cloud has audited it, so it is never rolled back.
+/// Whether the executed block at this height is sealed: every cloud has audited it, so it is never rolled back.
 pub(crate) fn is_sealed(records: &dyn Records, height: u64) -> Result<bool, Broken> {
     Ok(UNDO.get(records, &height.to_be_bytes())?.is_none())
 }
 
-/// The time, by the Raft log's clock, at which this cloud received the link that executed a change.
+/// The time, by the Raft log's clock, at which this cloud received the block that executed a change.
 pub(crate) fn held_since(records: &dyn Records, change: &Hash) -> Result<Option<Millis>, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return Ok(None) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map(|written| written.since))
@@ -191,13 +192,14 @@ pub fn version(records: &dyn Records, id: &ObjectId, number: u64) -> Result<Opti
     }
 }
 
-/// The version of an object that was current at this height, which may be its deletion.
+/// The version of an object that was current at this height of the register, which may be its deletion.
 pub fn object_at(records: &dyn Records, id: &ObjectId, height: u64) -> Result<Option<Object>, Broken> {
     let Some(newest) = object(records, id)? else { return Ok(None) };
     if newest.height <= height {
         return Ok(Some(newest));
     }
-    // Later versions never have a lower link height, so a binary search finds the last version at or below `height`.
+    // An object's later versions never have a lower block height, so a binary search finds the last one at or below
+    // `height`.
     let (mut found, mut low, mut high) = (None, 1, newest.version);
     while low < high {
         let middle = low + (high - low) / 2;
@@ -229,13 +231,13 @@ pub(crate) fn created_at(records: &dyn Records, id: &ObjectId) -> Result<Option<
     Ok(versions.take_while(|object| object.spec.is_some()).last().map(|object| object.time))
 }
 
-/// The rules version of the last executed link, or 0 if that version is below 5.
+/// The version of the register rules under which the last block was executed, or 0 if that version is below 5.
 pub(crate) fn latest_rules(records: &dyn Records) -> Result<u32, Broken> {
     super::rules::of_link(records, 0)
 }
 
-/// The rules version of the link that executed a change. A change in a dry run has no link, and gets the latest
-/// version.
+/// The version of the register rules named by the block that executed a change. A change in a dry run has no block, and
+/// gets the latest version.
 pub(crate) fn rules_of(records: &dyn Records, change: &Hash) -> Result<u32, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return latest_rules(records) };
     let link = link_at(records, &outcome.place)?;

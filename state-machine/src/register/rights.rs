@@ -27,15 +27,15 @@ const DEPLOYED_FIELDS: &str = "image, command, env, release and restart";
 const MAX_WHY_BYTES: usize = 4_096;
 const MAX_TOKEN_NAME_BYTES: usize = 255;
 
-/// The author of a change or motion.
+/// The author of a change or proposal.
 #[derive(Default)]
 pub(super) struct Author {
     account: Option<(AccountId, Account)>,
     pub administrates: bool,
-    /// Whether the account was named an administrator in a link that not every cloud has audited yet. Its administrator
-    /// rights begin only after that.
+    /// Whether the account was named an administrator in a block that not every cloud has audited yet. Its
+    /// administrator rights begin only after that.
     is_new: bool,
-    /// Whether the author is a quorum of clouds, as it is for a motion.
+    /// Whether the author is a quorum of clouds, as it is for a proposal.
     is_clouds: bool,
 }
 
@@ -71,13 +71,13 @@ impl Author {
         }
     }
 
-    /// Whether the author may read this object, so that an error message may name it.
+    /// Whether the change's author may read this object, so that an error message may name it.
     pub fn sees(&self, id: &ObjectId) -> bool {
         self.administrates || self.is_clouds || self.covers(id, Right::Viewer)
     }
 
-    /// Authorizes an edit by an author who is not a cluster administrator, from rules version 5 on. `edit.before` is
-    /// the object's last spec, even if it is deleted.
+    /// Authorizes an edit of an object by an author who is not a cluster administrator, from version 5 of the register
+    /// rules on. `edit.before` is the object's last spec, even if the object is deleted.
     pub fn authorize(&self, records: &dyn Records, edit: &Edit<'_, &[u8]>, at: &Context<'_>) -> Answer {
         if self.administrates || self.is_clouds || mutant!(RightsNotChecked) {
             return Ok(());
@@ -126,8 +126,8 @@ impl Author {
         Ok(())
     }
 
-    /// The authorization checks that apply under every rules version. `needs` holds the tenant and permitted writers of
-    /// the new spec, or of the old spec for a deletion.
+    /// Checks that the change's author may write an object, as every version of the register rules requires. `needs`
+    /// holds the tenant and permitted writers of the new spec, or of the old spec for a deletion.
     pub fn check_rights(&self, records: &dyn Records, id: &ObjectId, spec: Option<&[u8]>, needs: &Needs) -> Answer {
         let right = if needs.writers == Writers::Operators { Right::Operator } else { Right::TenantAdmin };
         let may_write = match (&needs.writers, self.is_clouds) {
@@ -135,12 +135,12 @@ impl Author {
             (Writers::Clouds, false) => {
                 return refuse(Code::Forbidden, format!("{id} is maintained by the clouds; no account may change it"));
             }
-            // The clouds may delete an abandoned DNS challenge, but never create one.
+            // The clouds may delete an abandoned ACME DNS challenge (for a TLS certificate), but never create one.
             (_, true) if id.kind == CHALLENGE && spec.is_none() => true,
             _ if self.administrates || mutant!(RightsNotChecked) => true,
             (Writers::Delegate(by), _) if self.is_delegate(records, by)? => true,
-            // The author may write a route in a DNS zone that is shared with the author's tenant. `authorize` has
-            // checked who owns the route.
+            // The change's author may write a `route` object in a DNS zone that is shared with the author's tenant.
+            // `authorize` has checked who owns the route.
             _ if !self.granted(records, id)?.is_empty() => true,
             _ => needs.tenant.as_ref().is_some_and(|tenant| self.has(tenant, right)) || self.keeps_own_rights(id, spec),
         };
@@ -161,8 +161,8 @@ impl Author {
         }
     }
 
-    /// If the object is a route: the tenants that the author administers and with which the route's DNS zone is shared.
-    /// Zones can be shared from rules version 6 on.
+    /// If the object is a DNS `route`: the tenants that the change's author administers and with which the route's zone
+    /// is shared. Zones can be shared from version 6 of the register rules on.
     pub fn granted(&self, records: &dyn Records, id: &ObjectId) -> Result<BTreeSet<TenantId>, Broken> {
         if id.kind != ROUTE {
             return Ok(BTreeSet::new());
@@ -171,8 +171,8 @@ impl Author {
         Ok(grants::grantees(&id.name, spec)?.into_iter().filter(|it| self.has(it, Right::TenantAdmin)).collect())
     }
 
-    /// The stored definition of the service `id`, if the author may read it and is one of its `deployers`. That field
-    /// exists from rules version 9 on.
+    /// The stored definition of the service `id`, if the change's author may read it and is listed in its `deployers`,
+    /// the accounts that may deploy it. That field exists from version 9 of the register rules on.
     fn deployed(&self, records: &dyn Records, id: &ObjectId) -> Result<Option<ServiceDefinition>, Broken> {
         let Some((name, _)) = self.account.as_ref().filter(|_| id.kind == SERVICE && self.covers(id, Right::Viewer))
         else {
@@ -187,7 +187,8 @@ impl Author {
         self.account.as_ref().is_some_and(|(_, account)| account.right(tenant) >= Some(right))
     }
 
-    /// Whether the object `id` is the author's own account, or belongs to a tenant in which the author has `right`.
+    /// Whether the object `id` is the account of the change's author, or belongs to a tenant in which the author has
+    /// `right`.
     fn covers(&self, id: &ObjectId, right: Right) -> bool {
         self.own_account(id).is_some() || tenant_of(id).is_some_and(|tenant| self.has(&tenant, right))
     }
@@ -197,8 +198,8 @@ impl Author {
         (id.kind == ACCOUNT && id.name == name.as_str()).then_some(account)
     }
 
-    /// Whether the edit is of the author's own account and leaves its rights unchanged. Every account may change its
-    /// own keys and tokens.
+    /// Whether the change's author edits its own account and leaves the account's rights unchanged. Every account may
+    /// change its own keys and tokens.
     fn keeps_own_rights(&self, id: &ObjectId, spec: Option<&[u8]>) -> bool {
         let keeps =
             |(own, spec): (&Account, &[u8])| parse_spec::<Account>(spec).is_ok_and(|new| new.rights == own.rights);

@@ -16,7 +16,7 @@ pub const PASS_WINDOW_MS: u64 = 300_000;
 /// The prefix that distinguishes a pass, which root keys sign, from other bearer tokens.
 const BEGINNING: &str = "root.";
 
-/// A short-lived bearer token that root keys sign. It belongs to no account.
+/// A pass: a short-lived bearer token that the clouds' root keys sign. It belongs to no account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pass {
     pub at: WallMillis,
@@ -47,8 +47,8 @@ impl Pass {
         Self::of_message(&Self::message_for(fed, cloud, at), at, keys)
     }
 
-    /// Creates a pass that is valid at every cloud, so a cloud that receives it can replay it at the others. Prefer
-    /// [`Self::sign_for`].
+    /// Creates a pass (a bearer token signed by root keys) that is valid at every cloud, so a cloud that receives it
+    /// can replay it at the others. Prefer [`Self::sign_for`].
     pub fn sign<'a>(fed: &FedId, at: WallMillis, keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>) -> Self {
         Self::of_message(&Self::message(fed, at), at, keys)
     }
@@ -74,7 +74,7 @@ impl Pass {
         Writer::new(domain::ROOT_PASS).raw(&fed.0).u64(at.0).finish()
     }
 
-    /// The pass as a bearer token: `root.TIME`, then `.CLOUD.SIGNATURE` for each key.
+    /// The text of this root-signed bearer token: `root.TIME`, then `.CLOUD.SIGNATURE` for each root key.
     pub fn to_text(&self) -> String {
         let signed = self.roots.iter().map(|root| format!(".{}.{}", root.cloud, hex::encode(root.signature.0)));
         format!("{BEGINNING}{}{}", self.at.0, signed.collect::<String>())
@@ -92,13 +92,12 @@ impl Pass {
         Some(Self { at, roots })
     }
 
-    /// Whether this pass is bound to `cloud`, signed by a quorum of root keys, and valid at `now`.
+    /// Whether this bearer token was signed for `cloud` alone by a quorum of root keys, and is valid at `now`.
     pub fn opens_at(&self, cloud: &CloudId, genesis: &Genesis, now: WallMillis) -> bool {
         self.is_fresh(now) && reach_quorum(&self.roots, &Self::message_for(&genesis.fed_id(), cloud, self.at), genesis)
     }
 
-    /// Whether this pass is of the form that every cloud accepts, is signed by a quorum of root keys, and is valid at
-    /// `now`.
+    /// Whether this bearer token was signed for use at every cloud by a quorum of root keys, and is valid at `now`.
     pub fn opens(&self, genesis: &Genesis, now: WallMillis) -> bool {
         self.is_fresh(now) && reach_quorum(&self.roots, &Self::message(&genesis.fed_id(), self.at), genesis)
     }

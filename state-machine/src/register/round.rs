@@ -12,13 +12,13 @@ use crate::finality::ledger::{self, Tx};
 pub(crate) struct Round<'a> {
     register: &'a mut Register,
     kinds: &'a dyn Kinds,
-    /// The number of entries of `tx.facts` that were already scanned for accepted events.
+    /// How many of this command's facts (`tx.facts`) the register has already scanned for newly accepted events.
     noticed: usize,
     changed: Changed,
 }
 
 impl<'a> Round<'a> {
-    /// Starts the register's work after a command: records the changes, links and votes that arrived with the command.
+    /// Starts the register's work after a command: records the changes, blocks and votes that arrived with the command.
     pub fn begin(register: &'a mut Register, tx: &mut Tx<'_>, kinds: &'a dyn Kinds) -> Result<Self, Broken> {
         if std::mem::take(&mut register.index.knows_more_kinds) {
             let learnt = rules::learnt(tx.records)?;
@@ -37,19 +37,20 @@ impl<'a> Round<'a> {
         !self.register.index.has_work
     }
 
-    /// Writes the next link if it is this cloud's turn.
+    /// Writes the register's next block if it is this cloud's turn to do so.
     pub fn write_link(&mut self, tx: &mut Tx<'_>, at: WallMillis) -> Result<(), Broken> {
         self.register.write(tx, self.kinds, at)
     }
 
-    /// Votes for every link that this cloud may vote for now.
+    /// Votes for every block that this cloud may vote for now.
     pub fn vote(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
         self.register.notice(tx, self.kinds, &mut self.noticed)?;
         while self.register.vote(tx, self.kinds)? {}
         Ok(())
     }
 
-    /// Queues the motions that became FINAL according to these facts. Returns whether any motion was queued.
+    /// Queues for the next block the proposals that became FINAL according to these facts. Returns whether any was
+    /// queued.
     pub fn take_motions(&mut self, tx: &Tx<'_>, settled: &[ledger::Fact]) -> Result<bool, Broken> {
         let waiting = self.register.waiting.len();
         for fact in settled {
@@ -64,7 +65,8 @@ impl<'a> Round<'a> {
         Ok(self.register.waiting.len() > waiting)
     }
 
-    /// Executes the links that are in force. Returns whether the register advanced, which may allow more votes.
+    /// Executes the blocks that are in force. Returns whether the register advanced, which may let this cloud vote for
+    /// more blocks.
     pub fn execute(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<bool, Broken> {
         self.register.execute_in_force(tx, self.kinds, facts, &mut self.changed)
     }

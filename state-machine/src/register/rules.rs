@@ -24,15 +24,16 @@ use crate::domains::traffic::records_since;
 use crate::finality::ledger::Tx;
 use serde::{Deserialize, Serialize};
 
-/// The rules version that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
+/// The version of the register rules that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
 pub(super) const LEAST: u32 = SERVICES_SINCE;
 /// The highest version of the register rules that a cloud may use without first recording its adoption in the Raft log
 /// (a `Learn` entry). A change that needs a later version is accepted only after that entry. Otherwise a node that is
-/// not upgraded could put the change into a link of older rules, which would refuse it.
+/// not upgraded could put the change into a block of older rules, which would refuse it.
 const UNASKED: u32 = motion::SINCE;
 
 const LEARNT: Table<Learnt> = Table::new(Prefix::Rules);
-/// The key of the row that holds the highest rules version of any executed link. The row exists from version 5 on.
+/// The key of the row that holds the highest version of the register rules under which any block was executed. The row
+/// exists from version 5 on.
 const EXECUTED: &[u8] = b"executed";
 
 #[derive(Serialize, Deserialize)]
@@ -55,9 +56,9 @@ pub(super) fn learn(records: &mut dyn RecordsMut, rules: u32) -> Result<(), Brok
     Ok(())
 }
 
-/// Runs any migration for a link that names the rules version `named`, and returns the version to execute it under.
-/// From version 5 on, the returned version never decreases (PROTOCOL.md section 18). Otherwise a Byzantine cloud and
-/// one that is not upgraded could vote for a link that skips newer checks.
+/// Runs any data migration that a block under version `named` of the register rules needs, and returns the version to
+/// execute the block under. From version 5 on, the returned version never decreases (PROTOCOL.md section 18). Otherwise
+/// a Byzantine cloud and one that is not upgraded could vote for a block that skips newer checks.
 pub(super) fn enter(records: &mut dyn RecordsMut, kinds: &dyn Kinds, named: u32) -> Result<u32, Broken> {
     let before = LEARNT.get(records, EXECUTED)?.map_or(0, |executed| executed.0);
     if named < VALIDATED_SINCE || named <= before {
@@ -71,14 +72,14 @@ pub(super) fn enter(records: &mut dyn RecordsMut, kinds: &dyn Kinds, named: u32)
     Ok(named)
 }
 
-/// The rules version under which a link that names version `named` would be executed next.
+/// The version of the register rules under which a block that names version `named` would be executed next.
 pub(super) fn of_link(records: &dyn Records, named: u32) -> Result<u32, Broken> {
     Ok(LEARNT.get(records, EXECUTED)?.map_or(named, |executed| named.max(executed.0)))
 }
 
 /// Whether a release of Tercet that knows the register rules up to version `rules` can parse this object's JSON
 /// definition. A version below 5 counts as 5, because releases up to that version parsed every field that they knew,
-/// whatever version the link named.
+/// whatever version the block named.
 pub(super) fn can_parse(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> bool {
     rules >= RULES || kinds.parsed_since(id, spec) <= rules.max(VALIDATED_SINCE)
 }
@@ -90,7 +91,7 @@ pub(super) fn needs_under(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: 
     (needs.since.max(kinds.since(&id.kind).unwrap_or(0)) <= rules.max(VALIDATED_SINCE)).then_some(needs)
 }
 
-/// The ids of the secrets that a change names under this rules version.
+/// The ids of the secrets that a change names under this version of the register rules.
 pub(super) fn secrets_of(kinds: &dyn Kinds, change: &Change, rules: u32) -> Vec<Hash> {
     let needs = change
         .operations
@@ -99,7 +100,7 @@ pub(super) fn secrets_of(kinds: &dyn Kinds, change: &Change, rules: u32) -> Vec<
     needs.flat_map(|needs| needs.secrets).collect()
 }
 
-/// The rules version for a new link with these changes, whose parent has the version `parent`.
+/// The version of the register rules for a new block with these changes, whose parent has the version `parent`.
 pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Hash]) -> Result<u32, Broken> {
     let known = learnt(tx.records)?;
     if known >= VALIDATED_SINCE {
@@ -116,7 +117,7 @@ pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Has
     Ok(rules)
 }
 
-/// The rules version that each operation of a change needs.
+/// The version of the register rules that each operation of a change needs.
 fn of_change(kinds: &dyn Kinds, content: &Content) -> impl Iterator<Item = u32> {
     let operations = serde_json::from_slice::<Change>(&content.payload).into_iter().flat_map(|it| it.operations);
     operations.filter_map(|operation| of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes()))
@@ -126,7 +127,8 @@ fn of_spec(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Option<u32> {
     Some(kinds.needs(id, spec).ok()?.since.max(kinds.since(&id.kind).unwrap_or(0)))
 }
 
-/// The rules version that this cloud must adopt, by a `Learn` entry, before it accepts a change or a motion, if any.
+/// The version of the register rules that this cloud must adopt, by a `Learn` entry in its Raft log, before it accepts
+/// this change or proposal, if any.
 pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Content) -> Result<Option<u32>, Broken> {
     let known = learnt(records)?.max(UNASKED);
     if known >= RULES {
@@ -144,23 +146,24 @@ pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Conten
 }
 
 impl Register {
-    /// The highest rules version under which this cloud votes on links and executes them.
+    /// The highest version of the register rules under which this cloud votes on blocks and executes them.
     pub fn learnt_rules(&self, records: &dyn Records) -> Result<u32, Broken> {
         learnt(records)
     }
 
-    /// Whether a received link names a newer rules version, and so waits for [`Command::Learn`](super::Command::Learn).
+    /// Whether a received block names a version of the register rules that this cloud has not adopted, and so waits for
+    /// [`Command::Learn`](super::Command::Learn).
     pub fn has_to_learn(&self, records: &dyn Records) -> Result<bool, Broken> {
         Ok(self.awaited_rules(records)?.is_some())
     }
 
-    /// The lowest rules version that a waiting link names and this cloud has not adopted yet.
+    /// The lowest version of the register rules that a waiting block names and this cloud has not adopted yet.
     pub fn awaited_rules(&self, records: &dyn Records) -> Result<Option<u32>, Broken> {
         let unlearnt = learnt(records)? + 1..=RULES;
         if unlearnt.is_empty() {
             return Ok(None);
         }
-        // The scan covers one link per cloud for each of the next `MAX_JUMP` numbers.
+        // Read enough stored blocks to cover one per cloud for each of the next `MAX_JUMP` block numbers.
         let next =
             LINKS.starting(records, &[], Some(&self.head().place.number.to_be_bytes()), 3 * MAX_JUMP as usize)?;
         Ok(next.iter().map(|(_, written)| written.link.rules).filter(|rules| unlearnt.contains(rules)).min())

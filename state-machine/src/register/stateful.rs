@@ -7,15 +7,16 @@ use crate::base::rejection::Answer;
 use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 
-/// A domain's state in memory. It must be a function of the stored rows, so that a restarted replica behaves like the
-/// others.
+/// The in-memory state of a domain (a part of the state machine, such as queues). It must be a function of the stored
+/// rows, so that a restarted replica behaves like the others.
 pub(crate) trait Stateful: Clone + Default {
     type Command;
     type Fact;
-    /// The result of a command. The state machine's `Reply` must implement `From` for this type.
+    /// The result of one of this domain's commands. The state machine's `Reply` must implement `From` for this type.
     type Reply;
 
-    /// Rebuilds the state after a restart or a Raft snapshot. An empty store gives the default state.
+    /// Rebuilds the domain's in-memory state from the key-value store, after a restart or a Raft snapshot. An empty
+    /// store gives the default state.
     fn load(records: &dyn Records) -> Result<Self, Broken>;
 
     /// Applies one of the domain's commands. All checks must come before the first write.

@@ -39,8 +39,8 @@ impl TierUsers {
     }
 }
 
-/// Whether `needed` is a custom tier that only other tenants' billing customers use. Only a cluster administrator may
-/// let this tenant use such a tier.
+/// Whether `needed` is a custom tier that a billing customer names and that `tenant` does not use yet. Only a cluster
+/// administrator may let the tenant use such a tier.
 pub(super) fn is_hidden(
     records: &dyn Records,
     needed: &ObjectId,

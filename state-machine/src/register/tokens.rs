@@ -18,11 +18,11 @@ const BOUND_PREFIX: &str = "tercet-bound.";
 /// The number of times that a cloud was replaced by a successor with the same name. Always 0: clouds cannot be replaced
 /// yet.
 pub(super) const REPLACEMENTS: u32 = 0;
-/// The rules version that introduced the kind [`AUTHENTICATION`], and let an account store a public key for each of its
-/// 64 tokens without counting those keys as tokens.
+/// The version of the register rules that introduced the kind [`AUTHENTICATION`], and let an account store a public key
+/// for each of its 64 tokens without counting those keys as tokens.
 pub(super) const SINCE: u32 = crate::base::rules::AUTHENTICATION_SINCE;
 
-/// The kind of the cluster's settings for tokens. Its one object is named [`CLUSTER`](super::accounts::CLUSTER).
+/// The object kind of the cluster's settings for tokens. Its one object is named [`CLUSTER`](super::accounts::CLUSTER).
 pub const AUTHENTICATION: &str = "authentication";
 
 /// A token as its owner holds it: a signing key and the federation's id. A client can therefore derive the token's

@@ -14,18 +14,18 @@ use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
 
-/// How long a change waits for the cloud whose turn it is to write a link, before the next cloud writes one.
+/// How long a change waits for the cloud whose turn it is to write a block, before the next cloud writes one.
 const TURN_MS: u64 = 500;
-/// The maximum number of consecutive links that a cloud writes without a quorum. A partitioned cloud would otherwise
-/// write forever.
+/// The maximum number of consecutive blocks that a cloud writes while none of them gets a quorum of votes. A
+/// partitioned cloud would otherwise write forever.
 const MAX_IN_A_ROW: u32 = 4;
-/// Caps the exponential backoff after clouds wrote competing links at the same time: at 4 s for the first cloud in
-/// turn, and 12 s for the last.
+/// Caps the exponential backoff after clouds wrote competing blocks at the same time: at 4 s for the cloud whose turn
+/// to write comes first, and 12 s for the one whose turn comes last.
 const MAX_DOUBLINGS: u32 = 3;
 
-/// The next link that this cloud would write.
+/// The next block that this cloud would write.
 pub(super) struct Turn {
-    /// The time, by the Raft log's clock, from which this cloud may write the link.
+    /// The time, by the Raft log's clock, from which this cloud may write the block.
     pub from: Millis,
     pub number: u64,
     tip: Place,
@@ -33,7 +33,7 @@ pub(super) struct Turn {
 }
 
 impl Register {
-    /// Plans this cloud's next link. Returns `None` if there is nothing to write, or this cloud may not write now.
+    /// Plans this cloud's next block. Returns `None` if there is nothing to write, or this cloud may not write now.
     pub(super) fn turn(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Turn>, Broken> {
         if self.waiting.is_empty() || !tx.ledger.may_vote() {
             return Ok(None);
@@ -42,8 +42,8 @@ impl Register {
         let tip = tip(genesis, known, self.head().place);
         let Some(listed) = self.listed_up_to(tx, tip)? else { return Ok(None) };
         let (changes, oldest) = self.left_out(tx, &listed)?;
-        // All waiting changes may already be in links that some cloud passed over by voting for a competing link. An
-        // empty child link brings those links into force.
+        // All waiting changes may already be in blocks that are not in force, because a voter also voted for a higher,
+        // competing block. An empty child block brings those blocks into force.
         let since = match oldest {
             Some(oldest) => oldest,
             None if tip != self.head().place => Millis(self.moved.0 + TURN_MS),
@@ -64,8 +64,8 @@ impl Register {
         if in_a_row >= MAX_IN_A_ROW {
             return Ok(None);
         }
-        // The other clouds may not know the rules version of this cloud's last link, which has no quorum. They get the
-        // next turn, so that they can write a link under a version that they know.
+        // This cloud's last block has no quorum, perhaps because the other clouds do not know its version of the
+        // register rules. They get the next turn to write a block, so that they can use a version that they know.
         if in_a_row > 0 && self.raises_rules(tx, tip)? {
             rank = genesis.voters.len() as u64;
         }
@@ -74,11 +74,12 @@ impl Register {
         }
         let from = match above.is_empty() {
             true => since.0 + TURN_MS * rank,
-            // A newer link is still collecting votes, or two clouds wrote competing links and neither has a quorum. The
-            // delay doubles with each attempt, so collisions end once it exceeds the network latency.
+            // A block above the highest one with a quorum is still collecting votes, or two clouds wrote competing
+            // blocks and neither has a quorum. The delay before this cloud writes a block doubles with each attempt, so
+            // collisions end once the delay exceeds the network latency.
             false => since.max(self.moved).0 + ((TURN_MS * (rank + 1)) << numbers.min(MAX_DOUBLINGS)),
         };
-        // A renewed cloud that has not recovered its history may have forgotten that a link is in force. Its own link
+        // A renewed cloud that has not recovered its history may have forgotten that a block is in force. Its own block
         // would compete with the forgotten one, and break rule 2 of ordering.md.
         let may_have_forgotten = rules::learnt(tx.records)? >= RESTORED_SINCE
             && tx.ledger.lacks_history(tx.records)?
@@ -93,9 +94,9 @@ impl Register {
         Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
     }
 
-    /// Whether this cloud was renewed, and does not know yet that the link which named the administrators is sealed. A
-    /// link written by this cloud would then treat the administrators as not yet effective and refuse their changes, so
-    /// the other clouds write first.
+    /// Whether this cloud was renewed, and does not know yet that the block which named the administrators is sealed. A
+    /// block written by this cloud would then treat the administrators as not yet effective and refuse their changes,
+    /// so the other clouds write first.
     fn would_refuse_administrators(&self, tx: &Tx<'_>) -> Result<bool, Broken> {
         let is_renewed = tx.ledger.opening(&tx.ledger.me).is_some_and(|opening| opening.number > 0);
         Ok(is_renewed
@@ -103,15 +104,16 @@ impl Register {
             && self.sealed < accounts::administrators(tx.records)?.height.max(1))
     }
 
-    /// Whether this cloud's next link would name a higher rules version than its parent, whatever changes it lists.
+    /// Whether this cloud's next block would name a higher version of the register rules than its parent, whatever
+    /// changes it lists.
     fn raises_rules(&self, tx: &Tx<'_>, tip: Place) -> Result<bool, Broken> {
         let before = LINKS.get(tx.records, &key_of_link(&tip))?.map_or(0, |written| written.link.rules);
         let learnt = rules::learnt(tx.records)?;
         Ok(learnt >= VALIDATED_SINCE && before < learnt)
     }
 
-    /// The waiting changes that may go into a link. No cloud votes for a link whose secrets it lacks, so from rules
-    /// version 5 on a change with a missing secret is left out: that change would block all others.
+    /// The waiting changes that may go into a block. No cloud votes for a block whose secrets it lacks, so since
+    /// version 5 of the register rules, a change with a missing secret is left out: it would hold up all other changes.
     pub(super) fn listable(&self, tx: &Tx<'_>) -> Result<Vec<(&Hash, &Waiting)>, Broken> {
         let learnt = rules::learnt(tx.records)?;
         let lists_all = learnt < VALIDATED_SINCE;
@@ -124,7 +126,8 @@ impl Register {
         Ok(listable)
     }
 
-    /// The changes for the next link, oldest first, and the arrival time of the oldest. Skips those in `listed`.
+    /// The waiting changes to put into the next block, oldest first, and the arrival time of the oldest. Skips those in
+    /// `listed`, which the block's ancestors already contain.
     fn left_out(&self, tx: &Tx<'_>, listed: &BTreeSet<Hash>) -> Result<(Vec<Hash>, Option<Millis>), Broken> {
         let mut left = self.listable(tx)?;
         left.retain(|(change, _)| !listed.contains(*change));
@@ -160,8 +163,8 @@ impl Register {
         })
     }
 
-    /// The changes in the links after the last executed one, up to `place`. Returns `None` if one of those links is
-    /// missing.
+    /// The changes in the block `place` and in its ancestors after the last executed block. Returns `None` if one of
+    /// those blocks is missing.
     pub(super) fn listed_up_to(&self, tx: &Tx<'_>, mut place: Place) -> Result<Option<BTreeSet<Hash>>, Broken> {
         let mut listed = BTreeSet::new();
         while place.number > self.head().place.number {
@@ -172,7 +175,7 @@ impl Register {
         Ok(Some(listed))
     }
 
-    /// The index in the genesis of the cloud that wrote a link.
+    /// The index in the genesis of the cloud that wrote a block.
     fn writer(&self, tx: &Tx<'_>, place: Place) -> Result<Option<usize>, Broken> {
         let written = LINKS.get(tx.records, &key_of_link(&place))?;
         Ok(written.and_then(|written| tx.ledger.genesis.position(&written.by)))

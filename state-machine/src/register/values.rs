@@ -30,7 +30,7 @@ struct Named(Vec<EventKey>);
 
 impl Record for Named {}
 
-/// The event that carries a value of the secret `TENANT/NAME`, and the spec that names it.
+/// The event that carries a value of the secret `TENANT/NAME`, and the secret's spec, which refers to that event.
 pub fn event(secret: &str, value: &SaltedValue) -> Result<(Content, SecretSpec), String> {
     let source = format!("{SOURCE}{secret}");
     EventKey::new(&source, "id").map_err(|_| format!("{secret:?} is not the name of a secret"))?;
@@ -84,7 +84,7 @@ pub fn declared_key(ledger: &Ledger, records: &dyn Records, named: &Hash) -> Res
 
 /// Records which secret values a new change refers to, so that the change can wait until they have arrived. Nothing is
 /// recorded until this cloud has adopted the register rules that introduced secrets: older versions of Tercet do not
-/// wait, and all replicas must put the change into the same link.
+/// wait, and all replicas must put the change into the same block.
 pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), Broken> {
     let named = named_by(change);
     if !named.is_empty() && rules::learnt(tx.records)? >= SINCE {
@@ -93,12 +93,12 @@ pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), 
     Ok(())
 }
 
-/// Whether this cloud holds every secret value that a change names. A vote for the change's link requires this
+/// Whether this cloud holds every secret value that a change names. A vote for the change's block requires this
 /// (PROTOCOL.md section 18), or a secret could come into force while no quorum holds its value.
 pub(super) fn are_held(tx: &Tx<'_>, change: &Hash, rules: u32) -> Result<bool, Broken> {
     let named = if rules >= SINCE { NAMED.get(tx.records, &change.0)? } else { None };
     for value in named.iter().flat_map(|named| &named.0) {
-        // An erased secret value will never arrive, so it must not block the link. Execution refuses the change
+        // An erased secret value will never arrive, so it must not block the block. Execution refuses the change
         // instead.
         if content(tx, SYSTEM, value, None)?.is_none() && !is_erased(tx.ledger, tx.records, value)? {
             return Ok(false);
@@ -114,7 +114,7 @@ pub fn is_erased(ledger: &Ledger, records: &dyn Records, value: &EventKey) -> Re
 }
 
 /// The values of a secret that must be erased, each with the first deletion of the secret that followed it. Deletions
-/// before `ERASED_SINCE` erase nothing.
+/// under register rules older than `ERASED_SINCE` erase nothing.
 pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(EventKey, Object)>, Broken> {
     let (mut deleted, mut values) = (Vec::new(), Vec::new());
     for version in history(records, secret, usize::MAX)?.into_iter().rev() {
@@ -130,13 +130,14 @@ pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(E
 }
 
 /// The version of the register rules under which an object's version was written. A version that a dry run wrote has no
-/// link, and is treated as written under the rules that introduced erasure.
+/// block, and is treated as written under the rules that introduced erasure.
 fn rules_of(records: &dyn Records, version: &Object) -> Result<u32, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &version.change.0)? else { return Ok(ERASED_SINCE) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map_or(0, |written| written.link.rules))
 }
 
-/// Refuses to bring back a value of a deleted secret, whether or not this cloud has erased it yet.
+/// Refuses a secret's spec that refers to a value from before the secret was deleted, whether or not this cloud has
+/// erased that value yet.
 pub(super) fn check_not_deleted(records: &dyn Records, id: &ObjectId, spec: &[u8], rules: u32) -> Answer {
     let named = if rules >= ERASED_SINCE && id.kind == SECRET { key_of(&id.name, spec) } else { None };
     let Some(named) = named else { return Ok(()) };

@@ -12,8 +12,8 @@ use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of attempts per anchoring method that a cloud pursues. It picks the latest ones, because a
-/// receipt also covers all earlier snapshots.
+/// The maximum number of unfinished anchoring attempts per method that a cloud works on. It picks those for the latest
+/// snapshots, because an anchor of one snapshot also covers all earlier ones.
 pub const MAX_OPEN: usize = 16;
 
 /// This cloud's anchoring attempts, keyed by method and then by descending snapshot number.
@@ -23,17 +23,18 @@ const ATTEMPTS: Table<Attempt> = Table::new(Prefix::AnchorAttempts);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// The outside service that attests the digest.
+    /// The anchoring method: the kind of outside service that timestamps the snapshot's digest.
     pub method: Method,
     /// The number of the anchored snapshot.
     pub snapshot: u64,
     /// The snapshot's digest, which is the value that is anchored.
     pub digest: Hash,
-    /// The start time of this attempt, or of the earliest attempt that it replaced.
+    /// The start time of this anchoring attempt, or of the earliest attempt that it replaced.
     pub since: WallMillis,
     /// The number of times that this anchor was requested again. Each request makes the leader retry at once.
     pub requests: u32,
-    /// The signed transaction, the RFC 3161 token or the OpenTimestamps calendars' pending proof. It is set only once.
+    /// What the anchoring attempt must reuse on every retry: the signed blockchain transaction, the RFC 3161 token or
+    /// the OpenTimestamps calendars' pending proof. It is set only once.
     pub committed: Option<Vec<u8>>,
     /// How far the outside service has got with the anchor.
     pub stage: Stage,
@@ -41,9 +42,9 @@ pub struct Attempt {
     pub block: Option<Block>,
     /// The number of times that a blockchain reorganisation removed the block with this anchor.
     pub reorganisations: u32,
-    /// The complete proof and the time that it attests. It is set only while the stage is `Confirmed`.
+    /// The anchor's complete proof and the time that it attests. It is set only while the stage is `Confirmed`.
     pub proof: Option<(Vec<u8>, WallMillis)>,
-    /// The error message of the attempt's last step, if that step failed.
+    /// The error message of the anchoring attempt's last step, if that step failed.
     pub problem: Option<String>,
 }
 
@@ -59,7 +60,7 @@ pub enum Stage {
     Submitted,
     /// A blockchain reorganisation removed the anchor's block, and no other block includes the anchor yet.
     Reorganised,
-    /// This cloud holds a complete proof.
+    /// This cloud holds a complete proof of the anchor.
     Confirmed,
 }
 
@@ -75,21 +76,21 @@ pub struct Block {
 /// The state of an anchor, as the leader observed it at the outside service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Observation {
-    /// The request to the service failed, so the anchor's state is unknown.
+    /// The request to the anchoring service failed, so the anchor's state is unknown.
     Failed(String),
-    /// The anchor is in no block, and broadcasting it failed.
+    /// No block of the blockchain includes the anchor, and broadcasting its transaction failed.
     Refused(String),
-    /// The service has accepted the anchor, but no block includes it yet.
+    /// The anchoring service has accepted the anchor, but no block of the blockchain includes it yet.
     Accepted,
-    /// The anchor is in a block that does not have enough confirmations yet.
+    /// The anchor is in a blockchain block that does not have enough confirmations yet.
     Included(Block),
     /// The anchor has a complete proof.
     Confirmed {
-        /// The block that includes the anchor, if the method has blocks.
+        /// The blockchain block that includes the anchor, if the anchoring method uses a blockchain.
         block: Option<Block>,
-        /// The proof, in the method's own format.
+        /// The anchor's proof, in the format of its anchoring method.
         proof: Vec<u8>,
-        /// The time that the proof attests.
+        /// The time at which the anchor proves that the snapshot existed.
         time: WallMillis,
     },
 }
@@ -102,26 +103,28 @@ pub struct Command {
     pub step: Step,
 }
 
-/// One change of an attempt, which the leader proposes.
+/// One update of an anchoring attempt, which the Raft leader replicates within its cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Starts an attempt, unless a receipt already covers the snapshot. If the attempt exists, requests a retry.
+    /// Starts an attempt to anchor a snapshot, unless that snapshot or a later one has an anchor receipt of the same
+    /// method. If the attempt exists, requests a retry.
     Begin(WallMillis),
-    /// Stores the attempt's transaction, token or pending proof, unless one is stored already.
+    /// Stores the anchoring attempt's signed transaction, RFC 3161 token or pending OpenTimestamps proof, unless one is
+    /// stored already.
     Commit(Vec<u8>),
     /// Records the anchor's state at the outside service.
     Observe(Observation),
 }
 
 impl Attempt {
-    /// Starts an attempt for which nothing has been sent yet.
+    /// Starts an anchoring attempt for which nothing has been sent to the outside service yet.
     pub fn new(method: Method, snapshot: u64, digest: Hash, since: WallMillis) -> Self {
         let (stage, (requests, committed, block, reorganisations, proof, problem)) =
             (Stage::Pending, Default::default());
         Self { method, snapshot, digest, since, requests, committed, stage, block, reorganisations, proof, problem }
     }
 
-    /// Returns a copy of this attempt with its stage, block and proof updated from an observation.
+    /// Returns a copy of this anchoring attempt, updated with the state that was observed at the outside service.
     pub fn after(&self, observation: &Observation) -> Self {
         let (stage, block, proof, problem) = match observation.clone() {
             Observation::Failed(why) => return Self { problem: Some(why), ..self.clone() },
@@ -137,13 +140,13 @@ impl Attempt {
         Self { stage, block, reorganisations, proof, problem, ..self.clone() }
     }
 
-    /// The receipt to propose, once the proof is complete.
+    /// The anchor receipt to propose to the other clouds, or `None` until the anchor's proof is complete.
     pub fn receipt(&self) -> Option<Receipt> {
         let (proof, time) = self.proof.clone()?;
         Some(Receipt::new(self.method, self.snapshot, self.digest, time, proof))
     }
 
-    /// The command that applies this step to the attempt.
+    /// Builds the Raft command that applies `step` to this anchoring attempt.
     pub fn command(&self, step: Step) -> Command {
         Command { method: self.method, snapshot: self.snapshot, digest: self.digest, step }
     }
@@ -159,8 +162,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
     let stored = attempt(records, method, snapshot)?.filter(|it| it.digest == digest);
     let new = match (step, stored) {
         (&Step::Begin(mut since), None) if first_receipt(records, method, snapshot)?.is_none() => {
-            // Drop earlier attempts that have committed nothing yet, as after an outage. An anchor of this snapshot
-            // covers the earlier ones too.
+            // Drop the attempts to anchor earlier snapshots that have no transaction, token or pending proof yet, as
+            // after an outage. An anchor of this snapshot covers the earlier ones too.
             for earlier in open_attempts(records, method)? {
                 if earlier.snapshot < snapshot && earlier.committed.is_none() {
                     since = since.min(earlier.since);
@@ -178,8 +181,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             return Err(Rejection::TooLarge(format!("an anchor has at most {MAX_PROOF_BYTES} bytes")).into());
         }
         (Step::Commit(bytes), Some(stored)) if stored.committed.is_none() || mutant!(AnchorSignedTwice) => {
-            // For OpenTimestamps the committed bytes are a calendar's reply, so the service has already accepted the
-            // digest.
+            // For OpenTimestamps the stored bytes are a calendar server's reply, so the service has already accepted
+            // the snapshot's digest.
             let stage = if method == Method::OpenTimestamps { Stage::Submitted } else { stored.stage };
             Attempt { committed: Some(bytes.clone()), stage, problem: None, ..stored }
         }

@@ -37,7 +37,7 @@ impl Method {
     /// Every anchoring method.
     pub const ALL: [Self; 4] = [Self::Rfc3161, Self::OpenTimestamps, Self::Bitcoin, Self::Ethereum];
 
-    /// The method's name, as receipts' names contain it.
+    /// The anchoring method's name, as it appears in the names of receipt objects.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Rfc3161 => "rfc3161",

@@ -19,26 +19,27 @@ pub const RECEIPT: &str = "receipt";
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Receipt {
-    /// The outside service that attests the digest.
+    /// The anchoring method: the kind of outside service that timestamps the snapshot's digest.
     pub method: Method,
     /// The number of the anchored snapshot.
     pub snapshot: u64,
     /// The snapshot's digest, which is the value that is anchored.
     pub digest: Hash,
-    /// The time that the timestamp authority or the block attests.
+    /// The time at which the snapshot existed, according to the timestamp authority or the blockchain.
     pub time: WallMillis,
-    /// The proof, in the method's own format.
+    /// The anchor's proof, in the format of its anchoring method.
     #[serde(with = "base64_text")]
     pub proof: Vec<u8>,
 }
 
 impl Receipt {
-    /// Builds a receipt without verifying its proof.
+    /// Builds an anchor receipt without verifying its proof.
     pub fn new(method: Method, snapshot: u64, digest: Hash, time: WallMillis, proof: Vec<u8>) -> Self {
         Self { method, snapshot, digest, time, proof }
     }
 
-    /// The receipt's object. Its name is the method, a dot, and the snapshot's number in ten digits.
+    /// The id of the object that holds this anchor receipt. Its name is the anchoring method, a dot, and the snapshot's
+    /// number in ten digits.
     pub fn id(&self) -> ObjectId {
         id(self.method, self.snapshot)
     }
@@ -77,7 +78,7 @@ impl Declared for Receipt {
     }
 }
 
-/// The first receipt of this method for this snapshot or a later one.
+/// The first receipt of an anchoring method for the given snapshot or a later one.
 pub fn first_receipt(records: &dyn Records, method: Method, snapshot: u64) -> Result<Option<Receipt>, Broken> {
     let mut after = id(method, snapshot.saturating_sub(1));
     while let Some((id, object)) = register::objects(records, Some(RECEIPT), Some(&after), 1)?.pop() {
@@ -91,7 +92,7 @@ pub fn first_receipt(records: &dyn Records, method: Method, snapshot: u64) -> Re
     Ok(None)
 }
 
-/// The receipt of this method for the highest snapshot. It is found by binary search.
+/// Finds, by binary search, the receipt of the latest snapshot that was anchored with `method`.
 pub fn latest_receipt(records: &dyn Records, method: Method) -> Result<Option<Receipt>, Broken> {
     let Some(mut latest) = first_receipt(records, method, 1)? else { return Ok(None) };
     let mut end = crate::audit::snapshot::count(records)? + 1;
@@ -105,7 +106,7 @@ pub fn latest_receipt(records: &dyn Records, method: Method) -> Result<Option<Re
     Ok(Some(latest))
 }
 
-/// For each method, the first receipt that covers this snapshot.
+/// For each anchoring method, the first receipt that anchors the given snapshot or a later one.
 pub fn covering(records: &dyn Records, snapshot: u64) -> Result<Vec<Receipt>, Broken> {
     Method::ALL.into_iter().filter_map(|method| first_receipt(records, method, snapshot).transpose()).collect()
 }

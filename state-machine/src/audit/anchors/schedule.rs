@@ -5,7 +5,7 @@ use crate::audit::snapshot::{self, Snapshot};
 use crate::base::records::{Broken, Records};
 use crate::base::time::DAY_MS;
 
-/// How often a method anchors the latest snapshot.
+/// How often the latest snapshot is anchored with one anchoring method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Schedule {
@@ -22,10 +22,10 @@ pub enum Schedule {
 }
 
 impl Schedule {
-    /// Every schedule, the most frequent first.
+    /// Every anchoring schedule, the most frequent first.
     pub const ALL: [Self; 5] = [Self::Snapshot, Self::Day, Self::Week, Self::Month, Self::Request];
 
-    /// The schedule's name in the configuration.
+    /// The anchoring schedule's name in the configuration.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Snapshot => "snapshot",
@@ -36,8 +36,8 @@ impl Schedule {
         }
     }
 
-    /// The first snapshot in a later period than `anchored`, the number of the last anchored snapshot (0 for none). If
-    /// there is one, an anchor is due.
+    /// Returns a snapshot if an anchor is due: the first in a later period of this schedule (such as a day or a week)
+    /// than the last anchored snapshot, whose number is `anchored` (0 for none).
     pub fn due(self, records: &dyn Records, anchored: u64) -> Result<Option<Snapshot>, Broken> {
         if self == Self::Request {
             return Ok(None);
@@ -53,7 +53,7 @@ impl Schedule {
             Self::Day => day,
             // 1 January 1970 was a Thursday, so adding 3 days makes weeks start on Monday.
             Self::Week => (day + 3) / 7,
-            // A month's period is the number `YYYYMM`, taken from the digits of the RFC 3339 time.
+            // A monthly anchoring schedule identifies each month by the number `YYYYMM`, taken from the RFC 3339 time.
             Self::Month => {
                 let digits = snapshot.time.to_rfc3339().into_bytes().into_iter().filter(u8::is_ascii_digit).take(6);
                 digits.fold(0, |month, digit| month * 10 + u64::from(digit - b'0'))

@@ -15,21 +15,22 @@ pub enum Unproven {
     /// No snapshot covers the event yet.
     #[error("no snapshot covers it yet")]
     TooNew,
-    /// This cloud has not stored the snapshot's entries yet.
+    /// This cloud has not yet stored all audit log entries that the snapshot covers.
     #[error("this cloud has not listed the snapshot's entries yet")]
     Behind,
-    /// The certificate needs a vote of this cloud, which was convicted before a cut contained the vote.
+    /// The event's certificate needs a vote of the named cloud, which was convicted before a cut contained that vote.
     #[error("its certificate needs a vote of {0}, which was convicted of lying before a cut contained that vote")]
     Convicted(CloudId),
-    /// The event is omitted, but its votes are too many cuts apart for one proof.
+    /// The event is missing from the audit log, but its votes are spread over more cuts than one proof of omission may
+    /// hold.
     #[error("it is missing from the log, but its votes are more than {MAX_CUTS} cuts apart, too many for one proof")]
     TooManyCuts,
 }
 
 type Found = Result<Result<(Snapshot, Subject), Unproven>, Broken>;
 
-/// Builds the proof of inclusion or omission for a verified certificate's event. It uses the snapshot `under`, or by
-/// default the first snapshot that suffices.
+/// Proves that the event of a verified certificate is in the audit log, or is wrongly missing from it. The proof refers
+/// to the snapshot `under`, or by default to the first snapshot that is late enough.
 pub fn prove(records: &dyn Records, certificate: &Certificate, under: Option<Snapshot>) -> Found {
     let entry = entry_of(certificate);
     let Some(position) = position_of(records, &entry)? else { return omission(records, certificate, &entry, under) };
@@ -41,7 +42,7 @@ pub fn prove(records: &dyn Records, certificate: &Certificate, under: Option<Sna
     Ok(Ok((snapshot, Subject::Event { certificate: certificate.bytes(), position, path })))
 }
 
-/// The entry's position in the audit log. Returns `None` if its tag is absent, or is listed with a different content.
+/// The entry's position in the audit log. Returns `None` if the log lacks its tag, or has that tag with other content.
 fn position_of(records: &dyn Records, entry: &Entry) -> Result<Option<u64>, Broken> {
     let Some(position) = audit::position(records, &entry.tag)? else { return Ok(None) };
     Ok((entry_at(records, position)? == *entry).then_some(position))
@@ -92,8 +93,8 @@ fn omission(records: &dyn Records, certificate: &Certificate, entry: &Entry, und
 fn gap(records: &dyn Records, number: u64, entry: &Entry, snapshot: &Snapshot) -> Result<Gap, Broken> {
     let stored = cut(records, number)?;
     let (first, size) = (stored.first, stored.cut.size);
-    // Binary search over `position + 1`, because the search takes an inclusive range, and an empty cut at position 0
-    // would make its end negative.
+    // Find the cut's first entry that sorts after the omitted event. The binary search runs over `position + 1`,
+    // because it takes an inclusive range, whose end would be negative for an empty cut at position 0.
     let is_greater = |next: u64| Ok(entry_at(records, next - 1)?.bytes() > entry.bytes());
     let position = snapshot::search(first + 1, size, is_greater)?.map_or(size, |next| next - 1);
     let neighbour = |position| -> Result<_, Broken> {

@@ -11,9 +11,11 @@ use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
 /// The largest bundle that is read, in bytes. It also bounds every field.
 pub const MAX_BUNDLE_BYTES: usize = 16 << 20;
 const MAX_KIND_BYTES: usize = 32;
-/// The maximum length of a ledger row's Merkle path. It is twice the usual limit, to allow for a tree of trees.
+/// The maximum length of an invoice's Merkle path in the ledger. It is twice the limit for other Merkle paths, to allow
+/// for a tree whose leaves are the roots of other trees.
 const MAX_STEPS: usize = 2 * MAX_PATH;
-/// The number of bytes at the start of a file that contain a bundle's domain string, even after conversion to UTF-32.
+/// How many bytes at the start of a file are searched for the string that identifies a bundle. They hold that string
+/// even after the file was converted to UTF-32.
 const HEAD_BYTES: usize = 128;
 
 const EVENT: u8 = 1;

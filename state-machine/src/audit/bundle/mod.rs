@@ -28,9 +28,9 @@ pub const MAX_RECEIPTS: usize = 16;
 pub struct Bundle {
     /// The federation whose trust bundle verifies this bundle.
     pub federation: FedId,
-    /// The certificate of the motion that created the bundle's snapshot. The certified payload contains the snapshot.
+    /// The certificate of the proposal that created the bundle's snapshot. The certified payload contains the snapshot.
     pub certificate: Vec<u8>,
-    /// The statement that is proven, with its proof.
+    /// What the bundle proves about its snapshot (an included event or invoice, or an omitted event), with the proof.
     pub subject: Subject,
     /// The chain of snapshots after the bundle's own, up to the last one that `receipts` anchors.
     pub later: Vec<Snapshot>,
@@ -63,9 +63,9 @@ pub enum Subject {
 pub struct LedgerRow {
     /// The invoice's JSON, exactly as it was hashed.
     pub row: Vec<u8>,
-    /// The salt that is hashed with the row, so that nobody can guess a row from its hash.
+    /// The salt that is hashed with the invoice, so that nobody can guess an invoice from its hash.
     pub salt: Hash,
-    /// The sibling hashes from the row to the snapshot's `ledger_root`.
+    /// The Merkle path from the invoice to the snapshot's `ledger_root`.
     pub path: Vec<Step>,
 }
 
@@ -73,9 +73,9 @@ pub struct LedgerRow {
 /// each step says on which side the sibling is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The sibling is the left child.
+    /// The sibling on this step of the Merkle path is the left child.
     Left(Hash),
-    /// The sibling is the right child.
+    /// The sibling on this step of the Merkle path is the right child.
     Right(Hash),
 }
 
@@ -86,7 +86,7 @@ pub struct Receipt {
     pub snapshot: u64,
     /// The name of the anchoring method, such as `rfc3161`.
     pub kind: String,
-    /// The proof, in the method's own format.
+    /// The anchor's proof, in the format of its anchoring method.
     pub bytes: Vec<u8>,
 }
 
@@ -100,12 +100,12 @@ pub struct Verified {
     pub snapshot: Snapshot,
     /// The clouds whose votes certify the snapshot.
     pub voters: Vec<CloudId>,
-    /// Each receipt with the snapshot that it claims to anchor, which is the bundle's own or chained to it. The caller
-    /// must still verify the receipts themselves.
+    /// Each anchor receipt with the snapshot that it claims to anchor: the bundle's own, or a later one in its chain.
+    /// The caller must still verify the receipts themselves.
     pub receipts: Vec<(Snapshot, Receipt)>,
 }
 
-/// The subject of a verified bundle.
+/// What a verified bundle proves: that its snapshot includes an event or an invoice, or wrongly omits an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proven {
     /// The audit log contains the event.
@@ -133,7 +133,7 @@ pub enum BundleError {
     /// The file does not begin like a bundle.
     #[error("this is not a bundle; pass what `tercet audit export` wrote")]
     Unknown,
-    /// The checksum does not match, so the file was changed or cut short.
+    /// The bundle's checksum does not match, so the file was changed or cut short.
     #[error("the bundle is damaged: it was changed in transit or cut short; copy it again, as a binary file")]
     Damaged,
     /// The bundle is of another federation than the trust bundle.
@@ -183,8 +183,8 @@ impl Bundle {
     }
 }
 
-/// Verifies the certificate of a snapshot's motion, and returns the snapshot and the clouds that voted for it
-/// (PROTOCOL.md section 22, step 3). Otherwise any certified event could pose as a snapshot.
+/// Verifies the certificate of the proposal that created a snapshot, and returns the snapshot and the clouds that voted
+/// for it (PROTOCOL.md section 22, step 3). Any other certified event is refused, so it cannot pose as a snapshot.
 pub fn certified_snapshot(certificate: &[u8], trust: &TrustBundle) -> Result<(Snapshot, Vec<CloudId>), BundleError> {
     let verified = Certificate::verify(certificate, trust)
         .map_err(|why| BundleError::Invalid(format!("the snapshot's certificate: {}", why.0)))?;
@@ -215,8 +215,9 @@ fn is_in_log(snapshot: &Snapshot, position: u64, entry: &Entry, path: &[Hash]) -
     root_from_inclusion(entry.leaf_hash(), position, snapshot.log_size, path) == Some(snapshot.log_root)
 }
 
-/// Checks the chain of later snapshots, and pairs each receipt with its snapshot (PROTOCOL.md section 22, steps 5 and
-/// 6). The last snapshot needs a receipt, since nothing else authenticates its bytes.
+/// Checks that a bundle's later snapshots form a chain from its own, and pairs each anchor receipt with its snapshot
+/// (PROTOCOL.md section 22, steps 5 and 6). The last of the later snapshots needs a receipt, since nothing else
+/// authenticates its bytes.
 fn chained(
     own: &Snapshot,
     later: &[Snapshot],
@@ -242,7 +243,7 @@ pub fn ledger_leaf(row: &[u8], salt: &Hash) -> Hash {
 }
 
 impl LedgerRow {
-    /// Computes the ledger's Merkle root from this row, its salt and its path.
+    /// Computes the Merkle root of the invoice ledger from this invoice, its salt and its path.
     pub fn root(&self) -> Hash {
         self.path.iter().fold(ledger_leaf(&self.row, &self.salt), |hash, step| match step {
             Step::Left(sibling) => node_hash(sibling, &hash),

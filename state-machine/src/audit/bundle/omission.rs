@@ -17,7 +17,8 @@ pub const MAX_CUTS: usize = 4_096;
 pub struct Omission {
     /// The event's certificate.
     pub certificate: Vec<u8>,
-    /// The last cut that contains none of the certificate's votes, or `None` if cut 1 already contains one.
+    /// The last cut that contains none of the votes in the omitted event's certificate, or `None` if cut 1 already
+    /// contains one.
     pub before: Option<ProvenCut>,
     /// A proof of the event's absence for each cut after `before`, up to the first that contains all of the
     /// certificate's votes.
@@ -36,23 +37,23 @@ pub struct ProvenCut {
 /// The place among a cut's sorted entries where the omitted event would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// One of the cuts that could have listed the event.
+    /// One of the cuts that could have added the omitted event to the audit log.
     pub cut: ProvenCut,
-    /// The audit log position of the cut's first entry that sorts after the event, or the cut's `size` if there is
-    /// none.
+    /// The audit log position of the cut's first entry that sorts after the omitted event, or the cut's `size` if there
+    /// is none.
     pub position: u64,
-    /// The entries at `position - 1` and at `position`, if they belong to this cut.
+    /// The audit log entry just before the place where the omitted event would be, if that entry belongs to this cut.
     pub lower: Option<Neighbour>,
-    /// The entry at `position`, if it belongs to this cut.
+    /// The audit log entry just after the place where the omitted event would be, if that entry belongs to this cut.
     pub upper: Option<Neighbour>,
 }
 
 /// An audit log entry with its Merkle inclusion proof against the snapshot's `log_root`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The entry beside the place of the omitted event.
+    /// An audit log entry next to the place where the omitted event would be.
     pub entry: Entry,
-    /// The sibling hashes from the entry to `log_root`.
+    /// The Merkle path from the audit log entry to the snapshot's `log_root`.
     pub path: Vec<Hash>,
 }
 
@@ -61,8 +62,9 @@ pub(super) fn contains(cut: &Cut, vote: &ProvenVote) -> bool {
 }
 
 impl Omission {
-    /// Checks that the entry is absent from every cut that could list it (PROTOCOL.md section 22, "An omission"). If
-    /// one cut were skipped, a listed event could be shown as omitted. Returns the first and last cut's numbers.
+    /// Checks that an event's entry is absent from every cut that could add it to the audit log (PROTOCOL.md section
+    /// 22, "An omission"). If one cut were skipped, an included event could be shown as omitted. Returns the numbers of
+    /// the first and last cut.
     pub(super) fn check(
         &self,
         snapshot: &Snapshot,
@@ -100,8 +102,8 @@ impl ProvenCut {
 }
 
 impl Gap {
-    /// Checks that the two neighbours are adjacent in the cut, and sort before and after `entry` (PROTOCOL.md section
-    /// 22, "An omission", step 4). `first` is the position of the cut's first entry.
+    /// Proves that a cut lacks `entry`, by checking that the cut's adjacent entries `lower` and `upper` sort before and
+    /// after it (PROTOCOL.md section 22, "An omission", step 4). `first` is the position of the cut's first entry.
     fn check(&self, snapshot: &Snapshot, first: u64, entry: &Entry) -> Result<(), BundleError> {
         let Self { cut: ProvenCut { cut, .. }, position, lower, upper } = self;
         require((first..=cut.size).contains(position), "a gap lies outside its cut")?;

@@ -15,7 +15,7 @@ pub enum Leaf {
     /// The cloud accepted a content of the event with this tag, and awaits manual confirmation. This is not a vote, but
     /// it tells the other clouds to fetch the event's body.
     Held {
-        /// The number of the configuration of voting clouds. It is always 0.
+        /// The number of the cluster's configuration of voting clouds. It is always 0, which stands for the genesis.
         config: u32,
         /// The event's tag, which names it without revealing its key.
         tag: Tag,
@@ -26,7 +26,7 @@ pub enum Leaf {
 /// previous log ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
-    /// The hash of the epoch's opening, which covers its node keys, signing threshold and number.
+    /// The hash of the epoch certificate, which covers the epoch's node keys, signing threshold and number.
     pub opening: Hash,
     /// The number of the cluster's configuration of voting clouds. The genesis, number 0, is the only one.
     pub config: u32,
@@ -41,9 +41,9 @@ pub struct Open {
 /// void.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
-    /// The epoch that names the closed log.
+    /// The id of the old epoch from whose log the new epoch continues.
     pub epoch: EpochId,
-    /// The number of leaves that stay valid.
+    /// The number of leaves of the old epoch's log that stay valid in the new epoch. Later leaves are void.
     pub size: u64,
     /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,
@@ -52,11 +52,11 @@ pub struct Predecessor {
 /// A cloud's vote on an event. A cloud votes once per event, across all its epochs (PROTOCOL.md section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// The number of the configuration of voting clouds. It is always 0.
+    /// The number of the cluster's configuration of voting clouds. It is always 0, which stands for the genesis.
     pub config: u32,
     /// The event's tag, which names it without revealing its key.
     pub tag: Tag,
-    /// Whether the cloud confirms or rejects the content.
+    /// Whether the voting cloud confirms or rejects the event's content.
     pub verdict: Verdict,
     /// The salted hash of the content that the vote is about.
     pub content: Hash,

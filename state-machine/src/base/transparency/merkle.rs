@@ -10,7 +10,8 @@ pub trait Nodes {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken>;
 }
 
-/// The state needed to append to a log and to compute its root: one hash per set bit of the number of leaves.
+/// The state needed to append to a Merkle log and to compute its root: the root hash of each largest complete subtree,
+/// one per set bit of the number of leaves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontier {
     size: u64,
@@ -25,7 +26,7 @@ impl Frontier {
         Ok(Self { size, peaks: levels.map(|level| nodes.node(level, (size >> level) - 1)).collect::<Result<_, _>>()? })
     }
 
-    /// The number of leaves.
+    /// The number of leaves in the Merkle tree.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -186,8 +187,8 @@ pub fn consistency_proof(nodes: &dyn Nodes, old: u64, new: u64) -> Result<Vec<Ha
             from = middle;
         }
     }
-    // If the old tree is itself one complete subtree, its hash is the old root. The verifier knows that, so the proof
-    // omits it.
+    // If the old Merkle tree is itself one complete subtree of the new one, that subtree's hash is the old root. The
+    // verifier already has the old root, so the consistency proof omits it.
     if from > 0 {
         path.push(range_root(nodes, from, to)?);
     }

@@ -14,5 +14,5 @@ pub use note::{Audit, MAX_NOTE_BYTES, NodeSignature, NoteBody, NoteError, Origin
 /// The maximum length of an inclusion proof: one hash per level of the largest possible log.
 pub const MAX_PATH: usize = 64;
 
-/// The longest leaf in bytes, with room to spare.
+/// The maximum size in bytes of an encoded leaf of a cloud's log. Valid leaves are well below it.
 pub const MAX_LEAF_BYTES: usize = 256;

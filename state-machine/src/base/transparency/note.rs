@@ -11,16 +11,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest note text that is parsed, in bytes. It leaves room for hundreds of closings.
+/// The maximum length in bytes of a checkpoint's text that is parsed. It leaves room for hundreds of closings.
 pub const MAX_NOTE_BYTES: usize = 64 << 10;
 
 /// The byte that identifies Ed25519 signatures in the C2SP signed-note format.
 const ED25519: u8 = 1;
 
-/// The prefix of a signature line in a note: an em dash and a space.
+/// The prefix of a signature line in a checkpoint's text: an em dash and a space.
 const SIGNATURE_PREFIX: &str = "\u{2014} ";
 
-/// The name of a log, `fed_id/cloud/epoch`, which is the first line of the log's notes.
+/// The name of a log, `fed_id/cloud/epoch`, which is the first line of the log's checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
     /// The federation that the log belongs to.
@@ -42,16 +42,16 @@ impl fmt::Display for Origin {
 pub struct Audit {
     /// The cloud whose log was audited.
     pub cloud: CloudId,
-    /// The epoch that names the audited log.
+    /// The id of the epoch whose log was audited.
     pub epoch: EpochId,
-    /// The number of audited leaves.
+    /// The number of leaves of the other cloud's log that were audited.
     pub size: u64,
     /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,
 }
 
-/// The signed part of a note: the cloud's own checkpoint, its audits sorted by cloud and epoch, and its closings in the
-/// order in which it promised them.
+/// The signed part of a checkpoint: the size and root of the cloud's own log, its audits sorted by cloud and epoch, and
+/// its closings in the order in which it promised them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteBody {
     /// The log that this checkpoint is about.
@@ -62,28 +62,28 @@ pub struct NoteBody {
     pub root: Hash,
     /// How far the cloud has audited each log of the other clouds.
     pub audits: Vec<Audit>,
-    /// The cloud's promises about closed logs of the other clouds.
+    /// The cloud's closings: its promises to accept no more of the other clouds' old epochs.
     pub closings: Vec<Closing>,
 }
 
 /// One node's signature on a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSignature {
-    /// The node that signed.
+    /// The node that signed the checkpoint.
     pub node: NodeId,
     /// The C2SP key id, by which standard signed-note tools select the key. Verification fails if the id does not match
     /// the node's key.
     pub key_id: [u8; 4],
-    /// The Ed25519 signature of the note body's text.
+    /// The node's Ed25519 signature of the checkpoint's text.
     pub signature: Signature,
 }
 
-/// A note and its signatures, sorted by node id.
+/// A checkpoint and the nodes' signatures on it, sorted by node id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedNote {
-    /// The statement that the nodes signed.
+    /// The content of the checkpoint, which the cloud's nodes signed.
     pub body: NoteBody,
-    /// Exactly as many signatures as the signer set's threshold, if the note is valid.
+    /// The nodes' signatures. A valid checkpoint has exactly as many as its signer set requires.
     pub signatures: Vec<NodeSignature>,
 }
 
@@ -96,16 +96,16 @@ pub enum NoteError {
     /// The checkpoint is about another log than the expected one.
     #[error("the checkpoint is from {found}, not from {expected}")]
     OtherOrigin { found: String, expected: String },
-    /// The number of signatures differs from the threshold.
+    /// The checkpoint has more or fewer signatures than its signer set requires.
     #[error("the checkpoint carries {found} signatures, exactly {threshold} are needed")]
     WrongCount { found: usize, threshold: u32 },
-    /// This node is not in the signer set, or signs twice.
+    /// This node signed the checkpoint but is not in the signer set, or signed it twice.
     #[error("node {0} is not a signer of this epoch, or signs twice")]
     UnknownNode(NodeId),
-    /// This node's signature or key id is wrong.
+    /// This node's signature on the checkpoint, or the key id beside it, is wrong.
     #[error("the signature of node {0} does not verify")]
     BadSignature(NodeId),
-    /// The trust bundle lacks this epoch.
+    /// The trust bundle lacks the certificate of the epoch that the checkpoint names.
     #[error("the epoch {0} is unknown; get a newer trust bundle")]
     UnknownEpoch(String),
     /// The epoch certificate or the signer set is invalid.
@@ -114,12 +114,13 @@ pub enum NoteError {
 }
 
 impl Origin {
-    /// The name of the log that this opening starts.
+    /// The name of the log that this epoch certificate starts.
     pub fn of(fed: &FedId, opening: &Opening) -> Self {
         Self { fed: *fed, cloud: opening.cloud.clone(), epoch: opening.id(fed) }
     }
 
-    /// The name of a node's key in the signature lines of this log's notes, as C2SP defines it.
+    /// The name of a node's key in the signature lines of this log's checkpoints, as the C2SP signed-note format
+    /// defines it.
     pub fn key_name(&self, node: &NodeId) -> String {
         format!("{self}/{node}")
     }
@@ -132,8 +133,8 @@ impl Origin {
         format!("{name}+{}+{}", hex::encode(key_id(&name, key)), BASE64.encode(typed))
     }
 
-    /// Checks that `keys` (an opening or a signer set) belong to this log's federation, cloud and epoch. A signer set
-    /// names its epoch only by number, so for a set the caller must have matched the epoch.
+    /// Checks that `keys` (an epoch certificate or a signer set) belong to this log's cluster, cloud and epoch. A
+    /// signer set names its epoch only by number, so for a set the caller must have matched the epoch.
     fn check(&self, fed: &FedId, keys: &Opening) -> Result<(), NoteError> {
         let epoch = if keys.is_epoch() { keys.id(fed) } else { self.epoch };
         let expected = Self { fed: *fed, cloud: keys.cloud.clone(), epoch };
@@ -159,7 +160,7 @@ impl Origin {
 }
 
 impl NoteBody {
-    /// The text of the note that nodes sign: a C2SP tlog-checkpoint with extension lines, ending in a newline.
+    /// The text of the checkpoint that nodes sign: a C2SP tlog-checkpoint with extension lines, ending in a newline.
     pub fn text(&self) -> String {
         let fed = &self.origin.fed;
         let mut out = format!("{}\n{}\n{}\n", self.origin, self.size, BASE64.encode(self.root.0));
@@ -175,8 +176,8 @@ impl NoteBody {
         out
     }
 
-    /// Whether this note extends `before`, as PROTOCOL.md section 12 defines it. Within an epoch, an honest cloud's
-    /// log, audits and closings only grow.
+    /// Whether this checkpoint extends the checkpoint `before`, as PROTOCOL.md section 12 defines it. Within an epoch,
+    /// an honest cloud's log, audits and closings only grow.
     pub fn grew_from(&self, before: &Self) -> bool {
         let grew = |is: (u64, &Hash), was: (u64, &Hash)| is.0 > was.0 || is == was;
         let audited = before.audits.iter().all(|was| {
@@ -189,7 +190,7 @@ impl NoteBody {
             && self.closings.starts_with(&before.closings)
     }
 
-    /// Whether the two notes contradict each other: they belong to the same log, and neither extends the other. No
+    /// Whether two checkpoints contradict each other: they belong to the same log, and neither extends the other. No
     /// honest cloud signs both (PROTOCOL.md section 12).
     pub fn diverges_from(&self, other: &Self) -> bool {
         self.origin == other.origin && !self.grew_from(other) && !other.grew_from(self)
@@ -201,14 +202,14 @@ impl NoteBody {
         NodeSignature { node: node.clone(), key_id, signature: key.sign(self.text().as_bytes()) }
     }
 
-    /// Verifies one node's signature on this note. The Raft leader does so before it counts a signature towards the
-    /// threshold.
+    /// Verifies one node's signature on this checkpoint. The Raft leader does so before it counts the signature towards
+    /// the number that the checkpoint needs.
     pub fn verify_one(&self, signature: &NodeSignature, opening: &Opening) -> Result<(), NoteError> {
         self.check_form()?;
         self.check_signature(&self.text(), signature, opening)
     }
 
-    /// Parses a note's text without its signatures. It accepts only the exact form that `text` writes.
+    /// Parses a checkpoint's text without its signatures. It accepts only the exact form that `text` writes.
     pub fn parse(text: &str) -> Result<Self, NoteError> {
         if text.len() > MAX_NOTE_BYTES {
             return Err(NoteError::Malformed(format!("{} bytes, at most {MAX_NOTE_BYTES} are allowed", text.len())));
@@ -249,9 +250,9 @@ impl NoteBody {
         Ok(())
     }
 
-    /// Checks the form that PROTOCOL.md section 9 requires: audits are sorted, no log is audited twice or closed twice,
-    /// and no line names the note's own cloud. Otherwise one note could state two different sizes or roots for the same
-    /// log.
+    /// Checks the form that PROTOCOL.md section 9 requires of a checkpoint: audits are sorted, no log is audited twice
+    /// or closed twice, and no audit or closing names the checkpoint's own cloud. Otherwise one checkpoint could state
+    /// two different sizes or roots for the same log.
     fn check_form(&self) -> Result<(), NoteError> {
         let audits: Vec<_> = self.audits.iter().map(|audit| (&audit.cloud, &audit.epoch)).collect();
         let mut closings: Vec<_> = self.closings.iter().map(|closing| (&closing.cloud, &closing.epoch)).collect();
@@ -280,7 +281,7 @@ impl NoteBody {
 }
 
 impl SignedNote {
-    /// Encodes the note in the C2SP signed-note format: text, empty line, signature lines.
+    /// Encodes the signed checkpoint in the C2SP signed-note format: text, empty line, signature lines.
     pub fn text(&self) -> String {
         let mut out = self.body.text();
         out.push('\n');
@@ -293,7 +294,7 @@ impl SignedNote {
         out
     }
 
-    /// Parses a note with its signatures. It accepts only the exact form that `text` writes.
+    /// Parses a checkpoint with its signatures. It accepts only the exact form that `text` writes.
     pub fn parse(text: &str) -> Result<Self, NoteError> {
         if text.len() > MAX_NOTE_BYTES {
             return Err(NoteError::Malformed(format!("{} bytes, at most {MAX_NOTE_BYTES} are allowed", text.len())));
@@ -312,14 +313,15 @@ impl SignedNote {
         Ok(note)
     }
 
-    /// Reads and parses a note that is a field of a certificate or of evidence.
+    /// Reads and parses a signed checkpoint that is a field of a certificate or of evidence.
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
         Self::parse(reader.text(MAX_NOTE_BYTES)?).map_err(|error| WireError(error.to_string()))
     }
 
-    /// Verifies that the note names the expected log, and has exactly `threshold` valid signatures by distinct nodes of
-    /// one signer set (PROTOCOL.md section 9). With fewer, a minority of a cloud's nodes could speak for the cloud.
-    /// `opening` is the note's epoch or a later signer set of that epoch, and must already be trusted.
+    /// Verifies that the checkpoint names the expected log, and has exactly `threshold` valid signatures by distinct
+    /// nodes of one signer set (PROTOCOL.md section 9). With fewer, a minority of a cloud's nodes could speak for the
+    /// cloud. `opening` is the checkpoint's epoch certificate or a later signer set of that epoch, and must already be
+    /// trusted.
     pub fn verify(&self, fed: &FedId, opening: &Opening) -> Result<(), NoteError> {
         self.body.origin.check(fed, opening)?;
         self.body.check_form()?;
@@ -332,9 +334,9 @@ impl SignedNote {
         self.signatures.iter().try_for_each(|signed| self.body.check_signature(&text, signed, opening))
     }
 
-    /// Verifies the note starting from the genesis. It finds the note's epoch and signer set in `openings`, and trusts
-    /// them only if the cloud's root key signed them (PROTOCOL.md section 3). Otherwise anyone could supply keys and
-    /// forge a note.
+    /// Verifies the checkpoint starting from the genesis. It finds the checkpoint's epoch certificate and signer set in
+    /// `openings`, and trusts them only if the cloud's root key signed them (PROTOCOL.md section 3). Otherwise anyone
+    /// could supply keys and forge a checkpoint.
     pub fn verify_among(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NoteError> {
         let fed = genesis.fed_id();
         let origin = &self.body.origin;
@@ -352,7 +354,7 @@ impl SignedNote {
         self.verify(&fed, set)
     }
 
-    /// Whether all key ids of the note are those of this signer set. This verifies no signature.
+    /// Whether the key ids of all signatures on the checkpoint belong to this signer set. This verifies no signature.
     pub fn names_keys_of(&self, set: &Opening) -> bool {
         let is_named = |signed: &NodeSignature| {
             set.key(&signed.node)

@@ -7,15 +7,16 @@ use super::{Change, Item, ScenarioSpec, Totals};
 /// The assumed ratio of the p95 latency to the median.
 pub const TAIL_RATIO: u32 = 2;
 
-/// The latency of the usage on one invoice line, with a scenario's change to it and the tier's target.
+/// The latency of the usage on one invoice line, with a what-if scenario's change to it and the target of the
+/// customer's tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Latency {
-    /// The p95 latency before the scenario's change.
+    /// The p95 latency in milliseconds, before the what-if scenario is applied.
     pub p95_ms: u32,
-    /// Where `p95_ms` comes from.
+    /// Whether the latency in `p95_ms` was measured, stated by the what-if scenario, or assumed.
     pub source: Source,
-    /// The scenario's relative change of the latency.
+    /// The relative change that the what-if scenario applies to the latency.
     pub change: Change,
     /// The p95 latency that the customer's tier promises, in milliseconds.
     pub target_ms: u32,
@@ -28,22 +29,23 @@ pub struct Latency {
 pub enum Source {
     /// The latency was measured.
     Measured,
-    /// The scenario's `p95` states the latency.
+    /// The latency comes from the what-if scenario's `p95` field.
     Stated,
-    /// The latency is unknown, so it is assumed to equal the target: the worst case that still meets the SLA.
+    /// The latency is unknown, so it is assumed to equal the tier's target: the worst case that still meets the SLA.
     Assumed,
 }
 
 impl Source {
-    /// The source's name in lower case.
+    /// The latency's origin as text: `measured`, `stated` or `assumed`.
     pub fn as_str(self) -> &'static str {
         ["measured", "stated", "assumed"][self as usize]
     }
 }
 
 impl Totals {
-    /// An item's latency under a scenario. Returns `None` unless the customer has a target, and the scenario changes
-    /// the latency in the customer's or the item's region. If it changes both, the larger change counts.
+    /// The latency of an invoice line's usage under a what-if scenario. Returns `None` unless the customer has a
+    /// latency target, and the scenario changes the latency in the customer's or the line's region. If it changes both,
+    /// the larger change counts.
     pub fn latency(&self, item: &Item, scenario: &ScenarioSpec) -> Option<Latency> {
         let regions = [self.region.as_deref(), item.region.as_deref()];
         let known = regions.into_iter().flatten().filter_map(|region| scenario.latency_change(Some(region)));
@@ -51,7 +53,8 @@ impl Totals {
         Some(Latency { change, ..self.latency_before(item, scenario)? })
     }
 
-    /// An item's latency before the scenario's change, or `None` if the customer has no latency target.
+    /// The latency of an invoice line's usage before a what-if scenario changes it, or `None` if the customer has no
+    /// latency target.
     pub fn latency_before(&self, item: &Item, scenario: &ScenarioSpec) -> Option<Latency> {
         let target_ms = self.target_ms?;
         let stated = |region: Option<&str>| scenario.stated_p95_ms(&self.name, region);
@@ -67,12 +70,13 @@ impl Totals {
 }
 
 impl Latency {
-    /// The p95 latency after the change. It is rounded up, so that rounding cannot hide a missed target.
+    /// The p95 latency after the what-if scenario's change, rounded up so that rounding cannot hide a missed SLA
+    /// target.
     pub fn after_ms(&self) -> u64 {
         (u64::from(self.p95_ms) * self.change.factor_ppm().unsigned_abs()).div_ceil(1_000_000)
     }
 
-    /// The SLA credit owed after the latency change, in millionths of the revenue.
+    /// The SLA credit owed after the what-if scenario's latency change, in millionths of the revenue.
     pub fn credit_ppm(&self) -> u32 {
         self.credit_ppm_at(self.after_ms())
     }

@@ -42,9 +42,9 @@ pub struct Totals {
 pub struct Item {
     /// The name of the `price` object that rated this line.
     pub price: String,
-    /// The provider of the line's price, by which a scenario selects a cost change.
+    /// The provider named in the invoice line's price entry, by which a what-if scenario selects a cost change.
     pub provider: Option<String>,
-    /// The region of the line's price, by which a scenario selects a latency change.
+    /// The region named in the invoice line's price entry, by which a what-if scenario selects a latency change.
     pub region: Option<String>,
     /// The provider cost of this line, not rounded.
     pub cost: Money,
@@ -52,7 +52,7 @@ pub struct Item {
     pub revenue: Money,
 }
 
-/// The money of one month, with or without a scenario.
+/// The cost, revenue and penalty of one month, either actual or under a what-if scenario.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outcome {
@@ -65,7 +65,7 @@ pub struct Outcome {
 }
 
 impl Totals {
-    /// A customer without any invoice lines.
+    /// Creates the input of a what-if analysis for one customer, without any invoice lines yet.
     pub fn new(name: impl Into<String>) -> Self {
         let (name, items, credit) = (name.into(), Vec::new(), Money::ZERO);
         Self { name, region: None, items, credit, target_ms: None, p95_ms: None, decimals: 2 }
@@ -96,12 +96,13 @@ impl Totals {
 }
 
 impl Item {
-    /// A line without a provider or a region.
+    /// Creates an invoice line's cost and revenue for a what-if analysis, without a provider or a region.
     pub fn new(cost: Money, revenue: Money) -> Self {
         Self { cost, revenue, ..Self::default() }
     }
 
-    /// Converts rated lines to items. SLA credits are left out, because they count as a penalty.
+    /// Converts invoice lines to the cost and revenue items of a what-if analysis. SLA credits are left out, because
+    /// they count as a penalty.
     pub fn of(lines: &[Line]) -> Vec<Self> {
         let item = |line: &Line| Self {
             price: line.price_name.clone().unwrap_or_default(),
@@ -115,12 +116,12 @@ impl Item {
 }
 
 impl Outcome {
-    /// Builds an outcome from its three amounts.
+    /// Builds a month's financial outcome from its cost, revenue and penalty.
     pub fn new(cost: Money, revenue: Money, penalty: Money) -> Self {
         Self { cost, revenue, penalty }
     }
 
-    /// Adds each amount. Returns `None` on overflow.
+    /// Adds the costs, revenues and penalties of two outcomes. Returns `None` on overflow.
     pub fn checked_add(self, other: Self) -> Option<Self> {
         let (cost, revenue) = (self.cost.checked_add(other.cost)?, self.revenue.checked_add(other.revenue)?);
         Some(Self::new(cost, revenue, self.penalty.checked_add(other.penalty)?))
@@ -144,8 +145,8 @@ impl Outcome {
         self.margin_ppm().map_or_else(|| self.profit().is_none_or(|profit| profit.0 < 0), |margin| margin < floor_ppm)
     }
 
-    /// The smallest price factor, in millionths, that reaches this margin if the penalty stays the same share of
-    /// revenue. Returns `None` if no factor does.
+    /// The smallest factor on all prices, in millionths, that reaches the profit margin `margin_ppm` if the penalty
+    /// stays the same share of revenue. Returns `None` if no factor does.
     pub fn factor_for(&self, margin_ppm: i64) -> Option<i64> {
         let kept = self.revenue.0.checked_mul(MILLION - i128::from(margin_ppm))?;
         let for_cost = kept.checked_sub(self.penalty.0.checked_mul(MILLION)?)?;

@@ -103,23 +103,24 @@ pub struct ScenarioSpec {
 }
 
 impl ScenarioSpec {
-    /// The change for this provider, or else the one for `all`.
+    /// The scenario's cost change for this provider, or else its cost change for `all` providers.
     pub fn cost_change(&self, provider: Option<&str>) -> Option<Change> {
         most_specific(&self.provider_cost, provider, str::eq_ignore_ascii_case)
     }
 
-    /// The change of the most specific entry that contains this region, or else the one for `all`.
+    /// The scenario's latency change for the most specific region selector that matches `region`, or else for `all`.
     pub fn latency_change(&self, region: Option<&str>) -> Option<Change> {
         most_specific(&self.latency, region, is_in_region)
     }
 
-    /// The stated latency in milliseconds: the customer's own, or else that of its region or of `all`.
+    /// The p95 latency in milliseconds that the scenario states for this customer, or else for its region, or for
+    /// `all`.
     pub fn stated_p95_ms(&self, customer: &str, region: Option<&str>) -> Option<u32> {
         let own = self.p95.iter().find(|(name, _)| name.eq_ignore_ascii_case(customer));
         own.map(|(_, ms)| *ms).or_else(|| most_specific(&self.p95, region, is_in_region))
     }
 
-    /// Refuses values that are out of range, whatever usage the scenario is applied to.
+    /// Refuses a scenario whose values are out of range. This check does not depend on any usage.
     pub fn check(&self) -> Result<(), String> {
         check_selectors("provider_cost", &self.provider_cost)?;
         check_selectors("latency", &self.latency)?;
@@ -172,7 +173,7 @@ pub fn is_in_region(selector: &str, region: &str) -> bool {
         .is_some_and(|(head, rest)| head.eq_ignore_ascii_case(selector) && (rest.is_empty() || rest.starts_with('-')))
 }
 
-/// The value of the longest selector that selects `name`, or else that of [`ALL`].
+/// The value under the longest key that matches the provider or region `name`, or else the value under [`ALL`].
 fn most_specific<T: Copy>(
     values: &BTreeMap<String, T>,
     name: Option<&str>,

@@ -20,12 +20,13 @@ use crate::register::change::{self, Change};
 use crate::register::{self, CHANGES, SYSTEM};
 use serde::Serialize;
 
-/// A page of closing a month ends after this many customers, or once their usage counters reach `PAGE_COUNTERS`.
+/// A month's invoices are closed in batches. A batch ends after this many customers, or once it has processed
+/// `PAGE_COUNTERS` usage counters.
 const PAGE_CUSTOMERS: usize = 128;
 const PAGE_COUNTERS: usize = 8_192;
 
-/// Does one page of closing the months that are due at a counted cut. Returns `None` while work remains, and the
-/// ledger's state once no month is due.
+/// Closes one batch of invoices for the months that are due to close at a cut whose usage has been counted. Returns
+/// `None` while work remains, and the first open month and the invoice ledger's root once no month is due.
 pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken> {
     let mut ledger = Ledger::read(tx.records)?;
     let month = ledger.last_closed().map_or(at.open, |closed| closed.next().max(at.open));
@@ -37,7 +38,7 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken>
     let (customers, mut counters) = (billable(tx.records, &[month], ledger.cursor.as_deref(), PAGE_CUSTOMERS)?, 0);
     let cut = audit::cut(tx.records, at.cut)?.ok_or_else(|| Broken(format!("cut {} is gone", at.cut)))?;
     // Use the register rules that applied at this cut, not the latest. A renewed cloud closes old months again, and
-    // must write the same bytes as the others did then.
+    // must write the same invoice bytes as the other clouds did originally.
     let rules = register::rules_of(tx.records, &cut.change)?;
     if customers.is_empty() {
         ledger.close(month, at.cut);

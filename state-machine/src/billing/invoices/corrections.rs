@@ -8,17 +8,17 @@ use crate::billing::rating::{Allowances, Line, LineKind, Rated, Used};
 use crate::billing::{By, Dimensions, Money, Month, Quantity, counters};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The lines that earlier invoices charged for one month and one meter, including the meters that replace it. Included
-/// quantities are shared only within such a group, so it can be rated again on its own.
+/// The lines that earlier invoices charged for one month and one meter, including the meters that replace it. A
+/// customer's free quantity is shared only within such a group of lines, so the group can be priced again on its own.
 struct Invoiced {
-    /// The number of the first invoice that charged these lines.
+    /// The number of the first invoice that charged this month's usage of this meter.
     number: String,
     lines: Vec<Line>,
 }
 
 impl Rater<'_> {
-    /// Removes from `usage` the late usage of months that were already invoiced, and returns the correction lines for
-    /// the invoice of `month`. It stops once there are `max_lines`.
+    /// Removes from `usage` the late usage of months that were already invoiced, and returns the correction lines that
+    /// charge it on the invoice of `month`. Corrects no further month or meter once there are `max_lines` lines.
     pub(super) fn correct(
         &self,
         invoiced: &[Month],
@@ -92,8 +92,8 @@ fn differences(rated: Vec<Line>, invoiced: &Invoiced, new: &[Used]) -> Vec<Line>
     let differs = |line: &Line| !line.quantity.is_zero() || !line.included.is_zero() || !line.amount.is_zero();
     let mut lines = Vec::from_iter(lines.into_values().filter(|line| line.events > 0 || differs(line)));
     for line in &mut lines {
-        // Narrow the line's dates to the days of the late usage. A line without late usage, where only the included
-        // quantity changed, keeps its dates.
+        // Narrow a correction line's dates to the days of the usage that arrived late. A line without late usage, where
+        // only the free quantity changed, keeps its dates.
         let own = Vec::from_iter(days.get(&line.dimensions).into_iter().flat_map(|it| it.range(line.from..=line.to)));
         if let Some((from, to)) = own.first().zip(own.last()) {
             (line.from, line.to) = (**from, **to);

@@ -61,7 +61,7 @@ pub(super) fn of(
         .collect())
 }
 
-/// The SLA credits in percent for the months and services of this usage.
+/// The SLA credits in percent, by month and service, for the tenants and months that have service hours in `usage`.
 pub(super) fn credits(
     records: &dyn Records,
     height: u64,

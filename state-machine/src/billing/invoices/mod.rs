@@ -28,7 +28,8 @@ pub const MAX_LINES: usize = 5_000;
 /// The state that is carried from one invoice to the next, keyed by customer.
 const ACCOUNTS: Table<Account> = Table::new(Prefix::CustomerAccounts);
 
-/// The state that closed months carry over to a customer's next invoice, such as unpriced usage and used allowances.
+/// The state that closed months carry over to a customer's next invoice, such as unpriced usage and the free quantities
+/// already used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Account {
     /// The closed months for which this customer has an invoice.
@@ -54,20 +55,20 @@ pub struct Invoice {
     pub tenant: Option<TenantId>,
     /// The currency of all amounts, as an ISO 4217 code.
     pub currency: String,
-    /// The corrections, usage, credits, fee and manual charges.
+    /// The invoice's lines: corrections of earlier invoices, usage, SLA credits, the monthly fee and manual charges.
     pub lines: Vec<Line>,
     /// Usage that this invoice does not charge. It is carried over to the first invoice on which it can be priced.
     pub unpriced: Vec<Unpriced>,
     /// The sum of the lines, without tax.
     pub total: Money,
-    /// The cut that closed the month, and its time. A draft has neither.
+    /// The number of the audit log cut that closed the invoice's month, or `None` for a draft.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<u64>,
     /// The time of the cut that closed the month, or `None` for a draft.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_at: Option<WallMillis>,
-    /// The invoice number and the due date, which a closed invoice has if a seller is declared. The date of issue is
-    /// the day on which the month closed.
+    /// The sequential invoice number, which a closed invoice has if a seller is declared. The date of issue is the day
+    /// on which the month closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_number: Option<String>,
     /// The day on which payment is due, if the invoice is closed and has a seller.
@@ -121,8 +122,8 @@ pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
 /// The invoice of a month that is still open, as it would be if the month closed now.
 pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Invoice, Broken> {
     let (progress, mut account) = (progress(records)?, account(records, customer)?);
-    // In the first days of a month two months are open. Unpriced usage from closed months goes only on the earlier
-    // one's invoice.
+    // In the first days of a month, the previous month is still open too. Unpriced usage from closed months goes only
+    // on the invoice of the earlier open month.
     if progress.open.is_some_and(|open| open < month) {
         account.unpriced.clear();
     }
@@ -154,7 +155,8 @@ pub fn invoiced_months(records: &dyn Records, customer: &str) -> Result<Vec<Mont
     Ok(account(records, customer)?.invoiced)
 }
 
-/// The first `limit` names after `after` that are or were declared as customers, or have usage in that month.
+/// The first `limit` customer names that sort after `after`, among those that were ever declared or have usage in
+/// `month`.
 pub fn customers(
     records: &dyn Records,
     month: Month,
@@ -203,7 +205,7 @@ fn history(records: &dyn Records, customer: &str, height: u64) -> Result<History
     History::read(records, &ObjectId::new(CUSTOMER, customer), height)
 }
 
-/// Rates one customer's usage, reading the register as of the same height as the price book.
+/// Prices one customer's usage for invoices, reading the register at the height at which the prices were read.
 struct Rater<'a> {
     records: &'a dyn Records,
     book: &'a PriceBook,
@@ -236,8 +238,8 @@ impl<'a> Rater<'a> {
         })
     }
 
-    /// Builds the customer's invoice for a month, and updates the state that `account` carries over. Also returns the
-    /// number of usage items processed, which callers use to limit a page.
+    /// Builds the customer's invoice for a month, and updates `account`, the state carried over to the next invoice.
+    /// Also returns the number of usage items processed, by which callers limit the work of one batch.
     fn prepare(&self, month: Month, until: WallMillis, account: &mut Account) -> Result<(Invoice, usize), Broken> {
         let mut usage = std::mem::take(&mut account.unpriced);
         usage.extend(counters(self.records, By::InvoiceMonth, month, self.name)?.into_iter().map(Used::from));

@@ -18,7 +18,7 @@ const DUE_DAYS: u32 = 30;
 pub struct Tax {
     /// The tax rate in millionths: 190,000 is 19 %.
     pub rate_ppm: u32,
-    /// The sum of the group's lines, without tax.
+    /// The sum of the invoice lines to which this tax applies, without the tax.
     pub net: Money,
     /// The tax, rounded to the currency's minor unit.
     pub amount: Money,
@@ -79,9 +79,9 @@ fn add_nets(nets: &mut Nets, lines: &[Line], own: Option<String>) {
 }
 
 impl Invoice {
-    /// Gives a closing invoice its number and due date. The number counts ledger positions, so it has no gaps. It ends
-    /// in the closing link's hash, because after a restore from a backup a month may close again with different
-    /// invoices.
+    /// Gives an invoice its number and due date when its month closes. The number is the invoice's position in the
+    /// invoice ledger, so numbers have no gaps. Its suffix comes from the hash of the block that closed the month,
+    /// because after a restore from a backup a month may close again with different invoices.
     pub(super) fn issue(&mut self, settings: &BillingSpec, place: u64, link: &Hash, day: Day) {
         if self.seller.is_some() {
             let prefix = settings.number_prefix.as_deref().unwrap_or_default();

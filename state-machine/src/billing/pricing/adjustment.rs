@@ -17,7 +17,7 @@ pub const ONE: u32 = 1_000_000;
 pub const MIN_FACTOR: u32 = ONE / 100;
 /// The highest price factor, 100, in millionths.
 pub const MAX_FACTOR: u32 = ONE * 100;
-/// The number of days before an adjustment's latest step for which the object keeps earlier steps.
+/// An `adjustment` object keeps the changes of a customer's price factor for this many days before the latest one.
 pub const WINDOW_DAYS: i64 = 30;
 
 /// A customer's price factor, which multiplies all of its usage prices. The object has the customer's name.
@@ -25,9 +25,10 @@ pub const WINDOW_DAYS: i64 = 30;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdjustmentSpec {
-    /// The factor before the first of `steps`.
+    /// The customer's price factor, in millionths, before the first change in `steps`.
     pub base_ppm: u32,
-    /// The recent changes of the factor, oldest first. If two start on the same day, the later one applies.
+    /// The recent changes of the customer's price factor, oldest first. Of two that start on the same day, the later
+    /// one in the list applies.
     pub steps: Vec<Step>,
 }
 
@@ -46,7 +47,7 @@ pub struct Step {
 }
 
 impl Step {
-    /// Builds a step without checking its bounds.
+    /// Builds a change of a price factor, without checking that the factor is within the allowed range.
     pub fn new(from: Day, factor_ppm: u32, automatic: bool) -> Self {
         Self { from, factor_ppm, automatic }
     }
@@ -64,8 +65,8 @@ impl AdjustmentSpec {
         self.steps.last().map_or(self.base_ppm, |step| step.factor_ppm)
     }
 
-    /// The next version of this adjustment, with `step` appended and steps outside the 30-day window dropped. The
-    /// register accepts no other successor.
+    /// The next version of this `adjustment` object: the price factor change `step` is appended, and changes outside
+    /// the 30 days before it are dropped. The register accepts no other next version.
     #[must_use]
     pub fn with(&self, step: Step) -> Self {
         let (base_ppm, recent) = self.window(step.from);
@@ -116,17 +117,18 @@ impl Factors {
         Self(vec![Step::new(Day::of(crate::base::time::WallMillis(0)), factor_ppm, false)])
     }
 
-    /// The price factor that applies on a day, even one before the 30-day window.
+    /// The customer's price factor on `day`, even if that day is older than the 30 days that an `adjustment` spec
+    /// keeps.
     pub fn on(&self, day: Day) -> u32 {
         self.0[..self.0.partition_point(|step| step.from <= day)].last().map_or(ONE, |step| step.factor_ppm)
     }
 
-    /// Every change of the factor, the oldest first.
+    /// Every change of the customer's price factor, oldest first.
     pub fn steps(&self) -> &[Step] {
         &self.0
     }
 
-    /// The `adjustment` spec that results from applying all of these steps.
+    /// The `adjustment` spec that results from applying every change of the customer's price factor in order.
     pub fn adjustment(&self) -> AdjustmentSpec {
         self.0.iter().fold(AdjustmentSpec::default(), |spec, step| spec.with(*step))
     }

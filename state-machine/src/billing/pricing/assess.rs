@@ -19,8 +19,8 @@ use crate::billing::{counters_at, invoices, months_with_usage, progress, spec_at
 use crate::domains::services::{Standard, TierDefinition, kind::TIER};
 use crate::register;
 
-/// The number of days of usage that an automatic step needs if the customer has included quantities. With fewer days,
-/// the free part would make the customer look unprofitable.
+/// The days of usage that an automatic price change needs if the customer has a free monthly quantity. With fewer days,
+/// the free usage would make the customer look unprofitable.
 const MIN_DAYS_WITH_INCLUDED: i64 = 28;
 
 /// The inputs that all customers' assessments share: the latest snapshot, the pricing policy, the scenarios and the
@@ -46,17 +46,18 @@ pub enum Unavailable {
     NotCounted,
 }
 
-/// One customer's figures, and the changes of terms that the optimizer proposes.
+/// One customer's usage, cost and revenue, and the changes of its terms that the price optimizer proposes.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Assessment {
-    /// The customer's usage, rated at the terms that apply next.
+    /// The customer's recent usage, priced under the terms of the day after the latest snapshot.
     pub figures: Figures,
     /// The first and the last day of the assessed usage, or `None` if the customer has no usage.
     pub days: Option<(Day, Day)>,
-    /// The changes that an administrator may approve or reject.
+    /// The proposed changes of the customer's terms, which an administrator may approve or reject.
     pub proposals: Vec<Proposal>,
-    /// The customer's next `adjustment`, if this cloud would propose an automatic price step.
+    /// The next version of the customer's `adjustment` object, if this cloud would propose an automatic change of the
+    /// price factor.
     pub automatic: Option<AdjustmentSpec>,
     /// Explanations for the administrator, such as why there is no proposal or no automatic step.
     pub notes: Vec<String>,
@@ -85,8 +86,8 @@ impl Basis {
         self.snapshot.number
     }
 
-    /// Assesses one customer, or returns `None` if it does not exist. `today` can only suppress an automatic step and
-    /// never changes its bytes, so clouds with different clocks still propose the same step.
+    /// Assesses one customer's prices, or returns `None` if the customer does not exist. `today` can only suppress an
+    /// automatic price change and never alters its content, so clouds with different clocks still propose the same one.
     pub fn assess(&self, records: &dyn Records, name: &str, today: Day) -> Result<Option<Assessment>, Broken> {
         let Some(customer) = spec_at(records, CUSTOMER, name, NOW)? else { return Ok(None) };
         let (factors, usage) = (Factors::read(records, name, NOW)?, self.usage(records, name)?);
@@ -118,7 +119,8 @@ impl Basis {
         Ok(Some(it))
     }
 
-    /// The day after the snapshot. Its terms are the ones assessed, and an automatic step starts on it.
+    /// The day after the latest snapshot. Usage is assessed under that day's terms, and an automatic price change
+    /// starts on that day.
     fn day(&self) -> Day {
         Day::of(self.snapshot.time).next()
     }
@@ -151,7 +153,8 @@ impl Basis {
         let mut figures = Figures::new(&self.book, name, customer, factor_ppm, usage, self.day());
         figures.target_ms = Standard::named(&figures.customer.tier).map(|tier| tier.tier().p95_ms).or(custom);
         figures.floor_ppm = self.floor.factor_ppm(&figures.customer, figures.multiplier_milli);
-        // SLA credits are decided after a month, so service hours and credits are those of the last whole month.
+        // SLA credits are decided only after a month ends, so take service hours and credits from the last complete
+        // month.
         let month = Month::of(self.snapshot.time).previous();
         if figures.customer.tenant.is_some() && usage.iter().any(|used| used.day.month() >= month) {
             let lines = invoices::usage(records, &self.book, name, month)?.lines;

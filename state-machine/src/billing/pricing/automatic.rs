@@ -9,8 +9,8 @@ use super::bounds::{Bounds, around};
 use crate::billing::Day;
 
 const MAX_REVERSALS: usize = 2;
-/// An automatic step must change the price factor by more than this share. A smaller one is not worth a new line on the
-/// invoice.
+/// An automatic change of a price factor must exceed this share of the factor, in millionths. A smaller change is not
+/// worth a new line on the invoice.
 const MIN_STEP_PPM: u32 = 1_000;
 
 /// The next automatic step of the price factor towards `target_ppm`, starting on day `from`, or the reason why there is
@@ -31,8 +31,8 @@ pub fn step(bounds: &Bounds, factors: &Factors, target_ppm: u32, from: Day) -> R
     }
 }
 
-/// Counts the changes of direction among the automatic steps since the last manual one, including a further step to
-/// `next_ppm`.
+/// Counts how often the price factor reversed direction in the automatic changes since the last manual one, including a
+/// further change to `next_ppm`.
 fn reversals(steps: &[Step], next_ppm: u32) -> usize {
     let (earlier, run) = steps.split_at(steps.iter().rposition(|step| !step.automatic).map_or(0, |at| at + 1));
     let start = earlier.last().map_or(ONE, |step| step.factor_ppm);

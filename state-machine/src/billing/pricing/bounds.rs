@@ -28,8 +28,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Collects one customer's limits. `floor_ppm` is the smallest price factor at which every price covers its unit
-    /// cost.
+    /// Collects the limits on one customer's automatic price changes. `floor_ppm` is the smallest price factor at which
+    /// every price covers its unit cost.
     pub fn new(policy: PolicySpec, has_contract: bool, floor_ppm: u32) -> Self {
         Self { policy, has_contract, floor_ppm }
     }
@@ -148,7 +148,7 @@ fn bounds(
     after: &AdjustmentSpec,
 ) -> Result<Bounds, Broken> {
     let mut bounds = Bounds::new(spec(objects, &PolicySpec::id())?.unwrap_or_default(), customer.contract, 0);
-    // Only a price cut can cross the floor, so an increase skips loading the price list.
+    // Only a price cut can take a price below its cost, so an increase skips loading the price list for that check.
     if let Some(step) = after.steps.last().filter(|step| step.factor_ppm < before.factor_ppm()) {
         let prices = objects.all(PRICE)?.into_values().filter_map(|spec| serde_json::from_slice(&spec).ok());
         let settings: BillingSpec = spec(objects, &ObjectId::new(BILLING, SETTINGS))?.unwrap_or_default();

@@ -14,19 +14,19 @@ const MAX_TEXT_BYTES: usize = 1_024;
 pub mod topic {
     /// Every topic except `TRAFFIC`.
     pub const ALL: [&str; 7] = [TIER, PRICE, CONTRACT, OVERAGE, CAP, CONCURRENCY, SCENARIO];
-    /// A move to another tier.
+    /// The topic of a proposal to move a customer to another tier.
     pub const TIER: &str = "tier";
-    /// A change of the customer's price factor.
+    /// The topic of a proposal to change a customer's price factor.
     pub const PRICE: &str = "price";
-    /// A price change that must be renegotiated with the customer.
+    /// The topic of a proposed price change that must be renegotiated with the customer.
     pub const CONTRACT: &str = "contract";
-    /// A price for usage beyond the included quantity.
+    /// The topic of a proposed price for usage beyond a customer's included (free) quantity.
     pub const OVERAGE: &str = "overage";
-    /// A monthly usage limit.
+    /// The topic of a proposed limit on a customer's monthly usage.
     pub const CAP: &str = "cap";
-    /// A limit of concurrent jobs.
+    /// The topic of a proposed limit on a customer's concurrent jobs.
     pub const CONCURRENCY: &str = "concurrency";
-    /// A proposal that follows from a what-if scenario.
+    /// The topic of a price proposal that protects the margin under a what-if scenario.
     pub const SCENARIO: &str = "scenario";
     /// The topic of a proposed traffic shift. It belongs to a scenario and not to a customer, so it is not in `ALL`.
     pub const TRAFFIC: &str = "traffic";
@@ -37,7 +37,7 @@ pub mod topic {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DecisionSpec {
-    /// Whether the change was approved, rejected or taken back.
+    /// Whether the administrator approved, rejected or rolled back the pricing change.
     pub verdict: Verdict,
     /// A description of the change that the administrator decided on.
     pub change: String,
@@ -54,11 +54,11 @@ pub struct DecisionSpec {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Verdict {
-    /// The administrator accepted the change.
+    /// The administrator accepted the proposed pricing change.
     Approved,
-    /// The administrator declined the change.
+    /// The administrator declined the proposed pricing change.
     Rejected,
-    /// The administrator took an earlier change back.
+    /// The administrator reverted an earlier pricing change.
     RolledBack,
 }
 
@@ -78,8 +78,8 @@ impl Declared for DecisionSpec {
     const SINCE: u32 = audit::SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        // Slashes are refused, because an object named `TENANT/NAME` would show its reason, and the margin in it, to
-        // that tenant.
+        // A pricing decision's name may not contain a slash: a tenant can read objects named `TENANT/NAME`, and would
+        // see the profit margin in the decision's reason.
         let is_named =
             |(name, topic)| customer_name(name).is_ok() && (topic::ALL.contains(&topic) || topic == topic::TRAFFIC);
         if !id.name.rsplit_once('.').is_some_and(is_named) {

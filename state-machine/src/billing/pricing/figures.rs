@@ -7,16 +7,16 @@ use crate::billing::{CustomerSpec, Day, Money, Quantity, mul_div};
 use std::collections::BTreeMap;
 
 pub(super) const MILLION: i128 = ONE as i128;
-/// The value of `market` that marks a customer's prices as negotiated.
+/// The value of a customer's `market` field that marks its prices as negotiated.
 const ENTERPRISE: &str = "enterprise";
-/// The days on which costs are sampled to measure their volatility, as offsets: about every tenth day, from 90 days
-/// back to 30 days ahead.
+/// The days on which provider costs are sampled to measure their volatility, as offsets from the assessed day: about
+/// every tenth day, from 90 days back to 30 days ahead.
 const VOLATILITY_DAYS: [i32; 13] = [-90, -80, -70, -60, -50, -40, -30, -20, -10, -1, 10, 20, 30];
 /// The cap on cost volatility, 50 %, so that one outlier cannot double a proposed price.
 const MAX_VOLATILITY_PPM: i128 = 500_000;
 
-/// One customer's recent usage, rated as one month under the terms that apply next. Past prices play no part, so the
-/// optimizer never reacts to a margin that an earlier change has already corrected.
+/// One customer's recent usage, priced as one month under the upcoming terms. Past prices play no part, so the price
+/// optimizer never reacts to a margin that an earlier price change has already corrected.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Figures {
@@ -32,16 +32,18 @@ pub struct Figures {
     pub has_unpriced_usage: bool,
     /// The p95 latency that the customer's tier promises.
     pub target_ms: Option<u32>,
-    /// The number of jobs, which is the event count of the meter with the most events.
+    /// The number of jobs in the customer's assessed usage, taken to be the event count of the meter with the most
+    /// events.
     pub jobs: u64,
-    /// The highest number of jobs on one day.
+    /// The highest number of jobs that the customer ran on one day of the assessed usage.
     pub jobs_of_busiest_day: u64,
     /// The volatility of providers' prices for this usage: the range of its cost over time, in millionths of the
     /// current cost.
     pub volatility_ppm: u32,
     /// The price multiplier of the customer's tier, in thousandths.
     pub multiplier_milli: u32,
-    /// The built-in tiers with a higher multiplier, the lowest first.
+    /// The built-in tiers whose price multiplier exceeds that of the customer's tier, with their multipliers in
+    /// thousandths, cheapest first.
     pub higher_tiers: Vec<(String, u32)>,
     pub(super) name: String,
     pub(super) decimals: u32,
@@ -60,8 +62,8 @@ pub(super) struct MeterSum {
 pub(super) struct Repricing {
     pub from: u32,
     pub to: u32,
-    /// Whether the change is one of the tier, which leaves overage prices alone. A change of the price factor affects
-    /// them too.
+    /// Whether the simulated price change is a move to another tier, which does not affect overage prices. Otherwise it
+    /// is a change of the customer's price factor, which does.
     pub is_tier: bool,
     pub elasticity_milli: u32,
 }
@@ -161,8 +163,8 @@ impl Figures {
     }
 }
 
-/// The volatility of costs: the sum of each line's range between its highest and lowest sampled cost, in millionths of
-/// the total cost. Returns `None` on overflow.
+/// The volatility of provider costs: each invoice line's highest minus lowest cost on the sampled days, summed, in
+/// millionths of the total cost. Returns `None` on overflow.
 fn volatility_ppm(book: &PriceBook, lines: &[Line], day: Day) -> Option<u32> {
     let (mut spread, mut total) = (Money::ZERO, Money::ZERO);
     for (line, now) in lines.iter().filter_map(|line| Some((line, line.cost.filter(|cost| cost.0 > 0)?))) {

@@ -3,14 +3,14 @@
 use super::adjustment::{MAX_FACTOR, ONE};
 use crate::billing::{CustomerSpec, Day, Dimensions, Money, PriceSpec, Quantity, mul_div_rem};
 
-/// The price list from a given day on, from which price floors are computed. Every entry counts, because a customer may
-/// start to use any of them.
+/// The price list from a given day on, used to compute the lowest price factor at which a customer's prices cover their
+/// costs. Every entry counts, because a customer may start to use any of them.
 #[derive(Debug, Clone)]
 pub struct Floor {
-    /// The price entries, sorted by name, which breaks ties between entries of equal rank.
+    /// The price entries, sorted by name, because the name decides between matching entries of equal precedence.
     prices: Vec<PriceSpec>,
     from: Day,
-    /// The highest ratio of a cost to the list price of the same usage.
+    /// The highest ratio of provider cost to list price for any usage, in millionths.
     ratio_ppm: i128,
 }
 
@@ -44,8 +44,8 @@ impl Floor {
         self.prices.iter().filter(move |it| it.cost.is_some() && it.meter == meter)
     }
 
-    /// Whether any usage gets its price from `sold` and its cost from `bought`. It suffices to test the usage that has
-    /// only the dimensions they match, on the first day on which both apply.
+    /// Whether any usage gets its selling price from the price entry `sold` and its cost from the entry `bought`. It
+    /// suffices to test usage with only the dimensions that the two match, on the first day on which both apply.
     fn meet(&self, sold: &PriceSpec, bought: &PriceSpec) -> bool {
         let dimensions: Dimensions = sold.matches.clone().into_iter().chain(bought.matches.clone()).collect();
         let day = sold.from.max(bought.from);

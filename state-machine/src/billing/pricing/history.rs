@@ -17,16 +17,17 @@ pub const MAX_HISTORY: usize = 100;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The version of the decision or adjustment object that this change wrote.
+    /// The version of the pricing decision or `adjustment` object that this entry of the pricing history describes.
     pub object: Object,
-    /// The term that is concerned: one of the constants in `topic`.
+    /// Which of the customer's terms this history entry is about, such as its tier or price: a constant in `topic`.
     pub topic: &'static str,
     /// The administrator's verdict, or `None` for a change of the price factor without a decision, such as an automatic
     /// one.
     pub verdict: Option<Verdict>,
-    /// A description of the change.
+    /// A description of the change to the customer's prices or terms.
     pub change: String,
-    /// The optimizer's reason, or empty for a change without a decision.
+    /// The price optimizer's reason for proposing the change, or empty if no administrator's decision is recorded for
+    /// it.
     pub reason: String,
     /// If this change set a new price factor: the day on which it starts, and the previous factor.
     pub step: Option<(Day, u32)>,

@@ -11,8 +11,8 @@ use crate::base::time::DAY_MS;
 use crate::billing::economics::{ALL, Change, Outcome, ScenarioSpec};
 use crate::billing::{Money, Quantity};
 
-/// A new price aims at a margin this far inside the policy's low or high threshold, so that noise does not push the
-/// margin across it again.
+/// A proposed price aims at a profit margin this far inside the pricing policy's low or high threshold, in millionths,
+/// so that noise does not push the margin across that threshold again.
 const HEADROOM_PPM: i64 = 50_000;
 /// The granularity of proposed price factors: each is a multiple of this value.
 const GRAIN_PPM: u32 = 1_000;
@@ -47,7 +47,8 @@ struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    /// Proposes the lowest of the higher tiers that restores the margin, or the highest tier if none does.
+    /// Proposes the cheapest tier above the customer's own that lifts the margin to the policy's low threshold, or the
+    /// most expensive tier if none does.
     fn tier(&self) -> Option<Proposal> {
         let Figures { customer, higher_tiers, multiplier_milli: from, .. } = self.figures;
         let under = |to: u32, elasticity_milli| {
@@ -73,8 +74,8 @@ impl Rules<'_> {
         self.price(factor_ppm, reason).filter(|_| factor_ppm > self.figures.factor_ppm)
     }
 
-    /// Proposes a price cut if the margin would stay above the high threshold even under the stress scenario. The cut
-    /// never takes a price below its unit cost.
+    /// Proposes a price cut if the margin would stay above the policy's high threshold even if provider costs rose by
+    /// their measured volatility. The cut never takes a price below its unit cost.
     fn cut(&self) -> Option<Proposal> {
         let (figures, high) = (self.figures, i64::from(self.policy.high_margin_ppm));
         let stressed = figures.simulate(&self.stress, None)?.margin_ppm()?;
@@ -122,8 +123,8 @@ impl Rules<'_> {
     /// Proposes a monthly cap, at the current quantity, on the meter with the largest loss.
     fn cap(&self) -> Option<Proposal> {
         let customer = &self.figures.customer;
-        // Skip meters that have a cap or an included quantity. The latter earn more per unit as usage grows, so a cap
-        // would not help.
+        // Skip meters that already have a monthly cap, or that have a free quantity. With a free quantity, revenue per
+        // unit rises as usage grows, so a cap would not help.
         let is_open = |meter: &str| !customer.caps.contains_key(meter) && !customer.included.contains_key(meter);
         let meters = self.figures.meters().into_iter().filter(|(meter, _)| is_open(meter));
         let (meter, MeterSum { quantity, cost, revenue }) = meters.max_by_key(|(_, it)| it.cost.0 - it.revenue.0)?;
@@ -152,7 +153,8 @@ impl Rules<'_> {
         (self.now.penalty > Money::ZERO && is_new && !customer.contract).then_some(proposal)
     }
 
-    /// Proposes the price factor that restores the margin under the worst of the declared scenarios.
+    /// Proposes the price factor that keeps the margin above the policy's low threshold under the worst declared
+    /// what-if scenario.
     fn scenario(&self, scenarios: &[(String, ScenarioSpec)]) -> Option<Proposal> {
         let harmful = scenarios.iter().filter_map(|(name, spec)| {
             let outcome = self.figures.simulate(spec, None)?;

@@ -16,8 +16,8 @@ pub const POLICY_NAME: &str = "cluster";
 const MAX_STEP_PPM: u32 = 50_000;
 const MAX_CHANGE_PPM: u32 = 100_000;
 const MIN_DAYS_APART: u32 = 7;
-/// The minimum distance between the low and the high margin threshold, so that one price step cannot jump from one to
-/// the other.
+/// The minimum distance between the pricing policy's low and high margin thresholds, so that one price change cannot
+/// take a margin from one threshold to the other.
 const MIN_BAND_PPM: u32 = 100_000;
 const MAX_ELASTICITY_MILLI: u32 = 10_000;
 

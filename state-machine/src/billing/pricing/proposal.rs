@@ -11,17 +11,17 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Proposal {
-    /// The term that is concerned: one of the constants in `topic`.
+    /// Which of the customer's terms the proposal would change, such as its tier or price: a constant in `topic`.
     pub topic: &'static str,
-    /// The change that approving makes.
+    /// The change to the customer's terms that is made if the proposal is approved.
     pub action: Action,
-    /// The optimizer's reason, in words.
+    /// The price optimizer's reason for the proposal, as text.
     pub reason: String,
-    /// The assumption under which `before` and `after` were simulated, in words.
+    /// The assumption, as text, under which the proposal's outcomes `before` and `after` were simulated.
     pub assuming: String,
-    /// The simulated month without the change.
+    /// The simulated cost, revenue and penalty of a month without the proposed change.
     pub before: Outcome,
-    /// The simulated month with the change.
+    /// The simulated cost, revenue and penalty of a month with the proposed change.
     pub after: Outcome,
 }
 

@@ -31,7 +31,8 @@ pub struct PriceBook {
 }
 
 impl PriceBook {
-    /// Builds a price book from specs, without reading the register. Its multipliers apply to all days.
+    /// Builds a price book from specs, without reading the register. The tiers' price multipliers in `settings` apply
+    /// to all days.
     pub fn new(named: impl IntoIterator<Item = (String, PriceSpec)>, settings: BillingSpec) -> Self {
         let mut prices = BTreeMap::<Index, Vec<_>>::new();
         for (name, spec) in named {
@@ -49,7 +50,7 @@ impl PriceBook {
         }
     }
 
-    /// Adds a custom tier.
+    /// Adds a custom tier to the price book, with the same terms on all days.
     #[must_use]
     pub fn with_tier(mut self, name: impl Into<String>, tier: TierDefinition) -> Self {
         self.tiers.insert(name.into(), (History::always(tier.clone()), History::always(tier)));
@@ -70,12 +71,12 @@ impl PriceBook {
         Ok(book)
     }
 
-    /// The height of the register at which the book was read.
+    /// The register height at which these prices, tiers and billing settings were read.
     pub fn height(&self) -> u64 {
         self.height
     }
 
-    /// The billing settings at that height, or the defaults if none are declared.
+    /// The billing settings at the register height at which the prices were read, or the defaults if none are declared.
     pub fn settings(&self) -> &BillingSpec {
         &self.settings
     }

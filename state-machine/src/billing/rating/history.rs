@@ -35,10 +35,10 @@ impl<T: DeserializeOwned> History<T> {
         Ok(Self(days))
     }
 
-    /// Like [`History::read`], but for the fields that price usage. Usage is counted by day, so a change starts on the
-    /// next day and does not reprice earlier hours. A spec may request another start day, which `asked` extracts, if no
-    /// closed invoice covers it. Before register rules 9, a change started on its own day. The first version also
-    /// covers all earlier days.
+    /// Like [`History::read`], reads an object's spec for each day, but for the fields that price usage. Usage is
+    /// counted by day, so a change starts on the next day and does not reprice earlier hours. A spec may request
+    /// another start day, which `asked` extracts, if no closed invoice covers that day. Under register rules before
+    /// version 9, a change starts on its own day. The first version also covers all earlier days.
     pub fn of_terms(
         records: &dyn Records,
         id: &ObjectId,

@@ -86,13 +86,13 @@ pub struct Line {
     pub quantity: Quantity,
     /// The number of events that were counted.
     pub events: u64,
-    /// The free part of the quantity.
+    /// The part of the line's quantity that is free of charge.
     pub included: Quantity,
     /// The name of the `price` object that rated this line. It is `None` if none did, as for an overage price or a
     /// credit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_name: Option<String>,
-    /// The price for `per` units, before the multiplier and the factor.
+    /// The price for `per` units, before the tier's multiplier and the customer's price factor are applied.
     pub unit_price: Money,
     /// The quantity that `unit_price` refers to.
     pub per: Quantity,
@@ -116,7 +116,7 @@ pub struct Line {
     /// The tax rate in millionths, or `None` if the line is not taxed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tax_ppm: Option<u32>,
-    /// The provider that served the usage. This field and the following ones are hidden from customers.
+    /// The provider that served the line's usage. The provider, the region and the costs are hidden from customers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
     /// The region in which the usage is served.
@@ -193,13 +193,13 @@ impl Unpriced {
 pub enum Reason {
     /// No price matches the usage on these days.
     NoPrice,
-    /// The customer is not declared.
+    /// The usage belongs to a customer that is not declared.
     NoCustomer,
-    /// The amount is too large to compute.
+    /// The amount to charge for the usage is too large to compute.
     Overflow,
     /// The invoice has reached its limit of lines.
     TooManyLines,
-    /// Negative corrections exceed the month's usage at that price.
+    /// Negative usage, which corrects earlier usage, exceeds the month's positive usage at the same price.
     ExcessCredit,
 }
 
@@ -215,7 +215,8 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The result of rating. The totals cover the lines, and leave out unpriced usage.
+/// The result of pricing usage: the invoice lines, their totals, and the usage that could not be priced, which the
+/// totals leave out.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rated {
@@ -225,7 +226,7 @@ pub struct Rated {
     pub unpriced: Vec<Unpriced>,
     /// The number of events in the lines. An event that two meters read is counted twice.
     pub events: u64,
-    /// The sum of the rounded lines, without credits.
+    /// The sum of the invoice lines' rounded amounts, without SLA credits.
     pub revenue: Money,
     /// SLA credits, as a positive amount.
     pub credits: Money,

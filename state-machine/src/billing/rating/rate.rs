@@ -30,17 +30,17 @@ pub(crate) struct Terms<'a> {
     pub max_lines: usize,
     /// If set, a line whose total quantity is negative stays unpriced, so that it cannot credit more than was charged.
     pub bounds_credits: bool,
-    /// If set, all usage is priced as if it had happened on this day. The real days still decide which lines get the
-    /// included quantity.
+    /// If set, all usage is priced as if it had happened on this day. The actual days of the usage still decide which
+    /// lines get the customer's free quantity.
     pub priced_on: Option<Day>,
 }
 
-/// Rates usage under terms that are the same on all days.
+/// Prices a customer's usage, applying the same customer spec on all days.
 pub fn rate(book: &PriceBook, customer: &CustomerSpec, factors: &Factors, usage: &[Used]) -> Rated {
     rate_on(None, book, customer, factors, usage)
 }
 
-/// Like `rate`, but if `priced_on` is set, uses that day's prices and costs for all usage.
+/// Prices a customer's usage like `rate`, but if `priced_on` is set, uses that day's prices and costs for all usage.
 pub(crate) fn rate_on(
     priced_on: Option<Day>,
     book: &PriceBook,
@@ -53,8 +53,8 @@ pub(crate) fn rate_on(
         .rate(usage, &mut Allowances::new())
 }
 
-/// The key by which usage is grouped into lines. It omits the cost, so that an invoice does not reveal when a cost
-/// changed.
+/// The key by which usage is grouped into invoice lines. It omits the provider cost, so that an invoice does not reveal
+/// when a cost changed.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Key<'a> {
     month: Month,
@@ -105,7 +105,8 @@ impl Terms<'_> {
         rated
     }
 
-    /// A line's month and original meter. Lines for which both are equal share one included quantity.
+    /// An invoice line's month, and the first meter in its meter's chain of replacements. Lines that agree on both
+    /// share one free quantity.
     fn allowance<'a>(&'a self, key: &Key<'a>) -> (Month, &'a str) {
         (key.month, self.book.original(key.meter))
     }
@@ -225,8 +226,8 @@ fn amounts(line: &Line, decimals: u32) -> Option<(Money, Money)> {
     let (price, per) = (line.unit_price.0.checked_mul(scale)?, line.per.0.checked_mul((THOUSAND * MILLION).into())?);
     let (quotient, remainder) = mul_div_rem(charged, price, per).filter(|it| it.0.unsigned_abs() <= MAX_AMOUNT)?;
     let step = 10_i128.pow(Money::DECIMALS - decimals);
-    // A truncated quotient can look like a rounding tie when the true value is not. Adding half a unit in the
-    // remainder's direction breaks such a tie, and is too small to cross a real one.
+    // A truncated quotient can look like a rounding tie when the exact amount is not one. Adding half of the last
+    // digit's unit, with the remainder's sign, breaks such a false tie, and is too small to cross a rounding boundary.
     let nudge = if mutant!(InvoiceRoundsHalfUp) { quotient.signum() } else { remainder.signum() };
     let exact = mul_div(charged, price, per)?;
     let doubled = if mutant!(InvoiceRoundedTwice) { 2 * exact } else { 2 * quotient + nudge };

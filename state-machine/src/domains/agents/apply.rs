@@ -14,15 +14,16 @@ use serde::{Deserialize, Serialize};
 const AGENTS: Table<AgentRecord> = Table::new(Prefix::Agents);
 const MARKS: Table<SignedMark> = Table::new(Prefix::ReportCounters);
 
-/// The counters of an agent's latest signed report. They are kept apart from those of reports with a MAC, which any cloud can forge.
+/// The replay counters of an agent's latest signed report. They are stored apart from the counters of reports that have
+/// only a MAC, because any cloud can forge those reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SignedMark {
     /// The key that signed the report. The counters apply only to reports with this key.
     pub key: PublicKey,
-    /// The report's count of the agent's starts.
+    /// How many times the agent had started when it sent the report.
     pub boot: u64,
-    /// The report's number since the agent started.
+    /// The report's sequence number since the agent last started.
     pub sequence: u64,
 }
 
@@ -70,7 +71,8 @@ fn put(mut scope: Scope<'_, Fact>, agent: &Agent) -> Answer {
     if known.is_none() && all(scope.records, &agent.tenant)?.len() >= MAX_AGENTS {
         return Err(Rejection::TooManyAgents(agent.tenant.clone()).into());
     }
-    // A new secret resets the replay counters, because reports made with the old secret no longer verify.
+    // Changing an agent's HMAC secret resets its replay counters, because reports made with the old secret no longer
+    // verify.
     let heard = known.filter(|known| known.agent.secret == agent.secret).and_then(|known| known.heard);
     keep(scope.records, &AgentRecord { agent: agent.clone(), heard });
     scope.tell(Fact::AgentPut { tenant: agent.tenant.clone(), agent: agent.agent.clone() });
@@ -82,7 +84,8 @@ fn apply_report(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&Public
     let Some(mut record) = find(scope.records, &tenant, &agent)? else {
         return Err(Rejection::UnknownAgent { tenant, agent }.into());
     };
-    // An unsigned report needs a valid MAC (PROTOCOL.md section 15), or anyone could change an agent's rank.
+    // An agent's unsigned report needs a valid MAC (PROTOCOL.md section 15), or anyone could change the agent's rank in
+    // elections.
     if key.is_none() && !report.verifies(scope.cloud.fed, &record.agent.secret) && !mutant!(ReportMacNotChecked) {
         return Err(Rejection::ForgedReport(agent).into());
     }
@@ -98,7 +101,8 @@ fn apply_report(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&Public
         Some(key) => SignedMark::of(scope.records, &tenant, &agent, key)?.map(|mark| (mark.boot, mark.sequence)),
         None => record.heard.as_ref().map(|heard| (heard.boot, heard.sequence)),
     };
-    // (boot, sequence) must increase (PROTOCOL.md section 15), or a replayed report could make a dead agent look alive.
+    // The (boot, sequence) counters must increase with each report of an agent (PROTOCOL.md section 15), or a replayed
+    // report could make a dead agent look alive.
     if mark.is_some_and(|mark| (boot, sequence) <= mark) && !mutant!(ReportsReplayed) {
         let (boot, sequence) = mark.unwrap_or_default();
         return Err(Rejection::ReplayedReport { agent, boot, sequence }.into());

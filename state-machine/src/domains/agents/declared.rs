@@ -11,8 +11,8 @@ pub const AGENT: &str = "agent";
 /// The kind of the objects whose spec is a `SigningSpec`.
 pub const SIGNING: &str = "signing";
 
-/// The spec of an agent without a signing key, as rules before version 9 define it. [`AgentDefinition`] reads the specs
-/// of all versions.
+/// The spec of an agent without a signing key, as register rules before version 9 define it. [`AgentDefinition`] reads
+/// the specs of all versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentSpec {
@@ -21,10 +21,11 @@ pub struct AgentSpec {
     /// After this many milliseconds without a report, the agent is stale and no longer a candidate.
     #[serde(default = "default_stale_ms")]
     pub stale_ms: u64,
-    /// Breaks ties in an election: of two candidates with the same epoch, the one with the higher weight ranks first.
+    /// Breaks ties in an election: of two agents that report the same replication position (`epoch`), the one with the
+    /// higher weight ranks first.
     #[serde(default)]
     pub weight: u32,
-    /// A witness sends reports, but never holds a lease.
+    /// Whether the agent is a witness, which sends reports but never holds a role.
     #[serde(default)]
     pub witness: bool,
 }
@@ -39,10 +40,11 @@ pub struct AgentDefinition {
     /// After this many milliseconds without a report, the agent is no longer a candidate. It cannot be 0.
     #[serde(default = "default_stale_ms")]
     pub stale_ms: u64,
-    /// Of two candidates with the same epoch, the one with the higher weight ranks first.
+    /// Breaks ties in an election: of two agents that report the same replication position (`epoch`), the one with the
+    /// higher weight ranks first.
     #[serde(default)]
     pub weight: u32,
-    /// A witness sends reports, but never holds a role.
+    /// Whether the agent is a witness, which sends reports but never holds a role.
     #[serde(default)]
     pub witness: bool,
     /// The public key that verifies the agent's signatures. Without one, any cloud can impersonate the agent, because
@@ -51,18 +53,18 @@ pub struct AgentDefinition {
     pub key: Option<PublicKey>,
 }
 
-/// Records that two clouds have received a signed report from the agent of the same name. While the agent has this key,
-/// its HMAC is refused (PROTOCOL.md section 15), so a cloud cannot impersonate it.
+/// Records that two clouds have received a signed report from the agent that has this object's name. While the agent
+/// has this signing key, its HMAC is refused (PROTOCOL.md section 15), so a cloud cannot impersonate it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SigningSpec {
-    /// The key that signed the report.
+    /// The public key with which the agent signs its reports.
     pub key: PublicKey,
 }
 
 impl SigningSpec {
-    /// The record for an agent that signs with this key.
+    /// Creates the spec that records that an agent signs its reports with `key`.
     pub fn new(key: PublicKey) -> Self {
         Self { key }
     }

@@ -18,22 +18,23 @@ const SIGNATURES: Table<DeploymentSignature> = Table::new(Prefix::DeploymentSign
 pub struct Deployment {
     /// The fencing token of the leader that deployed the image.
     pub token: u64,
-    /// Orders the deployments of one tenure.
+    /// A sequence number that orders the image deployments made under one fencing token.
     pub sequence: u64,
     /// The container image that was deployed.
     pub image: String,
-    /// The image in the leader's configuration, which this deployment replaces. An agent that is configured with
-    /// another image ignores the deployment.
+    /// The image named in the configuration of the role's holder, which the deployed image replaces. An agent that is
+    /// configured with another image ignores the deployment.
     pub replaces: String,
 }
 
-/// An agent's signature of a deployment. It names no cloud, because the role's other agents verify it.
+/// An agent's signature of an image deployment. The signed message names no cloud, because the role's other agents
+/// verify it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeploymentSignature {
     /// The agent whose key verifies the signature.
     pub agent: HolderId,
-    /// The result of `Deployment::sign`.
+    /// The agent's signature of the deployment, made with `Deployment::sign`.
     pub signature: Signature,
 }
 
@@ -41,8 +42,8 @@ impl Record for Deployment {}
 impl Record for DeploymentSignature {}
 
 impl DeploymentSignature {
-    /// The HTTP header that carries `signature` in hexadecimal. It is not in the body, because older nodes refuse
-    /// unknown fields.
+    /// The HTTP header that carries a deployment's signature in hexadecimal. The signature is not in the request body,
+    /// because older nodes refuse unknown fields.
     pub const HEADER: &str = "tercet-deployment-signature";
 
     /// Pairs a signature with its agent, without verifying it.
@@ -57,7 +58,7 @@ impl DeploymentSignature {
 }
 
 impl Deployment {
-    /// The version of the register's rules from which nodes can store a deployment.
+    /// The first version of the register rules under which nodes can store an agent's image deployment.
     pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
     /// The maximum length of an image's name, in bytes.
     pub const MAX_IMAGE_BYTES: usize = 255;
@@ -72,7 +73,8 @@ impl Deployment {
         DEPLOYMENTS.get(records, &named(tenant, lease.as_str()))
     }
 
-    /// Compares by fencing token and then by sequence. Every deployment is later than `None`.
+    /// Whether this deployment is later than `other`, by fencing token and then by sequence number. Every deployment is
+    /// later than `None`.
     pub fn is_later_than(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| (other.token, other.sequence) < (self.token, self.sequence))
     }
@@ -87,12 +89,12 @@ impl Deployment {
         hmac_sha256_verifies(&secret.0, &self.message(fed, tenant, lease), mac)
     }
 
-    /// Signs the deployment for one role of one federation.
+    /// Signs the deployment for one role of one cluster.
     pub fn sign(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, key: &SigningKey) -> Signature {
         key.sign(&self.message(fed, tenant, lease))
     }
 
-    /// Whether this key signed the deployment for this role and federation.
+    /// Whether `key` signed the deployment for this role and cluster.
     pub fn is_signed_by(
         &self,
         fed: &FedId,

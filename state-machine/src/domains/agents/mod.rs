@@ -21,7 +21,7 @@ use crate::base::signature::PublicKey;
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of leases for which one agent can be a candidate.
+/// The maximum number of roles for which one agent can be a candidate.
 pub const MAX_STANDING: usize = 64;
 /// The longest name of a container, in bytes.
 pub const MAX_CONTAINER_BYTES: usize = 128;
@@ -45,9 +45,10 @@ pub struct Agent {
     pub agent: HolderId,
     /// The key of the agent's HMACs. The agent and all clouds know it.
     pub secret: AgentSecret,
-    /// Breaks ties in an election: of two candidates with the same epoch, the one with the higher weight ranks first.
+    /// Breaks ties in an election: of two agents that report the same replication position (`epoch`), the one with the
+    /// higher weight ranks first.
     pub weight: u32,
-    /// A witness sends reports, but never holds a lease.
+    /// Whether the agent is a witness, which sends reports but never holds a role.
     pub witness: bool,
     /// After this many milliseconds without a report, the agent is stale and no longer a candidate.
     pub stale_ms: u64,
@@ -66,15 +67,15 @@ pub struct AgentRecord {
 /// a replay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
-    /// The report's count of the agent's starts.
+    /// How many times the agent had started when it sent the report.
     pub boot: u64,
-    /// The report's number since the agent started.
+    /// The report's sequence number since the agent last started.
     pub sequence: u64,
-    /// The time of sending, by the agent's wall clock.
+    /// The time at which the agent sent the report, by its own wall clock.
     pub sent_at: WallMillis,
-    /// The logged time at which this cloud applied the report.
+    /// The timestamp of the Raft log entry in which this cloud applied the agent's report.
     pub at: Millis,
-    /// The candidacies in the report, sorted by role.
+    /// The agent's reported state for each role for which it is a candidate, sorted by role.
     pub standing: Vec<Standing>,
 }
 
@@ -94,24 +95,24 @@ pub enum Status {
 pub enum Command {
     /// Creates an agent, or changes its secret, weight, witness flag and stale time.
     Put(Agent),
-    /// A report whose timestamp the leader has checked. `apply` verifies its MAC.
+    /// An agent's report whose timestamp the Raft leader has checked. The state machine verifies its MAC.
     Report(Report),
     Remove {
         tenant: TenantId,
         agent: HolderId,
     },
-    /// A deployment whose MAC the node has verified.
+    /// Records the image that a role's holder has deployed. The node has already verified the agent's MAC.
     Deploy {
         tenant: TenantId,
         lease: LeaseId,
         deployment: Deployment,
     },
-    /// A report whose time, and whose signature by this key, the node has verified.
+    /// An agent's signed report. The node has already checked its timestamp, and verified its signature with `key`.
     SignedReport {
         report: Report,
         key: PublicKey,
     },
-    /// A deployment whose signature the node has verified.
+    /// Records the image that a role's holder has deployed. The node has already verified the agent's signature.
     SignedDeploy {
         tenant: TenantId,
         lease: LeaseId,
@@ -127,7 +128,7 @@ pub enum Fact {
         tenant: TenantId,
         agent: HolderId,
     },
-    /// An agent became alive, or its state for some lease changed. A report that changes neither emits no fact.
+    /// An agent became alive, or its reported state for some role changed. A report that changes neither emits no fact.
     AgentHeard {
         tenant: TenantId,
         agent: HolderId,
@@ -144,7 +145,7 @@ impl Fact {
 }
 
 impl AgentRecord {
-    /// The agent's liveness at the logged time `now`.
+    /// The agent's liveness at `now`, a time on the clock of the Raft log's timestamps.
     pub fn status(&self, now: Millis) -> Status {
         match &self.heard {
             None => Status::Silent,

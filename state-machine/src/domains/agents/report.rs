@@ -7,7 +7,8 @@ use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An agent's candidacy for one lease, as it reports it: its progress, its readiness, and the tenure that it holds.
+/// An agent's reported state as a candidate for one role: its service's progress, its readiness, and the tenure that it
+/// holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Standing {
@@ -16,7 +17,7 @@ pub struct Standing {
     /// The progress of the agent's service, in the service's own unit (such as a replication term). A candidate with a
     /// higher epoch ranks first.
     pub epoch: u64,
-    /// Whether the agent could take over the lease now.
+    /// Whether the agent could take over the role now.
     pub ready: bool,
     /// The fencing token that the agent holds, and the container that it runs under that token. Ownership is recorded
     /// here because a container's labels cannot be changed.
@@ -30,12 +31,14 @@ pub struct Standing {
 pub struct Owned {
     /// The tenure's fencing token.
     pub token: u64,
-    /// The engine's id of the container; absent if only hooks run.
+    /// The container engine's id of the container that the agent runs for the role, or `None` if it runs only hook
+    /// commands.
     pub container: Option<String>,
 }
 
-/// A token that no tenure has, since tokens start at 1. A report with it owns nothing, and its container field holds
-/// the reason why the agent is not ready. This reuses the existing format, so older nodes accept such reports.
+/// A fencing token that no tenure has, since tokens start at 1. An agent that reports it does not hold the role, and
+/// the `container` field then holds the reason why the agent is not ready. This reuses the existing report format, so
+/// older nodes accept such reports.
 const NO_TENURE: u64 = 0;
 
 /// An agent's heartbeat, authenticated by its MAC.
@@ -50,9 +53,9 @@ pub struct Report {
     pub boot: u64,
     /// A counter that increases with each report since the agent started.
     pub sequence: u64,
-    /// The time of sending, by the agent's wall clock.
+    /// The time at which the agent sent the report, by its own wall clock.
     pub sent_at: WallMillis,
-    /// The agent's candidacies, sorted by lease, with each lease at most once.
+    /// The agent's state for each role for which it is a candidate, sorted by role, with each role at most once.
     pub standing: Vec<Standing>,
     /// The HMAC of the other fields under the agent's secret. `Report::sign` sets it.
     pub mac: Hash,
@@ -69,8 +72,8 @@ impl Standing {
         self
     }
 
-    /// Removes the reasons for not being ready from `owns`, and returns them by lease. Afterwards `owns` holds only
-    /// real tenures.
+    /// Removes the reasons why an agent is not ready, which a report carries in `owns`, and returns them by role.
+    /// Afterwards `owns` holds only real tenures.
     pub fn take_reasons(standing: &mut [Self]) -> BTreeMap<LeaseId, String> {
         let reason = |standing: &mut Self| standing.owns.take_if(|owned| owned.token == NO_TENURE)?.container;
         standing.iter_mut().filter_map(|standing| Some((standing.lease.clone(), reason(standing)?))).collect()

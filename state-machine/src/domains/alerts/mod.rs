@@ -13,10 +13,11 @@ pub const ALERT: &str = "alert";
 pub const ACKNOWLEDGEMENT: &str = "acknowledgement";
 pub const SILENCE: &str = "silence";
 
-/// Room in a name for what is wrong.
+/// The bytes of an alert's name that are reserved for the kind of problem, such as `.uptime` in `shop/checkout.uptime`.
 const MAX_WHAT_BYTES: usize = 16;
 
-/// Something is wrong. Clouds agree on it to the letter, so it names no figure that changes by the second.
+/// The spec of an alert. Two clouds must propose exactly the same spec, so its text contains no measurement that
+/// changes from second to second.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AlertSpec {
@@ -24,26 +25,29 @@ pub struct AlertSpec {
     pub severity: Severity,
 }
 
-/// Somebody sees to an alert. It holds until the alert changes or comes again.
+/// An acknowledgement: an operator is handling an alert. It applies until the alert changes or is raised again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AcknowledgementSpec {
     pub alert_version: u64,
 }
 
-/// Nobody is to be called for an alert, or for any of a subject.
+/// A silence: it suppresses the notifications for one alert, or for all alerts about one subject, such as a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SilenceSpec {
     pub until: WallMillis,
 }
 
-/// What is wrong with a device that is heard no more. It takes no service until that alert is resolved.
+/// The suffix of the alert about a device that has stopped sending heartbeats. No service is placed on the device until
+/// the alert is resolved.
 pub const SILENT: &str = "silent";
-/// A device whose agent reports that its container engine does not answer. Replicas leave it until that alert is resolved.
+/// The suffix of the alert about a device whose agent reports that its container engine does not answer. Replicas leave
+/// the device until the alert is resolved.
 pub const NO_ENGINE: &str = "no-engine";
 
-/// `SUBJECT.WHAT`, as in `shop/checkout.uptime`. The end of a subject that leaves no room gives way to its hash.
+/// Builds an alert's name, `SUBJECT.WHAT`, as in `shop/checkout.uptime`. A subject that is too long is truncated, and a
+/// hash of the whole subject is appended to it.
 pub fn name(subject: &str, what: &str) -> String {
     const HASH_BYTES: usize = 16;
     let room = MAX_NAME_BYTES - MAX_WHAT_BYTES;
@@ -53,12 +57,13 @@ pub fn name(subject: &str, what: &str) -> String {
     }
 }
 
-/// What an alert is about.
+/// The subject of an alert, such as a service or a device: the part of the alert's name before the first dot.
 pub fn subject(name: &str) -> &str {
     name.split_once('.').map_or(name, |(subject, _)| subject)
 }
 
-/// What is about a tenant's own is that tenant's.
+/// Validates the name of an alert, an acknowledgement or a silence. If the name begins with `TENANT/`, the object
+/// belongs to that tenant.
 fn needs(id: &ObjectId, writers: Writers) -> Result<Needs, String> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-./".contains(&byte);
     if !id.name.starts_with(char::is_alphanumeric) || !id.name.bytes().all(is_plain) {

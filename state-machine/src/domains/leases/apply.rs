@@ -13,7 +13,7 @@ use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Scope;
 
 const LEASES: Table<Lease> = Table::new(Prefix::Roles);
-/// Removed leases. Their last votes are kept, so that a re-created lease never reuses a fencing token.
+/// The leases of deleted roles. Their last votes are kept, so that a re-created role never reuses a fencing token.
 const REMOVED: Table<Lease> = Table::new(Prefix::DeletedRoles);
 /// Each lease's history, as a ring buffer keyed by the history row's number modulo `MAX_HISTORY`.
 const CHANGES: Table<Change> = Table::new(Prefix::RoleHistory);
@@ -140,8 +140,8 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis, 
         holder = Some(claim.holder.clone());
         lease.released = Some(release.to.clone());
     }
-    // This cloud may have recorded the released tenure from a grant, while its own vote went to a rival. The recorded
-    // tenure then ends, but the vote for the rival stays in effect.
+    // This cloud may know the released tenure only from its grant, having voted for a rival candidate itself. The
+    // release then ends the recorded tenure, but the vote for the rival stays in effect.
     if let Some(tenure) = lease.tenure.as_mut().filter(|it| (it.token, it.session) == named && !it.released) {
         (tenure.ends, tenure.released) = (scope.now, true);
         let holder = holder.insert(tenure.holder.clone());

@@ -34,7 +34,7 @@ pub enum Plan {
     Ask,
     /// Enough clouds will be ready to vote after this delay.
     Wait(Duration),
-    /// Too few clouds answered or are allowed to vote.
+    /// The candidate cannot claim the role: too few clouds answered it or are allowed to vote.
     Unreachable,
 }
 
@@ -71,8 +71,8 @@ struct Round {
 }
 
 impl Campaign {
-    /// The number of renewals per lease duration. A round of voting times out after one renewal interval, so an
-    /// unresponsive cloud cannot delay the next round.
+    /// How often a holder renews its lease within one lease duration. A request for votes times out after one renewal
+    /// interval, so an unresponsive cloud cannot delay the next renewal.
     pub const RENEWALS: u32 = 3;
 
     /// Starts a campaign for a lease. `key` must be new for each campaign, because the key distinguishes this process
@@ -218,9 +218,9 @@ impl Campaign {
         self.held.as_ref().map(|(_, until)| *until)
     }
 
-    /// The time until the holder sends its next renewal. The renewal interval starts when a claim is sent, as the lease
-    /// does, so slow votes shorten this pause and not the time left for the next renewal. A claim that got too few
-    /// votes is retried sooner.
+    /// The time until the holder sends its next renewal. The renewal interval, like the lease, starts when a claim is
+    /// sent. So slow votes shorten the wait before the next renewal, not the time in which that renewal must succeed. A
+    /// claim that got too few votes is retried sooner.
     pub fn renews_in(&self, now: Duration) -> Duration {
         let turn = Duration::from_millis(u64::from(self.spec.duration_ms)) / Self::RENEWALS;
         match &self.round {

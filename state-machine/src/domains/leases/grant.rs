@@ -12,11 +12,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A cloud's lease vote with its nodes' signatures, sorted by node. Their number is exactly the signing threshold of
-/// the cloud's epoch.
+/// A cloud's vote for a claim on a role, with its nodes' signatures, sorted by node. There are exactly as many
+/// signatures as the cloud's epoch requires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedVote {
-    /// The statement that the nodes signed.
+    /// The cloud's vote, which its nodes signed.
     pub vote: Vote,
     /// Each signing node, with its signature of `Vote::message`.
     pub signatures: Vec<(NodeId, Signature)>,
@@ -117,8 +117,9 @@ impl SignedVote {
         self.verify_in(&fed, opening)
     }
 
-    /// Verifies the vote against one opening or signer set that the caller already trusts. Exactly the threshold of
-    /// distinct nodes must have signed, so that a minority of a cloud's nodes cannot vote in the cloud's name.
+    /// Verifies the vote against one epoch certificate or signer set that the caller already trusts. Exactly the
+    /// threshold of distinct nodes must have signed, so that a minority of a cloud's nodes cannot vote in the cloud's
+    /// name.
     pub fn verify_in(&self, fed: &FedId, opening: &Opening) -> Result<(), NotVoted> {
         let not_signed = || NotVoted::NotSigned { cloud: self.vote.cloud.clone(), threshold: opening.threshold };
         let sorted = self.signatures.windows(2).all(|pair| pair[0].0 < pair[1].0);

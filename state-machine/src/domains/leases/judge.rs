@@ -11,8 +11,8 @@ use crate::domains::scope::Cloud;
 use std::time::Duration;
 
 impl Lease {
-    /// Tells a candidate when it may claim the lease, and with which fencing token. `known_for` is the time for which
-    /// the Raft leader has known the latest vote.
+    /// Tells a candidate when it may claim the lease, and with which fencing token. `known_for` is the time since the
+    /// Raft leader first saw this cloud's latest vote on the lease.
     pub fn look(
         &self,
         cloud: &Cloud<'_>,
@@ -31,9 +31,9 @@ impl Lease {
         Look { cloud: cloud.id.clone(), least_token: self.least_token(cloud), free_in_ms: (!never).then_some(left) }
     }
 
-    /// Decides on the Raft leader whether the claim gets this cloud's vote. `known_for` is the time for which the
-    /// leader has known the latest vote. If that vote has expired, returns its fencing token and renewal number, which
-    /// the Raft entry must name.
+    /// Decides on the Raft leader whether a claim on a role gets this cloud's vote. `known_for` is the time since the
+    /// leader first saw the cloud's latest vote on the role. If that vote has expired, returns its fencing token and
+    /// renewal number, which the Raft entry for the new vote must name.
     pub fn judge(&self, cloud: &Cloud<'_>, claim: &Claim, known_for: Duration) -> Result<Option<Ballot>, Rejection> {
         let left = self.left(known_for);
         let waited_out = if left.is_zero() { self.ballot() } else { None };
@@ -62,8 +62,9 @@ impl Lease {
                 spec.lease
             )));
         }
-        // A cloud's wait before it votes for a successor is computed from the lease's duration (PROTOCOL.md section 14,
-        // "Time"). A holder that claimed a longer duration would still be acting when its successor gets a vote.
+        // Refuse a claim whose duration differs from the lease's. A cloud computes its wait before it votes for a
+        // successor from the lease's duration (PROTOCOL.md section 14, "Time"), so a holder that claimed a longer one
+        // would still be acting when its successor gets a vote.
         if claim.duration_ms != spec.duration_ms {
             let (asked, is) = (claim.duration_ms, spec.duration_ms);
             return Err(Rejection::BadLease(format!("{} lasts {is} ms, but the claim asks for {asked}", spec.lease)));
@@ -89,9 +90,10 @@ impl Lease {
         if claim.token < least && !joins {
             return Err(Rejection::StaleToken { lease: spec.lease.clone(), least });
         }
-        // A claim's fencing token may be only slightly above the lowest acceptable one (PROTOCOL.md section 14,
-        // "Voting"). A cloud that loses its data later resumes at a fixed, much higher token. Without the bound, one
-        // claim could take a token in that higher range, and the same token could be granted again.
+        // A claim's fencing token may be only slightly above the lowest that this cloud accepts (PROTOCOL.md section
+        // 14, "Voting"). After a cloud loses its data, tokens resume at a fixed, much higher number. Without this
+        // bound, a claim could take a token from that higher range in advance, and the same token could later be
+        // granted again.
         let most = least.saturating_add(2 * TOKEN_SPREAD).min(floor.saturating_add(TOKENS_BETWEEN_RENEWALS - 1));
         if !joins && claim.token > most {
             return Err(Rejection::BadLease(format!(

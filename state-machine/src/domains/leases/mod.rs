@@ -44,9 +44,10 @@ pub const MAX_HISTORY: u64 = 1_000;
 /// The number of fencing tokens that a role can use while no cloud starts a new epoch. Each new epoch raises the lowest
 /// allowed token by this much, so that it exceeds every token that the renewed cloud may have forgotten.
 const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
-/// Clouds may demand different minimum fencing tokens. A candidate exceeds the lowest token that a quorum accepts by at
-/// most this much, to win the remaining cloud's vote too. A cloud accepts at most twice this much above its own
-/// minimum, so a Byzantine party needs tens of thousands of tenures, not one, to use up the tokens.
+/// A margin on fencing tokens, because clouds may demand different minimums. To win the third cloud's vote too, a
+/// candidate exceeds the lowest token that a quorum accepts by at most this margin. A cloud accepts at most twice this
+/// margin above its own minimum, so a Byzantine party needs tens of thousands of tenures, not one, to use up the
+/// tokens.
 const TOKEN_SPREAD: u64 = 1 << 16;
 
 /// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
@@ -167,8 +168,8 @@ pub struct Lease {
     pub spec: Spec,
     /// This cloud's latest vote for a claim on this lease.
     pub vote: Option<Vote>,
-    /// `Some` once the holder has released the tenure of the latest vote. The inner value is the successor, if the
-    /// release named one.
+    /// `Some` once the holder that this cloud last voted for has released the role. The inner value is the successor,
+    /// if the release named one.
     pub released: Option<Option<HolderId>>,
     /// The role's current or last tenure. The cloud learns it from the latest grant that a holder has sent to it.
     pub tenure: Option<Tenure>,
@@ -216,13 +217,13 @@ pub struct Change {
     /// The author of the history row: an account, an unverified name given without an account, or the holder for a
     /// change of tenure.
     pub by: Option<String>,
-    /// The reason that the history row's author gave.
+    /// The reason that the author gave for the action that this row of the role's history records.
     pub why: Option<String>,
-    /// The event that the row records.
+    /// What happened to the role, such as a change of its holder.
     pub what: What,
 }
 
-/// The event that one row of a role's history records.
+/// What happened to a role, as one row of its history records it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum What {
@@ -275,7 +276,7 @@ pub enum What {
 pub enum Because {
     /// This cloud knows no earlier tenure.
     First,
-    /// The previous holder did not release the role.
+    /// The previous holder's lease expired without a release.
     Expired,
     /// The previous holder released the role.
     Released,
@@ -285,9 +286,9 @@ pub enum Because {
 /// the API has already authorized the request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
-    /// The author's name, of at most `Asked::MAX_BYTES`.
+    /// The name of the request's author, of at most `Asked::MAX_BYTES` bytes.
     pub by: Option<String>,
-    /// The author's reason, of at most `Asked::MAX_BYTES`.
+    /// The reason that the author gave for the request, of at most `Asked::MAX_BYTES` bytes.
     pub why: Option<String>,
     /// The time of the request, by the receiving node's wall clock.
     pub at: WallMillis,
@@ -299,9 +300,10 @@ pub struct Asked {
 pub struct Candidate {
     /// The agent's name within the role's tenant.
     pub agent: HolderId,
-    /// The progress that the agent reported for its service. A higher epoch ranks first.
+    /// The replication position that the agent reported for its service; not a cloud's epoch. The candidate with the
+    /// higher position ranks first.
     pub epoch: u64,
-    /// The agent's declared weight, which breaks ties between equal epochs.
+    /// The agent's declared weight. It ranks the candidates that report the same replication position.
     pub weight: u32,
     /// Whether the agent reported that it could take over now.
     pub ready: bool,
@@ -312,7 +314,7 @@ pub struct Candidate {
 /// The candidates for a lease, highest-ranked first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Election {
-    /// The candidates in order of rank. The first is the leader.
+    /// The candidates for the role, highest-ranked first.
     pub candidates: Vec<Candidate>,
 }
 
@@ -354,11 +356,12 @@ pub enum Command {
     /// Removes a lease, so that no claim on it gets a vote. Its last vote is kept, so that fencing tokens keep
     /// increasing if the lease is created again.
     Remove { tenant: TenantId, lease: LeaseId },
-    /// A release on behalf of a holder that has stopped answering. The history gives [`ABANDONED`] as its reason.
+    /// Releases a role on behalf of a holder that has stopped answering. The role's history gives [`ABANDONED`] as the
+    /// reason.
     Abandon(Release, WallMillis),
 }
 
-/// The reason in the history of a role that was released because its holder had died.
+/// The reason that a role's history gives when the role was released on behalf of a holder that stopped answering.
 pub const ABANDONED: &str = "the program did not renew it in time";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -419,7 +422,7 @@ impl Fact {
 }
 
 impl Asked {
-    /// The maximum length of `by` and of `why`, in bytes.
+    /// The maximum length, in bytes, of the author's name (`by`) and of the reason (`why`) in a role's history.
     pub const MAX_BYTES: usize = 256;
 
     fn by(holder: &HolderId, at: WallMillis) -> Self {
@@ -493,7 +496,7 @@ impl Release {
         release
     }
 
-    /// Verifies the signature by the key of the process that sent it.
+    /// Verifies that the release is signed by the key of the holder's process.
     pub fn verify(&self, fed: &FedId) -> Result<(), SignatureError> {
         self.session.verify(&self.message(fed), &self.signature)
     }
@@ -508,9 +511,9 @@ impl Tenure {
 
 impl Lease {
     /// The extra time that a candidate waits before it claims a free role, so that higher-ranked candidates can claim
-    /// first (PROTOCOL.md section 15). Agents that report themselves ready come first, in the order of `election`, and
-    /// then all other candidates. The role's preferred holder does not wait, unless it is ranked as one of those
-    /// agents. A holder that failed to renew ranks last, so no one waits for it.
+    /// first (PROTOCOL.md section 15). Agents that report themselves ready to take over rank first, in the order of
+    /// `election`, and then all other candidates. The role's preferred holder does not wait, unless it is one of the
+    /// ready agents, in which case its rank applies. A holder that failed to renew ranks last, so no one waits for it.
     fn rank_delay(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
         let lapsed = self.vote.as_ref().filter(|_| self.released.is_none()).map(|vote| &vote.claim.holder);
         let ready = election.candidates.iter().filter(|candidate| candidate.ready).map(|candidate| &candidate.agent);

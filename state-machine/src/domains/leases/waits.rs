@@ -18,8 +18,8 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// The time for which this leader has known the lease's latest vote, at `now` on its monotonic clock. `lease` must
-    /// come from the applied state. A newer vote restarts the timer.
+    /// The time since this Raft leader first saw its cloud's latest vote on the lease, at `now` on its monotonic clock.
+    /// `lease` must come from the applied state. A newer vote restarts the timer.
     pub fn known_for(&mut self, lease: &Lease, now: Duration) -> Duration {
         let key = (lease.spec.tenant.clone(), lease.spec.lease.clone());
         let latest = lease.ballot();

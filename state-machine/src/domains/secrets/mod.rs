@@ -27,8 +27,8 @@ pub const MAX_VALUE_BYTES: usize = 64 << 10;
 /// The most secrets of one tenant.
 pub const MAX_SECRETS: usize = 1_000;
 const SALT_BYTES: usize = 32;
-/// The marker of an encrypted value. With the authentication tag it takes the place of the salt, so encrypted and
-/// unencrypted values have the same layout.
+/// The prefix that marks a stored secret value as encrypted. This prefix and the authentication tag take the place of
+/// an unencrypted value's salt, so both forms have the same layout.
 const ENCRYPTED: &[u8; 16] = b"tercet/encrypted";
 /// The version of the register's rules that introduced secrets.
 pub(crate) const SINCE: u32 = crate::base::rules::SECRETS_SINCE;
@@ -38,15 +38,15 @@ pub(crate) const SINCE: u32 = crate::base::rules::SECRETS_SINCE;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SecretSpec {
-    /// The id of the event that holds the value.
+    /// The id of the event that holds the secret's value.
     pub value_id: Hash,
-    /// The sealed shares of the value's key. Empty if the value is stored unencrypted, in which case every cloud can
-    /// read it.
+    /// The key that encrypts the secret's value, split into one encrypted share for each cloud. Empty if the value is
+    /// stored unencrypted, in which case every cloud can read it.
     #[serde(default, skip_serializing_if = "Shares::is_empty")]
     pub shares: Shares,
 }
 
-/// The spec that programs before rules 9 read.
+/// A secret's spec as Tercet versions before register rules 9 read it: without key shares.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct WholeSpec {
@@ -93,7 +93,7 @@ impl Declared for SecretSpec {
 pub struct SaltedValue(Vec<u8>);
 
 impl SaltedValue {
-    /// Wraps a value with a salt, which must be random and new for each value.
+    /// Prefixes a secret's value with a salt, which must be random and new for each value.
     pub fn new(salt: [u8; SALT_BYTES], value: &[u8]) -> Result<Self, String> {
         match value.len() {
             0 => Err("the value is empty; check the file, or the command that should have printed it".into()),
@@ -106,12 +106,12 @@ impl SaltedValue {
         Self::new([*ENCRYPTED, tag].as_flattened().try_into().expect("32 bytes"), ciphertext)
     }
 
-    /// The authentication tag of an encrypted value, or `None` for an unencrypted one.
+    /// The authentication tag of a secret's value if it is encrypted, or else `None`.
     pub fn tag(&self) -> Option<&[u8]> {
         self.0[..SALT_BYTES].strip_prefix(ENCRYPTED)
     }
 
-    /// The value without its salt or tag. It is the ciphertext if the value is encrypted.
+    /// The secret's value without its salt or authentication tag. It is the ciphertext if the value is encrypted.
     pub fn value(&self) -> &[u8] {
         &self.0[SALT_BYTES..]
     }

@@ -6,17 +6,17 @@ use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
 use serde::{Deserialize, Serialize};
 
-/// The action that a proof authorizes. The MAC covers it, so the proof is valid for nothing else.
+/// The action that a device's agent authenticates with a MAC. The MAC covers the action, so it is valid for no other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose<'a> {
     /// Reading the secrets of this service.
     Secrets(&'a str),
-    /// Answering the log request with this id.
+    /// Answering the request for container logs that has this id.
     Logs(&'a str),
 }
 
-/// A MAC under the key of a device's agent.
+/// A MAC under the key of a device's agent, which proves that a request comes from that agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]

@@ -14,27 +14,30 @@ use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The object kinds of the clouds' sealing keys and of reshared values.
+/// The object kind of a cloud's sealing keys: the public keys to which its shares of secrets' keys are encrypted.
+/// `RESHARE` is the kind that holds newer shares for a secret.
 pub const SEALING_KEY: &str = "sealing-key";
 pub const RESHARE: &str = "reshare";
-/// The most keys of one cloud that are in use at once. Each unfinished rotation adds one.
+/// The maximum number of sealing keys (public keys for secrets) that one cloud has in use at once. Each unfinished key
+/// rotation adds one.
 pub const MAX_SEALING_KEYS: usize = 8;
-/// The highest serial of a cloud's key.
+/// The highest serial number of a cloud's sealing key (its public key for secrets).
 pub const MAX_SERIAL: u32 = 1_000;
-/// The most values in one `reshare` object.
+/// The maximum number of a secret's values for which one `reshare` object holds newer key shares.
 pub const MAX_RESHARED: usize = 64;
-/// The size of a sealed share: HPKE's encapsulated key, the share with its index, and the authentication tag.
+/// The size in bytes of one cloud's encrypted share of a secret's key: HPKE's encapsulated key, the share with its
+/// index, and the authentication tag.
 const SEALED_BYTES: usize = 32 + 33 + 16;
 
-/// One share for each cloud. Any two give the key of a value.
+/// The key that encrypts a secret's value, split into one share for each cloud. Any two shares reconstruct the key.
 pub type Shares = BTreeMap<CloudId, SealedShare>;
 
-/// A share that only one cloud can open.
+/// One share of a secret's key, encrypted so that only one cloud can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SealedShare {
-    /// The serial of the cloud's sealing key to which the share is sealed.
+    /// The serial number of the cloud's public key to which this share of a secret's key is encrypted.
     pub serial: u32,
     #[serde(with = "hex::serde")]
     pub sealed: Vec<u8>,
@@ -46,22 +49,22 @@ impl SealedShare {
     }
 }
 
-/// An opened share: its index, and 32 bytes.
+/// A decrypted share of a secret's key: the share's index, followed by 32 bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share(#[serde(with = "hex::serde")] pub Vec<u8>);
 
 debug_redacted!(Share);
 
-/// The public HPKE keys of one cloud, certified by its root key. New shares are sealed to the last one. The others stay in use
-/// until a rotation has finished.
+/// A cloud's sealing keys: the public HPKE keys to which its shares of secrets' keys are encrypted, certified by its
+/// root key. New shares use the last key. The earlier keys stay in use until a key rotation has finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SealingKey {
     pub cloud: CloudId,
-    /// The serial of the first key. Each further key has the next one.
+    /// The serial number of the first public key in `keys`. The following keys are numbered consecutively.
     pub first: u32,
-    /// X25519 public keys.
+    /// The cloud's X25519 public keys for secrets, oldest first.
     pub keys: Vec<Hash>,
     pub signature: Signature,
 }
@@ -72,18 +75,19 @@ impl SealingKey {
         Self { signature: root.sign(&unsigned.message(fed)), ..unsigned }
     }
 
-    /// Whether the key list is well-formed and signed by its cloud's root key.
+    /// Whether this list of a cloud's public keys for secrets is well-formed and signed by the cloud's root key.
     pub fn verifies(&self, genesis: &Genesis) -> bool {
         let Some(voter) = genesis.voter(&self.cloud).filter(|_| self.is_well_formed()) else { return false };
         voter.root_key.verify(&self.message(&genesis.fed_id()), &self.signature).is_ok()
     }
 
-    /// The serial of the last key.
+    /// The serial number of the cloud's newest public key for secrets.
     pub fn serial(&self) -> u32 {
         self.first.saturating_add(self.keys.len() as u32).saturating_sub(1)
     }
 
-    /// A sort key that increases with each step of a key rotation.
+    /// Orders the versions of a cloud's list of public keys for secrets: the result increases with each step of a
+    /// rotation.
     pub fn order(&self) -> (u32, u32) {
         (self.serial(), self.first)
     }
@@ -98,7 +102,8 @@ impl SealingKey {
     }
 }
 
-/// The register does not verify the root signature, because each client does so before it seals to a key.
+/// The register does not verify the root key's signature on a cloud's public keys for secrets, because each client does
+/// so before it encrypts to one of them.
 impl Declared for SealingKey {
     const KIND: &'static str = SEALING_KEY;
     const SINCE: u32 = SHARED_SINCE;
@@ -114,8 +119,8 @@ impl Declared for SealingKey {
     }
 }
 
-/// Newer shares for values of the secret of the same name. They are an object of their own, because a new version of the secret
-/// would restart its services.
+/// Newer key shares for the values of the secret that has the same name as this object. They are a separate object,
+/// because a new version of the secret would restart the services that use it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -138,7 +143,8 @@ impl Declared for ReshareSpec {
             return Err(format!("it may have at most {MAX_RESHARED} values"));
         }
         self.values.iter().try_for_each(|value| check_form(&value.shares))?;
-        // A `reshare` object does not depend on its secret, because that would block the secret's deletion.
+        // A `reshare` object, which holds newer key shares for a secret, does not list that secret as a dependency,
+        // because that would block the secret's deletion.
         Ok(Needs { tenant: Some(id.in_tenant()?.0), ..Needs::default() })
     }
 
@@ -148,8 +154,8 @@ impl Declared for ReshareSpec {
 }
 
 impl SecretSpec {
-    /// The shares currently in use for this value: those of `reshare` if it has any for it, or else its own. They are
-    /// empty for an unencrypted value.
+    /// The key shares currently in use for this value of a secret: the newer ones in `reshare` if it has any for the
+    /// value, or else those in the secret's spec. They are empty for an unencrypted value.
     pub fn shares_in_use<'a>(&'a self, reshare: Option<&'a ReshareSpec>) -> &'a Shares {
         let newer = reshare.and_then(|reshare| reshare.values.iter().find(|it| it.value_id == self.value_id));
         &newer.unwrap_or(self).shares
@@ -163,7 +169,8 @@ pub(super) fn check_form(shares: &Shares) -> Result<(), String> {
     }
 }
 
-/// Refuses shares for a key that was replaced. That key may have leaked, and its cloud destroys it when the rotation finishes.
+/// Refuses a secret if one of its key shares is encrypted to a public key that the share's cloud has since replaced.
+/// The old private key may have leaked, and the cloud destroys it when the key rotation finishes.
 pub(super) fn check_current(id: &ObjectId, spec: &SecretSpec, objects: &dyn Objects) -> Answer {
     if spec.shares.is_empty() {
         return Ok(());

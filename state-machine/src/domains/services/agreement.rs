@@ -10,21 +10,23 @@ use crate::base::ids::CloudId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most removed services whose heights a device remembers. The earliest removal is forgotten first.
+/// The maximum number of removed services for which a device remembers the register height of the removal. The earliest
+/// removal is forgotten first.
 const MAX_REMOVED: usize = 4_096;
 
-/// One cloud's answer to a device.
+/// One cloud's answer to a device that asks which services it should run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Offer {
-    /// The height of that cloud's register.
+    /// The height of the answering cloud's register.
     pub height: u64,
     pub address: Option<String>,
     pub assignments: BTreeMap<String, Assignment>,
-    /// The height of the last change of each assignment, and of each removal that the device asked about. `None` from an older node.
+    /// By service, the register height at which its assignment to the device last changed. It includes the removed
+    /// services that the device asked about. `None` if the node runs an older version.
     pub changed: Option<BTreeMap<String, u64>>,
 }
 
-/// A service's assignment, as a quorum of clouds gave it.
+/// What a device is told to run for one service, as a quorum of clouds agreed on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assigned {
     pub assignment: Assignment,
@@ -32,16 +34,19 @@ pub struct Assigned {
     pub address: Option<String>,
 }
 
-/// The result of one round of answers.
+/// What a device concludes from the clouds' answers about which services it should run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agreement {
-    /// The agreed assignment of each service; `None` for a service that must stop.
+    /// For each service on which a quorum of clouds agrees, what the device must run; `None` if it must stop the
+    /// service.
     pub decided: BTreeMap<String, Option<Assigned>>,
-    /// The services that stay as they are, because no quorum agrees on them.
+    /// The services that the device leaves as they are, because no quorum of clouds agrees on what it should run for
+    /// them.
     pub disputed: BTreeSet<String>,
 }
 
-/// For each service, the height of the latest assignment or removal that the device accepted.
+/// For each service, the register height at which it was last assigned to the device or removed from it, as the device
+/// accepted it. The device ignores a cloud whose register is below that height.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Heights {
@@ -49,24 +54,28 @@ pub struct Heights {
     removed: BTreeMap<String, u64>,
 }
 
-/// One cloud's answer about one service.
+/// One cloud's answer to a device about whether and how to run one service.
 struct Claim<'a> {
     cloud: &'a CloudId,
     height: u64,
-    /// The register height of the assignment's last change. An older node does not send it.
+    /// The register height at which the service's assignment to the device last changed. A node of an older version
+    /// does not send it.
     changed: Option<u64>,
     value: Option<Assigned>,
-    /// `value` without the ids of secret values and the restart turn, as an older node gives it.
+    /// The service's assignment (`value`) without the fields that nodes of older versions omit: the ids of secret
+    /// values, and the replica's turn for restarts.
     plain: Option<Assigned>,
 }
 
 impl Heights {
-    /// The services that were assigned when a quorum last agreed on them.
+    /// The services that the device must run, according to the latest agreement of a quorum of clouds on each.
     pub fn assigned(&self) -> impl Iterator<Item = &String> {
         self.assigned.keys()
     }
 
-    /// Decides each service that a cloud assigns or that is `held` by the device, and raises the heights.
+    /// Decides from the clouds' answers what the device runs for each service that a cloud assigns to it or that it
+    /// already has (`held`). Remembers the register height of each decision, so that outdated answers are ignored
+    /// later.
     pub fn agree(&mut self, genesis: &Genesis, offers: &[(CloudId, Offer)], held: &BTreeSet<String>) -> Agreement {
         let offered = offers.iter().flat_map(|(_, offer)| offer.assignments.keys());
         let mut agreement = Agreement::default();
@@ -78,8 +87,9 @@ impl Heights {
             let known = self.assigned.get(service).or(self.removed.get(service)).copied().unwrap_or(0);
             let known = if mutant!(DeviceForgetsHeight) { 0 } else { known };
             let claims = offers.iter().filter_map(|(cloud, offer)| Claim::of(cloud, offer, service));
-            // Compare the height of the cloud's register, not the height of the change: after a rollback of the
-            // register, honest clouds report a lower height for the change.
+            // Ignore a cloud whose register is below the height that the device last accepted for this service. Do not
+            // test the height at which the cloud says the assignment changed: after a rollback of the register, honest
+            // clouds report a lower one.
             let claims: Vec<Claim<'_>> = claims.filter(|claim| claim.height >= known).collect();
             let supported = claims.iter().filter_map(|claim| claim.supported(genesis, &claims));
             match supported.max_by_key(|(is_exact, height, _)| (*is_exact, *height)) {
@@ -106,7 +116,8 @@ impl Heights {
 }
 
 impl<'a> Claim<'a> {
-    /// Extracts the claim about one service. Returns `None` if the device did not ask this cloud about its removal.
+    /// Extracts what a cloud's answer to a device says about one service. Returns `None` if it says nothing: the cloud
+    /// does not assign the service, and the device did not ask it about the service's removal.
     fn of(cloud: &'a CloudId, offer: &Offer, service: &str) -> Option<Self> {
         let changed = match &offer.changed {
             Some(changed) => Some(*changed.get(service)?),
@@ -122,15 +133,16 @@ impl<'a> Claim<'a> {
         Some(Self { cloud, height: offer.height, changed, value, plain })
     }
 
-    /// Returns `None` unless a quorum supports this claim. Otherwise returns whether the quorum confirmed every field,
-    /// the height to remember, and the confirmed value.
+    /// Returns `None` unless a quorum of clouds supports this cloud's answer about a service. Otherwise returns whether
+    /// the quorum confirmed every field, the register height for the device to remember, and the confirmed assignment.
     fn supported(&self, genesis: &Genesis, claims: &[Self]) -> Option<(bool, u64, Option<Assigned>)> {
         let is_exact =
             |other: &&Self| self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.value);
         if is_quorum(genesis, claims.iter().filter(is_exact).map(|it| it.cloud)) {
             return Some((true, self.changed?, self.value.clone()));
         }
-        // An older node confirms the rest of the assignment, and that its register has reached the change.
+        // A node of an older version omits some fields of a service's assignment. It counts towards the quorum if the
+        // other fields match, and its register has reached the height at which the assignment changed.
         let is_older = |other: &&Self| other.changed.is_none() && other.plain == self.plain;
         let supporters = claims.iter().filter(|it| is_exact(it) || is_older(it) && Some(it.height) >= self.changed);
         let height = self.changed.or(supporters.clone().map(|it| it.height).min())?;

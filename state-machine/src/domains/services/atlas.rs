@@ -6,15 +6,17 @@
 //!
 //! The register checks changes against this data, so an edit needs a new rules version. Add spellings in `spelling.rs` instead.
 
-/// The confidence, in permille, for an area of which less than a twentieth is on another grid.
+/// The confidence, in permille, in the power grid listed for a country or state, if less than a twentieth of the area
+/// is on another grid.
 pub(super) const WHOLE: u16 = 950;
-/// The confidence, in permille, for an area of which more than four fifths are on the named grid.
+/// The confidence, in permille, in the power grid listed for a country or state, if more than four fifths of the area
+/// are on that grid.
 pub(super) const MOSTLY: u16 = 800;
-/// The confidence, in permille, for a country that is not listed here. It is assumed to have its own grid, but may
-/// share one with its neighbours.
+/// The confidence, in permille, in the power region of a country that the built-in table does not list. The country is
+/// assumed to have its own power grid, but may share one with its neighbours.
 pub(super) const ALONE: u16 = 700;
 
-/// Each grid with the countries on it. A country that has a grid to itself is the only one in its row.
+/// Each power grid with the countries on it. A country that has a grid to itself is the only one in its row.
 pub(super) const GRIDS: &[(&str, &str)] = &[
     (
         "EUROPE",
@@ -46,8 +48,9 @@ pub(super) const GRIDS: &[(&str, &str)] = &[
     ("TW", "TW"),
 ];
 
-/// The countries with several grids. A row holds the country, its power region (or two that share the states), the
-/// confidence, and the states with their codes and names. A row without states applies if the state is unknown.
+/// The countries with several power grids. A row holds a country, a power region (or two, if its states span both), the
+/// confidence in that region, and the codes and names of its states. A row without states applies if a device's state
+/// is unknown.
 pub(super) const STATES: &[(&str, &str, u16, &str)] = &[
     (
         "US",
@@ -89,7 +92,7 @@ pub(super) const STATES: &[(&str, &str, u16, &str)] = &[
     ("CA", "WECC", WHOLE, "AB Alberta, BC British Columbia"),
     ("CA", "MRO", WHOLE, "MB Manitoba, SK Saskatchewan"),
     ("CA", "NPCC", WHOLE, "NB New Brunswick, NS Nova Scotia, ON Ontario, PE Prince Edward Island, QC Quebec"),
-    // Labrador is part of Québec's grid. The island of Newfoundland is connected only by direct current.
+    // Labrador is part of Québec's power grid. The island of Newfoundland is connected only by direct current.
     ("CA", "NEWFOUND/NPCC", WHOLE, "NL Newfoundland and Labrador/Newfoundland/Labrador"),
     ("CA", "YUKON", WHOLE, "YT Yukon"),
     ("CA", "CA-NORTH", ALONE, "NT Northwest Territories, NU Nunavut"),
@@ -174,8 +177,9 @@ pub(super) const STATES: &[(&str, &str, u16, &str)] = &[
     ("CN", "CN-SOUTH", WHOLE, "GD Guangdong, GX Guangxi, GZ Guizhou, HI Hainan, YN Yunnan"),
 ];
 
-/// More states, by country. Each is in the default region of its country, so a stored survey that names one gives the same result
-/// as under earlier rules, which ignored it.
+/// The states and provinces that are known only since register rules 5, by country. Each is in its country's default
+/// power region, so a stored survey that names one gives the same region as under earlier rules, which ignored the
+/// state.
 pub(super) const LATER_STATES: &[(&str, &str)] = &[
     (
         "MX",

@@ -13,13 +13,13 @@ const MAX_PORTS: usize = 32;
 const MAX_VOLUMES: usize = 16;
 const MAX_DEPLOYERS: usize = 32;
 const MAX_HOST_BYTES: usize = 253;
-/// Docker refuses to start a container with a lower memory limit.
+/// The lowest memory limit of a container. Docker refuses to start one with less.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
 const MAX_MEMORY_BYTES: u64 = 1 << 50;
 const MIN_CPU_MILLI: u32 = 10;
 const MAX_CPU_MILLI: u32 = 65_536_000;
 const HOUR_MS: u64 = 3_600_000;
-/// The agent mounts a role's grant here.
+/// The path inside a container at which the agent mounts a role's grant, and which is therefore reserved.
 const RESERVED_PATH: &str = "/run/tercet";
 
 pub(super) fn check(service: &ServiceDefinition) -> Result<(), String> {

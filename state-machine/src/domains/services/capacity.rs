@@ -41,7 +41,7 @@ pub enum Exclusion {
     Memory,
     /// The device has too little unreserved CPU.
     Cpu,
-    /// Its agent already runs as many containers as it can report.
+    /// The device's agent already runs the maximum number of containers whose status it can report.
     Containers,
     /// The device's agent cannot run containers.
     NoEngine,
@@ -76,7 +76,8 @@ pub(super) struct Usage {
     pub containers: u64,
     memory_bytes: u64,
     cpu_milli: u64,
-    /// The number of services that publish each port. It exceeds 1 only in a file that the register has not checked.
+    /// The number of services that publish each port of the device. It exceeds 1 only for a configuration file that the
+    /// register has not checked for port conflicts.
     ports: BTreeMap<(u16, Protocol), u64>,
 }
 
@@ -171,8 +172,8 @@ pub(super) fn check_capacity(device: &ObjectId, capacity: Resources, objects: &d
     )
 }
 
-/// Checks that the arriving services fit on each device. The error names no other service, because that service may
-/// belong to another tenant.
+/// Checks that each device has room for the services that are newly placed on it or changed. The error names none of
+/// the device's other services, because they may belong to another tenant.
 fn check(
     arrivals: &BTreeMap<DeviceId, BTreeSet<&str>>,
     objects: &dyn Objects,
@@ -188,7 +189,8 @@ fn check(
                     .map(|service| (*name, service)),
             );
         }
-        // The other services on the device are read only if something can conflict.
+        // Skip reading the device's other services unless a service being checked could conflict with them: it
+        // publishes a port, or reserves memory or CPU on a device with limited capacity.
         let is_limited = capacity != Resources::default();
         if !services.iter().any(|(_, it)| !it.ports.is_empty() || (is_limited && it.reserves_anything())) {
             continue;

@@ -7,13 +7,13 @@ use crate::base::quote::shown;
 use crate::base::rejection::{Answer, Code, refuse};
 use std::net::IpAddr;
 
-/// Accepts an IP address or a host name.
+/// Checks that an address is an IP address or a host name.
 pub fn check_address(address: &str) -> Result<(), String> {
     let host = address.trim();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     let mut labels = host.strip_suffix('.').unwrap_or(host).split('.');
     let is_name = labels.clone().all(|label| (1..=63).contains(&label.len()) && label.bytes().all(is_plain));
-    // A name that ends with a number is a mistyped address.
+    // Refuse a host name whose last label is a number, because it is a mistyped IP address.
     let is_number = labels.next_back().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     match host.parse::<IpAddr>().is_ok() || is_name && !is_number {
         true => Ok(()),
@@ -21,7 +21,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
     }
 }
 
-/// Accepts `NAME=value`.
+/// Checks that an environment variable has the form `NAME=value`.
 pub fn check_variable(entry: &str) -> Result<(), String> {
     match entry.split_once('=') {
         Some((name, _)) if !name.is_empty() && !name.contains(char::is_whitespace) => Ok(()),
@@ -29,7 +29,8 @@ pub fn check_variable(entry: &str) -> Result<(), String> {
     }
 }
 
-/// Runs `check` on each value of a field that an edit adds.
+/// Runs `check` on the values that a change adds to a list field of an object. Values that the object already had are
+/// not checked again.
 pub(super) fn new_values<T>(
     edits: &[Edit<'_, T>],
     objects: &dyn Objects,

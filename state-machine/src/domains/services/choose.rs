@@ -10,10 +10,11 @@ use super::sieve::Sieve;
 use std::collections::BTreeSet;
 use std::ops::Add;
 
-/// The default search budget, which is enough for almost every fleet. One step examines one device.
+/// The default number of steps for a placement search, which is enough for almost every set of devices. One step
+/// examines one device.
 pub const STEPS: u64 = 1_000_000;
 
-/// While the search has found no placement at all, it may take this many times its budget.
+/// While a placement search has found no valid placement, it may take this many times its normal number of steps.
 const FIND_BUDGET_FACTOR: u64 = 50;
 
 /// The input of a placement search for one service.
@@ -25,7 +26,7 @@ pub struct Request<'a> {
     pub running: &'a BTreeSet<DeviceId>,
     /// The devices that must not be chosen: dead, drained, or excluded by the caller.
     pub unusable: &'a BTreeSet<DeviceId>,
-    /// How many steps may be taken to improve on the first placement that fits.
+    /// The number of search steps that may be spent on improving the first valid placement.
     pub steps: u64,
 }
 
@@ -38,15 +39,17 @@ pub struct Placement {
     pub optimal: bool,
 }
 
-/// The price of choosing a device. Prices add up, and the fields compare in this order.
+/// The price of choosing a device for a placement; lower is better. A placement's price is the sum over its devices,
+/// and prices are compared field by field, in the order of declaration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Price {
-    /// A penalty outranks the spread over clouds and the diversity score. The other fields rank below both.
+    /// A penalty for an undesirable device, such as one without an agent. Placements are ranked first by penalty, then
+    /// by their spread over clouds and their diversity score, and only then by this struct's other fields.
     pub penalty: u32,
-    /// The number of other services on the device.
+    /// The number of services on the device, not counting the one being placed.
     pub load: u64,
     pub cost: u128,
-    /// 1 if the service is not on the device yet.
+    /// 1 if choosing the device moves a replica, because the service is not on it yet; otherwise 0.
     pub moves: u32,
 }
 
@@ -68,7 +71,7 @@ impl Add for Price {
     }
 }
 
-/// The input of a search.
+/// The input of a placement search: the requirements to meet, and the price of choosing each device.
 #[derive(Clone, Copy)]
 pub(super) struct Problem<'a> {
     pub rule: &'a Rule,
@@ -106,7 +109,8 @@ pub(super) fn solve<'a>(
     }
 }
 
-/// Returns the best placement within these limits, if it finds one, and whether the search was exhaustive.
+/// Searches for the best placement that satisfies `limits`. Returns it if one was found, and whether the search was
+/// exhaustive.
 pub(super) fn select<'a>(
     devices: impl IntoIterator<Item = &'a Device> + Clone,
     limits: &Limits<'_>,

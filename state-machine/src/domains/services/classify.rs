@@ -7,11 +7,11 @@ use super::region::{RegionTable, Regions};
 use super::survey::{Field, Finding, Hardware, SurveySpec};
 use serde::{Deserialize, Serialize};
 
-/// A verified fact with a lower confidence (in permille) does not replace an equal declared fact, because it would only
-/// lower that fact's confidence.
+/// The confidence, in permille, that a verified fact about a device needs to replace a declared fact with the same
+/// value. Below it, the replacement would only lower the confidence in that value.
 const MIN_OVERRIDE: u16 = 800;
-/// The confidence of a declared vendor after the device's attestation was refused. It is too low for any level that
-/// requires a confidence.
+/// The confidence, in permille, in a device's declared hardware vendor after its attestation was refused. It is too low
+/// for any diversity level that requires a minimum confidence.
 const DOUBTED: u16 = 500;
 
 /// One fact about a device, with an explanation of where it comes from.
@@ -22,7 +22,7 @@ pub struct Reason {
     pub field: Field,
     /// The fact's value, confidence and evidence. Absent if the fact is unknown.
     pub known: Option<Known<String>>,
-    /// The origin of the fact, or the reason why it is unknown, in words.
+    /// In words, where this fact about the device comes from, or why it is unknown.
     pub why: String,
 }
 
@@ -57,7 +57,8 @@ impl Sources<'_> {
         };
         let whole = grid.locate(&country.value, None).ok()?;
         let part = state.and_then(|it| Some((grid.locate(&country.value, Some(&it.value)).ok()?, it.confidence)));
-        // The confidence in the state does not matter if the country alone gives the same power region.
+        // If the device's country alone gives the same power region as its state or province, use the confidence in the
+        // country: an uncertain state then does not matter.
         let (place, sure) = part.filter(|(part, _)| *part != whole).unwrap_or((whole, country.confidence));
         if device.country.is_some_and(|declared| declared.value != place.country) {
             (device.power_region, device.interconnection) = (None, None);

@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 const MILLION: u64 = 1_000_000;
 /// Measurement windows end this long before the present, because later reports may still be in transit.
 pub const LAG_MS: u64 = 15_000;
-/// An alert or a credit needs at least this many events, and `LEAST_BAD` bad ones. Smaller samples are too noisy.
+/// An SLO alert or an SLA credit needs at least this many samples (probes, requests or uptime slots), of which
+/// `LEAST_BAD` must be bad. Fewer samples are too noisy.
 const LEAST_EVENTS: u64 = 30;
 const LEAST_BAD: u64 = 3;
 /// The multiwindow burn-rate alerts. The long window shows that the burn is significant, and the short one that it
@@ -72,7 +73,7 @@ impl Promise {
     }
 }
 
-/// An error budget: the number of events, the number of bad ones, and the allowed bad ones per million.
+/// The error budget of one SLO: the number of samples, the number of bad ones, and the allowed bad ones per million.
 struct Budget {
     events: u64,
     bad: u64,
@@ -142,7 +143,7 @@ impl Course {
 }
 
 impl Requests {
-    /// The upper bound of the bucket that holds the 95th percentile.
+    /// The 95th percentile of the requests' latency, as the upper bound of the histogram bucket that holds it.
     pub fn p95_ms(&self) -> Option<u16> {
         p95_ms(&self.latency_ms, self.latency_ms.values().sum())
     }

@@ -24,7 +24,7 @@ pub const MAX_DEVICES: usize = 2 * MAX_REPLICAS as usize;
 /// The longest text that names an address or an image, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
 
-/// The version of the register's rules that brought these kinds.
+/// The version of the register's rules that introduced devices, services, tiers and placements.
 pub(super) const SINCE: u32 = crate::base::rules::SERVICES_SINCE;
 
 /// The spec of a device: a machine that can run services.
@@ -60,7 +60,7 @@ pub struct DeviceDefinition {
     pub abandon_volumes: bool,
 }
 
-/// The fields that a device had up to register rules 5. [`DeviceDefinition`] has all of them.
+/// The fields that a device's spec had up to register rules 5. [`DeviceDefinition`] has all current fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeviceSpec {
@@ -155,7 +155,7 @@ impl DeviceSpec {
 }
 
 impl DeviceDefinition {
-    /// The part that programs up to register rules 5 can read.
+    /// The part of the device's spec that Tercet versions up to register rules 5 can read.
     pub fn spec(&self) -> DeviceSpec {
         let Self { address, agent, cloud, cost_milli, declared, drained, .. } = self.clone();
         DeviceSpec { address, agent, cloud, cost_milli, declared, drained }
@@ -190,7 +190,8 @@ impl Declared for DeviceDefinition {
         self.spec().device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
         short(self.address.as_deref())?;
         bounds::check_resources(self.memory_bytes, self.cpu_milli)?;
-        // A leftover `abandon_volumes` would apply to a later drain, whose author did not ask for it.
+        // Refuse `abandon_volumes` on a device that is not drained. The flag would otherwise stay set, and a later
+        // drain would abandon volumes although its author did not ask for that.
         if self.abandon_volumes && !self.drained {
             return Err("abandon_volumes is only for a drained device; set it to false as well".into());
         }
@@ -211,8 +212,8 @@ impl Declared for DeviceDefinition {
         Ok(())
     }
 
-    /// Limits an enrolled device to changing its own facts and capacity. The other fields decide whose services it
-    /// gets.
+    /// Limits a device that writes its own object through an enrolment to changing its facts and capacity. Its agent,
+    /// cost, compliance labels and drain state are protected, because they decide whose services it gets.
     fn check_delegated(before: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
         let Some(after) = after else { return Err("delete a device".into()) };
         let settings = |it: &Self| {
@@ -244,7 +245,7 @@ impl Declared for TierDefinition {
     }
 }
 
-/// The devices on which the service of the same name runs.
+/// The spec of a placement: the devices on which a service runs. The object has the same name as the service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PlacementSpec {
@@ -260,7 +261,8 @@ impl Declared for PlacementSpec {
         if self.devices.len() > MAX_DEVICES {
             return Err(format!("a service runs on at most {MAX_DEVICES} devices at once"));
         }
-        // The service is not a dependency: it may be deleted before its placement, which then runs nothing.
+        // A placement does not list its service as a dependency: the service may be deleted first, and the placement
+        // then runs nothing.
         let objects = self.devices.iter().map(|device| ObjectId::new(kind::DEVICE, device.as_str())).collect();
         Ok(Needs {
             tenant: Some(id.in_tenant()?.0),
@@ -300,8 +302,8 @@ impl Declared for PlacementSpec {
     }
 }
 
-/// The devices to which the service of the same name is moving. Its containers start there, but count as replicas only
-/// once these devices become its placement.
+/// The spec of a move: the devices to which a service is migrating. The object has the same name as the service. The
+/// service's containers start on those devices, but count as replicas only once the devices become its placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveSpec(pub PlacementSpec);
 

@@ -13,21 +13,23 @@ name_id!(
     DeviceId, "device", 64
 );
 
-/// The kind of evidence for a fact. An unknown fact is absent, and so has none.
+/// How a fact about a device, such as its network or country, is known: declared or verified. An unknown fact is
+/// absent, and so has no such value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Evidence {
-    /// The fact was declared, and has not been checked.
+    /// The fact about the device was declared by an operator, and has not been checked.
     Declared,
     /// Tercet verified the fact, by an attestation or by looking up the device's address.
     Verified,
 }
 
-/// A fact with its evidence and its confidence. The confidence is in permille, and assumes that the evidence is true.
+/// A fact about a device, such as its country, with how it is known and with a confidence. The confidence is in
+/// permille, and assumes that the fact's source is truthful.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Known<T> {
-    /// The fact itself.
+    /// The value of the fact about the device, such as a country or a network.
     pub value: T,
     /// The confidence in the value, from 0 to 1,000.
     pub confidence: u16,
@@ -36,17 +38,17 @@ pub struct Known<T> {
 }
 
 impl<T> Known<T> {
-    /// A fact that an operator stated, with full confidence.
+    /// A fact about a device that an operator stated, with full confidence.
     pub fn declared(value: T) -> Self {
         Self { value, confidence: 1000, evidence: Evidence::Declared }
     }
 
-    /// A fact that the clouds verified, with full confidence.
+    /// A fact about a device that the clouds verified, with full confidence.
     pub fn verified(value: T) -> Self {
         Self { value, confidence: 1000, evidence: Evidence::Verified }
     }
 
-    /// Replaces the confidence, which is in permille.
+    /// Returns the same fact about a device with another confidence, in permille.
     pub fn with_confidence(self, confidence: u16) -> Self {
         Self { confidence, ..self }
     }
@@ -69,7 +71,7 @@ pub enum Vendor {
 }
 
 impl Vendor {
-    /// Every vendor, sorted by name.
+    /// Every vendor of trusted hardware, sorted by name.
     pub const ALL: [Self; 3] = [Self::Amd, Self::Arm, Self::Intel];
 
     /// The vendor's name in lower case.
@@ -150,7 +152,7 @@ pub struct Device {
     /// The vendor of the device's trusted hardware.
     #[serde(default)]
     pub vendor: Option<Known<Vendor>>,
-    /// The device's power region, or the two regions of which it is in one.
+    /// The device's power region, or two candidate regions if it is not known which of them supplies the device.
     #[serde(default)]
     pub power_region: Option<Known<Regions>>,
     /// The country in which the device is located.
@@ -190,7 +192,7 @@ impl Device {
     #[inline]
     pub(super) fn fact(&self, attribute: Attribute) -> Option<Known<Group>> {
         match attribute {
-            // Add 1, because group 0 means unknown.
+            // Add 1 to the network's number, because 0 stands for an unknown failure domain.
             Attribute::Network => self.network.as_ref().map(|fact| fact.grouped(|asn| [u64::from(*asn) + 1, 0])),
             Attribute::Vendor => self.vendor.as_ref().map(|fact| fact.grouped(|vendor| [*vendor as u64 + 1, 0])),
             Attribute::PowerRegion => self.power_region.as_ref().map(|fact| fact.grouped(|regions| regions.groups())),
@@ -204,7 +206,7 @@ impl Device {
     }
 }
 
-/// Returns the display name of a group that [`Device::fact`] has numbered.
+/// Returns the display name of a failure domain, such as `AS14671`, from the number that [`Device::fact`] gave it.
 pub(super) fn name(attribute: Attribute, group: u64) -> String {
     match attribute {
         Attribute::Network => format!("AS{}", group - 1),

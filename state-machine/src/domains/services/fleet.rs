@@ -28,13 +28,13 @@ pub struct Fleet {
     pub agents: BTreeMap<DeviceId, String>,
     /// The devices on which no service is placed any more.
     pub drained: BTreeSet<DeviceId>,
-    /// The drained devices whose volumes are given up.
+    /// The drained devices that replicas leave even though their volumes stay behind.
     pub abandoned: BTreeSet<DeviceId>,
     /// The same services as in `definitions`, with only the fields that exist up to register rules 5.
     pub services: BTreeMap<String, ServiceSpec>,
     /// Each service's spec, by `TENANT/NAME`.
     pub definitions: BTreeMap<String, ServiceDefinition>,
-    /// The devices of each service, by service name. `moves` holds the devices to which a service is moving.
+    /// The devices on which each service is placed, by service name.
     pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
     /// The devices to which each moving service is moving, by service name.
     pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
@@ -99,8 +99,8 @@ impl Fleet {
         })
     }
 
-    /// The requirements of the level of a service's tier. [`Fleet::requirements`] adds the constraints of a custom
-    /// tier.
+    /// The placement requirements that follow from the diversity level of a service's tier. [`Fleet::requirements`]
+    /// adds the constraints of a custom tier.
     pub fn rule(&self, service: &ServiceSpec) -> Result<Rule, String> {
         Ok(self.tier(service)?.rule(service.compliance_requirements.clone()))
     }
@@ -126,8 +126,8 @@ impl Fleet {
         Ok(requirements)
     }
 
-    /// Gives each device the facts of the declared networks that hold its address, as the clouds will. Returns the devices whose
-    /// surveys do not have those facts yet.
+    /// Adds to each device's survey the facts of the `network` objects whose ranges contain its address, as the clouds
+    /// will do later. Returns the devices whose surveys did not have those facts yet.
     pub fn survey_networks(&mut self, networks: &BTreeMap<String, NetworkSpec>) -> Result<Vec<DeviceId>, String> {
         let by_range: BTreeMap<Range, _> = networks.iter().map(|(name, it)| (it.range, (name, it))).collect();
         let mut changed = Vec::new();
@@ -153,17 +153,17 @@ impl Fleet {
         self.capacities.get(device).copied().unwrap_or_default()
     }
 
-    /// The known devices among these names.
+    /// Looks up devices by name, and skips unknown names.
     pub fn named<'a>(&self, devices: impl IntoIterator<Item = &'a DeviceId>) -> Vec<&Device> {
         devices.into_iter().filter_map(|device| self.devices.get(device)).collect()
     }
 
-    /// Evaluates a placement on these devices against the rule.
+    /// Evaluates a placement on these devices against a service's placement requirements (`rule`).
     pub fn judge(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> Judgement {
         rule.judge(&self.named(devices))
     }
 
-    /// Whether a placement on these devices meets the rule.
+    /// Whether a placement on these devices meets a service's placement requirements (`rule`).
     pub fn keeps(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> bool {
         rule.missing(&Constraints::default(), &self.named(devices)).is_empty()
     }
@@ -173,7 +173,8 @@ impl Fleet {
         self.sources(&device.id).map(|sources| sources.reasons(device)).unwrap_or_default()
     }
 
-    /// Whether the device's hardware is attested under a test root, which proves nothing about real hardware.
+    /// Whether the device's hardware attestation chains to a root certificate for tests, which proves nothing about
+    /// real hardware.
     pub fn has_test_root(&self, device: &DeviceId) -> bool {
         self.surveys.get(device).and_then(|survey| survey.hardware.as_ref()).is_some_and(|hardware| hardware.test)
     }

@@ -50,40 +50,42 @@ impl fmt::Display for Attribute {
     }
 }
 
-/// The failure domains of one attribute that a device may be in: unknown, one, or either of two. 0 means no domain.
+/// A device's failure domain of one kind, such as its network, as a number. A second number is set if the device may be
+/// in either of two domains. 0 means no domain, so two zeros mean unknown.
 pub(super) type Group = [u64; 2];
 
-/// A device's groups by attribute, in the order of [`Attribute::ALL`].
+/// A device's failure domain of each kind (network, vendor and so on), in the order of [`Attribute::ALL`].
 pub(super) type Groups = [Group; 5];
 
 pub(super) const UNKNOWN: Group = [0; 2];
 
-/// Groups are counted exactly for up to this many devices that may be in either of two regions. Real placements have
-/// fewer.
+/// The number of failure domains that a placement spans is computed exactly for up to this many devices whose power
+/// region is one of two candidates. Real placements have fewer such devices.
 const MOST_OPEN: usize = 12;
 
-/// Whether two devices may share a known group.
+/// Whether two devices may be in the same known failure domain.
 pub(super) fn meet(a: Group, b: Group) -> bool {
     a.iter().any(|group| *group != 0 && b.contains(group))
 }
 
-/// Returns the group whose failure takes down the most devices, and their number. If no group is known, returns group 0
-/// and counts all devices, because they may all fail together.
+/// Returns the failure domain whose loss takes down the most devices, and the number of those devices. If no device's
+/// domain is known, returns domain 0 and counts all devices, because they may all fail together.
 pub(super) fn largest(devices: &[Group]) -> (u64, usize) {
     let unknown = devices.iter().filter(|groups| **groups == UNKNOWN).count();
     let size = |group: u64| devices.iter().filter(|groups| groups.contains(&group)).count() + unknown;
     let known = devices.iter().flatten().filter(|group| **group != 0);
     let sizes = known.map(|group| (*group, size(*group)));
-    // Break ties by the lowest group, so that the result does not depend on the order of devices.
+    // Among equally large failure domains choose the lowest-numbered, so that the order of devices does not matter.
     sizes.max_by_key(|(group, size)| (*size, std::cmp::Reverse(*group))).unwrap_or((0, unknown))
 }
 
-/// Returns the number of distinct groups that these devices span in the worst case.
+/// Returns the number of distinct failure domains that these devices span in the worst case.
 pub(super) fn different(devices: &[Group]) -> usize {
     if devices.is_empty() { 0 } else { fewest(devices, &mut Vec::with_capacity(devices.len())).max(1) }
 }
 
-/// Returns the smallest number of groups that cover all devices, including the groups already in `taken`.
+/// Returns the smallest number of failure domains that can contain all these devices, counting the domains already
+/// chosen in `taken`.
 fn fewest(devices: &[Group], taken: &mut Vec<u64>) -> usize {
     let is_open = |groups: &&Group| **groups != UNKNOWN && !groups.iter().any(|group| taken.contains(group));
     let Some(next) = devices.iter().filter(is_open).min_by_key(|groups| groups[1] != 0).copied() else {

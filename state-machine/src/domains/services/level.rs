@@ -17,11 +17,12 @@ pub enum Level {
     None,
     /// Two locations: two countries, or two power regions of one country.
     Basic,
-    /// Two networks with at most two devices each, and two locations.
+    /// The devices span at least two networks, with at most two devices in each, and two countries or power regions.
     Enhanced,
     /// No two devices share a network or a power region, and their trusted hardware is from two vendors.
     Gold,
-    /// Gold, and a quorum remains after the loss of any one group.
+    /// The Gold level's requirements, and a majority of the devices survives the loss of any one network, hardware
+    /// vendor, power region or country.
     GoldStrict,
 }
 
@@ -29,7 +30,8 @@ impl Level {
     /// Every level, the weakest first.
     pub const ALL: [Self; 5] = [Self::None, Self::Basic, Self::Enhanced, Self::Gold, Self::GoldStrict];
 
-    /// The evidence that this level requires for facts, unless a tier overrides it.
+    /// Whether this diversity level needs verified facts about devices or accepts declared ones, unless a tier
+    /// overrides it.
     pub fn evidence(self) -> Evidence {
         if self >= Self::Gold { Evidence::Verified } else { Evidence::Declared }
     }
@@ -44,23 +46,23 @@ impl Level {
     }
 }
 
-/// One requirement of a rule. The least important come first.
+/// One kind of requirement on a placement. The variants are ordered from least to most important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Demand {
-    /// Every required fact is verified, not just declared.
+    /// Every fact about a device that the placement's requirements depend on must be verified, not just declared.
     Evidence,
-    /// The lowest confidence among the required facts, in permille.
+    /// The minimum confidence, in permille, in each fact about a device that the placement's requirements depend on.
     Confidence,
-    /// How many devices remain when the largest group is lost.
+    /// The minimum number of devices that must remain after the loss of the largest failure domain of this kind.
     Remaining(Attribute),
-    /// The maximum number of devices in one group.
+    /// The maximum number of a placement's devices in one failure domain of this kind, such as one network.
     Together(Attribute),
-    /// The number of distinct groups.
+    /// The minimum number of distinct failure domains of this kind, such as networks, that a placement must span.
     Different(Attribute),
-    /// The number of locations: countries, or power regions of one country.
+    /// The minimum number of locations that a placement must span: countries, or power regions of one country.
     Places,
-    /// The number of distinct machines.
+    /// The minimum number of distinct machines in a placement.
     Replicas,
     /// Every device declares the compliance labels that the service requires.
     Compliance,
@@ -72,9 +74,10 @@ pub enum Demand {
 pub struct Miss {
     /// The requirement that is not met.
     pub demand: Demand,
-    /// The placement's actual figure, in the same unit as `needs`.
+    /// What the placement achieves for the unmet requirement, such as its number of networks, in the same unit as
+    /// `needs`.
     pub has: u32,
-    /// The required minimum; for [`Demand::Together`], the allowed maximum.
+    /// The bound of the unmet requirement: a minimum, or for [`Demand::Together`] a maximum.
     pub needs: u32,
 }
 
@@ -106,18 +109,18 @@ pub struct Rule {
     pub level: Level,
     /// The number of devices on which the service runs.
     pub replicas: u8,
-    /// The minimum evidence for the facts about the devices.
+    /// Whether the facts about the devices must be verified, or may be only declared.
     pub evidence: Evidence,
     /// The compliance labels that every device must declare.
     pub compliance: BTreeSet<Label>,
 }
 
-/// A requirement with its bound.
+/// A requirement on a placement with its numeric bound, such as a minimum of 3 distinct networks.
 pub(super) type Asked = (Demand, u32);
 
 impl Rule {
-    /// Lists the requirements of this rule and of a tier's constraints, except those on clouds, in the order of
-    /// [`Demand`].
+    /// Lists the placement requirements of this rule and of a custom tier's constraints, in the order of [`Demand`].
+    /// Constraints on the spread over clouds are left out.
     pub(super) fn asked(&self, constraints: &Constraints) -> Vec<Asked> {
         use Attribute::{Network, PowerRegion, Vendor};
         use Demand::{Compliance, Confidence, Different, Places, Remaining, Replicas, Together};
@@ -171,7 +174,8 @@ impl Rule {
         let groups: Vec<Groups> = devices.iter().map(|device| limits.groups(device)).collect();
         let of = |attribute: Attribute| -> Vec<Group> { groups.iter().map(|all| all[attribute as usize]).collect() };
         let reaches = |level: &Level| {
-            // A rule that accepts declared facts accepts them for every level.
+            // If the service accepts declared facts about devices, accept them also when testing which diversity level
+            // its placement reaches, even for a level that normally needs verified facts.
             let evidence = self.evidence.min(level.evidence());
             let replicas = u8::try_from(devices.len()).unwrap_or(u8::MAX);
             let rule = Self { level: *level, replicas, evidence, compliance: BTreeSet::new() };
@@ -228,16 +232,18 @@ fn machines(devices: &[&Device]) -> usize {
     devices.iter().enumerate().filter(is_first).count()
 }
 
-/// A rule converted to numeric bounds, so that many devices can be checked against it quickly.
+/// A service's placement requirements as numeric bounds, so that many devices can be checked against them quickly.
 #[derive(Debug, Clone)]
 pub(super) struct Limits<'a> {
     pub replicas: usize,
-    /// For each attribute, the maximum number of devices in one group. `different` is the minimum number of groups.
+    /// For each kind of failure domain, the maximum number of devices in one domain. `different` is the minimum number
+    /// of distinct domains.
     pub together: [usize; 4],
     pub different: [usize; 4],
-    /// The minimum number of locations (countries or power regions).
+    /// The minimum number of locations (countries or power regions) that a placement must span.
     pub places: usize,
-    /// The minimum number of clouds. `per_cloud` is the maximum number of devices in one cloud.
+    /// The minimum number of clouds that a placement must span. `per_cloud` is the maximum number of devices in one
+    /// cloud.
     pub clouds: usize,
     pub per_cloud: usize,
     needed: [bool; 4],
@@ -251,7 +257,8 @@ impl<'a> Limits<'a> {
         Self::new(rule, constraints, &rule.asked(constraints))
     }
 
-    /// Builds limits from the constraints on clouds and from `asked`, which may be a subset of the rule's requirements.
+    /// Builds the numeric bounds of a placement from a tier's constraints on clouds and from the requirements in
+    /// `asked`, which may be a subset of those of `rule`.
     pub fn new(rule: &'a Rule, constraints: &Constraints, asked: &[Asked]) -> Self {
         let replicas = asked.iter().find(|(demand, _)| *demand == Demand::Replicas).map_or(0, |asked| asked.1 as usize);
         let mut limits = Self {
@@ -285,7 +292,8 @@ impl<'a> Limits<'a> {
                 Demand::Replicas => {}
             }
         }
-        // Use the whole rule here: an attribute must still be known even if its requirement was left out of `asked`.
+        // Take the facts that a device must have, such as its network, from all of the rule's requirements: a fact must
+        // be known even if its requirement was left out of the subset `asked`.
         for (demand, _) in rule.asked(constraints) {
             if let Demand::Remaining(of) | Demand::Together(of) | Demand::Different(of) = demand {
                 limits.needed[of as usize] = true;
@@ -294,7 +302,7 @@ impl<'a> Limits<'a> {
         limits
     }
 
-    /// Whether the rule asks about this attribute.
+    /// Whether any of the placement's requirements concerns this kind of failure domain.
     pub fn needs(&self, attribute: Attribute) -> bool {
         self.needed.get(attribute as usize).is_some_and(|needed| *needed)
     }
@@ -308,7 +316,8 @@ impl<'a> Limits<'a> {
             || self.needed().all(|of| device.fact(of).is_none_or(|fact| fact.evidence == Evidence::Verified))
     }
 
-    /// Whether a device may be in a placement at all.
+    /// Whether a device is eligible for the placement: its facts are verified and confident enough, and it declares the
+    /// required compliance labels.
     pub fn admits(&self, device: &Device) -> bool {
         self.needed().all(|of| device.fact(of).map_or(0, |fact| fact.confidence) >= self.confidence)
             && self.is_proven(device)
@@ -319,9 +328,9 @@ impl<'a> Limits<'a> {
         Attribute::ALL.map(|attribute| self.group(device, attribute))
     }
 
-    /// Returns a device's group for one attribute. A fact that the rule requires is used as it is, because low
-    /// confidence or missing evidence is reported separately. Any other fact counts only if it has the required
-    /// confidence and evidence.
+    /// Returns a device's failure domain of one kind, such as its network. If a placement requirement concerns that
+    /// kind, the device's fact is used as it is, because low confidence or missing verification is reported separately.
+    /// Otherwise the domain counts as unknown unless the fact has the required confidence and verification.
     #[inline]
     pub fn group(&self, device: &Device, attribute: Attribute) -> Group {
         let needed = self.needs(attribute);
@@ -334,21 +343,23 @@ impl<'a> Limits<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Judgement {
-    /// The highest level that the placement reaches.
+    /// The highest diversity level that the placement reaches.
     pub level: Level,
     /// The requirements that the placement does not meet. Empty if it meets its rule.
     pub missing: Vec<Miss>,
-    /// The weakest evidence among the facts that the rule requires, if it requires any.
+    /// Whether the facts about devices that the placement's requirements depend on are all verified, or some only
+    /// declared. `None` if the requirements depend on no facts.
     pub rests_on: Option<Evidence>,
-    /// The placement's diversity in each attribute.
+    /// The placement's diversity scores for networks, hardware vendors, power regions and countries.
     pub score: Score,
-    /// For each attribute, the devices that remain when its largest group fails.
+    /// For each kind of failure domain, how many devices remain when the domain with the most devices fails.
     pub losses: Vec<Loss>,
     /// The severity of the worst unmet requirement, or `None` if all are met.
     pub severity: Option<Severity>,
 }
 
-/// Diversity scores: the number of distinct groups divided by the number of devices, in permille.
+/// A placement's diversity scores: the number of distinct failure domains divided by the number of devices, in
+/// permille.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Score {
@@ -360,7 +371,7 @@ pub struct Score {
     pub power_region: u32,
     /// Distinct countries per device, in permille.
     pub country: u32,
-    /// The weighted sum: networks and vendors 0.3 each, power regions 0.25, countries 0.15.
+    /// The overall diversity score, a weighted sum: networks and vendors 0.3 each, power regions 0.25, countries 0.15.
     pub total: u32,
 }
 
@@ -378,20 +389,22 @@ impl Score {
     }
 }
 
-/// The weighted sum of distinct groups. It ranks placements of equal size as the score does, but without rounding.
+/// The weighted sum of a placement's numbers of distinct networks, vendors, power regions and countries. It ranks
+/// placements of equal size as the diversity score does, but without rounding.
 pub(super) fn points(different: impl Fn(Attribute) -> usize) -> u32 {
     Attribute::JUDGED.iter().map(|attribute| attribute.weight() * different(*attribute) as u32).sum()
 }
 
-/// The effect of losing the largest group of one attribute.
+/// The effect on a placement of losing its largest failure domain of one kind, such as the network with the most
+/// devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Loss {
     /// The kind of failure domain that is lost.
     pub attribute: Attribute,
-    /// The group with the most devices: `AS14671`, `amd`, `NPCC`, `US`. Absent if it is unknown for every device.
+    /// The failure domain with the most devices: `AS14671`, `amd`, `NPCC`, `US`. Absent if no device's domain is known.
     pub group: Option<String>,
-    /// How many devices remain in the worst case.
+    /// How many of the placement's devices remain, in the worst case, after its largest failure domain is lost.
     pub remaining: usize,
 }
 

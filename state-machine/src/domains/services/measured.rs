@@ -21,16 +21,18 @@ use std::ops::Range;
 
 pub use crate::base::time::DAY_MS;
 
-/// Uptime is counted in slots: a service is up in one if any replica answered in it.
+/// The length of an uptime slot, in milliseconds. A service counts as up in a slot if any replica answered a probe in
+/// it.
 pub const SLOT_MS: u64 = 5_000;
 pub const MINUTE_MS: u64 = 60_000;
-/// How many minutes late a count may arrive. A device keeps its counts this long for an unreachable cloud.
+/// How many minutes late a device's probe counts may arrive. A device keeps them this long for an unreachable cloud.
 pub const MAX_LATE_MINUTES: u64 = 360;
-/// The maximum number of minutes in one report.
+/// The maximum number of per-minute probe results in one report from a device.
 pub const MAX_MINUTES: usize = 128;
 /// The maximum number of probes of one replica in a minute.
 const MAX_PROBES: u64 = 600;
-/// The maximum number of counters for one minute of a service. Each boot of each device's agent has its own counter.
+/// The maximum number of probe counters stored for one minute of a service. Each run of each device's agent has its
+/// own.
 const MAX_COUNTERS: usize = 4 * MAX_DEVICES;
 const KEPT_MINUTES: u64 = 400;
 const KEPT_DAYS: u64 = 100;
@@ -50,15 +52,16 @@ pub enum Command {
     Score { service: String, at: WallMillis, score: u32 },
     /// Deletes the measurements of a service that was deleted or no longer runs containers.
     Forget { service: String },
-    /// The status of a device's replicas has changed.
+    /// Records a device's report of the changed status of its replicas.
     Status { device: DeviceId, report: StatusReport },
     /// Records the requests that one source of a service served in one minute, counted from the Unix epoch.
     Report { service: String, source: HolderId, minute: u32, requests: Requests },
-    /// A status whose signature by this key the node has verified.
+    /// Records a device's report of its replicas' status. The receiving node has verified the report's signature by
+    /// `key`.
     SignedStatus { device: DeviceId, report: StatusReport, key: PublicKey },
 }
 
-/// This domain emits no facts. Controllers read the counts and raise alerts.
+/// Service measurements emit no facts. Controllers read the stored measurements and raise alerts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 
@@ -68,7 +71,7 @@ impl Fact {
     }
 }
 
-/// The results of a number of probes.
+/// The summed results of health probes: how many were sent, how many succeeded, and their latencies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Counts {
@@ -86,7 +89,7 @@ pub struct Minute {
     pub service: String,
     /// Minutes since the Unix epoch, by the device's clock.
     pub minute: u64,
-    /// One bit for each uptime slot in which the replica answered.
+    /// One bit for each 5-second slot of the minute in which the replica answered a probe.
     pub up: u16,
     pub counts: Counts,
 }
@@ -103,7 +106,7 @@ pub struct Sum {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Course {
     pub service: String,
-    /// The slot in which the service first answered. Its SLA does not cover the time before.
+    /// The 5-second uptime slot in which the service first answered a probe. Its SLA does not cover the time before.
     pub since: Option<u64>,
     /// Each change of the service's diversity score, oldest first.
     pub scores: Vec<(WallMillis, u32)>,
@@ -156,7 +159,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
         Command::SignedStatus { device, report, key } => report.store(records, device, Some(key))?,
         Command::Report { service, source, minute, requests } => {
             reported::store(records, service, source, *minute, requests)?;
-            // Store a `Course` even if it is empty: the controller finds a deleted service's rows through it.
+            // Store the service's history record (`Course`) even if it is empty: the controller lists these records to
+            // find the measurements of deleted services.
             let course = Course::of(records, service)?;
             COURSES.put(records, service.as_bytes(), &course);
         }
@@ -224,7 +228,8 @@ impl Counts {
         more.latency_ms.iter().for_each(|(took, count)| *self.latency_ms.entry(*took).or_default() += count);
     }
 
-    /// Returns the increase since `before`, or `None` if these counts cannot be a later state of `before`.
+    /// Returns the probe counts that were added since the earlier reading `before`, or `None` if these counts cannot
+    /// have grown from that reading.
     fn beyond(&self, before: &Self) -> Option<Self> {
         let (good, total) = (self.good.checked_sub(before.good)?, self.total.checked_sub(before.total)?);
         let mut latency_ms = self.latency_ms.clone();
@@ -237,7 +242,7 @@ impl Counts {
 }
 
 impl Minute {
-    /// Marks the replica as up in the slot that contains `at`, which must lie in this minute.
+    /// Marks the replica as up in the 5-second slot that contains `at`, which must lie in this minute.
     pub fn answered(&mut self, at: WallMillis) {
         self.up |= 1 << (at.0 % MINUTE_MS / SLOT_MS);
     }
@@ -260,12 +265,14 @@ impl Course {
         Ok(COURSES.starting(records, &[], after.map(str::as_bytes), limit)?.into_iter().map(|(_, it)| it).collect())
     }
 
-    /// Sums the minute that contains `end`, up to `end`, and the `minutes` minutes before it.
+    /// Sums the service's probe results and uptime over the minute that contains `end`, up to `end`, and the `minutes`
+    /// minutes before it.
     pub fn minutes(&self, records: &dyn Records, minutes: u64, end: WallMillis) -> Result<Sum, Broken> {
         self.slots(records, (end.0 / MINUTE_MS).saturating_sub(minutes) * MINUTE_SLOTS..end.0 / SLOT_MS)
     }
 
-    /// Sums from the start of the day that contains `begin` up to `end`, which must be a midnight or a recent time.
+    /// Sums the service's probe results and uptime from the start of the day that contains `begin` up to `end`, which
+    /// must be a midnight or a recent time.
     pub fn days(&self, records: &dyn Records, begin: WallMillis, end: WallMillis) -> Result<Sum, Broken> {
         let slots = self.promised(begin.0 / DAY_MS * DAY_SLOTS..end.0 / SLOT_MS);
         let mut sum = Sum { slots: slots.end - slots.start, ..Sum::default() };
@@ -275,7 +282,7 @@ impl Course {
                 sum.up += row.up;
             }
         }
-        // The last day's row also includes uptime reported after `end`, so subtract that.
+        // The stored total of the last day also includes uptime after the window's `end`, so subtract that uptime.
         let since = slots.end..slots.end.next_multiple_of(DAY_SLOTS).min(slots.end + 10 * MINUTE_SLOTS);
         sum.up = sum.up.saturating_sub(self.slots(records, since)?.up).min(sum.slots);
         Ok(sum)

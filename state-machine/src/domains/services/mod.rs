@@ -38,7 +38,7 @@ mod survey;
 mod tier;
 mod volumes;
 
-/// The kinds of objects that this domain brings.
+/// The names of the object kinds that describe services, devices and their placement.
 pub mod kind {
     /// A device's signed hardware report: `AttestationSpec`.
     pub const ATTESTATION: &str = "attestation";
@@ -50,7 +50,7 @@ pub mod kind {
     pub const ENROLMENT: &str = "enrolment";
     /// The cluster's own table of power regions: `GridSpec`.
     pub const GRID: &str = "grid";
-    /// A further root of trust for attestations: `HardwareRootSpec`.
+    /// A root of trust for hardware attestations, in addition to the built-in ones: `HardwareRootSpec`.
     pub const HARDWARE_ROOT: &str = "hardware-root";
     /// The devices to which a service is moving: `MoveSpec`.
     pub const MOVE: &str = "move";

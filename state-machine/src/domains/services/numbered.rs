@@ -6,11 +6,12 @@ use super::level::Limits;
 use super::sieve::Candidate;
 use std::collections::BTreeMap;
 
-/// A candidate whose groups and machine are numbered from 1. 0 stands for none.
+/// A candidate device in the placement search. Its machine and its groups (network, vendor, power region and country)
+/// are numbered from 1; 0 means unknown or absent.
 pub(super) struct Item {
     pub groups: [[u32; 2]; 4],
     pub price: Price,
-    /// Numbered from 0.
+    /// The number of the device's cloud, from 0.
     pub cloud: usize,
     machine: usize,
 }
@@ -33,24 +34,26 @@ pub(super) fn numbered(candidates: &[Candidate<'_>]) -> Vec<Item> {
     candidates.iter().map(number).collect()
 }
 
-/// Counts, for each group, the items that may be in it.
+/// Counts candidate devices by failure domain, such as a network. A device that may be in two counts in both.
 pub(super) struct Tally {
-    /// The count for each attribute and group number. Index 0 counts the items whose group is unknown.
+    /// The number of devices in each group (such as one network) of each attribute. Index 0 counts the devices whose
+    /// group is unknown.
     sizes: [Vec<usize>; 4],
     machines: Vec<usize>,
     clouds: Vec<usize>,
-    /// Reused by [`Tally::cloud_outlook`]: each cloud's size, and how many more items it offers.
+    /// A buffer for [`Tally::cloud_outlook`]: for each cloud, its numbers of picked devices and of remaining
+    /// candidates.
     offers: Vec<(usize, usize)>,
-    /// For each attribute, whether any item may be in either of two groups.
+    /// For each attribute, whether any device may be in either of two groups, as on the border of two power regions.
     has_choices: [bool; 4],
-    /// Scratch counts of [`Tally::outlook`] for each group. Each is tagged with the number of the call that wrote it,
-    /// so that nothing has to be cleared between calls.
+    /// Scratch counts of the candidate devices in each failure domain, for [`Tally::outlook`]. Each is tagged with the
+    /// number of the call that wrote it, so that nothing has to be cleared between calls.
     seen: [Vec<(u64, usize)>; 4],
     looks: u64,
 }
 
 impl Tally {
-    /// Creates an empty tally that is large enough for the groups of these items.
+    /// Creates an empty tally with a counter for every failure domain, machine and cloud of these candidate devices.
     pub fn empty(items: &[Item]) -> Self {
         let most =
             |attribute: usize| items.iter().flat_map(|item| item.groups[attribute]).max().unwrap_or(0) as usize + 1;
@@ -95,9 +98,9 @@ impl Tally {
         self.clouds[item.cloud]
     }
 
-    /// Computes the best possible spread over clouds, by assigning `left` of these items each to the smallest cloud
-    /// that offers one. Returns the number of new pairs that share a cloud and the number of new clouds, or `None` if
-    /// the clouds lack room.
+    /// Computes the best possible spread over clouds of `left` more devices, by taking each from the cloud with the
+    /// fewest picks that still has a candidate. Returns the number of new pairs of devices that share a cloud and the
+    /// number of newly used clouds, or `None` if the clouds lack room.
     pub fn cloud_outlook<'i>(
         &mut self,
         items: impl Iterator<Item = &'i Item>,
@@ -118,21 +121,21 @@ impl Tally {
         Some((pairs, new))
     }
 
-    /// The number of groups of each attribute.
+    /// The number of distinct networks, vendors, power regions and countries among the candidate devices.
     pub fn groups(&self) -> [usize; 4] {
         [0, 1, 2, 3].map(|attribute| self.sizes[attribute].len() - 1)
     }
 
-    /// Whether any counted item may share one of this item's known groups.
+    /// Whether any counted device may share this device's known value of the attribute, such as its network.
     pub fn has_any(&self, item: &Item, attribute: usize) -> bool {
         item.groups[attribute].iter().any(|group| *group != 0 && self.sizes[attribute][*group as usize] > 0)
     }
 
-    /// Whether the limits allow this item in addition to the counted ones.
+    /// Whether the placement's limits per machine, cloud and failure domain allow this device beside the counted ones.
     pub fn admits(&self, item: &Item, limits: &Limits<'_>) -> bool {
         let has_room = |attribute: usize| {
             let (sizes, most) = (&self.sizes[attribute], limits.together[attribute]);
-            // An item whose group is unknown may be in any group, so it counts towards each.
+            // A device whose group (such as its network) is unknown may be in any group, so it counts towards each.
             let size = |group: u32| sizes[group as usize] + sizes[0];
             most >= limits.replicas
                 || match item.groups[attribute] {
@@ -146,7 +149,8 @@ impl Tally {
             && (0..4).all(has_room)
     }
 
-    /// Returns upper bounds on how many of these items can be added, and on how many new groups they bring.
+    /// Returns upper bounds on how many of these devices fit into the placement, with at most `most` in each group of
+    /// the attribute (such as each network), and on how many new groups they bring.
     pub fn outlook<'i>(
         &mut self,
         items: impl Iterator<Item = &'i Item>,
@@ -160,7 +164,8 @@ impl Tally {
             let seen = &mut self.seen[attribute][group];
             if seen.0 != self.looks {
                 *seen = (self.looks, 0);
-                // If items may be in either of two groups, even an item in an occupied group can raise the count.
+                // If devices may be in either of two power regions, even a device in an occupied region can raise the
+                // number of distinct regions.
                 new += usize::from(group != 0 && (self.has_choices[attribute] || self.sizes[attribute][group] == 0));
             }
             seen.1 += 1;
@@ -169,8 +174,8 @@ impl Tally {
         (room, new)
     }
 
-    /// Measures an item's scarcity: the size of its smallest group, divided by the number that may be picked from that
-    /// group.
+    /// Measures a device's scarcity, so that the search can try scarce devices first: the least number of candidates
+    /// per allowed pick in any of its constrained failure domains.
     pub fn room_for_each(&self, item: &Item, limits: &Limits<'_>) -> usize {
         let matters = |attribute: &usize| {
             limits.together[*attribute] < limits.replicas || limits.different[*attribute] > 1 || limits.places > 1

@@ -26,26 +26,27 @@ pub struct Obstacle {
     pub is_certain: bool,
     /// The smallest set of requirements that cannot be met, and how close a placement can get to each.
     pub in_the_way: Vec<Miss>,
-    /// The best placement that meets all other requirements. Empty if there are no devices.
+    /// The best placement that meets every requirement except those in `in_the_way`. Empty if there are no devices.
     pub nearest: Vec<DeviceId>,
     /// The devices to add so that all requirements are met. Absent if adding devices does not help.
     pub add: Option<Addition>,
 }
 
-/// Devices to add. They must be outside every group listed here, and must not share a group with each other.
+/// The devices to add so that a service can be placed. They must be outside every network, power region and country
+/// listed here, and must not share one with each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Addition {
     /// The number of devices to add.
     pub count: usize,
-    /// The trusted hardware vendors that they need, if any: all acceptable vendors for a single device, or one vendor
-    /// each for several.
+    /// The vendors of trusted hardware that the added devices need, if any: all acceptable vendors for a single device,
+    /// or one vendor each for several.
     pub vendors: Vec<Vendor>,
-    /// The networks to avoid, as autonomous system numbers.
+    /// The networks in which the added devices must not be, as autonomous system numbers.
     pub not_in_networks: Vec<u32>,
-    /// The power regions to avoid.
+    /// The power regions in which the added devices must not be.
     pub not_in_power_regions: Vec<Region>,
-    /// The countries to avoid.
+    /// The countries in which the added devices must not be.
     pub not_in_countries: Vec<Country>,
 }
 
@@ -54,14 +55,14 @@ pub struct Addition {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct NoPlace {
-    /// The reason why no placement meets the rule.
+    /// The reason why no placement meets the service's requirements.
     #[serde(flatten)]
     pub obstacle: Obstacle,
-    /// The constraints on clouds that the nearest placement does not meet.
+    /// The tier's bounds on the spread over clouds that the best achievable placement does not meet.
     pub cloud_misses: Vec<CloudMiss>,
-    /// The clouds in which added devices do not help.
+    /// The clouds in which adding a device would not help to place the service.
     pub not_in_clouds: Vec<CloudId>,
-    /// How many live devices were ruled out, for each reason.
+    /// How many live devices could not take a replica of the service, for each reason.
     pub excluded: BTreeMap<Exclusion, usize>,
 }
 
@@ -123,7 +124,7 @@ impl fmt::Display for Addition {
     }
 }
 
-/// The search budget for each of the trial searches that an explanation needs.
+/// The budget for each of the trial searches that explain why a service cannot be placed.
 const EFFORT: Effort = Effort { to_find: 200_000, to_improve: 200_000 };
 
 pub(super) fn explain<'a>(
@@ -133,7 +134,8 @@ pub(super) fn explain<'a>(
 ) -> NoPlace {
     let (rule, asked) = (problem.rule, problem.rule.asked(&problem.constraints));
     let devices = for_any_rule(devices, problem);
-    // The search spreads over clouds as far as it can anyway, so their constraints are only checked afterwards.
+    // The placement search spreads over clouds as far as it can anyway, so the tier's bounds on clouds are only checked
+    // afterwards.
     let constraints = Constraints { cloud: Spread::default(), ..problem.constraints };
     let select = |asked: &[Option<Asked>], effort: Effort| {
         let asked: Vec<Asked> = asked.iter().flatten().copied().collect();
@@ -151,7 +153,7 @@ pub(super) fn explain<'a>(
         let needs = u32::from(rule.replicas);
         return no_place(vec![Miss { demand: Demand::Replicas, has: 0, needs }], &[]);
     };
-    // Restore each dropped requirement in the strictest form that a placement can still meet.
+    // Restore each placement requirement that had to be dropped, in the strictest form that can still be met.
     let dropped: Vec<usize> = (0..asked.len()).filter(|index| nearest[*index].is_none()).collect();
     for index in dropped {
         for step in 1.. {
@@ -165,10 +167,12 @@ pub(super) fn explain<'a>(
     no_place(rule.missing(&constraints, &nearest), &nearest)
 }
 
-/// Reduces the devices to the candidates that suffice for a search under any subset of the rule's requirements.
+/// Reduces the devices to the candidates that suffice for a placement search under any subset of the service's
+/// requirements.
 fn for_any_rule<'a>(devices: impl IntoIterator<Item = &'a Device> + Clone, problem: &Problem<'_>) -> Vec<&'a Device> {
     let Problem { rule, constraints, price } = *problem;
-    // Grade confidence in steps of 100 permille below the required value, because it is relaxed in those steps.
+    // The required confidence in a device's facts is relaxed in steps of 100 permille, so devices are classed by the
+    // step that their confidence reaches.
     let required = rule.asked(&constraints).into_iter().find(|(demand, _)| *demand == Demand::Confidence);
     let offset = required.map_or(0, |(_, required)| required.next_multiple_of(100) - required);
     let grade = |device: &Device| {
@@ -210,7 +214,8 @@ fn without_fewest(asked: &[Asked], fits: &dyn Fn(&[Option<Asked>]) -> bool) -> O
     best.map(|(_, asked)| asked)
 }
 
-/// Relaxes a requirement by `step` steps. Returns `None` if nothing of it remains.
+/// Relaxes a placement requirement by `step` steps: a count by 1 per step, a confidence by 100 permille. Returns `None`
+/// if nothing of the requirement remains.
 fn loosened((demand, amount): Asked, step: u32, replicas: u8) -> Option<Asked> {
     let amount = match demand {
         Demand::Together(_) => Some(amount + step).filter(|amount| *amount < u32::from(replicas)),
@@ -234,7 +239,7 @@ fn imagined(slot: u8, vendor: Vendor, rule: &Rule) -> Device {
     device.power_region = Some(Known::verified(Region([b'?', slot, 0, 0, 0, 0, 0, 0]).into()));
     device.country = Some(Known::verified(Country([b'?', slot])));
     device.compliance.clone_from(&rule.compliance);
-    // The variants of one slot share a hardware id, so a placement contains at most one of them.
+    // The vendor variants of one hypothetical device share a hardware id, so a placement contains at most one of them.
     device.hardware = Some(Hash([slot; 32]));
     device
 }
@@ -243,7 +248,7 @@ fn is_imagined(device: &Device) -> bool {
     device.country.is_some_and(|country| country.value.0[0] == b'?')
 }
 
-/// The devices to add, and the clouds in which they must not be.
+/// Returns the devices to add so that the service can be placed, and the clouds in which they must not be.
 fn addition(devices: &[&Device], problem: &Problem<'_>) -> Option<(Addition, Vec<CloudId>)> {
     let Problem { rule, constraints, .. } = *problem;
     let limits = Limits::of(rule, &constraints);
@@ -291,8 +296,8 @@ fn addition(devices: &[&Device], problem: &Problem<'_>) -> Option<(Addition, Vec
     })
 }
 
-/// Returns the values of one attribute that the new device must not have. It also sets an allowed value in `sample`, so
-/// that the results for later attributes are valid in combination with this one.
+/// Returns the values of one attribute, such as the country, that an added device must not have. It also gives the
+/// hypothetical device `sample` an allowed value, so that the results for later attributes are valid with this one.
 fn forbidden<T: Copy + Ord>(
     sample: &mut Device,
     values: impl Iterator<Item = T>,

@@ -16,7 +16,8 @@ pub(super) type Devices = BTreeSet<DeviceId>;
 
 const MAX_REMEMBERED_FAILURES: usize = 1_024;
 
-/// The penalties of a move. Each difference outweighs nine of the next smaller one, and a replica that runs has none.
+/// Penalties for choosing a device, which keep a move small; a device that already runs the replica has none. Each gap
+/// between two penalties outweighs the next smaller gap on nine replicas.
 mod penalty {
     pub const NEW_WITHOUT_AGENT: u32 = 30_000;
     pub const AVOIDED: u32 = 2_000;
@@ -29,9 +30,9 @@ mod penalty {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Availability {
-    /// Dead, drained or excluded. Replicas move away from them.
+    /// The devices that are dead, drained or excluded. Replicas move away from them.
     pub unusable: Devices,
-    /// Their agents cannot run containers. They take no new replica that has an image.
+    /// The devices whose agents cannot run containers. They take no new replica of a service that has an image.
     pub without_engine: Devices,
 }
 
@@ -46,7 +47,7 @@ impl Availability {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Observed {
-    /// The devices of the service's placement and move on which it runs.
+    /// The devices on which the service runs, among those of its placement and its move.
     pub running: Devices,
     /// Devices that get no new replica of the service, and that it leaves if others can take over.
     pub avoid: Devices,
@@ -54,7 +55,7 @@ pub struct Observed {
     pub is_overdue: bool,
     /// Whether a person chose the placement, which may then have more devices than the tier requires.
     pub is_by_hand: bool,
-    /// The version that runs has volumes to keep, even if the declared one has none.
+    /// Whether the running version of the service has volumes to keep, even if the declared version has none.
     pub keeps_data: bool,
 }
 
@@ -63,7 +64,8 @@ pub struct Observed {
 #[derive(Debug, Default)]
 pub struct FailedSearches(BTreeMap<SearchKey, Failure>);
 
-/// The tier, the number of replicas, the compliance labels, and whether each device may be chosen.
+/// The cache key of a failed placement search: the tier, the number of replicas, the compliance labels, and whether
+/// each device may be chosen.
 type SearchKey = (String, u8, BTreeSet<Label>, Vec<bool>);
 
 #[derive(Debug)]
@@ -72,7 +74,7 @@ struct Failure {
     explained: Option<NoPlace>,
 }
 
-/// Finds placements in one fleet, and tracks the resources that its services reserve.
+/// Finds placements among the cluster's devices, and tracks the resources that services reserve on them.
 #[derive(Debug)]
 pub struct Planner<'a> {
     pub(super) fleet: &'a Fleet,
@@ -92,9 +94,9 @@ pub(super) struct Task<'t> {
     pub service: &'t ServiceDefinition,
     pub requirements: &'t Requirements,
     pub observed: &'t Observed,
-    /// Devices without an agent count as unusable.
+    /// Whether the service may be placed only on devices that have an agent.
     pub needs_agent: bool,
-    /// Keeping replicas where they are counts before everything else.
+    /// Whether keeping replicas on their current devices outranks diversity, load and cost.
     pub is_minimal: bool,
 }
 
@@ -115,7 +117,7 @@ impl<'a> Planner<'a> {
         Self { failed, ..self }
     }
 
-    /// Returns the searches that found nothing, so that the next planner need not repeat them.
+    /// Returns the searches that found no placement, so that the next planner need not repeat them.
     pub fn into_failed_searches(self) -> FailedSearches {
         self.failed
     }
@@ -132,7 +134,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Replaces a service's placement, for a caller that submits all of its placements in one change.
+    /// Transfers a service's reserved resources to a new placement, for a caller that submits the placements of several
+    /// services in one register change.
     pub fn reassign(&mut self, service: &str, devices: &Devices) {
         let fleet = self.fleet;
         let Some(definition) = fleet.definitions.get(service) else { return };
@@ -147,15 +150,15 @@ impl<'a> Planner<'a> {
         self.usage.get(device).unwrap_or(&Usage::default()).reserved()
     }
 
-    /// Returns the best devices for a service, however many replicas would have to move. Pinned replicas stay if the
-    /// tier allows that. Returns `None` if the service or its tier is not declared.
+    /// Returns the best devices for a service, however many replicas would have to move. Replicas with volumes to keep
+    /// stay if the tier allows that. Returns `None` if the service or its tier is not declared.
     pub fn best(&mut self, name: &str, observed: &Observed) -> Option<Result<Placement, Box<NoPlace>>> {
         let (service, requirements) = self.declared(name)?;
         let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: false };
         Some(self.find(&task).ok_or_else(|| self.explain(&task)))
     }
 
-    /// A device with room that can take the place of one replica, while all others stay.
+    /// Returns a device that can take over the service's replica on `replaced`, while all other replicas stay.
     pub fn spare(&mut self, name: &str, replaced: &DeviceId, observed: &Observed) -> Option<DeviceId> {
         let ((service, requirements), placed) = (self.declared(name)?, self.fleet.placements.get(name)?);
         let mut observed = Observed { running: placed.clone(), ..observed.clone() };
@@ -184,7 +187,7 @@ impl<'a> Planner<'a> {
         is_available && (!task.needs_agent || self.fleet.agents.contains_key(device))
     }
 
-    /// Whether the service must keep this device, whatever its state.
+    /// Whether the service must stay on this device, even if it is dead, because the device holds volumes to keep.
     pub(super) fn is_pinned(&self, task: &Task<'_>, device: &DeviceId) -> bool {
         (task.observed.keeps_data || task.service.keeps_data())
             && self.is_placed(task, device)
@@ -209,8 +212,8 @@ impl<'a> Planner<'a> {
         found.ok()
     }
 
-    /// Explains why [`Planner::find`] found nothing. Two clouds must produce the same text, so it does not depend on
-    /// the load of devices.
+    /// Explains why [`Planner::find`] found no placement. Two clouds must produce the same text, so it does not depend
+    /// on the load of devices.
     pub(super) fn explain(&mut self, task: &Task<'_>) -> Box<NoPlace> {
         let key = self.key(task);
         let mut failure = self.failed.0.remove(&key).unwrap_or(Failure { is_certain: false, explained: None });

@@ -17,7 +17,7 @@ use crate::base::ids::CloudId;
 pub struct Sight<'a> {
     /// The devices that are dead or drained.
     pub unusable: &'a Devices,
-    /// The devices of the service's placement and move on which it runs.
+    /// The devices on which the service runs, among those of its placement and its move.
     pub running: &'a Devices,
     /// Whether the service's move has taken too long.
     pub is_overdue: bool,
@@ -28,7 +28,7 @@ pub struct Sight<'a> {
 /// The next action of the placement controller for one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Changes nothing.
+    /// Leaves the service's placement and move as they are.
     Stay,
     /// Sets the service's placement to these devices.
     Place(Devices),
@@ -41,8 +41,9 @@ pub enum Step {
 }
 
 impl Planner<'_> {
-    /// The next step for a service, or why it needs devices and gets none; never [`Step::Stuck`]. A move replaces as few replicas as
-    /// possible, and keeps those that run. The step reserves nothing: pass its devices to [`Planner::reserve`].
+    /// Returns the next change to a service's placement or move, or why no devices fit; never [`Step::Stuck`]. A move
+    /// replaces as few replicas as possible, and keeps those that run. This reserves no resources: pass the chosen
+    /// devices to [`Planner::reserve`].
     pub fn step(&mut self, name: &str, observed: &Observed) -> Result<Step, Box<NoPlace>> {
         let Some((service, requirements)) = self.declared(name) else { return Ok(Step::Stay) };
         let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: true };
@@ -75,7 +76,7 @@ impl Planner<'_> {
             && attended(target).len() < containers.len()
     }
 
-    /// Whether the service has neither an acceptable placement nor an acceptable move. This runs no search.
+    /// Whether neither the service's placement nor its move has usable devices that meet its tier. This runs no search.
     pub fn lacks_devices(&self, name: &str, observed: &Observed) -> bool {
         let Some((service, requirements)) = self.declared(name) else { return false };
         let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: true };
@@ -85,8 +86,8 @@ impl Planner<'_> {
             && !self.fleet.moves.get(name).is_some_and(|target| self.will_do(&task, target, false))
     }
 
-    /// Returns a placement that moves one replica out of the cloud that holds the service's majority. It runs one
-    /// search for each of that cloud's replicas.
+    /// Returns a placement that moves one replica out of the cloud that holds most of the service's replicas. It runs
+    /// one search for each of that cloud's replicas.
     pub fn spread(&mut self, name: &str, observed: &Observed) -> Option<Devices> {
         let (fleet, unusable) = (self.fleet, &self.availability.unusable);
         let placed = fleet.placements.get(name).filter(|_| !observed.is_by_hand)?;
@@ -99,7 +100,7 @@ impl Planner<'_> {
         })
     }
 
-    /// Computes the next step. Returns `None` if the service needs devices and none fit.
+    /// Computes the next change to a service's placement or move. Returns `None` if it needs devices and none fit.
     fn advance(&mut self, task: &Task<'_>) -> Option<Step> {
         let (fleet, observed) = (self.fleet, task.observed);
         let Some(placed) = fleet.placements.get(task.name) else { return self.devices(task).map(Step::Place) };
@@ -126,7 +127,7 @@ impl Planner<'_> {
         let helps = |devices: &Devices| {
             pinned.is_subset(devices) && (!may_stay || avoided(&(devices & placed)) < avoided(placed))
         };
-        // More replicas are pinned than the service needs, so only the others leave.
+        // More replicas are tied to their devices by volumes than the service needs, so only the other replicas leave.
         if pinned.len() > usize::from(task.requirements.rule.replicas) && self.will_do(task, &pinned, true) {
             return Some(if pinned == *placed { rest } else { Step::Place(pinned) });
         }
@@ -169,14 +170,15 @@ impl Fleet {
         cloud_sizes(&self.named(devices)).into_iter().find(|(_, size)| *size > 1 && 2 * size > devices.len())
     }
 
-    /// Whether one cloud holds the majority of `placed`, and `other` has equally many devices but fewer in its largest
-    /// cloud.
+    /// Whether the placement `other` is better spread than `placed`: one cloud holds the majority of `placed`, and
+    /// `other` has equally many devices but fewer in its largest cloud.
     pub fn spreads(&self, placed: &Devices, other: &Devices) -> bool {
         let largest = || cloud_sizes(&self.named(other)).into_values().max();
         other.len() == placed.len() && self.majority(placed).is_some_and(|(_, size)| largest() < Some(size))
     }
 
-    /// The next step for one service under a given rule. For many services, use one [`Planner`].
+    /// Returns the next change to one service's placement or move, under the requirements in `rule`. For many services,
+    /// use one [`Planner`].
     pub fn next_step(&self, service: &str, rule: &Rule, sight: &Sight<'_>) -> Step {
         let Sight { unusable, running, is_overdue, is_by_hand } = *sight;
         let availability = Availability::new(unusable.clone(), Devices::new());

@@ -19,10 +19,11 @@ string_conversions!(Regions, Self::new, InvalidId);
 pub struct Region(pub(super) [u8; 8]);
 
 impl Region {
-    /// The longest name, in bytes.
+    /// The maximum length of a power region's name, in bytes.
     pub const MAX_BYTES: usize = 8;
 
-    /// Validates 1 to 8 letters, digits and `-`. It converts them to upper case, and resolves aliases such as ERCOT.
+    /// Parses a power region's name: 1 to 8 letters, digits and `-`. Converts it to upper case, and resolves aliases
+    /// such as ERCOT.
     pub fn new(name: impl AsRef<str>) -> Result<Self, InvalidId> {
         let name = name.as_ref();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
@@ -30,7 +31,7 @@ impl Region {
             return Err(InvalidId::new("power region", name, "use 1 to 8 of A-Z, 0-9 and '-'"));
         }
         let upper = name.to_ascii_uppercase();
-        // Map aliases to one name, or a single region would count as two.
+        // Map a power region's aliases to one name, or placement would count that region as two.
         let name = match upper.as_str() {
             "RF" => "RFC",
             "ERCOT" | "TEXAS-RE" => "TRE",
@@ -48,8 +49,8 @@ impl Region {
         std::str::from_utf8(&self.0[..end]).expect("only ASCII is let in")
     }
 
-    /// Returns the synchronous grid that contains this region. A NERC region is part of one; any other region is its
-    /// own.
+    /// Returns the synchronous grid that contains this power region. A North American (NERC) region is part of a larger
+    /// grid; any other region is a grid by itself.
     fn interconnection(self, hangs_on_quebec: bool) -> Self {
         let area = match self.as_str() {
             "NPCC" if hangs_on_quebec => "QUEBEC",
@@ -65,17 +66,17 @@ impl Region {
 format_as_str!(Display for Region, pad);
 format_as_str!(Debug for Region, write_str);
 
-/// One power region, or the two that share a place. As text: `NPCC`, `RFC/SERC`.
+/// The power region of a place, or both regions if the place spans two. As text: `NPCC`, `RFC/SERC`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Regions {
     one: Region,
-    /// The second region, or zeros if there is only one.
+    /// The place's second power region, or zeros if it has only one.
     other: [u8; 8],
 }
 
 impl Regions {
-    /// Parses one region, or two that a slash separates.
+    /// Parses one power region, or two that a slash separates.
     pub fn new(text: impl AsRef<str>) -> Result<Self, InvalidId> {
         match text.as_ref().split_once('/') {
             Some((one, other)) => Ok(Self::either(Region::new(one)?, Region::new(other)?)),
@@ -83,17 +84,17 @@ impl Regions {
         }
     }
 
-    /// The regions of a place that may be in either of the two.
+    /// Describes a place that may be in either of two power regions.
     pub fn either(one: Region, other: Region) -> Self {
         if one == other { one.into() } else { Self { one: one.min(other), other: one.max(other).0 } }
     }
 
-    /// The one or two regions, sorted by name.
+    /// The place's one or two power regions, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = Region> {
         std::iter::once(self.one).chain((self.other != [0; 8]).then_some(Region(self.other)))
     }
 
-    /// The regions as group numbers. The second is 0 if there is only one region.
+    /// The place's power regions as numbers, which placement compares. The second is 0 if there is only one region.
     pub(super) fn groups(self) -> [u64; 2] {
         [u64::from_be_bytes(self.one.0), u64::from_be_bytes(self.other)]
     }
@@ -120,7 +121,7 @@ impl fmt::Display for Regions {
 
 debug_as_display!(Regions);
 
-/// The reason why a country and a state cannot be located.
+/// The reason why the power region of a country and a state cannot be looked up.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownPlace {
     /// The country is not known.
@@ -139,7 +140,7 @@ pub enum UnknownPlace {
 pub struct Place {
     /// The country, resolved to its code.
     pub country: Country,
-    /// The power region. Unknown if the country has more than two and no state was named.
+    /// The place's power region. Unknown if the country has more than two regions and no state was named.
     pub power: Option<Regions>,
     /// The synchronous grid that contains the power region.
     pub interconnection: Option<Regions>,
@@ -174,13 +175,13 @@ impl RegionTable {
         Ok(Place { country, power, interconnection, confidence })
     }
 
-    /// The rules version that the states in this table need.
+    /// The lowest version of the register rules that accepts every state or province in this table of power regions.
     pub(super) fn since(&self) -> u32 {
         self.0.keys().map(|(country, state)| since(Some(country.as_str()), Some(state))).max().unwrap_or(0)
     }
 }
 
-/// The rules version from which the register accepts this state, or 0 if every version does.
+/// The first version of the register rules that accepts this state or province, or 0 if every version does.
 pub(super) fn since(country: Option<&str>, state: Option<&str>) -> u32 {
     let found = country.and_then(|country| state_of(Country::new(country).ok()?, state).ok());
     found.map_or(0, |state| state.since)
@@ -191,7 +192,7 @@ impl TryFrom<BTreeMap<String, Regions>> for RegionTable {
     fn try_from(rows: BTreeMap<String, Regions>) -> Result<Self, UnknownPlace> {
         let mut table = Self::default();
         for (place, regions) in rows {
-            // Some countries have a hyphen in their names.
+            // Some countries have a hyphen in their names, so split `COUNTRY-STATE` only if the whole is no country.
             match place.split_once('-').filter(|_| Country::new(&place).is_err()) {
                 Some((country, state)) => table.set(country, Some(state), regions)?,
                 None => table.set(&place, None, regions)?,
@@ -211,7 +212,7 @@ impl From<RegionTable> for BTreeMap<String, Regions> {
 }
 
 struct State {
-    /// The state's normalized code if the state is known, or else its normalized input. Empty if no state was given.
+    /// The normalized code of a known state or province, or else the normalized name as given. Empty if none was given.
     key: String,
     known: Option<(Regions, u16)>,
     since: u32,
@@ -262,7 +263,8 @@ pub(super) fn spellings(country: Country, folded: &str) -> impl Iterator<Item = 
     spellings.into_iter().flatten()
 }
 
-/// Finds a folded code or name in a list of the form `CODE Name/Other name, CODE Name`.
+/// Returns the code of the state with this normalized code or name, from a list of the form
+/// `CODE Name/Other name, CODE Name`.
 pub(super) fn code_in(states: &'static str, folded: &str) -> Option<&'static str> {
     let mut states = states.split(", ").filter_map(|state| state.split_once(' '));
     let found = states.find(|(code, names)| fold(code) == folded || names.split('/').any(|name| fold(name) == folded));

@@ -15,30 +15,31 @@ use std::fmt;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Spread {
-    /// The minimum number of distinct domains.
+    /// The minimum number of distinct failure domains, such as networks, among a service's devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_distinct: Option<u8>,
-    /// The maximum number of devices in one domain.
+    /// The maximum number of a service's devices in one failure domain, such as one network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_devices: Option<u8>,
 }
 
-/// The constraints that a custom tier adds to its level. Where both set a bound, the stricter one holds.
+/// The placement constraints that a custom tier adds to those of its diversity level. Where both set a bound, the
+/// stricter one holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Constraints {
-    /// The bounds on the spread over networks.
+    /// The bounds on how a service's devices are spread over networks.
     pub network: Spread,
-    /// The bounds on the spread over hardware vendors.
+    /// The bounds on how a service's devices are spread over hardware vendors.
     pub vendor: Spread,
-    /// The bounds on the spread over power regions.
+    /// The bounds on how a service's devices are spread over power regions.
     pub power_region: Spread,
-    /// The bounds on the spread over countries.
+    /// The bounds on how a service's devices are spread over countries.
     pub country: Spread,
-    /// The bounds on the spread over clouds.
+    /// The bounds on how a service's devices are spread over clouds.
     pub cloud: Spread,
-    /// The minimum confidence of every fact that the tier relies on.
+    /// The minimum confidence, in permille, of every fact about a device that the tier relies on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_confidence_permille: Option<u16>,
 }
@@ -74,7 +75,7 @@ impl Constraints {
     }
 }
 
-/// The constraints as a file writes them: `min_clouds = 3, max_per_country = 2`.
+/// The tier's placement constraints as a TOML file writes them: `min_clouds = 3, max_per_country = 2`.
 impl fmt::Display for Constraints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bounds =
@@ -91,14 +92,14 @@ impl fmt::Display for Constraints {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Requirements {
-    /// The level, replicas, evidence and compliance labels.
+    /// The required diversity level, number of replicas, evidence for devices' facts, and compliance labels.
     pub rule: Rule,
-    /// The further bounds of a custom tier. A built-in tier has none.
+    /// The bounds that a custom tier adds on the spread of devices. A built-in tier has none.
     pub constraints: Constraints,
 }
 
 impl Requirements {
-    /// Combines a rule with a custom tier's constraints.
+    /// Combines a service's basic placement requirements with the constraints that its custom tier adds.
     pub fn new(rule: Rule, constraints: Constraints) -> Self {
         Self { rule, constraints }
     }
@@ -117,13 +118,13 @@ impl Requirements {
         misses.iter().map(Miss::to_string).chain(clouds.iter().map(CloudMiss::to_string)).collect()
     }
 
-    /// Whether these devices meet both the rule and the constraints.
+    /// Whether these devices meet all of the service's placement requirements, including those of a custom tier.
     pub fn are_met_by(&self, devices: &[&Device]) -> bool {
         self.unmet(devices).is_empty()
     }
 }
 
-/// A constraint on clouds that a placement does not meet.
+/// A tier's bound on the spread over clouds that a placement does not meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(tag = "demand", rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -150,19 +151,19 @@ impl fmt::Display for CloudMiss {
     }
 }
 
-/// The effect of losing one cloud.
+/// What remains of a service's placement if one cloud is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct CloudLoss {
-    /// The cloud that is lost.
+    /// The cloud that is assumed to be lost.
     pub cloud: CloudId,
-    /// How many devices are in the other clouds.
+    /// How many of the service's devices are outside the lost cloud.
     pub remaining: usize,
 }
 
 impl CloudLoss {
-    /// Returns the loss for each cloud that holds any of these devices, sorted by cloud.
+    /// For each cloud that holds any of these devices, returns how many would remain if it were lost. Sorted by cloud.
     pub fn of(devices: &[&Device]) -> Vec<Self> {
         let loss = |(cloud, size): (&CloudId, usize)| Self { cloud: cloud.clone(), remaining: devices.len() - size };
         cloud_sizes(devices).into_iter().map(loss).collect()

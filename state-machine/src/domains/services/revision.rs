@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// How long a device may begin a restart once its turn has come.
+/// Replicas restart in turns. This is how long after the start of its turn a replica may still begin a restart.
 const RESTART_WINDOW_MS: u64 = 10_000;
 /// The prefix of the `error` of a healthy replica whose certificate is about to expire.
 const CERTIFICATE_EXPIRES: &str = "its TLS certificate expires at ";
@@ -24,13 +24,14 @@ pub struct Revision {
     pub definition: ServiceDefinition,
     /// The version of each secret object, by its name within the tenant.
     pub secrets: BTreeMap<String, u64>,
-    /// The `valueId` of each of these versions, against which a device checks the value. Only assignments have them, and a device
-    /// keeps them only if a quorum names the same ones. Older nodes name none.
+    /// The `valueId` of each secret's version, against which a device checks the secret's value. Only revisions that
+    /// are sent to devices have these ids, and a device keeps them only if a quorum of clouds sends the same ones.
+    /// Older nodes send none.
     pub value_ids: BTreeMap<String, Hash>,
 }
 
-/// The JSON form of a revision. An older device cannot read any of its assignments if one definition has an unknown
-/// field, so the fields of register rules 9 are kept outside the definition.
+/// The JSON form of a service's revision. An older device rejects its whole list of services to run if one definition
+/// has an unknown field, so the fields added in version 9 of the register rules are kept outside the definition.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SplitRevision {
@@ -71,7 +72,7 @@ impl TryFrom<SplitRevision> for Revision {
 pub struct RevisionId(pub u64);
 
 impl Revision {
-    /// Builds a revision without `value_ids`.
+    /// Builds a service's revision without `value_ids`, the ids against which a device checks the secrets' values.
     pub fn new(version: u64, definition: ServiceDefinition, secrets: BTreeMap<String, u64>) -> Self {
         Self { version, definition, secrets, value_ids: BTreeMap::new() }
     }
@@ -129,21 +130,22 @@ impl RestartTurn {
 pub struct Assignment {
     /// The revision that the device should run.
     pub run: Revision,
-    /// The device fetches this revision's image and secrets, but does not start it.
+    /// A revision of the service whose image and secrets the device should fetch in advance, without starting it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepare: Option<Revision>,
-    /// The replica's turn for restarts. Older nodes omit it, and so does every node before the service has a rollout.
+    /// The replica's time slot for restarts, which keeps replicas from restarting together. Older nodes omit it, and so
+    /// does every node before the service has a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<RestartTurn>,
 }
 
 impl Assignment {
-    /// Builds an assignment without a restart turn.
+    /// Builds a device's instructions for one service, without a time slot for restarts.
     pub fn new(run: Revision, prepare: Option<Revision>) -> Self {
         Self { run, prepare, turn: None }
     }
 
-    /// The revision to run and, if there is one, the revision to prepare.
+    /// The service's revision that the device should run and, if there is one, the revision to fetch in advance.
     pub fn revisions_mut(&mut self) -> impl Iterator<Item = &mut Revision> {
         std::iter::once(&mut self.run).chain(&mut self.prepare)
     }
@@ -172,13 +174,14 @@ pub enum Phase {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct ReplicaStatus {
-    /// The revision that `phase` is about. An old container that still serves is reported as itself.
+    /// The revision of the container that `phase` describes. While an old container still serves, this is its revision
+    /// and not the one that will replace it.
     pub revision: Option<RevisionId>,
-    /// The version of the service object in that revision.
+    /// The version of the service object from which the reported container was made.
     pub version: u64,
     /// The state of the replica's container.
     pub phase: Phase,
-    /// Restarts of this revision after a crash or failed probes.
+    /// How often the device has restarted this revision's container after a crash or failed probes.
     pub restarts: u32,
     /// The exit code of the container's latest exit.
     pub exit_code: Option<i64>,
@@ -186,7 +189,7 @@ pub struct ReplicaStatus {
     pub oom_killed: bool,
     /// Why the replica is not healthy, why it was last restarted, or that its certificate is about to expire.
     pub error: Option<String>,
-    /// The result of fetching the next revision; absent while that is under way.
+    /// The result of fetching the image and secrets of the service's next revision; absent while that is under way.
     pub prepared: Option<Prepared>,
 }
 
@@ -209,9 +212,9 @@ impl ReplicaStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Prepared {
-    /// The revision that was fetched.
+    /// The service's revision whose image and secrets the device tried to fetch.
     pub revision: RevisionId,
-    /// The reason why fetching failed, or `None` if it succeeded.
+    /// The reason why fetching the image or the secrets failed, or `None` if it succeeded.
     pub error: Option<String>,
 }
 

@@ -9,30 +9,30 @@ use super::numbered::{Item, Tally, numbered};
 use super::sieve::Candidate;
 use std::cmp::Reverse;
 
-/// The search's budget, in steps. One step examines one device.
+/// The budget of the placement search, in steps. One step examines one device.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
-    /// The budget for finding any valid placement.
+    /// The number of search steps allowed for finding any valid placement.
     pub to_find: u64,
-    /// The budget for improving on the first valid placement.
+    /// The number of search steps allowed for improving on the first valid placement.
     pub to_improve: u64,
 }
 
 pub(super) struct Found {
-    /// The indexes of the chosen candidates, if a valid placement was found.
+    /// The indexes of the chosen devices in the list of candidates, if a valid placement was found.
     pub picked: Option<Vec<usize>>,
-    /// Whether the search was exhaustive. If false, it used up its budget.
+    /// Whether the placement search was exhaustive. If false, it used up its budget.
     pub is_certain: bool,
 }
 
-/// The rank of a placement; greater is better. It compares by low penalty, few pairs of devices in one cloud, high
-/// diversity, and then the rest of the price.
+/// The rank of a placement; greater is better. It prefers, in this order: a low penalty (as for moving replicas), few
+/// pairs of devices in one cloud, high diversity, low load, low cost, and few new devices.
 type Worth = (Reverse<u32>, Reverse<usize>, u32, Reverse<Price>);
 
-/// The totals over the devices picked so far.
+/// The totals that rank a placement, over the devices that the search has picked so far.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sum {
-    /// The number of distinct known groups of each attribute.
+    /// The number of distinct known networks, vendors, power regions and countries among the picked devices.
     different: [usize; 4],
     clouds: usize,
     pairs_in_one_cloud: usize,
@@ -41,13 +41,14 @@ struct Sum {
 
 impl Sum {
     fn worth(&self) -> Worth {
-        // Devices whose groups are all unknown still span one group.
+        // If an attribute, such as the network, is unknown for every device, the diversity score still counts one
+        // value.
         let diversity = points(|attribute| self.different[attribute as usize].max(1));
         (Reverse(self.price.penalty), Reverse(self.pairs_in_one_cloud), diversity, Reverse(self.price))
     }
 }
 
-/// Finds the best placement. `candidates` must be sorted by rank, best first.
+/// Finds the best placement among `candidates`, which must be sorted by price and then by device name.
 pub(super) fn search(candidates: &[Candidate<'_>], limits: &Limits<'_>, effort: Effort) -> Found {
     let items = numbered(candidates);
     let mut order: Vec<usize> = (0..items.len()).collect();
@@ -67,16 +68,16 @@ pub(super) fn search(candidates: &[Candidate<'_>], limits: &Limits<'_>, effort: 
 struct Search<'a> {
     items: &'a [Item],
     limits: &'a Limits<'a>,
-    /// Whether this is the first pass, which stops at any valid placement.
+    /// Whether this is the first pass of the search, which stops at any valid placement.
     is_first: bool,
-    /// The number of groups among all items, by attribute.
+    /// The number of distinct networks, vendors, power regions and countries among all candidate devices.
     groups: [usize; 4],
     picked: Vec<usize>,
-    /// The number of picked items in each group.
+    /// The number of picked devices in each failure domain, machine and cloud.
     used: Tally,
     best: Option<(Worth, Vec<usize>)>,
-    /// Whether this pass found `best`. If so, an equally good placement comes later in rank order and must not replace
-    /// it.
+    /// Whether the current search pass found `best`. If so, an equally good placement comes later in the order of
+    /// candidates, and must not replace it.
     is_own: bool,
     effort: u64,
     is_over: bool,
@@ -93,7 +94,7 @@ impl<'a> Search<'a> {
         Self { items, limits, is_first, groups, picked, used, best: None, is_own, effort, is_over, lists }
     }
 
-    /// Tries every way to complete the picked items from `fitting`, the items that the limits still allow.
+    /// Tries every way to complete the partial placement from `fitting`, the candidate devices that still fit into it.
     fn extend(&mut self, fitting: &[usize], sum: Sum) {
         let left = self.limits.replicas - self.picked.len();
         if left == 0 {
@@ -107,7 +108,7 @@ impl<'a> Search<'a> {
             }
             let cheapest =
                 fitting[at..at + left].iter().fold(sum.price, |price, index| price + self.items[*index].price);
-            // The items are sorted by price, so no later choice can be better either.
+            // The candidate devices are sorted by price, so no later one can beat the best placement either.
             if !self.is_better(Sum { price: cheapest, ..most }.worth()) {
                 return;
             }
@@ -180,8 +181,8 @@ impl<'a> Search<'a> {
         sum
     }
 
-    /// Returns an optimistic bound on the totals, except the price, after adding `left` of the `fitting` items. Returns
-    /// `None` if no valid placement is possible.
+    /// Returns an optimistic bound on a placement's diversity and spread over clouds, after adding `left` of the
+    /// `fitting` devices. Returns `None` if no valid placement is possible.
     fn outlook(&mut self, fitting: &[usize], left: usize, sum: &Sum) -> Option<Sum> {
         let items = fitting.iter().map(|index| &self.items[*index]);
         let (pairs, clouds) = self.used.cloud_outlook(items, left, self.limits.per_cloud)?;
@@ -200,14 +201,14 @@ impl<'a> Search<'a> {
         may_succeed.then_some(most)
     }
 
-    /// Whether `wanted` items can be chosen so that no two share a network or a power region. This is a bipartite
+    /// Whether `wanted` devices can be chosen so that no two share a network or a power region. This is a bipartite
     /// matching between networks and regions.
     fn can_match(&self, fitting: &[usize], wanted: usize) -> bool {
         let of = |index: &usize, attribute: Attribute| self.items[*index].groups[attribute as usize];
         let mut pairs: Vec<(u32, u32)> = Vec::with_capacity(fitting.len());
         for index in fitting {
             let ([network, _], [one, other]) = (of(index, Attribute::Network), of(index, Attribute::PowerRegion));
-            // An unknown value is treated as one more group, number 0.
+            // An unknown network or power region is treated as one more network or region, number 0.
             pairs.push((one, network));
             pairs.extend((other != 0).then_some((other, network)));
         }
@@ -224,8 +225,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Searches for an augmenting path: assigns a network to `region`, and reassigns that network's current region if
-/// needed.
+/// Searches for an augmenting path in the matching of power regions to networks: assigns a network to `region`, and
+/// finds another for that network's current region if needed.
 fn find_network(pairs: &[(u32, u32)], region: u32, tried: &mut [bool], holders: &mut [Option<u32>]) -> bool {
     let start = pairs.partition_point(|pair| pair.0 < region);
     for (_, network) in pairs[start..].iter().take_while(|pair| pair.0 == region) {

@@ -15,10 +15,10 @@ const DEFAULT_FILE_MODE: u32 = 0o444;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileAccess {
-    /// The Unix permission bits.
+    /// The Unix permission bits of the secret files.
     pub mode: u32,
     pub user: Option<u32>,
-    /// The numeric group id, if the service sets one.
+    /// The numeric id of the group that owns the secret files, if the service sets one.
     pub group: Option<u32>,
 }
 
@@ -50,7 +50,7 @@ impl ServiceDefinition {
         }
         self.secrets.keys().try_for_each(|variable| self.check_secret_variable(variable))?;
         self.secret_files.keys().try_for_each(|path| self.check_secret_file(path))?;
-        // The error does not quote the text, which may be a password in the wrong place.
+        // The error does not quote an invalid secret name, which may be a password that was written there by mistake.
         let object = |name: &str| match HolderId::new(name) {
             Ok(_) => Ok(ObjectId::new("secret", format!("{tenant}/{name}"))),
             Err(_) => Err(format!(

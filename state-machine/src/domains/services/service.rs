@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_ARGUMENTS: usize = 64;
-/// The fields that need register rules 9, by their names in JSON.
+/// The fields of a service that need version 9 of the register rules, by their names in JSON.
 pub(super) const LATER_FIELDS: [&str; 8] = [
     "deployers",
     "disposableVolumes",
@@ -43,7 +43,7 @@ pub struct ServiceDefinition {
     /// The container image. Without one, Tercet only places the service, and its operator runs it on those devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// `host`, `none`, `bridge` or a network's name.
+    /// The container's network: `host`, `none`, `bridge` or a network's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// The readiness check, which passes while the replica is ready for requests.
@@ -91,7 +91,7 @@ pub struct ServiceDefinition {
     /// How long a rollout waits for one replica before it reverts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
-    /// `tercet service restart` increments it, which starts a rollout.
+    /// A counter that `tercet service restart` increments, so that a rollout replaces every container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<u64>,
     /// The volumes whose data may be lost. A replica with any other volume stays on its device.
@@ -120,7 +120,7 @@ pub struct ServiceDefinition {
     pub deployers: BTreeSet<String>,
 }
 
-/// The fields that a service had up to register rules 5. [`ServiceDefinition`] has all of them.
+/// The fields that a service had up to version 5 of the register rules. [`ServiceDefinition`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServiceSpec {
@@ -136,7 +136,7 @@ pub struct ServiceSpec {
     /// The container image. Without one, Tercet only places the service, and its operator runs it on those devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// `host`, `none`, `bridge` or a network's name.
+    /// The container's network: `host`, `none`, `bridge` or a network's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// The HTTP health check of a replica.
@@ -154,13 +154,14 @@ fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(String::deserialize(from)?.to_lowercase())
 }
 
-/// Deserializes `role`, and refuses `null` as the register rules did before this field existed.
+/// Deserializes a service's `role`. It refuses `null`, as the register rules from before this field do, so that all
+/// nodes accept the same specs.
 fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     String::deserialize(from).map(Some)
 }
 
 impl ServiceSpec {
-    /// Returns the lease of the service's role, whose name may be written with or without its tenant.
+    /// Returns the id of the service's role, whose name may be written with or without its tenant.
     pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
         let Some(role) = &self.role else { return Ok(None) };
         let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
@@ -169,15 +170,15 @@ impl ServiceSpec {
 }
 
 impl ServiceDefinition {
-    /// The part that programs up to register rules 5 can read.
+    /// The part of the service's spec that programs up to version 5 of the register rules can read.
     pub fn spec(&self) -> ServiceSpec {
         let Self { command, compliance_requirements, env, image, network, probe, role, tier, .. } = self.clone();
         let probe = if let Some(HealthCheck::Http(probe)) = probe { Some(probe) } else { None };
         ServiceSpec { command, compliance_requirements, env, image, network, probe, role, tier }
     }
 
-    /// Whether `next` differs only in the fields that a deployer may change. Those fields cannot give a container
-    /// access to more secrets, ports or data.
+    /// Whether the spec `next` differs from this one only in the fields that an account in `deployers` may change.
+    /// Those fields cannot give a container access to more secrets, ports or data.
     pub fn deployer_may_apply(&self, next: &Self) -> bool {
         let Self { image, command, env, release, restart, .. } = next.clone();
         // The registry's password is sent to the host that the image names, so a deployer must not change that host.
@@ -256,7 +257,8 @@ impl Declared for ServiceDefinition {
     /// A container outside its own network namespace reaches other tenants, so an administrator approves every version of it.
     fn check_delegated(_: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
         let Some(network) = after.and_then(|after| after.network.as_deref()) else { return Ok(()) };
-        // An engine also finds a network, including the host's, by a prefix of its id.
+        // A container engine also finds a network, including the host's, by a prefix of its id, so a hexadecimal name
+        // needs an administrator too.
         let is_id = !network.is_empty() && network.bytes().all(|byte| byte.is_ascii_hexdigit());
         match network.eq_ignore_ascii_case("host") || network.contains(':') || is_id {
             true => Err(format!("create or change a service with network {network:?}")),

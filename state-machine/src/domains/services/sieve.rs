@@ -13,13 +13,13 @@ use super::level::Limits;
 use crate::base::ids::{CloudId, Hash};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of candidates that are collected before the first pruning.
+/// The number of candidate devices that are collected before those that no best placement needs are first pruned.
 const ROOM: usize = 1024;
 
-/// The sampling interval: one device in this many is examined before the others.
+/// One device in this many is examined first, as a sample that sets the price cutoffs for pruning the others.
 const SAMPLE: usize = 101;
 
-/// A device that may be chosen.
+/// A device that may be chosen for a placement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate<'a> {
     pub device: &'a Device,
@@ -27,7 +27,8 @@ pub(super) struct Candidate<'a> {
     pub price: Price,
     /// The number of the device's cloud, from 0.
     pub cloud: usize,
-    /// Only devices of the same grade can substitute for each other. The grade includes the cloud.
+    /// Only devices with the same value here can replace each other in a placement. It encodes the device's cloud, and
+    /// anything that relaxed requirements would treat differently.
     grade: u64,
 }
 
@@ -48,25 +49,26 @@ type Class = (u64, Group, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// More devices will be added, so only the cheap pruning rules run.
+    /// More candidate devices will be added, so only the cheap pruning rules run.
     Passing,
-    /// All devices were added, but the caller may combine the result with other devices.
+    /// All candidate devices were added, but the caller may build a placement from the remaining ones and other
+    /// devices.
     Gathered,
-    /// All devices were added and no others will be placed, so the machines that have several devices are known.
+    /// All candidate devices were added and no others will be placed, so it is known which of them share a machine.
     Last,
 }
 
 pub(super) struct Sieve<'a, 'b> {
     limits: &'b Limits<'b>,
     price: &'b dyn Fn(&Device) -> Option<Price>,
-    /// The clouds, in the order in which they were first seen.
+    /// The clouds of the candidate devices, in the order in which they were first seen.
     clouds: Vec<&'a CloudId>,
-    /// Separates devices that a relaxed rule would treat differently. If `None`, only devices that the rule admits are
-    /// kept.
+    /// Gives different numbers to devices that relaxed placement requirements would treat differently, so that neither
+    /// is pruned for the other. If `None`, only devices that the unrelaxed requirements admit are kept.
     grade: Option<&'b dyn Fn(&Device) -> u32>,
     kept: Vec<Candidate<'a>>,
-    /// For each class of devices, the rank of the best one that was pruned. Worse devices of that class are dropped at
-    /// once.
+    /// For each class of devices (same cloud, vendor, power region and country), the price and name of the cheapest one
+    /// that was pruned. More expensive devices of that class are dropped at once.
     cuts: Cuts<'a>,
     room: usize,
 }
@@ -80,8 +82,8 @@ impl<'a, 'b> Sieve<'a, 'b> {
         Self { grade: Some(grade), ..self }
     }
 
-    /// Adds all devices. A sample goes first and sets the cutoffs, so that most of the others are dropped by one
-    /// comparison, even if the most expensive come first.
+    /// Adds all devices as candidates for a placement. A sample goes first and sets the price cutoffs, so that most of
+    /// the others are dropped by one comparison, even if the most expensive come first.
     pub fn sift(mut self, devices: impl IntoIterator<Item = &'a Device> + Clone) -> Self {
         devices.clone().into_iter().step_by(SAMPLE).for_each(|device| self.push(device));
         let others = devices.into_iter().enumerate().filter(|(index, _)| index % SAMPLE != 0);
@@ -98,7 +100,7 @@ impl<'a, 'b> Sieve<'a, 'b> {
         let grade = (cloud as u64) << 32 | u64::from(self.grade.map_or(0, |grade| grade(device)));
         let group = |attribute| self.limits.group(device, attribute);
         let class = class(group(Attribute::Vendor), group(Attribute::PowerRegion), group(Attribute::Country), grade);
-        // Most devices are dropped here, so their other facts are read only afterwards.
+        // Most devices are dropped by their price here, so their remaining facts are read only after this check.
         if self.cuts.get(&class).is_some_and(|cut| *cut < (price, &device.id))
             || (self.grade.is_none() && !self.limits.admits(device))
         {
@@ -107,24 +109,25 @@ impl<'a, 'b> Sieve<'a, 'b> {
         self.kept.push(Candidate { device, groups: self.limits.groups(device), price, cloud, grade });
         if self.kept.len() >= self.room {
             self.thin(Stage::Passing);
-            // If pruning removed little, raise the threshold so that it does not run again at once.
+            // If pruning removed few candidates, raise the count that triggers it, so that it does not run again at
+            // once.
             self.room = self.room.max(self.kept.len() * 2);
         }
     }
 
-    /// Returns the devices that the best placement may need, even if it also uses devices that the sieve has not seen.
+    /// Returns the devices that the best placement may need, even if it also uses devices that were not added here.
     pub fn gathered(mut self) -> Vec<&'a Device> {
         self.thin(Stage::Gathered);
         self.kept.into_iter().map(|candidate| candidate.device).collect()
     }
 
-    /// Returns the remaining candidates, best first.
+    /// Prunes the candidate devices a last time, and returns the remaining ones, cheapest first.
     pub fn finish(mut self) -> Vec<Candidate<'a>> {
         self.thin(Stage::Last);
         self.kept
     }
 
-    /// Drops every candidate that has enough better substitutes.
+    /// Drops every candidate device that, in any placement, could be replaced by a better one.
     fn thin(&mut self, stage: Stage) {
         self.kept.sort_unstable_by(|a, b| a.rank().cmp(&b.rank()));
         let is_shared = if stage == Stage::Last { shared_machines(&self.kept) } else { BTreeSet::new() };
@@ -151,24 +154,25 @@ impl<'a, 'b> Sieve<'a, 'b> {
         }
     }
 
-    /// Lists the substitution rules to try, starting with those that prune the most.
+    /// Lists the rules by which one device can replace another in a placement, starting with those that prune the most.
     fn ways(&self, stage: Stage) -> Vec<Way> {
         let others = self.limits.replicas.saturating_sub(1);
         let way = |same: u8| {
             let mut way = Way { same, enough: 0 };
-            // Count the substitutes that one other device of the placement can rule out: those that share a group or
-            // its machine.
+            // Count how many of a device's possible substitutes one other device of the placement can rule out, by
+            // sharing a failure domain or a machine with them.
             let spoilt = Attribute::JUDGED.into_iter().filter(|attribute| !way.keeps(*attribute));
             let spoilt = spoilt.map(|attribute| if attribute == Attribute::PowerRegion { 2 } else { 1 }).sum::<usize>();
             way.enough = match spoilt + usize::from(stage != Stage::Last) {
-                // The substitutes are identical to the device, and the limits bound how many of them a placement uses.
+                // The substitutes have the same failure domains as the device that they replace, so the limits per
+                // domain bound how many of them a placement already uses.
                 0 => others.min(self.limits.together.into_iter().min().unwrap_or(1).saturating_sub(1)) + 1,
                 spoilt => others * spoilt + 1,
             };
             way
         };
         let mut ways: Vec<Way> = (0..16).map(way).collect();
-        // Skip a rule that needs more distinct vendors than exist.
+        // Skip a pruning rule that needs substitute devices from more distinct hardware vendors than exist.
         ways.retain(|way| way.keeps(Attribute::Vendor) || way.enough <= Vendor::ALL.len());
         if stage == Stage::Passing {
             ways.retain(|way| way.same | 1 << Attribute::Network as u8 == 0b1111);
@@ -178,12 +182,14 @@ impl<'a, 'b> Sieve<'a, 'b> {
     }
 }
 
-/// Returns a device's class: all its groups except the network, because there are too many networks.
+/// Returns the key under which devices share a price cutoff for pruning: their vendor, power region, country and
+/// `grade`. It omits the network, because there are too many networks.
 fn class(vendor: Group, power: Group, country: Group, grade: u64) -> Class {
     (country[0] << 8 | vendor[0], power, grade)
 }
 
-/// A hash table of each class's cutoff rank. With a million devices, a B-tree takes twice as long.
+/// A hash table of the price above which each class of similar devices is pruned. With a million devices, a B-tree
+/// takes twice as long.
 struct Cuts<'a>(Vec<Vec<(Class, Rank<'a>)>>);
 
 impl<'a> Cuts<'a> {
@@ -212,11 +218,12 @@ impl<'a> Cuts<'a> {
     }
 }
 
-/// A substitution rule: the set of attributes in which a substitute must equal the device that it replaces.
+/// A rule for pruning candidate devices: the attributes, such as the country, in which a substitute must equal the
+/// device that it replaces in a placement.
 struct Way {
-    /// A bit for each of [`Attribute::JUDGED`].
+    /// A bit for each of [`Attribute::JUDGED`], set if a substitute must equal the replaced device in that attribute.
     same: u8,
-    /// A device that has this many better substitutes is never needed.
+    /// The best placement never needs a device that has this many better substitutes.
     enough: usize,
 }
 
@@ -233,8 +240,8 @@ impl Way {
         same
     }
 
-    /// Whether a candidate is independent of the substitutes found so far: it shares neither a machine with them, nor a
-    /// group of any attribute that this rule leaves free.
+    /// Whether a device is independent of the substitute devices found so far: it shares no machine with them, and no
+    /// value of an attribute (such as the network) in which this pruning rule lets substitutes differ.
     fn is_new(&self, candidate: &Candidate<'_>, found: &[Candidate<'_>]) -> bool {
         let machine = candidate.device.hardware;
         let mut free = Attribute::JUDGED.into_iter().filter(|attribute| !self.keeps(*attribute));

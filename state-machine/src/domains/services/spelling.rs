@@ -7,7 +7,8 @@ use super::kind::{DEVICE, GRID, NETWORK};
 use super::region::{RegionTable, code_in, spellings};
 use serde_json::{Map, Value};
 
-/// Words around the name of a subdivision, folded: `Anhui Sheng`, `Region Zealand`, `Osaka-fu`.
+/// Words that may precede or follow the name of a state or province, in normalized form. Examples of such names:
+/// `Anhui Sheng`, `Region Zealand`, `Osaka-fu`.
 const PREFIXES: [&str; 7] =
     ["wilayahpersekutuan", "federalterritoryof", "stateof", "provinceof", "region", "cityof", "uk"];
 const SUFFIXES: [&str; 15] = [
@@ -28,7 +29,7 @@ const SUFFIXES: [&str; 15] = [
     "territory",
 ];
 
-/// Subdivisions that also have a country code of their own, which is their code here.
+/// Subdivisions of a country that also have a country code of their own, such as Guam. They are rewritten to that code.
 const TERRITORIES: [(&str, &str); 2] = [
     (
         "US",
@@ -77,8 +78,8 @@ pub fn state_code(country: &str, state: &str) -> Option<&'static str> {
     })
 }
 
-/// Rewrites `country` and `state`. An unknown value becomes null, which clears the field; omitting the field would keep
-/// the stored value.
+/// Rewrites `country` and `state` to the spellings that the register accepts. The value `unknown` becomes null, which
+/// clears the field; omitting the field would keep the stored value.
 fn normalize_place(fields: &mut Map<String, Value>) {
     for (_, value) in fields.iter_mut().filter(|(name, _)| ["country", "state"].contains(&name.as_str())) {
         if is_unknown(value) {
@@ -91,10 +92,11 @@ fn normalize_place(fields: &mut Map<String, Value>) {
     }
 }
 
-/// Rewrites the key of a row in a grid table, which is a country or `COUNTRY-STATE`.
+/// Rewrites a key of a custom table of power regions, a country or `COUNTRY-STATE`, to the spelling that the register
+/// accepts.
 fn normal_row(place: &str) -> String {
     let parts = place.split_once('-').filter(|_| Country::new(place).is_err());
-    // A row for one district must not silently apply to all of England.
+    // Leave a British district as written: its power region must not silently apply to all of England, for example.
     let is_district = |state: &str| PARTS_OF_GB.iter().any(|(_, parts)| code_in(parts, &fold(state)).is_some());
     match parts.and_then(|(country, state)| Some((respelled(country, state)?, state))) {
         Some(((country, _), written)) if country.as_str() == "GB" && is_district(written) => place.to_owned(),

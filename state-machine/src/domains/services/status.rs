@@ -9,17 +9,17 @@ use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The register rules of the first program that can apply a [`StatusReport`].
+/// The first version of the register rules under which every node can apply a device's [`StatusReport`].
 pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
-/// The maximum number of replicas in one report.
+/// The maximum number of replicas in one status report of a device.
 pub const MAX_REPORTED_REPLICAS: usize = 256;
-/// The maximum length of an error text. A longer one is cut in the middle.
+/// The maximum length of an error text in a device's status report. A longer one is cut in the middle.
 pub const MAX_ERROR_BYTES: usize = 2_048;
-/// The limit for all error texts of one report together.
+/// The maximum total length of the error texts in one status report of a device.
 const MAX_ALL_ERRORS_BYTES: usize = 64 << 10;
 
-/// The latest report of each device. The counters of signed reports have a separate row for each key, so that an
-/// unsigned report with a forged `boot` cannot block signed ones.
+/// The latest status report of each device. The replay counters of signed reports have a separate row for each key, so
+/// that an unsigned report with a forged start count (`boot`) cannot block signed ones.
 const REPORTS: Table<StatusReport> = Table::new(Prefix::ReplicaStatuses);
 
 /// The state of a device's container engine and replicas.
@@ -29,17 +29,18 @@ const REPORTS: Table<StatusReport> = Table::new(Prefix::ReplicaStatuses);
 pub struct DeviceStatus {
     /// Why the device cannot run containers.
     pub engine_error: Option<String>,
-    /// By service, as `TENANT/NAME`. A service stays listed until its container has stopped.
+    /// The status of each replica, by its service's `TENANT/NAME`. A service stays listed until its container has
+    /// stopped.
     pub replicas: BTreeMap<String, ReplicaStatus>,
 }
 
-/// A device's status, with its position among that device's reports.
+/// A device's status, with the counters that order it among that device's reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StatusReport {
-    /// The `boot` of the agent's heartbeats. A heartbeat with a higher one makes this report obsolete.
+    /// The agent's start count, as in its heartbeats. A heartbeat with a higher count makes this report obsolete.
     pub boot: u64,
-    /// Increases with each change of the status.
+    /// A counter that increases with each change of the device's status.
     pub sequence: u64,
     /// The state of the device's engine and replicas.
     pub status: DeviceStatus,
@@ -53,7 +54,7 @@ impl DeviceStatus {
         Self { engine_error, replicas }
     }
 
-    /// Shortens the error texts to their limits.
+    /// Shortens the error texts in a device's status, so that each of them and their total fit the size limits.
     pub fn shorten(&mut self) {
         let of_replicas = self.replicas.values_mut().flat_map(|replica| {
             replica.error.iter_mut().chain(replica.prepared.iter_mut().flat_map(|prepared| &mut prepared.error))
@@ -61,7 +62,7 @@ impl DeviceStatus {
         let errors: Vec<&mut String> = of_replicas.chain(&mut self.engine_error).collect();
         let limit = MAX_ERROR_BYTES.min(MAX_ALL_ERRORS_BYTES / errors.len().max(1));
         for error in errors.into_iter().filter(|error| error.len() > limit) {
-            // An engine's message starts with the operation and ends with the cause.
+            // Cut in the middle, because a container engine's error starts with the operation and ends with the cause.
             let half = limit.saturating_sub("...".len()) / 2;
             let head = (0..=half).rfind(|at| error.is_char_boundary(*at)).unwrap_or(0);
             let tail = (error.len() - half..error.len()).find(|at| error.is_char_boundary(*at)).unwrap_or(error.len());
@@ -71,7 +72,8 @@ impl DeviceStatus {
 }
 
 impl StatusReport {
-    /// Numbers a status, so that a cloud can discard an older one.
+    /// Adds the agent's start count and a sequence number to a device's status, so that a cloud can discard an older
+    /// one.
     pub fn new(boot: u64, sequence: u64, status: DeviceStatus) -> Self {
         Self { boot, sequence, status }
     }
@@ -81,13 +83,14 @@ impl StatusReport {
         REPORTS.get(records, device.as_str().as_bytes())
     }
 
-    /// Whether this report is newer than the stored one.
+    /// Whether this status report is newer than the one that is stored for the device.
     pub fn is_news(&self, records: &dyn Records, device: &DeviceId) -> Result<bool, Broken> {
         Ok(Self::of(records, device)?.is_none_or(|known| (known.boot, known.sequence) < (self.boot, self.sequence)))
     }
 
-    /// The `boot` and `sequence` that the next report must exceed. Reports signed with `key` and unsigned reports
-    /// (`None`) are counted separately. This stops replays (PROTOCOL.md, "Agents' reports").
+    /// The start count and sequence number that a device's next status report must exceed, which stops replays
+    /// (PROTOCOL.md, "Agents' reports"). Reports signed with `key` and unsigned reports (`None`) are counted
+    /// separately.
     pub fn mark(
         records: &dyn Records,
         device: &DeviceId,

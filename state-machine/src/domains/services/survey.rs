@@ -19,18 +19,19 @@ use std::collections::BTreeMap;
 pub const ATTESTATION_LIFE_MS: u64 = 30 * DAY_MS;
 /// The name of the cluster's only custom table of power regions.
 pub const OWN_GRID: &str = "own";
-/// The version of the register's rules that brought these kinds.
+/// The version of the register rules that introduced surveys and the related object kinds, such as attestations.
 pub(super) const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;
 const MAX_FILES: usize = 8;
 
-/// The verified facts about the device of the same name.
+/// The spec of a `survey` object: the verified facts about the device that has the object's name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct SurveySpec {
-    /// The address that was looked up. `found` is ignored once the device has another address.
+    /// The device's address whose network and location were looked up. The results, in `found`, are ignored once the
+    /// device has another address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The facts that the lookup of `address` gave.
+    /// The facts about the device's network and location that the lookup of its `address` gave.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub found: BTreeMap<Field, Finding>,
     /// The device's trusted hardware, if its attestation was verified.
@@ -69,9 +70,9 @@ pub enum Field {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Finding {
-    /// The confidence in the value, in permille.
+    /// The confidence that this fact about the device is true, in permille.
     pub confidence: u16,
-    /// The address database or the declared network that gave the value.
+    /// The IP address database or the `network` object from which this fact about the device comes.
     pub source: String,
     /// The fact as text, such as an AS number or a country.
     pub value: String,
@@ -85,7 +86,7 @@ pub struct Hardware {
     pub expires: WallMillis,
     /// The hash of the chip's identifier. Absent if the chip does not report one.
     pub id: Option<Hash>,
-    /// The verifier's notes on the attestation, in words.
+    /// The verifier's remarks on the hardware attestation, as text for people.
     pub remarks: Vec<String>,
     /// The root of trust that the attestation's certificates lead to.
     pub root: String,
@@ -95,11 +96,12 @@ pub struct Hardware {
     pub vendor: Vendor,
 }
 
-/// The attestation that the trusted hardware of the device of the same name signed, with its certificates.
+/// The spec of an `attestation` object, named after its device: the report that the device's trusted hardware signed,
+/// with its certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AttestationSpec {
-    /// The signed report and its certificates.
+    /// The files of a hardware attestation: the signed report and its certificates.
     pub files: Files,
 }
 
@@ -107,9 +109,9 @@ pub struct AttestationSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HardwareRootSpec {
-    /// The root's certificates.
+    /// The certificates of this root of trust for hardware attestations.
     pub files: Files,
-    /// For AMD: the minimum versions of boot loader, TEE, SNP firmware and microcode.
+    /// For AMD: the minimum versions of boot loader, TEE, SNP firmware and microcode that an attestation must show.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub least_tcb: Option<[u8; 4]>,
     /// Whether this is a test root, which proves nothing about real hardware.
@@ -122,8 +124,8 @@ pub struct HardwareRootSpec {
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Files(pub Vec<Vec<u8>>);
 
-/// An operator's facts about an address range. They override every database, and a narrower range overrides a wider
-/// one.
+/// An operator's facts about an address range. They override every IP address database, and a narrower range overrides
+/// a wider one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetworkSpec {
@@ -136,7 +138,7 @@ pub struct NetworkSpec {
     /// `data-centre`, `edge` or `home`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The range's power region. It needs `country`.
+    /// The power region of the address range. It may be set only together with `country`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub power_region: Option<Regions>,
     /// The company that operates the range.
@@ -147,7 +149,8 @@ pub struct NetworkSpec {
     /// The provider's site at which the range is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// The state or province, which selects the power region. It needs `country`.
+    /// The address range's state or province, which selects its power region. It may be set only together with
+    /// `country`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
 }
@@ -160,24 +163,25 @@ pub struct GridSpec {
     pub regions: RegionTable,
 }
 
-/// Lets an account register the device of the same name, attest it and report for it, without any other permission.
+/// The spec of an `enrolment` object, named after a device. It lets an account register that device, attest it and
+/// report for it, without any other permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EnrolmentSpec {
-    /// The name of the account, which must exist.
+    /// The name of the account that may register the device. The account must exist.
     pub account: String,
 }
 
-/// The challenge that a device's attestation must contain (PROTOCOL.md, "The register"). `before` is the id of the
-/// change that stored the previous attestation. Without it and the two names, an attestation could be replayed, or used
-/// for another device or cluster.
+/// The challenge that a device's attestation must contain (PROTOCOL.md, "The register"). It hashes the cluster's id,
+/// the device's name and `before`, the id of the change that stored the previous attestation. So an attestation cannot
+/// be replayed, or used for another device or cluster.
 pub fn challenge(fed: &FedId, device: &DeviceId, before: Option<Hash>) -> Hash {
     let out = Writer::new(domain::CHALLENGE).raw(&fed.0).lp(device.as_str().as_bytes());
     out.raw(&before.map_or([0; 32], |change| change.0)).hash()
 }
 
 impl NetworkSpec {
-    /// Overrides the findings in `found` with the facts that this network declares.
+    /// Overrides the facts that were looked up for a device's address with those that this `network` object declares.
     pub fn correct(&self, name: &str, found: &mut BTreeMap<Field, Finding>) {
         if self.country.is_some() {
             found.retain(|field, _| !matches!(field, Field::State | Field::PowerRegion | Field::Site));

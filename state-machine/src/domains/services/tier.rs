@@ -68,19 +68,19 @@ pub struct Tier {
     pub replicas: u8,
     /// The diversity that the service's devices must reach.
     pub level: Level,
-    /// The minimum evidence for the facts about a service's devices.
+    /// The weakest evidence, declared or verified, that the tier accepts for the facts about a service's devices.
     pub evidence: Evidence,
-    /// The price multiplier, in thousandths of the base price.
+    /// The price of a service in this tier, in thousandths of the base price.
     pub price_milli: u32,
 }
 
 impl Tier {
-    /// Returns the placement rule for a service of this tier that requires these compliance labels.
+    /// Returns the placement requirements of a service that has this tier and requires these compliance labels.
     pub fn rule(&self, compliance: BTreeSet<Label>) -> Rule {
         Rule { level: self.level, replicas: self.replicas, evidence: self.evidence, compliance }
     }
 
-    /// The tier as it holds for a service, which may ask for more replicas.
+    /// Returns the tier with its number of replicas raised to the service's own, if the service asks for more.
     pub fn of_service(self, service: &ServiceDefinition) -> Self {
         Self { replicas: self.replicas.max(service.replicas.unwrap_or(0)), ..self }
     }
@@ -97,11 +97,11 @@ impl Tier {
     }
 }
 
-/// The fields that a custom tier had up to register rules 5. [`TierDefinition`] has all of them.
+/// The fields that a custom tier had up to version 5 of the register rules. [`TierDefinition`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TierSpec {
-    /// The built-in tier that provides the defaults.
+    /// The built-in tier that provides this custom tier's defaults.
     pub like: Standard,
     /// Overrides the target for the 95th percentile of latency, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -118,7 +118,8 @@ pub struct TierSpec {
     /// Overrides the required diversity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
-    /// The minimum evidence for facts about devices. The default follows from the level.
+    /// The weakest accepted evidence, declared or verified, for facts about devices. The default follows from the
+    /// tier's diversity level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
     /// Overrides the price multiplier, in thousandths of the base price.
@@ -131,7 +132,7 @@ pub struct TierSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TierDefinition {
-    /// The built-in tier that provides the defaults.
+    /// The built-in tier that provides this custom tier's defaults.
     pub like: Standard,
     /// Overrides the target for the 95th percentile of latency, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -148,7 +149,8 @@ pub struct TierDefinition {
     /// Overrides the required diversity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
-    /// The minimum evidence for facts about devices. The default follows from the level.
+    /// The weakest accepted evidence, declared or verified, for facts about devices. The default follows from the
+    /// tier's diversity level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
     /// Overrides the price multiplier, in thousandths of the base price.
@@ -184,13 +186,13 @@ pub struct TierDefinition {
     /// The maximum number of a service's devices in one cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per_cloud: Option<u8>,
-    /// The minimum confidence of every fact that the tier relies on, from 0 to 1,000.
+    /// The minimum confidence, in permille, of every fact about a device that the tier relies on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_confidence_permille: Option<u16>,
 }
 
 impl TierDefinition {
-    /// The part that programs up to register rules 5 can read.
+    /// The part of a custom tier's spec that programs up to version 5 of the register rules can read.
     pub fn spec(&self) -> TierSpec {
         let Self { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli, .. } = *self;
         TierSpec { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli }
@@ -260,7 +262,8 @@ impl TierSpec {
     }
 }
 
-/// Refuses a number of replicas with which a service could not keep its tier.
+/// Refuses a service's own number of replicas if it is below its tier's, above the maximum, or incompatible with a
+/// custom tier's constraints.
 pub(super) fn check_replicas(id: &ObjectId, service: &ServiceDefinition, objects: &dyn Objects) -> Answer {
     let (Some(replicas), name) = (service.replicas, &service.tier) else { return Ok(()) };
     let custom = other_spec::<TierDefinition>(objects, &ObjectId::new(kind::TIER, name))?;

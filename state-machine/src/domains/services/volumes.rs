@@ -18,7 +18,8 @@ impl ServiceDefinition {
         self.keeps_data_of(self)
     }
 
-    /// Whether an earlier version that may still run has a volume that neither version calls disposable.
+    /// Whether an earlier version of the service, which may still run, has a volume that neither it nor this version
+    /// calls disposable.
     pub fn keeps_data_of(&self, earlier: &Self) -> bool {
         let is_kept = |name| [self, earlier].iter().all(|version| !version.disposable_volumes.contains(name));
         earlier.volumes.iter().any(|volume| is_kept(&volume.name))
@@ -26,7 +27,7 @@ impl ServiceDefinition {
 }
 
 impl Fleet {
-    /// The devices of a service's placement that it must not leave.
+    /// The devices of a service's placement that it must not leave, because they hold volumes to keep.
     pub fn pinned(&self, service: &str) -> BTreeSet<DeviceId> {
         let placed = self
             .placements
@@ -42,14 +43,14 @@ impl Fleet {
     }
 }
 
-/// Refuses a placement that drops a pinned replica, whoever wrote it.
+/// Refuses a placement that drops a device with volumes to keep, whether a person or a controller wrote it.
 pub(super) fn check_kept(Edit { id, before, after }: &Edit<'_, PlacementSpec>, objects: &dyn Objects) -> Answer {
     let Some(before) = before.as_ref().filter(|_| objects.rules() >= RELEASES_SINCE && !mutant!(VolumesMove)) else {
         return Ok(());
     };
     let service = ObjectId::new(kind::SERVICE, &id.name);
     let Some(declared) = other_spec::<ServiceDefinition>(objects, &service)? else { return Ok(()) };
-    // The stable version goes on running if a version without the volume fails.
+    // Check the service's last working version too: it goes on using its volumes if a version without them fails.
     let stable = other_spec::<RolloutSpec>(objects, &ObjectId::new(kind::ROLLOUT, &id.name))?.and_then(|it| it.stable);
     let stable = stable.map(|stable| objects.version(&service, stable.version)).transpose()?.flatten();
     let stable = stable.and_then(|spec| serde_json::from_slice(&spec).ok());

@@ -17,9 +17,10 @@ pub struct TenantSpec {
     pub keys: Vec<PublicKey>,
     /// The maximum number of the tenant's events that may wait for FINAL in one cloud.
     pub max_pending: u64,
-    /// The id of the event that tells it.
+    /// The id of the event that carries the tenant's secret, from which the salts of its tags and hashes are derived.
     pub secret: Hash,
-    /// Whether events need no signature, so that any one cloud can take or block an id. It never changes.
+    /// Whether the tenant's events need no signature, so that any one cloud can take or block an event id. This setting
+    /// never changes.
     pub unsigned: bool,
 }
 

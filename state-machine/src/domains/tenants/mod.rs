@@ -18,17 +18,18 @@ use serde::{Deserialize, Serialize};
 
 const TENANTS: Table<Tenant> = Table::new(Prefix::Tenants);
 
-/// How a cloud comes to its vote on a tenant's events.
+/// Whether a cloud votes on a tenant's events automatically, or waits for its operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Confirm {
-    /// Each cloud confirms what it holds and what is signed.
+    /// Each cloud votes for an event as soon as it has stored it, with the tenant's signature if one is required.
     Auto,
-    /// A cloud votes only when its operator says so.
+    /// A cloud votes on an event only when its operator says so.
     Manual,
 }
 
-/// A tenant as every cloud must know it. Secret and id never change; keys can be added.
+/// A tenant's settings, which every cloud needs to vote on its events. The secret and the id never change; keys can be
+/// added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tenant {
@@ -38,16 +39,19 @@ pub struct Tenant {
     pub secret: TenantSecret,
     /// Whether the clouds vote on an event at once, or wait for an operator.
     pub confirm: Confirm,
-    /// Keys whose signature on a content lets clouds vote on it. Empty only if `unsigned`.
+    /// The keys that may sign the tenant's events, which clouds vote on only if signed. Empty only if `unsigned` is
+    /// set.
     pub keys: Vec<PublicKey>,
-    /// Asked for explicitly: without signatures any one cloud can take or block this tenant's ids.
+    /// Whether the tenant's events need no signature. This must be asked for explicitly, because any one cloud can then
+    /// take or block the tenant's event ids.
     pub unsigned: bool,
     /// The most events of this tenant that may wait for FINAL in one cloud.
     pub max_pending: u64,
 }
 
 impl Tenant {
-    /// Whether clouds write its events themselves, and vote on each in its turn: the register's links.
+    /// Whether this is a reserved tenant whose events, such as the register's blocks, only the clouds write. The
+    /// register decides when a cloud votes on each.
     pub(crate) fn is_written_by_clouds(&self) -> bool {
         self.id.is_reserved() && self.unsigned
     }
@@ -55,7 +59,7 @@ impl Tenant {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a tenant, or changes its policy and keys.
+    /// Creates a tenant, or changes its voting policy, quota and keys.
     Put(Tenant),
 }
 
@@ -66,7 +70,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// Whose it is.
+    /// The tenant that this fact concerns.
     pub fn tenant(&self) -> Option<&TenantId> {
         let Self::TenantPut { tenant } = self;
         Some(tenant)

@@ -27,11 +27,11 @@ pub struct Traffic {
     pub outages: BTreeMap<String, Health>,
     /// An index of endpoints by host, as pairs of host name and endpoint name.
     served: BTreeSet<(String, String)>,
-    /// The hosts with the adaptive policy.
+    /// The hosts with the adaptive policy, under which the clouds reduce the weights of slow and loaded endpoints.
     adaptive: BTreeSet<String>,
-    /// The reduced weights, by endpoint name.
+    /// The reductions that the clouds made to the weights of slow or loaded endpoints, by endpoint name.
     weights: BTreeMap<String, WeightSpec>,
-    /// The tenants to which each zone is granted.
+    /// For each zone, the tenants that may route its hosts to their own services.
     grants: BTreeMap<String, BTreeSet<TenantId>>,
     challenges: BTreeMap<String, ChallengeSpec>,
 }
@@ -52,12 +52,13 @@ pub struct Share {
 }
 
 impl Traffic {
-    /// The kinds that decide which endpoints are healthy.
+    /// The kinds of objects that determine which DNS endpoints are healthy.
     pub const KINDS: [&str; 4] = [ZONE, ENDPOINT, ROUTE, OUTAGE];
-    /// Every kind that [`Self::put`] takes.
+    /// Every kind of object from which DNS answers are computed. [`Self::put`] ignores all others.
     pub const ALL_KINDS: &[&str] = &[ZONE, ENDPOINT, ROUTE, OUTAGE, WEIGHT, CHALLENGE];
 
-    /// Inserts or replaces an object, or removes it if `spec` is `None`. Objects of other kinds are ignored.
+    /// Inserts or replaces an object that DNS answers depend on, or removes it if `spec` is `None`. Objects of other
+    /// kinds are ignored.
     pub fn put(&mut self, id: &ObjectId, spec: Option<&[u8]>) -> Result<(), String> {
         let name = id.name.clone();
         match id.kind.as_str() {
@@ -88,7 +89,7 @@ impl Traffic {
         Ok(())
     }
 
-    /// Each host with its zone.
+    /// Each host name that has an endpoint or a route, with the DNS zone that contains it.
     pub fn hosts(&self) -> BTreeMap<&str, &str> {
         let hosts = self.served.iter().map(|(host, _)| host).chain(self.routes.keys());
         hosts.filter_map(|host| Some((host.as_str(), self.zone_of(host)?))).collect()
@@ -103,7 +104,8 @@ impl Traffic {
         served.filter_map(|(_, name)| self.endpoints.get_key_value(name))
     }
 
-    /// The tenant to which a host's route belongs: that of its service, while the zone is granted to it.
+    /// The tenant that owns a host's route: the tenant of the route's service, as long as the host's zone lists it in
+    /// `tenants`.
     pub fn owner(&self, host: &str) -> Option<&TenantId> {
         let tenant = tenant_of(self.routes.get(host)?.service.as_ref()?)?;
         self.grants.get(self.zone_of(host)?)?.get(&tenant)
@@ -114,7 +116,7 @@ impl Traffic {
         &self.challenges
     }
 
-    /// The hosts whose route has the adaptive policy.
+    /// The hosts whose route has the adaptive policy, which reduces the weights of slow and loaded endpoints.
     pub fn adaptive_hosts(&self) -> &BTreeSet<String> {
         &self.adaptive
     }
@@ -126,8 +128,8 @@ impl Traffic {
         self.weights.get(endpoint).filter(is_adaptive).map_or(0, |weight| weight.halvings.min(MAX_HALVINGS))
     }
 
-    /// Returns the weight changes that a cloud should propose for a host, given its samples of each endpoint. A frozen
-    /// host gets none.
+    /// Returns the changes to endpoint weights that a cloud should propose for a host, given its latency and load
+    /// samples of each endpoint. There are none while `tercet route freeze` holds the host.
     pub fn adjustments(&self, host: &str, samples: &BTreeMap<String, Samples>) -> Vec<Adjustment> {
         if !self.adaptive.contains(host) || self.routes.get(host).is_some_and(|route| route.frozen.is_some()) {
             return Vec::new();
@@ -160,7 +162,8 @@ impl Traffic {
         })
     }
 
-    /// Returns every endpoint of a host with its share, for clients in the range `from`, or for any client.
+    /// Returns every endpoint of a host with its share of the traffic, for clients in the address range `from`, or for
+    /// any client.
     pub fn shares(&self, host: &str, from: Option<Range>) -> Vec<Share> {
         let route = self.routes.get(host).cloned().unwrap_or_default();
         let mut shares: Vec<Share> = self.endpoints_of(host).map(|(name, it)| self.admit(&route, name, it)).collect();
@@ -223,7 +226,8 @@ impl Traffic {
     }
 }
 
-/// Keeps the nearest endpoints of each address family, because an IPv4-only client cannot use a near IPv6 endpoint. A CNAME serves both.
+/// Keeps in a DNS answer the endpoints nearest to the client, separately for each address family, because an IPv4-only
+/// client cannot use a near IPv6 endpoint. A CNAME serves both families.
 fn keep_nearest(shares: &mut [Share], nearness: impl Fn(&Share) -> Option<usize>) {
     let mut nearest = BTreeMap::<Option<bool>, Option<usize>>::new();
     for share in shares.iter().filter(|share| share.left_out.is_none()) {
@@ -240,7 +244,7 @@ fn keep_nearest(shares: &mut [Share], nearness: impl Fn(&Share) -> Option<usize>
     }
 }
 
-/// Leaves out a slow endpoint only if a fast one of its address family remains.
+/// Leaves a slow endpoint out of DNS answers only if a fast one of its address family remains.
 fn keep_fast(shares: &mut [Share], is_fast: impl Fn(&Share) -> bool) {
     let served: BTreeSet<_> = shares.iter().filter(|it| it.left_out.is_none() && is_fast(it)).map(family).collect();
     for share in shares.iter_mut().filter(|share| share.left_out.is_none()) {
@@ -250,17 +254,17 @@ fn keep_fast(shares: &mut [Share], is_fast: impl Fn(&Share) -> bool) {
     }
 }
 
-/// Whether the address is IPv4; `None` for a host name.
+/// Whether an endpoint's address is IPv4; `None` if it is a host name.
 fn family(share: &Share) -> Option<bool> {
     share.address.parse::<IpAddr>().ok().map(|address| address.is_ipv4())
 }
 
-/// ISO 3166 reserves `UK` for the United Kingdom, whose code is `GB`.
+/// Converts a country code to upper case, and `UK` to `GB`, which is the United Kingdom's code in ISO 3166.
 fn iso_code(country: &str) -> String {
     if country.eq_ignore_ascii_case("UK") { "GB".into() } else { country.to_ascii_uppercase() }
 }
 
-/// Leaves out every endpoint except those with the lowest rank.
+/// Keeps in a DNS answer only the endpoints for which `rank` is lowest, and records why the others are left out.
 fn keep_best<R: Ord>(shares: &mut [Share], rank: impl Fn(&Share) -> R, why: impl Fn(&Share) -> String) {
     let best = shares.iter().filter(|share| share.left_out.is_none()).map(&rank).min();
     for share in shares.iter_mut().filter(|share| share.left_out.is_none() && Some(rank(share)) > best) {

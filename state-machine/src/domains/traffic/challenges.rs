@@ -14,12 +14,13 @@ use crate::base::time::DAY_MS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The label of a challenge's record, with its dot.
+/// The prefix that turns a host name into the name of its ACME challenge's TXT record.
 pub const CHALLENGE_PREFIX: &str = "_acme-challenge.";
-/// The maximum number of challenges of one tenant. A certificate has at most 100 names.
+/// The maximum number of ACME challenges of one tenant. A TLS certificate needs one per name, and has at most 100
+/// names.
 pub const MAX_CHALLENGES: usize = 256;
 const MAX_RECORD_NAME_BYTES: usize = 253;
-/// The length of a challenge's value, which is a SHA-256 hash in base64url without padding.
+/// The length of an ACME challenge's value, which is a SHA-256 hash in base64url without padding.
 const VALUE_CHARS: usize = 43;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +28,7 @@ const VALUE_CHARS: usize = 43;
 #[non_exhaustive]
 pub struct ChallengeSpec {
     pub host: String,
-    /// The clouds delete the object this long after its latest version, in case its client never does.
+    /// The clouds delete the ACME challenge this long after its latest version, in case its client never does.
     pub lifetime_ms: u64,
     pub value: String,
 }
@@ -57,7 +58,8 @@ impl ChallengeSpec {
         Ok(())
     }
 
-    /// Refuses a record that no resolver would get, or that would change another answer.
+    /// Refuses an ACME challenge whose TXT record no resolver would get, or would change the DNS answer for another
+    /// name.
     fn check_zone(&self, name: &str, zone: &ZoneDefinition, hosts: &BTreeSet<String>) -> Result<(), String> {
         let (host, own) = (&self.host, self.record_name());
         let records = Vec::from_iter(zone.records.iter().map(|it| (it.name_in(name), it.r#type.to_ascii_uppercase())));
@@ -67,7 +69,8 @@ impl ChallengeSpec {
         if let Some((at, kind)) = records.iter().find(hides) {
             return Err(format!("the {kind} record of {at} sends the authority elsewhere; remove that record"));
         }
-        // A wildcard does not answer for a name with a record below it (RFC 4592).
+        // A wildcard does not answer for a name with a record below it (RFC 4592), so the challenge's TXT record could
+        // hide the host from a wildcard.
         let exists = host == name || records.iter().map(|(at, _)| at).chain(hosts).any(|at| is_within(at, host));
         let covers = |at: &&String| at.strip_prefix("*.").is_some_and(|parent| is_within(host, parent));
         match records.iter().map(|(at, _)| at).find(covers).filter(|_| !exists) {
@@ -111,8 +114,8 @@ impl Declared for ChallengeSpec {
     }
 }
 
-/// Authorizes the challenges that a tenant administrator creates or updates. A refusal does not reveal who else owns a
-/// name.
+/// Authorizes the ACME challenges that a tenant administrator creates or updates. A refusal does not reveal who else
+/// owns a host name.
 pub(super) fn authorize(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
     let put = edits.iter().filter(|edit| edit.id.kind == CHALLENGE).filter_map(|edit| {
         Some((edit.id, edit.id.in_tenant().ok()?.0, serde_json::from_slice::<ChallengeSpec>(edit.after?).ok()?.host))
@@ -142,7 +145,8 @@ pub(super) fn authorize(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Ans
     Ok(())
 }
 
-/// Whether a zone lies within a host, or has a record below it. No certificate is issued for a name such as `_dmarc`.
+/// Whether a zone's name is `host` or below it, or the zone has a record below `host`. Record names with an underscore,
+/// such as `_dmarc`, are ignored, because no TLS certificate is issued for them.
 fn reaches_below(name: &str, zone: &ZoneDefinition, host: &str) -> bool {
     let mut names = zone.records.iter().map(|record| record.name_in(name));
     is_within(name, host) || names.any(|at| at != host && is_within(&at, host) && !at.contains('_'))

@@ -22,15 +22,16 @@ const MAX_GRANTS: usize = 256;
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ZoneDefinition {
-    /// How long two clouds must see an endpoint or a cloud fail before it leaves the answers.
+    /// How long two clouds must see an endpoint or a cloud fail before it is dropped from DNS answers.
     pub down_after_ms: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<String>,
-    /// The port on which nodes answer, on their client address; 0 if only other name servers do.
+    /// The port on which nodes answer DNS queries, at their client address; 0 if only external name servers serve the
+    /// zone.
     pub port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<RecordSpec>,
-    /// How long an endpoint or a cloud must be healthy before it returns to the answers after its first outage.
+    /// How long an endpoint or a cloud must be healthy before it returns to DNS answers after its first outage.
     pub return_after_ms: u64,
     pub ttl_ms: u64,
     /// The tenants whose administrators may route hosts in this zone to their own services.
@@ -38,19 +39,20 @@ pub struct ZoneDefinition {
     pub tenants: BTreeSet<TenantId>,
 }
 
-/// The fields that a zone had up to register rules 5. [`ZoneDefinition`] has all of them.
+/// The fields that a zone had up to version 5 of the register rules. [`ZoneDefinition`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ZoneSpec {
-    /// How long two clouds must see an endpoint or a cloud fail before it leaves the answers.
+    /// How long two clouds must see an endpoint or a cloud fail before it is dropped from DNS answers.
     pub down_after_ms: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<String>,
-    /// The port on which nodes answer, on their client address; 0 if only other name servers do.
+    /// The port on which nodes answer DNS queries, at their client address; 0 if only external name servers serve the
+    /// zone.
     pub port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<RecordSpec>,
-    /// How long an endpoint or a cloud must be healthy before it returns to the answers after its first outage.
+    /// How long an endpoint or a cloud must be healthy before it returns to DNS answers after its first outage.
     pub return_after_ms: u64,
     pub ttl_ms: u64,
 }
@@ -70,7 +72,7 @@ pub struct RecordSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EndpointSpec {
-    /// An IP address, or another host's name.
+    /// The endpoint's IP address, or another host's name, which is answered as a CNAME.
     #[serde(deserialize_with = "host")]
     pub address: String,
     pub cloud: CloudId,
@@ -81,7 +83,7 @@ pub struct EndpointSpec {
     pub device: Option<String>,
     #[serde(deserialize_with = "host")]
     pub host: String,
-    /// The address ranges of clients that reach this endpoint faster than the others.
+    /// The address ranges of clients that reach this endpoint faster than the host's other endpoints.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub near: BTreeSet<Range>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,21 +92,21 @@ pub struct EndpointSpec {
     pub weight: u16,
 }
 
-/// The routing settings of the host of the same name. No controller changes them.
+/// The spec of a `route` object: the DNS routing settings of the host that has its name. No controller changes them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct RouteDefinition {
-    /// Only endpoints in these countries are answered, whatever fails.
+    /// If any countries are listed, DNS answers contain only endpoints in them, even if all of those fail.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub countries: BTreeSet<String>,
-    /// While the route is frozen: the health that its endpoints had at the freeze, which overrides outages.
+    /// Set by `tercet route freeze`: the health that each endpoint had then, which DNS answers use instead of outages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub frozen: Option<BTreeMap<String, Health>>,
-    /// All traffic goes to this cloud, even while it is down.
+    /// A cloud to which DNS sends all of the host's traffic, even while that cloud is down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pin: Option<CloudId>,
-    /// Each replica of this service is an endpoint.
+    /// A service whose replicas each become an endpoint of the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -126,20 +128,20 @@ pub enum Policy {
     Adaptive,
 }
 
-/// The fields that a route had up to register rules 5. [`RouteDefinition`] has all of them.
+/// The fields that a route had up to version 5 of the register rules. [`RouteDefinition`] has all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct RouteSpec {
-    /// Only endpoints in these countries are answered, whatever fails.
+    /// If any countries are listed, DNS answers contain only endpoints in them, even if all of those fail.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub countries: BTreeSet<String>,
-    /// While the route is frozen: the health that its endpoints had at the freeze, which overrides outages.
+    /// Set by `tercet route freeze`: the health that each endpoint had then, which DNS answers use instead of outages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub frozen: Option<BTreeMap<String, Health>>,
-    /// All traffic goes to this cloud, even while it is down.
+    /// A cloud to which DNS sends all of the host's traffic, even while that cloud is down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pin: Option<CloudId>,
-    /// Each replica of this service is an endpoint.
+    /// A service whose replicas each become an endpoint of the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -296,12 +298,12 @@ impl Declared for RouteDefinition {
     }
 }
 
-/// The names of the zones that a host could be in, the nearest first.
+/// The names of the zones that a host could be in, the longest first.
 pub(super) fn zones_around(host: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(host), |name| Some(name.split_once('.')?.1))
 }
 
-/// Whether a name is `parent`, or below it.
+/// Whether a DNS name is `parent`, or a subdomain of it.
 pub(super) fn is_within(name: &str, parent: &str) -> bool {
     zones_around(name).any(|around| around == parent)
 }
@@ -338,7 +340,7 @@ fn is_plain(byte: u8) -> bool {
 pub(super) fn check_host(name: &str) -> Result<(), String> {
     let is_label =
         |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_plain) && !label.starts_with('-');
-    // A name that ends with a number is a mistyped IP address.
+    // Refuse a host name whose last label is a number: it is a mistyped IP address.
     let is_number = name.rsplit('.').next().is_some_and(|last| last.parse::<u64>().is_ok());
     if name.len() <= 253 && name.split('.').all(is_label) && !is_number {
         return Ok(());

@@ -42,7 +42,7 @@ pub(super) fn tenant_of(service: &str) -> Option<TenantId> {
 /// another tenant cannot take over a host name that clients may still use. The refusal does not reveal the owner.
 pub(crate) fn authorize(edit: &Edit<'_, &[u8]>, tenants: &BTreeSet<TenantId>) -> Answer {
     let is_own = |spec: &[u8]| routed_tenant(spec).is_some_and(|tenant| tenants.contains(&tenant));
-    // The register refuses a spec that cannot be parsed as invalid, and says why.
+    // Let a route spec that cannot be parsed pass here: the register refuses it as invalid, and says why.
     let is_readable = |spec: &[u8]| serde_json::from_slice::<RouteDefinition>(spec).is_ok();
     if edit.after.is_some_and(|spec| is_readable(spec) && !is_own(spec)) {
         let tenants = Vec::from_iter(tenants.iter().map(TenantId::as_str)).join(" or ");
@@ -54,7 +54,8 @@ pub(crate) fn authorize(edit: &Edit<'_, &[u8]>, tenants: &BTreeSet<TenantId>) ->
     Ok(())
 }
 
-/// Checks the routes and challenges of a tenant administrator against everything else that answers for their hosts.
+/// Checks that the routes and ACME challenges that a tenant administrator writes do not conflict with the endpoints,
+/// DNS records or routes of others.
 pub(crate) fn validate(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
     super::challenges::authorize(edits, objects)?;
     let edits: Vec<_> = edits.iter().filter(|edit| edit.id.kind == ROUTE).collect();
@@ -81,8 +82,8 @@ pub(crate) fn validate(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answ
     Ok(())
 }
 
-/// Returns the names that tenants may not route: those of name servers and of records. An apex is reserved only by its
-/// address records, because it can never become a CNAME that would hide its other records.
+/// Returns the host names that tenants may not route: those of name servers and of static DNS records. A zone's apex is
+/// reserved only by its address records, because it can never become a CNAME that would hide its other records.
 fn reserved_names(zones: &BTreeMap<String, ZoneDefinition>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (zone, spec) in zones {

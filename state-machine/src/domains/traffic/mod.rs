@@ -27,5 +27,5 @@ pub const OUTAGE: &str = "outage";
 pub const WEIGHT: &str = "weight";
 pub const CHALLENGE: &str = "challenge";
 
-/// The version of the register's rules that brought these kinds.
+/// The version of the register rules that introduced zones, endpoints, routes and outages.
 const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;

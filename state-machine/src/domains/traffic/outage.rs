@@ -9,14 +9,17 @@ use std::fmt;
 
 /// The number of consecutive failed probes that is needed to declare a cloud or an endpoint down.
 pub const TRIES: u32 = 3;
-/// Going from `Down` to `Returning` takes this many times the zone's `down_after`.
+/// A cloud or an endpoint that is `Down` becomes `Returning` after it has passed its probes for this many times the
+/// zone's `down_after`.
 const BACK: u64 = 3;
-/// The failback delay doubles with each recent return, at most this many times (16 times the first delay).
+/// The wait before a recovered cloud or endpoint is `Up` again doubles with each of its recent recoveries, at most this
+/// many times (16 times the first wait).
 const MAX_DOUBLINGS: usize = 4;
-/// The minimum wait before load changes an endpoint's share. Resolvers follow late, so traffic would otherwise
-/// oscillate.
+/// How long an endpoint must report being busy, or no longer busy, before its share of traffic changes. Resolvers
+/// follow late, so traffic would otherwise oscillate.
 const BUSY_MS: u64 = 60_000;
-/// How long a replica stays `Returning` after its first failure. Each further failure quadruples that.
+/// How long a service's replica that has recovered from its first outage waits, as `Returning`, before it is `Up`
+/// again. Each further outage quadruples that wait.
 const REPLICA_RETURN_MS: u64 = 10_000;
 
 /// The health of a cloud or an endpoint, ordered from best to worst.
@@ -25,7 +28,7 @@ const REPLICA_RETURN_MS: u64 = 10_000;
 pub enum Health {
     #[default]
     Up,
-    /// The endpoint reports that it is nearly full or degraded, and gets half of its share.
+    /// The endpoint reports that it is nearly full or degraded, so its weight in DNS answers is halved.
     Busy,
     /// The endpoint or cloud answers again after an outage, but gets traffic only if nothing else is up.
     Returning,
@@ -66,8 +69,8 @@ impl Health {
         ["up", "busy", "returning", "down"][self as usize]
     }
 
-    /// Returns the health that a cloud should propose, and for how many milliseconds that result must hold before it
-    /// does. `returns` is the number of recent returns from an outage.
+    /// Returns the health that a cloud should propose for an endpoint or another cloud, and for how many milliseconds
+    /// the probes must give that result first. `returns` is the number of its recent recoveries from an outage.
     pub fn next(self, probed: Probed, timing: Timing, returns: usize) -> (Self, u64) {
         match self {
             _ if probed.failures >= TRIES => {
@@ -81,8 +84,9 @@ impl Health {
         }
     }
 
-    /// Like [`Health::next`], for a service's replica. A container that restarts once is routine, and the other replicas carry its
-    /// traffic meanwhile, so only one that keeps failing waits as long as another endpoint.
+    /// Like [`Health::next`], but a service's replica returns to DNS sooner after an outage. A container that restarts
+    /// once is routine, and the other replicas carry its traffic meanwhile, so only one that keeps failing waits as
+    /// long as other endpoints do.
     pub fn next_of_replica(self, probed: Probed, timing: Timing, returns: usize) -> (Self, u64) {
         match (self, self.next(probed, timing, returns)) {
             (Self::Returning, (Self::Up, wait_ms)) => {

@@ -12,11 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const HOST_NAME_RULE: &str = "use only letters, digits and '-', with a letter or digit at both ends of each label";
-/// The types that came with register rules 9.
+/// The DNS record types that zones support only from version 9 of the register rules on.
 const LATER_TYPES: [&str; 3] = ["MX", "CAA", "NS"];
 
-/// Returns the register rules that a cloud should know before it accepts a zone with wildcard, MX, CAA or NS records.
-/// This is not in the object's `Needs`, because rules before 5 stored any record, and such a zone must stay editable.
+/// Returns the version of the register rules that a cloud should know before it accepts a zone with wildcard, MX, CAA
+/// or NS records. The version is not part of the zone's requirements (`Needs`), because rules before version 5 stored
+/// any record, and a zone stored then must stay editable.
 pub(crate) fn records_since(kind: &str, spec: &[u8]) -> Option<u32> {
     let zone = (kind == ZONE).then(|| serde_json::from_slice::<ZoneDefinition>(spec).ok())??;
     let is_later = |it: &RecordSpec| it.name.contains('*') || LATER_TYPES.contains(&&*it.r#type.to_ascii_uppercase());
@@ -30,7 +31,8 @@ pub(super) fn zones(edits: &[Edit<'_, ZoneDefinition>], objects: &dyn Objects) -
         let zone = id.name.as_str();
         let Some(after) = after else {
             let orphaned = |host: &str| zones_around(host).any(|around| around == zone) && zone_of(host).is_none();
-            // The clouds delete a replica's endpoint together with its route.
+            // A replica's endpoint does not block the deletion of its zone, because the clouds delete that endpoint
+            // together with its host's route.
             let mut users = hosts.iter().filter(|(host, _)| orphaned(host)).flat_map(|(_, users)| users);
             if let Some(user) = users.find(|user| !user.is_replica) {
                 let why = format!("{} is still in this zone; delete it first, or in the same change", user.id);
@@ -67,7 +69,8 @@ pub(super) fn zones(edits: &[Edit<'_, ZoneDefinition>], objects: &dyn Objects) -
 }
 
 pub(super) fn endpoints(edits: &[Edit<'_, EndpointSpec>], objects: &dyn Objects) -> Answer {
-    // The clouds' own endpoints follow replicas. Refusing one would keep traffic from a replica that runs.
+    // Only endpoints that users declare are checked. The clouds create the others for service replicas, and refusing
+    // one of those would keep traffic from a running replica.
     let declared = edits.iter().filter_map(|edit| Some((edit, edit.after.as_ref().filter(|it| it.device.is_none())?)));
     let (mut records, mut in_use) = (Records::default(), None);
     for (Edit { id, before, .. }, after) in declared {
@@ -103,7 +106,8 @@ pub(super) fn routes(edits: &[Edit<'_, RouteDefinition>], objects: &dyn Objects)
     if !created.is_empty() {
         served.extend(specs::<EndpointSpec>(objects, ENDPOINT)?.into_values().map(|endpoint| endpoint.host));
     }
-    // A host that has endpoints can always be pinned, shifted or frozen.
+    // A new route for a host that has endpoints is not checked, so that an operator can always pin, shift or freeze
+    // that host's traffic.
     for id in created.into_iter().filter(|id| !served.contains(&id.name)) {
         if !is_host_name(&id.name) {
             return refuse(Code::InvalidRequest, id, &format!("it is not a valid host name; {HOST_NAME_RULE}"));
@@ -116,7 +120,7 @@ pub(super) fn routes(edits: &[Edit<'_, RouteDefinition>], objects: &dyn Objects)
     Ok(())
 }
 
-/// An endpoint or route that makes Tercet answer for a host.
+/// An endpoint or route object that makes Tercet answer DNS queries for a host name.
 struct User {
     id: ObjectId,
     is_alias: bool,
@@ -136,7 +140,7 @@ fn hosts(objects: &dyn Objects) -> Answer<BTreeMap<String, Vec<User>>> {
     Ok(hosts)
 }
 
-/// The endpoints as they were before the change.
+/// All endpoint objects as they were before the change that is being validated.
 fn endpoints_before(edits: &[Edit<'_, EndpointSpec>], objects: &dyn Objects) -> Answer<Vec<EndpointSpec>> {
     let mut all = specs::<EndpointSpec>(objects, ENDPOINT)?;
     for edit in edits {
@@ -145,7 +149,7 @@ fn endpoints_before(edits: &[Edit<'_, EndpointSpec>], objects: &dyn Objects) -> 
     Ok(all.into_values().collect())
 }
 
-/// The record types at each name, by zone. Each zone is parsed once for a change.
+/// A cache of the DNS record types at each name, by zone, so that validating a change parses each zone only once.
 #[derive(Default)]
 struct Records(BTreeMap<String, Option<KindsByName>>);
 
@@ -169,7 +173,7 @@ impl Records {
         }
     }
 
-    /// The nearest zone around a host, and its record types.
+    /// The most specific zone that contains a host name, and the record types at each name in that zone.
     fn around<'a>(&mut self, host: &'a str, objects: &dyn Objects) -> Answer<Option<(&'a str, &KindsByName)>> {
         for zone in zones_around(host) {
             if !self.0.contains_key(zone) {
@@ -197,12 +201,14 @@ pub(super) fn specs<T: DeserializeOwned>(objects: &dyn Objects, kind: &str) -> A
     Ok(all.filter_map(|(name, spec)| Some((name, serde_json::from_slice(&spec).ok()?))).collect())
 }
 
-/// Whether a host's answers replace its records of this type. A CNAME must be the only record of its name.
+/// Whether the DNS answers built from a host's endpoints hide the zone's static records of this type at that name. An
+/// alias endpoint hides every type, because a CNAME must be the only record of its name.
 fn hides(is_alias: bool, kind: &str) -> bool {
     is_alias || matches!(kind, "A" | "AAAA" | "CNAME")
 }
 
-/// The checks from register rules 9 on. They add wildcards and the later types to [`check_record`].
+/// Validates a DNS record under version 9 or later of the register rules. These allow wildcards and MX, CAA and NS
+/// records, in addition to what [`check_record`] allows.
 fn check_later_record(zone: &str, name: &str, kind: &str, value: &str) -> Result<(), String> {
     let plain = name.strip_prefix("*.").map_or_else(|| name.to_owned(), |parent| format!("any.{parent}"));
     if plain.contains('*') {
@@ -217,7 +223,7 @@ fn check_later_record(zone: &str, name: &str, kind: &str, value: &str) -> Result
     };
     let words = Vec::from_iter(value.split_whitespace());
     match (kind, &words[..]) {
-        // BIND refuses it by default (check-names).
+        // By default (check-names), BIND refuses an MX record whose name is not a valid host name.
         ("MX", _) if !is_host_name(&plain) => Err(format!("mail needs a valid host name; {HOST_NAME_RULE}")),
         ("MX", [preference, target]) if preference.parse::<u16>().is_ok() && (*target == "." || is_server(target)) => {
             Ok(())
@@ -239,7 +245,8 @@ fn check_record(zone: &str, name: &str, kind: &str, value: &str) -> Result<(), S
     }
     let target = value.split_whitespace().last().unwrap_or_default().trim_end_matches('.');
     match kind {
-        // BIND refuses these by default (check-names).
+        // By default (check-names), BIND refuses an invalid host name as the name of an A or AAAA record, or as the
+        // target of an SRV record.
         "A" | "AAAA" if !is_host_name(name) => Err(format!("an address needs a valid host name; {HOST_NAME_RULE}")),
         "SRV" if !matches!(target, "" | "@") && !is_host_name(target) => {
             Err(format!("the target {target:?} is not a valid host name; {HOST_NAME_RULE}"))

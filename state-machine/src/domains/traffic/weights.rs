@@ -11,30 +11,36 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-/// An endpoint whose weight is halved this many times is left out of the answers, unless it is the last one.
+/// An endpoint whose weight is halved this many times is left out of DNS answers, unless it is its host's last
+/// endpoint.
 pub const MAX_HALVINGS: u8 = 4;
-/// A reading is the median of at most this many probes, and of at least `MIN_SAMPLES`.
+/// An endpoint's latency and load are the medians of at most this many recent probes, and of at least `MIN_SAMPLES`.
 const MAX_SAMPLES: usize = 9;
 const MIN_SAMPLES: usize = 3;
-/// Added to every latency before they are compared, so that 1 ms against 5 ms moves nothing.
+/// Added to every endpoint's latency before the latencies are compared, so that a small difference, such as 1 ms
+/// against 5 ms, changes no DNS weight.
 const LATENCY_OFFSET_MS: u64 = 20;
-/// A weight doubles once the latency is below this share of the latency that halves it.
+/// An endpoint's reduced DNS weight doubles once its latency is below this percentage of the latency at which the
+/// weight was due for its last halving.
 const RECOVERED_PERCENT: u64 = 70;
-/// From this load on, an endpoint sheds traffic. Loads are in permille.
+/// From this load on, in permille, an endpoint's DNS weight may be halved to move traffic to other endpoints.
 const HIGH_LOAD: u64 = 800;
-/// No step for latency, and no doubling, may take an endpoint to this load.
+/// The load, in permille, that no endpoint may be predicted to reach when its own DNS weight doubles, or when a slow
+/// endpoint's weight is halved.
 const SAFE_LOAD: u64 = 700;
-/// An endpoint sheds traffic only to endpoints whose load stays this much below its own.
+/// An overloaded endpoint sheds traffic only to endpoints whose load stays this many permille below its own.
 const LOAD_MARGIN: u64 = 100;
-/// The wait before a step that load causes. Load follows a weight only once clients have resolved the host again, and
-/// many ignore the TTL for a minute.
+/// How long a cloud waits before it proposes to change an endpoint's DNS weight because of load. Load follows a weight
+/// only once clients have resolved the host again, and many ignore the TTL for a minute.
 const LOAD_WAIT_MS: u64 = 60_000;
-/// Halving for latency waits this many times the zone's `down_after`.
+/// A cloud proposes to halve a slow endpoint's DNS weight only after this many times the zone's `down_after`.
 const SLOW_WAIT_FACTOR: u64 = 3;
-/// The wait before a doubling grows fourfold with each reversal, for up to this many reversals.
+/// The wait before an endpoint's DNS weight doubles grows fourfold with each earlier doubling that had to be taken
+/// back. At most this many such reversals count.
 const MAX_REVERSALS: usize = 3;
 
-/// How far the clouds have reduced the weight of the endpoint of the same name. An endpoint at its full weight has no such object.
+/// The spec of a weight object: how often the clouds have halved the DNS weight of the endpoint with the object's name.
+/// An endpoint at its full weight has no such object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -47,7 +53,7 @@ pub struct WeightSpec {
 pub struct Samples(VecDeque<(u32, u32)>);
 
 impl Samples {
-    /// Records a successful probe. An endpoint that reports no load counts as idle.
+    /// Records a successful health probe of an endpoint. An endpoint that reports no load counts as idle.
     pub fn add(&mut self, latency_ms: u32, load_permille: Option<u32>) {
         if self.0.len() == MAX_SAMPLES {
             self.0.pop_front();
@@ -55,7 +61,7 @@ impl Samples {
         self.0.push_back((latency_ms, load_permille.unwrap_or(0)));
     }
 
-    /// The median latency and load; `None` while there are too few samples.
+    /// The median latency and load of an endpoint's recent probes; `None` while there are too few probes.
     pub(super) fn medians(&self) -> Option<(u64, u64)> {
         let median = |mut values: Vec<u32>| u64::from(*values.select_nth_unstable(self.0.len() / 2).1);
         (self.0.len() >= MIN_SAMPLES).then(|| {
@@ -65,14 +71,15 @@ impl Samples {
     }
 }
 
-/// A step that one cloud wants an endpoint's weight to take.
+/// A halving or doubling of an endpoint's DNS weight that one cloud wants to propose.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Adjustment {
     pub endpoint: String,
     /// The endpoint's new weight object. `None` restores the full weight.
     pub weight: Option<WeightSpec>,
-    /// The reason with this cloud's measurements, for the object's history. It names no other endpoint.
+    /// The reason for changing the endpoint's weight, with this cloud's measurements, for the weight object's history.
+    /// The text names no other endpoint.
     pub why: String,
     cause: Cause,
 }
@@ -81,14 +88,16 @@ pub struct Adjustment {
 enum Cause {
     Slow,
     Loaded,
-    /// Another endpoint is loaded, and this one has room.
+    /// The endpoint's weight doubles because another endpoint of its host is overloaded, and this one has spare
+    /// capacity.
     Relieves,
     Recovered,
 }
 
 impl Adjustment {
-    /// How long a cloud must want this step before it proposes it. `recent` holds the endpoint's halvings of the last day, oldest
-    /// first: each doubling that had to be taken back quadruples the wait for the next one.
+    /// How long a cloud must want this change of an endpoint's weight before it proposes the change. `recent` holds the
+    /// endpoint's successive numbers of halvings over the last day, oldest first: each doubling that had to be taken
+    /// back quadruples the wait for the next doubling.
     pub fn wait_ms(&self, timing: Timing, recent: &[u8]) -> u64 {
         let reversals = recent.windows(3).filter(|it| it[0] > it[1] && it[1] < it[2]).count();
         let backoff = 2 * reversals.min(MAX_REVERSALS);
@@ -101,7 +110,8 @@ impl Adjustment {
     }
 }
 
-/// A measured endpoint that is in the answers, or is left out only for its latency.
+/// An endpoint with its measured latency and load. The endpoint is in its host's DNS answers, or is left out only
+/// because it is slow.
 #[derive(PartialEq)]
 pub(super) struct Measured {
     pub endpoint: String,
@@ -126,14 +136,14 @@ impl Measured {
         if self.halvings + 1 == MAX_HALVINGS { self.share_permille } else { self.share_permille / 2 }
     }
 
-    /// Whether load may halve this weight again. The last halving removes the endpoint from the answers, and only
-    /// latency may cause it.
+    /// Whether high load may halve this endpoint's weight again. The last halving removes the endpoint from DNS
+    /// answers, and only high latency may cause that.
     fn can_shed(&self) -> bool {
         self.halvings + 1 < MAX_HALVINGS
     }
 }
 
-/// The endpoints of one host.
+/// The measured endpoints of one host name, whose DNS weights are adjusted relative to each other.
 struct Host<'a> {
     all: &'a [Measured],
     fastest_ms: u64,
@@ -143,7 +153,8 @@ pub(super) fn adjustments(all: &[Measured]) -> Vec<Adjustment> {
     let fastest = all.iter().filter(|it| it.share_permille > 0).map(|it| it.latency_ms).min();
     let Some(host) = fastest.map(|fastest_ms| Host { all, fastest_ms }) else { return Vec::new() };
     let halved = host.halved();
-    // The halvings were judged together, so they share one wait.
+    // The endpoints to halve were checked for overload as a group, so all get the same cause, and thus the same wait
+    // before the halving is proposed.
     let halving = if halved.iter().all(|it| host.is_slow(it)) { Cause::Slow } else { Cause::Loaded };
     let cause = |one: &Measured| if halved.contains(&one) { Some(halving) } else { host.doubling(one) };
     all.iter().filter_map(|one| Some(host.step(one, cause(one)?))).collect()
@@ -154,8 +165,8 @@ impl<'a> Host<'a> {
         self.all.iter().filter(|it| it.share_permille > 0)
     }
 
-    /// An endpoint's latency in percent of the one that its weight stands for. A weight aims at the inverse of the latency, relative
-    /// to the fastest endpoint and rounded to a power of two.
+    /// An endpoint's latency as a percentage of the latency that would justify its current DNS weight: the fastest
+    /// endpoint's latency, doubled for each halving. Weights thus follow the inverse of latency, in powers of two.
     fn slowness_percent(&self, one: &Measured) -> u64 {
         100 * (one.latency_ms + LATENCY_OFFSET_MS) / ((self.fastest_ms + LATENCY_OFFSET_MS) << one.halvings)
     }
@@ -172,8 +183,9 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// The endpoints to halve now. Steps that are safe one by one can overload an endpoint together, so each is judged with those
-    /// before it. The order is coarse, so that clouds with slightly different latencies choose the same steps.
+    /// The endpoints whose DNS weights should be halved now. Halvings that are safe one by one can together overload
+    /// another endpoint, so each is checked together with those already chosen. Candidates are sorted by slowness only
+    /// in powers of two, so that clouds that measure slightly different latencies choose the same endpoints.
     fn halved(&self) -> Vec<&'a Measured> {
         let mut candidates = Vec::from_iter(self.all.iter().filter(|it| self.doubling(it).is_none()));
         candidates.sort_by_key(|it| Reverse((self.slowness_percent(it) / 100).checked_ilog2()));
@@ -193,10 +205,12 @@ impl<'a> Host<'a> {
         halved
     }
 
-    /// Adds an endpoint to those that are halved, or gives `None` if the others have no room for its traffic.
+    /// Adds an endpoint to the list of those whose DNS weight is to be halved, or returns `None` if the host's other
+    /// endpoints have no capacity for the traffic that it sheds.
     ///
-    /// Its traffic goes to all others alike. One that this would overload is halved too, which leaves the traffic to those with room.
-    /// Otherwise two nearly full endpoints would block each other's steps for ever, beside an idle one.
+    /// That traffic raises the load of all other endpoints by the same factor. An endpoint that this would overload is
+    /// halved too, which leaves the traffic to those with capacity. Otherwise two nearly full endpoints would block
+    /// each other's halving forever, while a third is idle.
     fn halved_with(&self, before: &[&'a Measured], one: &'a Measured, cause: Cause) -> Option<Vec<&'a Measured>> {
         let most_load = if cause == Cause::Slow { SAFE_LOAD - 1 } else { one.load - LOAD_MARGIN };
         let mut halved = [before, &[one]].concat();
@@ -205,7 +219,8 @@ impl<'a> Host<'a> {
             let (overloaded, takers): (Vec<&Measured>, Vec<_>) =
                 self.serving().filter(|it| !halved.contains(it)).partition(|it| it.load * 1_000 / kept > most_load);
             if overloaded.is_empty() {
-                // Halve the other endpoints only if the traffic goes to an endpoint that will not be halved next.
+                // If halving this endpoint's weight forces further halvings, allow them only if some of the traffic
+                // goes to an endpoint at full weight that will not be halved next.
                 let is_alone = halved.len() == before.len() + 1;
                 let keeps = |it: &&Measured| it.halvings == 0 && (cause == Cause::Loaded || !self.is_slow(it));
                 return takers.iter().any(|it| is_alone || keeps(it)).then_some(halved);

@@ -40,10 +40,10 @@ impl Disclosed {
 }
 
 impl Certificate {
-    /// Builds the smallest certificate of the highest level that the notes and votes prove, or `None` if they prove
-    /// neither FINAL nor SEALED. The caller must have verified the notes' signatures. Of a cloud's notes, the first
-    /// that covers the votes and agrees with the other notes is used. `votes` must confirm this content, and carry
-    /// every available proof for the log sizes and roots that the notes name.
+    /// Builds the smallest certificate of the highest level that the checkpoints and votes prove, or `None` if they
+    /// prove neither FINAL nor SEALED. The caller must have verified the checkpoints' signatures. Of a cloud's
+    /// checkpoints, the first that covers the votes and agrees with the other clouds' is used. `votes` must confirm the
+    /// content in `disclosed`, and carry every available proof for the log sizes and roots that the checkpoints name.
     pub fn build(genesis: &Genesis, disclosed: &Disclosed, notes: &[SignedNote], votes: &[ProvenVote]) -> Option<Self> {
         for level in [Level::Sealed, Level::Final] {
             for chosen in subsets(votes) {
@@ -57,7 +57,7 @@ impl Certificate {
     }
 }
 
-/// Assembles a candidate certificate for this level from these votes and the notes that cover them.
+/// Assembles a candidate certificate for this level from these votes and the checkpoints that cover them.
 fn assemble(level: Level, disclosed: &Disclosed, notes: &[SignedNote], votes: &[&ProvenVote]) -> Certificate {
     let needed =
         |note: &&SignedNote| level == Level::Sealed || votes.iter().any(|vote| vote.cloud == note.body.origin.cloud);
@@ -75,8 +75,8 @@ fn assemble(level: Level, disclosed: &Disclosed, notes: &[SignedNote], votes: &[
     Certificate { level, content, envelope, key_salt, content_salt, envelope_salt, notes, votes }
 }
 
-/// Picks one note per cloud by backtracking, such that no two name different roots for the same size of a vote's log.
-/// Returns whether such a choice exists.
+/// Picks one checkpoint per cloud by backtracking, such that no two name different roots for the same size of a vote's
+/// log. Returns whether such a choice exists.
 fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &mut Vec<&'n SignedNote>) -> bool {
     let Some((notes, others)) = by_cloud.split_first() else { return true };
     for note in notes {
@@ -91,8 +91,8 @@ fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &
     false
 }
 
-/// Whether two notes can be in one certificate. A vote has one inclusion proof per log size, so the notes must not name
-/// different roots for the same size of the vote's log.
+/// Whether two checkpoints can be in one certificate. A vote has one inclusion proof per log size, so the checkpoints
+/// must not name different roots for the same size of the vote's log.
 fn agree(one: &SignedNote, other: &SignedNote, vote: &ProvenVote) -> bool {
     match (head_in(one, vote), head_in(other, vote)) {
         (Some((size, root)), Some((same, theirs))) => size != same || root == theirs,
@@ -100,7 +100,7 @@ fn agree(one: &SignedNote, other: &SignedNote, vote: &ProvenVote) -> bool {
     }
 }
 
-/// Copies a vote, keeping only the inclusion proofs for the log sizes and roots that these notes name.
+/// Copies a vote, keeping only the inclusion proofs for the log sizes and roots that these checkpoints name.
 fn trim(vote: &ProvenVote, notes: &[SignedNote]) -> ProvenVote {
     let heads: BTreeSet<(u64, Hash)> = notes.iter().filter_map(|note| head_in(note, vote)).collect();
     let proofs = heads.into_iter().filter_map(|head| vote.proof_under(head)).cloned().collect();

@@ -12,7 +12,8 @@ use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_PATH, SignedNote};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use crate::finality::events::Level;
 
-/// The maximum size of a certificate in bytes. It leaves room for the largest payload and three notes of maximum size.
+/// The maximum size of a certificate in bytes. It leaves room for the largest payload and three checkpoints of maximum
+/// size.
 pub const MAX_CERTIFICATE_BYTES: usize = 1 << 20;
 
 const FINAL: u8 = 1;

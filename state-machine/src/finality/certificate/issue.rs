@@ -13,8 +13,8 @@ use crate::finality::logs::{Log, StoredNodes};
 use std::collections::BTreeSet;
 
 impl Ledger {
-    /// Builds the certificate of a FINAL or SEALED event from `own`, this cloud's latest signed note, and the stored
-    /// notes of the other clouds. Returns `None` until all the notes that it needs have arrived.
+    /// Builds the certificate of a FINAL or SEALED event from `own`, this cloud's latest signed checkpoint, and the
+    /// stored checkpoints of the other clouds. Returns `None` until all the checkpoints that it needs have arrived.
     pub fn certificate(
         &self,
         records: &dyn Records,
@@ -26,8 +26,8 @@ impl Ledger {
         self.certify(records, own, tenant, &view.record, &view.bodies, &[])
     }
 
-    /// Like `certificate`, but also tries bodies fetched from other clouds. A certificate needs an envelope that one of
-    /// its votes names, and the envelope stored at this cloud may be a different one.
+    /// Builds an event's certificate like `certificate`, but also tries bodies fetched from other clouds. A certificate
+    /// needs an envelope that one of its votes names, and the envelope stored at this cloud may be a different one.
     pub fn certificate_with(
         &self,
         records: &dyn Records,
@@ -39,8 +39,9 @@ impl Ledger {
         self.certificate_from(records, own, tenant, key, bodies, &[])
     }
 
-    /// Like `certificate_with`, but also uses convicted clouds' votes from [`Ledger::full_testimony`], whose notes may
-    /// extend beyond the leaves that this cloud holds. The caller must have verified those votes' notes and proofs.
+    /// Builds an event's certificate like `certificate_with`, but also uses convicted clouds' votes from
+    /// [`Ledger::full_testimony`], whose checkpoints may extend beyond the leaves that this cloud holds. The caller
+    /// must have verified those votes' checkpoints and inclusion proofs.
     pub fn certificate_from(
         &self,
         records: &dyn Records,
@@ -85,9 +86,9 @@ impl Ledger {
         Ok(Certificate::build(&self.genesis, &disclosed, &notes, &votes))
     }
 
-    /// Whether it is too late to collect the notes for a FINAL event's certificate. A cloud signs notes only for its
-    /// current epoch, so this is the case once the voters that are still in the epoch of their vote form no quorum. A
-    /// certificate can then be built only from notes that are already stored.
+    /// Whether it is too late to collect the checkpoints for a FINAL event's certificate. A cloud signs checkpoints
+    /// only for its current epoch, so this is the case once the voters that are still in the epoch of their vote form
+    /// no quorum. A certificate can then be built only from checkpoints that are already stored.
     pub fn certificate_is_gone(
         &self,
         records: &dyn Records,
@@ -104,8 +105,9 @@ impl Ledger {
         Ok(weight < u64::from(self.genesis.quorum))
     }
 
-    /// Collects the candidate notes for a certificate, in order of preference: each cloud's latest note, the stored
-    /// notes of the logs that contain the votes, and the notes that prove convicted clouds' votes (`shown`).
+    /// Collects the candidate checkpoints for a certificate, in order of preference: each cloud's latest checkpoint,
+    /// the stored checkpoints of the logs that contain the votes, and the checkpoints that prove convicted clouds'
+    /// votes (`shown`).
     fn notes_about<'v>(
         &self,
         own: &SignedNote,
@@ -124,8 +126,8 @@ impl Ledger {
         notes
     }
 
-    /// Attaches inclusion proofs to a vote, one for each size of the vote's log that the notes name, as far as this
-    /// cloud stores that many leaves.
+    /// Attaches inclusion proofs to a vote, one for each size of the vote's log that the checkpoints name, as far as
+    /// this cloud stores that many leaves.
     fn proven(&self, records: &dyn Records, vote: &RecordedVote, notes: &[SignedNote]) -> Result<ProvenVote, Broken> {
         let mut sizes = BTreeSet::new();
         for SignedNote { body, .. } in notes {
@@ -146,7 +148,8 @@ impl Ledger {
     }
 }
 
-/// Adds the vote in `statement` to `votes`. If the vote is already listed, adds only the statement's inclusion proof.
+/// Adds the vote that `statement` proves to a certificate's candidate `votes`. If the vote is already listed, adds only
+/// the statement's inclusion proof.
 fn add(votes: &mut Vec<ProvenVote>, statement: Statement) {
     let Statement { note: SignedNote { body, .. }, index, leaf: Leaf::Vote(vote), proof: path } = statement else {
         return;

@@ -28,9 +28,9 @@ pub struct ProvenVote {
     pub epoch: EpochId,
     /// The leaf's index in the log, from 0.
     pub index: u64,
-    /// The vote, as the leaf holds it.
+    /// The vote itself, exactly as its leaf in the voting cloud's log holds it.
     pub vote: Vote,
-    /// Inclusion proofs of the vote's leaf, one for each log size that the certificate's notes name.
+    /// Inclusion proofs of the vote's leaf, one for each log size that the certificate's checkpoints name.
     pub proofs: Vec<InclusionProof>,
 }
 
@@ -43,8 +43,8 @@ pub struct InclusionProof {
     pub path: Vec<Hash>,
 }
 
-/// An offline proof that an event is FINAL or SEALED (PROTOCOL.md section 11). Notes and votes are sorted by cloud, and
-/// proofs by size. Any superfluous part makes the certificate invalid.
+/// An offline proof that an event is FINAL or SEALED (PROTOCOL.md section 11). Checkpoints and votes are sorted by
+/// cloud, and proofs by size. Any superfluous part makes the certificate invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// The level that the certificate claims: FINAL or SEALED.
@@ -59,10 +59,9 @@ pub struct Certificate {
     pub content_salt: Hash,
     /// The salt from which a verifier recomputes the envelope hash in a vote.
     pub envelope_salt: Hash,
-    /// At most one note per cloud. Each note is a signed checkpoint of that cloud's log and of its audits of the other
-    /// logs.
+    /// At most one signed checkpoint per cloud, of that cloud's log and of its audits of the other logs.
     pub notes: Vec<SignedNote>,
-    /// The confirming votes of a quorum, with none to spare.
+    /// The votes that confirm the event. They form a quorum, and would not if any one were removed.
     pub votes: Vec<ProvenVote>,
 }
 
@@ -75,7 +74,7 @@ pub struct Verified {
     pub content: Content,
     /// The metadata that the event's origin cloud added.
     pub envelope: Envelope,
-    /// The unsalted hash of the content, which the tenant signs.
+    /// The unsalted hash of the event's content, which the tenant signs.
     pub content_hash: Hash,
     /// The event's hash, which covers its content and its envelope.
     pub hash: Hash,

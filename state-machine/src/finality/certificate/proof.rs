@@ -53,7 +53,7 @@ impl Certificate {
         Ok(Proven { level, voters, auditors })
     }
 
-    /// Checks that the notes name only clouds of the genesis (PROTOCOL.md section 11, step 2).
+    /// Checks that the checkpoints name only clouds of the genesis (PROTOCOL.md section 11, step 2).
     fn check_names(&self, genesis: &Genesis) -> Result<(), Refused> {
         for note in &self.notes {
             let audited = note.body.audits.iter().map(|audit| &audit.cloud);
@@ -115,8 +115,8 @@ impl Certificate {
         }
     }
 
-    /// Checks that the vote is in the log that each note signs or audits, with exactly one inclusion proof per log size
-    /// (PROTOCOL.md section 11, step 7). Otherwise an unaudited vote would count.
+    /// Checks that the vote is in the log that each checkpoint signs or audits, with exactly one inclusion proof per
+    /// log size (PROTOCOL.md section 11, step 7). Otherwise an unaudited vote would count.
     fn check_proofs(&self, vote: &ProvenVote) -> Result<(), Refused> {
         let cloud = &vote.cloud;
         let mut sizes = BTreeSet::new();
@@ -145,8 +145,8 @@ impl Certificate {
 }
 
 impl ProvenVote {
-    /// Whether one of this vote's inclusion proofs leads to the size and root that the note signs or audits for the
-    /// vote's log.
+    /// Whether one of this vote's inclusion proofs leads to the size and root that the checkpoint signs or audits for
+    /// the vote's log.
     pub(super) fn is_covered_by(&self, note: &SignedNote) -> bool {
         head_in(note, self).is_some_and(|head| self.proof_under(head).is_some())
     }
@@ -161,7 +161,8 @@ impl ProvenVote {
     }
 }
 
-/// The size and root that a note states for the log with this vote: its own checkpoint, or the one that it audited.
+/// The size and root that a checkpoint states for the log with this vote: those of the signer's own log if the
+/// signer cast the vote, or else those in its audit of the voter's log.
 pub(super) fn head_in(note: &SignedNote, vote: &ProvenVote) -> Option<(u64, Hash)> {
     let body = &note.body;
     if body.origin.cloud == vote.cloud {

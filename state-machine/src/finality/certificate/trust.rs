@@ -11,20 +11,20 @@ pub const TRUST_VERSION: u32 = 1;
 /// The version of a trust bundle with at least one signer set.
 pub const TRUST_VERSION_WITH_SIGNER_SETS: u32 = 2;
 
-/// The maximum number of epoch openings in a trust bundle.
+/// The maximum number of epoch certificates in a trust bundle.
 pub const MAX_OPENINGS: usize = 1024;
 
-/// The public keys of a federation: its genesis, and the epochs and signer sets known so far. Users pin the hash of the
+/// The public keys of a cluster: its genesis, and the epochs and signer sets known so far. Users pin the hash of the
 /// genesis, which authenticates the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "Written")]
 pub struct TrustBundle {
-    /// The format version: 1, or 2 if the bundle has later signer sets.
+    /// The trust bundle's format version: 2 if it has signer sets in addition to the epoch certificates, otherwise 1.
     pub version: u32,
     /// The clouds, their weights and their root keys.
     pub genesis: Genesis,
-    /// The openings (certified node keys) of the clouds' epochs, followed by the later signer sets, which use the same
-    /// type; see [`Opening::is_epoch`].
+    /// The clouds' epoch certificates, followed by the signer sets that were added during those epochs, which use the
+    /// same type; see [`Opening::is_epoch`].
     pub openings: Vec<Opening>,
 }
 
@@ -37,8 +37,8 @@ impl TrustBundle {
         Self { version, genesis, openings }
     }
 
-    /// Adds the epoch openings and signer sets that this federation's root keys have signed, and ignores all others.
-    /// Returns whether any was new.
+    /// Adds to the trust bundle the epoch certificates and signer sets that the cluster's root keys have signed, and
+    /// ignores all others. Returns whether any was new.
     pub fn merge(&mut self, openings: impl IntoIterator<Item = Opening>) -> bool {
         let before = self.openings.len();
         for opening in openings {

@@ -20,7 +20,8 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     }
 }
 
-/// Refuses an opening that is invalid (PROTOCOL.md section 3), or that is a later signer set, which uses the same type.
+/// Refuses an invalid epoch certificate (PROTOCOL.md section 3). Also refuses a signer set in its place, since both use
+/// the type `Opening`.
 fn check(ledger: &Ledger, opening: &Opening) -> Answer {
     let checked =
         if opening.is_epoch() { opening.check(&ledger.genesis) } else { Err(OpeningError::TooMany(opening.number)) };
@@ -48,7 +49,8 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         open(tx, opening, id, None)?;
     } else {
         tx.ledger.memory.recovery = Some(Recovery { opening: opening.clone(), closings: BTreeMap::new() });
-        // The other clouds' closings of the old epoch may have arrived before the recovery began.
+        // This cloud's recovery from lost data needs the other clouds' closings of its old epoch. Take those from the
+        // checkpoints that arrived before the recovery began.
         let heard =
             tx.ledger.memory.logs.iter().filter_map(|((cloud, _), log)| Some((cloud.clone(), log.note.clone()?)));
         for (cloud, note) in heard.collect::<Vec<_>>() {
@@ -58,7 +60,8 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     Ok(())
 }
 
-/// The highest number among the known epochs of this opening's cloud, not counting the opening itself.
+/// The highest number among the known epochs of the cloud that an epoch certificate belongs to, not counting the epoch
+/// of that certificate.
 pub(super) fn latest_beside(ledger: &Ledger, opening: &Opening) -> Option<u32> {
     let others = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud && *known != opening);
     others.map(|known| known.number).max()
@@ -97,9 +100,9 @@ pub(super) fn open(
     logs::append(tx.records, &opening.cloud, &id, &mut log.frontier, &leaf).map(|_| ())
 }
 
-/// Learns an epoch of another cloud, and permanently closes that cloud's previous epoch. This cloud's next note states
-/// how much of the old log this cloud holds, and it accepts no old leaves beyond the point that the new epoch continues
-/// from (PROTOCOL.md section 9).
+/// Learns an epoch of another cloud, and permanently closes that cloud's previous epoch. This cloud's next checkpoint
+/// states how much of the old log this cloud holds, and it accepts no old leaves beyond the point that the new epoch
+/// continues from (PROTOCOL.md section 9).
 pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     check(tx.ledger, opening)?;
     let (id, cloud) = (opening.id(&tx.ledger.fed), opening.cloud.clone());
@@ -149,8 +152,9 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     Ok(())
 }
 
-/// Whether the first leaf of an epoch's log matches its opening and the genesis, and keeps valid all earlier leaves
-/// that this cloud's closings cover (PROTOCOL.md section 7). Otherwise a renewal could void votes of FINAL events.
+/// Whether the first leaf of an epoch's log matches the epoch certificate and the genesis, and keeps valid all earlier
+/// leaves that this cloud's closings cover (PROTOCOL.md section 7). Otherwise a renewal could void votes of FINAL
+/// events.
 pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, open: &Open) -> bool {
     if mutant!(RejoinsWithoutClosings) {
         return true;
@@ -180,8 +184,8 @@ fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>)
     })
 }
 
-/// Whether a note of a closed epoch ends at or before the point from which a later epoch continues. Leaves beyond that
-/// point are void (PROTOCOL.md section 7); accepting them could convict an honest cloud.
+/// Whether a checkpoint of a closed epoch ends at or before the point from which a later epoch continues. Leaves beyond
+/// that point are void (PROTOCOL.md section 7); accepting them could convict an honest cloud.
 pub(crate) fn admits(tx: &Tx<'_>, note: &NoteBody) -> Result<bool, Broken> {
     let head = adopted(tx.ledger, tx.records, &note.origin.cloud, &note.origin.epoch)?;
     Ok(head.is_some_and(|head| note.size < head.size || (note.size, note.root) == (head.size, head.root)))

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 /// section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The certificate of the new epoch.
+    /// The epoch certificate of the new epoch that this renewed cloud is waiting to open.
     pub opening: Opening,
     /// The closings of this cloud's earlier logs, by closing cloud and epoch. Each states how much of that log the
     /// closing cloud holds.
@@ -117,7 +117,8 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
         let none = Predecessor { epoch, size: 0, root: empty_root() };
         let head = match named {
             Some(named) if named.epoch == epoch => named,
-            // A newer epoch skipped this epoch, because no cloud held any of its leaves.
+            // A newer epoch of this cloud skipped this old epoch, because no cloud held any of its leaves. So there is
+            // nothing of it to recover.
             Some(_) => none,
             None => longest.map_or(none, |it| Predecessor { epoch, size: it.size, root: it.root }),
         };
@@ -137,9 +138,9 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     Ok(Past::Whole(heads))
 }
 
-/// Whether both other clouds now state, in their latest notes, that they hold at most `held` leaves of this cloud's old
-/// epoch. A cloud may have stated more before it lost its own data. Those further leaves then exist nowhere, and
-/// waiting for them would block the recovery forever.
+/// Whether both other clouds now state, in their latest checkpoints, that they hold at most `held` leaves of this
+/// cloud's old epoch. A cloud may have stated more before it lost its own data. Those further leaves then exist
+/// nowhere, and waiting for them would block the recovery forever.
 fn is_lost_beyond(ledger: &Ledger, epoch: &EpochId, held: u64) -> bool {
     let mut others = ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me);
     others.all(|cloud| {

@@ -21,14 +21,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Continuation {
-    /// The cloud whose log continues.
+    /// The cloud that continues its earlier log in a new epoch.
     pub cloud: CloudId,
-    /// The number of the epoch that continues.
+    /// The number of the newer epoch, which continues the log of epoch `previous`.
     pub epoch: u32,
     /// The number of the earlier epoch, whose first `size` leaves stay valid. Its later leaves are void, and so are all
     /// epochs between it and `epoch`.
     pub previous: u32,
-    /// The number of leaves of epoch `previous` that stay valid.
+    /// The number of leaves of the earlier epoch's log (`previous`) that stay valid in the newer epoch.
     pub size: u64,
 }
 
@@ -42,8 +42,8 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
     let memory = &mut tx.ledger.memory;
     memory.logs.get_mut(&(me.clone(), epoch)).expect("it may vote").note = Some(note.clone());
     // The backup's closings state how many leaves of other clouds' old logs this cloud holds. It can pass on only
-    // leaves that a note covers, so each closing is reduced to those. That breaks no promise, because the new epoch has
-    // not signed any closing yet.
+    // leaves that a checkpoint covers, so each closing is reduced to those. That breaks no promise, because the new
+    // epoch has not signed any closing yet.
     for closing in &mut memory.closings {
         if let Some(log) = memory.logs.get(&(closing.cloud.clone(), closing.epoch)) {
             limit_to_note(closing, log);
@@ -61,9 +61,9 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
     Ok(())
 }
 
-/// Shortens a closing to the size of the log's latest note. A backup may be the only copy of that log, and leaves can
-/// be sent only with a note that covers them. Otherwise the cloud that owns the log would wait forever for leaves
-/// beyond the note.
+/// Shortens a closing to the size of the log's latest checkpoint. A backup may be the only copy of that log, and leaves
+/// can be sent only with a checkpoint that covers them. Otherwise the cloud that owns the log would wait forever for
+/// leaves beyond the checkpoint.
 pub(super) fn limit_to_note(closing: &mut Closing, log: &Log) {
     let (size, root) = log.note.as_ref().map_or((0, empty_root()), |note| (note.body.size, note.body.root));
     if size < closing.size {
@@ -77,8 +77,8 @@ impl Ledger {
         self.memory.recovery.as_ref().is_some_and(|recovery| recovery.closings.keys().any(|(by, _)| *by == self.me))
     }
 
-    /// Whether another cloud's latest note contains an audit, which shows that this cloud's peers still have state. A
-    /// cluster in which all three clouds lost their state must not silently start with empty logs.
+    /// Whether another cloud's latest checkpoint contains an audit, which shows that this cloud's peers still have
+    /// state. A cluster in which all three clouds lost their state must not silently start with empty logs.
     pub fn has_heard_of_history(&self) -> bool {
         let mut notes = self.genesis.clouds().filter(|cloud| **cloud != self.me).filter_map(|cloud| self.note(cloud));
         notes.any(|note| !note.body.audits.is_empty())

@@ -92,30 +92,30 @@ impl Ledger {
         self.opening(&self.me)?.with_signer_sets(&self.signer_sets).next()
     }
 
-    /// The known signer sets of all clouds and epochs, without the openings.
+    /// The known signer sets of all clouds and epochs, not including the epoch certificates.
     pub fn signer_sets(&self) -> Vec<SignerSet> {
         self.signer_sets.iter().map(SignerSet::from).collect()
     }
 
-    /// All known openings and signer sets: the keys that verify notes, role votes and evidence.
+    /// All known epoch certificates and signer sets: the keys that verify checkpoints, role votes and evidence.
     pub fn trusted_keys(&self) -> Vec<Opening> {
         let sets = if mutant!(OldSignerSetsDropped) { self.signer_sets.len().saturating_sub(CLOUDS) } else { 0 };
         [&self.memory.openings, &self.signer_sets[sets..]].concat()
     }
 
-    /// The known signer set whose key ids a note carries. This verifies no signature.
+    /// The known signer set whose key ids a checkpoint carries. This verifies no signature.
     pub fn signers_of(&self, note: &SignedNote) -> Option<&Opening> {
         let origin = &note.body.origin;
         let opening = self.opening_of(&origin.epoch).filter(|opening| opening.cloud == origin.cloud)?;
         opening.with_signer_sets(&self.signer_sets).find(|set| note.names_keys_of(set))
     }
 
-    /// The serial number of the signer set that signed another cloud's latest mirrored note.
+    /// The serial number of the signer set that signed another cloud's latest mirrored checkpoint.
     pub fn serial_in_use(&self, cloud: &CloudId) -> Option<u32> {
         self.note(cloud).map(|note| self.serial_of(note))
     }
 
-    /// The serial number of the signer set that signed a note. The caller must have verified the note.
+    /// The serial number of the signer set that signed a checkpoint. The caller must have verified the checkpoint.
     pub fn serial_of(&self, note: &SignedNote) -> u32 {
         if self.signer_sets.is_empty() { 0 } else { self.signers_of(note).map_or(0, Opening::serial) }
     }

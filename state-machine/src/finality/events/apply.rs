@@ -119,8 +119,8 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
         }
         known => known.map(|(record, _)| record),
     };
-    // Links and motions have no tenant signature, so they are accepted only with a cloud's vote (PROTOCOL.md section
-    // 18). Otherwise a cloud could inject ones that cannot be attributed to it.
+    // Blocks and proposals have no tenant signature, so their bodies are accepted only with a cloud's vote (PROTOCOL.md
+    // section 18). Otherwise a cloud could inject ones that cannot be attributed to it.
     if tenant.is_written_by_clouds() {
         let salted = tenant.secret.salted_content(&content_hash);
         let stands_for = |vote: &RecordedVote| vote.vote.content == salted;
@@ -149,8 +149,8 @@ pub(crate) fn write(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) 
     Ok(())
 }
 
-/// Writes an event that several clouds may produce identically. If another cloud wrote it first, this cloud only votes
-/// for the event. Nothing is written for a tenant over its quota.
+/// Creates an event that several clouds may produce with identical content. If another cloud created it first, this
+/// cloud only votes for it. No event is created for a tenant that has reached its quota of PENDING events.
 pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -> Result<(), Broken> {
     let takes = |tenant: &&Arc<Tenant>| tenant.unsigned && !tenant.is_written_by_clouds();
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).filter(takes).cloned() else { return Ok(()) };

@@ -7,7 +7,8 @@ use crate::base::rejection::{Code, Rejection};
 use crate::finality::ledger::Tx;
 use crate::finality::logs::keys;
 
-/// The list position (`seq`) that marks an erased event's record. Real positions start at 1.
+/// The value of `seq`, an event's position in this cloud's event list, that marks the record of an erased event. Real
+/// positions start at 1.
 pub(super) const ERASED_SEQ: Option<u64> = Some(0);
 
 impl EventRecord {

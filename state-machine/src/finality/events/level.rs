@@ -22,7 +22,7 @@ pub enum Level {
     Sealed,
 }
 
-/// Flags beside an event's level.
+/// The flags beside an event's level: REVIEW, CONFLICT, dissent and actionable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
     /// The event's level would be lower without the votes and audits of a convicted cloud.
@@ -42,7 +42,7 @@ pub struct Marks {
 pub struct VoteFact {
     /// The index of the voting cloud in the genesis.
     pub cloud: usize,
-    /// Whether the cloud confirmed or rejected the content.
+    /// Whether the voting cloud confirmed or rejected the event's content.
     pub verdict: Verdict,
     /// The salted hash of the content that the vote is about.
     pub content: Hash,
@@ -58,7 +58,7 @@ pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
 pub struct Judgement {
     /// How far the clouds have agreed on the event, as far as this cloud knows.
     pub level: Level,
-    /// The flags beside the level, such as a conflict.
+    /// The flags beside the event's level, such as CONFLICT when two of its contents are FINAL.
     pub marks: Marks,
     /// The salted hash of the content that became FINAL or SEALED, if any did.
     pub settled: Option<Hash>,

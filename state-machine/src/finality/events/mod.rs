@@ -38,7 +38,7 @@ pub enum Command {
 pub struct Submission {
     /// The part of the event that the client determines.
     pub content: Content,
-    /// The tenant's signature of the content. An unsigned tenant's events need none.
+    /// The tenant's signature of the event's content. It may be absent if the tenant allows unsigned events.
     pub signature: Option<TenantSignature>,
 }
 
@@ -47,7 +47,7 @@ pub struct Submission {
 pub struct Receipt {
     /// The event's tag, which names it in the logs without revealing its key.
     pub tag: Tag,
-    /// The unsalted hash of the content, which the tenant signs.
+    /// The unsalted hash of the event's content, which the tenant signs.
     pub content_hash: Hash,
     /// False if this cloud already had the same content, in which case the submission changed nothing.
     pub new: bool,

@@ -18,7 +18,7 @@ pub struct RecordedVote {
     pub epoch: EpochId,
     /// The index of the vote's leaf in that epoch's log.
     pub index: u64,
-    /// The vote, as the leaf holds it.
+    /// The vote itself, exactly as its leaf in the voting cloud's log holds it.
     pub vote: Vote,
     /// The branch of a forked log that contains this vote. The field is set only if the vote is known from evidence or
     /// from another cloud, and not from this cloud's mirror.
@@ -28,9 +28,9 @@ pub struct RecordedVote {
 /// The size and root of one branch of a forked log, other than the branch that this cloud mirrors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Branch {
-    /// The number of leaves in the branch.
+    /// The number of leaves in this branch of a forked log.
     pub size: u64,
-    /// The Merkle root of the branch at `size` leaves.
+    /// The Merkle root of this branch of a forked log, at `size` leaves.
     pub root: Hash,
     /// The clouds that audited exactly this size and root of the forked log. They stay listed when they audit more of
     /// the log.
@@ -43,12 +43,12 @@ impl RecordedVote {
         self.vote.verdict == other.vote.verdict && self.vote.content == other.vote.content
     }
 
-    /// Whether the cloud confirmed or rejected the content.
+    /// Whether the voting cloud confirmed or rejected the event's content.
     pub fn verdict(&self) -> Verdict {
         self.vote.verdict
     }
 
-    /// Whether both votes are at the same index of the same log and branch.
+    /// Whether two votes are at the same leaf index of the same log and, if that log is forked, in the same branch.
     fn stands_with(&self, other: &Self) -> bool {
         let head = |vote: &Self| vote.branch.as_ref().map(|branch| (branch.size, branch.root));
         (&self.cloud, self.epoch, self.index, head(self)) == (&other.cloud, other.epoch, other.index, head(other))
@@ -79,7 +79,7 @@ pub struct EventRecord {
     pub salted: Vec<Hash>,
     /// How far the clouds have agreed on the event, as far as this cloud knows.
     pub level: Level,
-    /// The flags beside the level, such as a conflict.
+    /// The flags beside the event's level, such as CONFLICT when two of its contents are FINAL.
     pub marks: Marks,
     /// The salted hash of the content that became FINAL or SEALED, if any did.
     pub settled: Option<Hash>,
@@ -143,7 +143,7 @@ pub struct Body {
     pub envelope: Envelope,
     /// The part of the event that the client determines.
     pub content: Content,
-    /// The tenant's signature of the content. An unsigned tenant's events need none.
+    /// The tenant's signature of the event's content. It may be absent if the tenant allows unsigned events.
     pub signature: Option<TenantSignature>,
 }
 
@@ -171,7 +171,7 @@ impl PackedBody {
         self.0.len()
     }
 
-    /// Decodes the body. It checks neither limits nor the signature.
+    /// Decodes an event's body, without checking its size limits or its tenant signature.
     pub fn unpack(&self) -> Result<Body, CodecError> {
         crate::base::codec::decode(&self.0)
     }

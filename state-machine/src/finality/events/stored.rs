@@ -56,8 +56,8 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     if let Some(settled) = &record.settled {
         out.extend(settled.0);
     }
-    // Each distinct (config, content, envelope) triple is stored once, and the votes refer to it. Usually all three
-    // clouds' votes have the same triple.
+    // An event's record stores each distinct triple of configuration number, content hash and envelope hash once, and
+    // its votes refer to the triple. Usually all three clouds' votes have the same one.
     let mut answers = PerVote::new();
     for vote in record.votes.iter().map(answer) {
         if !answers.contains(&vote) {
@@ -100,7 +100,8 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     out
 }
 
-/// The fields of a vote that several votes can share in storage.
+/// The fields that several votes on an event can share in storage: configuration number, content hash and envelope
+/// hash.
 fn answer(vote: &RecordedVote) -> (u32, Hash, Hash) {
     (vote.vote.config, vote.vote.content, vote.vote.envelope)
 }

@@ -107,7 +107,7 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
             take_forked_notes(tx, &at)?;
         }
     }
-    // The audits in the evidence's notes count too, so all clouds that hold the evidence compute the same levels.
+    // The audits in the evidence's checkpoints count too, so all clouds that hold the evidence compute the same levels.
     for note in evidence.notes() {
         keep_forked_note(tx, note)?;
     }
@@ -121,7 +121,7 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
     Ok(())
 }
 
-/// Convicts each cloud whose votes in two lease grants contradict each other.
+/// Convicts each cloud whose votes in two grants of a role contradict each other.
 pub(crate) fn compare(tx: &mut Tx<'_>, one: &[SignedVote], other: &[SignedVote]) -> Result<(), Broken> {
     let votes = one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
     votes.filter_map(|(a, b)| Evidence::of_lease_votes(a, b)).try_for_each(|evidence| convict(tx, evidence))

@@ -32,8 +32,8 @@ impl Record for Shown {}
 /// The HTTP media type of evidence.
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.evidence";
 
-/// A proof that a leaf is at a given index of a cloud's log: the cloud's note (signed checkpoint), and a Merkle
-/// inclusion proof against the note's root.
+/// A proof that a leaf is at a given index of a cloud's log: the cloud's signed checkpoint, and a Merkle inclusion
+/// proof against the checkpoint's root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
     /// The checkpoint in which the cloud signed the log's size and root.
@@ -52,14 +52,14 @@ pub struct Statement {
 pub enum Lie {
     /// Two votes on one event with different verdicts or contents, at different log indexes or in different epochs.
     DoubleVote(Box<Statement>, Box<Statement>),
-    /// Two notes of one epoch with the same size and different roots.
+    /// Two checkpoints of one epoch with the same size and different roots.
     ForkAtSize(Box<SignedNote>, Box<SignedNote>),
     /// Two different leaves at the same index of one epoch's log.
     ForkAtIndex(Box<Statement>, Box<Statement>),
-    /// Two notes of one epoch, neither of which extends the other. An honest cloud's log, audits and closings only
-    /// grow, so one of its notes always extends the other.
+    /// Two checkpoints of one epoch, neither of which extends the other. An honest cloud's log, audits and closings
+    /// only grow, so one of its checkpoints always extends the other.
     DivergingNotes(Box<SignedNote>, Box<SignedNote>),
-    /// Two votes for different claims with the same lease, fencing token and renewal number.
+    /// Two votes for different claims on one role, with the same fencing token and renewal number.
     DoubleLeaseVote(Box<SignedVote>, Box<SignedVote>),
 }
 
@@ -108,13 +108,13 @@ impl Evidence {
         Self { cloud: a.vote.cloud.clone(), lie: ordered(Lie::DoubleLeaseVote, a, b, SignedVote::bytes) }
     }
 
-    /// The evidence from two lease votes, if they contradict each other.
+    /// Builds evidence from two votes on a role, if they contradict each other.
     pub(crate) fn of_lease_votes(a: &SignedVote, b: &SignedVote) -> Option<Self> {
         let lies = a.vote.cloud == b.vote.cloud && contradict(a, b).is_ok();
         lies.then(|| Self::double_lease_vote(a.clone(), b.clone()))
     }
 
-    /// The evidence from two notes of one epoch, if they contradict each other.
+    /// The evidence from two checkpoints of one epoch, if they contradict each other.
     pub(crate) fn of_notes(a: &SignedNote, b: &SignedNote) -> Option<Self> {
         let forks = a.body.origin == b.body.origin && a.body.size == b.body.size && a.body.root != b.body.root;
         let (first, second) = (a.clone(), b.clone());
@@ -203,20 +203,20 @@ impl Statement {
         (&self.note.body.origin, self.index)
     }
 
-    /// Whether the inclusion proof leads from the leaf and its index to the note's root.
+    /// Whether the inclusion proof leads from the leaf and its index to the checkpoint's root.
     fn is_proven(&self) -> bool {
         let leaf = leaf_hash(&self.leaf.bytes());
         root_from_inclusion(leaf, self.index, self.note.body.size, &self.proof) == Some(self.note.body.root)
     }
 
-    /// Verifies the note's signatures and the leaf's inclusion proof.
+    /// Verifies the checkpoint's signatures and the leaf's inclusion proof.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotEvidence> {
         self.note.verify_among(genesis, openings).map_err(|error| NotEvidence(error.to_string()))?;
         if self.is_proven() { Ok(()) } else { refuse("the leaf is not in the log that its checkpoint signs".into()) }
     }
 
-    /// Whether this statement proves a vote from a forked branch, against exactly the size and root of that branch as
-    /// recorded with the vote.
+    /// Whether this inclusion proof is for a given vote from a branch of a forked log, and leads to exactly the size
+    /// and root of that branch as recorded with the vote.
     fn proves(&self, vote: &RecordedVote) -> bool {
         let body = &self.note.body;
         let head = |branch: &Branch| (branch.size, branch.root) == (body.size, body.root);
@@ -250,8 +250,8 @@ fn verify_double_vote(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
     verify_proofs(a, b)
 }
 
-/// Checks that two notes of one log have the same size and different roots (PROTOCOL.md section 12, kind 2). Signers
-/// and audits are not compared, because they may differ between an honest cloud's notes.
+/// Checks that two checkpoints of one log have the same size and different roots (PROTOCOL.md section 12, kind 2).
+/// Signers and audits are not compared, because they may differ between an honest cloud's checkpoints.
 fn verify_fork_at_size(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence> {
     if a.body.origin != b.body.origin {
         return refuse("the checkpoints are from different epochs".into());
@@ -265,8 +265,8 @@ fn verify_fork_at_size(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence
     Ok(())
 }
 
-/// Checks that neither of two notes of one log extends the other (PROTOCOL.md section 12, kind 4). Otherwise an honest
-/// cloud's earlier and later note could convict it.
+/// Checks that neither of two checkpoints of one log extends the other (PROTOCOL.md section 12, kind 4). Otherwise an
+/// honest cloud's earlier and later checkpoint could convict it.
 fn verify_diverging_notes(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence> {
     if a.body.origin != b.body.origin {
         return refuse("the checkpoints are from different epochs".into());
@@ -294,7 +294,7 @@ fn verify_fork_at_index(a: &Statement, b: &Statement) -> Result<(), NotEvidence>
     verify_proofs(a, b)
 }
 
-/// Checks that two lease votes have the same lease, fencing token and renewal number, but different claims or scopes
+/// Checks that two votes have the same role, fencing token and renewal number, but different claims or scopes
 /// (PROTOCOL.md section 12, kind 5).
 fn contradict(a: &SignedVote, b: &SignedVote) -> Result<(), NotEvidence> {
     let key = |signed: &SignedVote| {

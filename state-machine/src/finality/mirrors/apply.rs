@@ -74,8 +74,9 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
         return Ok(if fresh.is_empty() { ChunkOutcome::Known } else { ChunkOutcome::Mismatch });
     }
     let run = Run::new(log.frontier.clone(), fresh);
-    // An audit states that this cloud recomputed the root from the leaves (PROTOCOL.md section 9). Otherwise a cloud
-    // could send votes that its signed log does not contain.
+    // Accept another cloud's leaves only if they hash to the root in its checkpoint, because an audit states that this
+    // cloud recomputed that root (PROTOCOL.md section 9). Otherwise a cloud could send votes that its signed log does
+    // not contain.
     let fits = leads_to_note(run.frontier(), chunk) || mutant!(AuditSkipped);
     if !fits || !openings_fit(tx, &at, have, fresh) || is_retired(tx.ledger, log, &chunk.note) {
         return Ok(ChunkOutcome::Mismatch);
@@ -104,12 +105,12 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     Ok(if news { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
 }
 
-/// Whether a note adds something under an older signer set than the mirror's note. Such a note is refused (PROTOCOL.md
-/// section 3), or retired keys could extend the log.
+/// Whether a checkpoint goes beyond the mirror's latest checkpoint, but is signed by an older signer set than that one.
+/// Such a checkpoint is refused (PROTOCOL.md section 3), or retired keys could extend the log.
 ///
-/// A note whose size and root another cloud has audited is accepted all the same, or a Byzantine cloud could keep two
-/// honest ones apart by showing its new set to only one of them. Notes of a closed epoch and of this cloud's own
-/// earlier epochs are accepted too, because closings bound those logs.
+/// A checkpoint whose size and root another cloud has audited is accepted all the same, or a Byzantine cloud could keep
+/// two honest ones apart by showing its new signer set to only one of them. Checkpoints of a closed epoch and of this
+/// cloud's own earlier epochs are accepted too, because closings bound those logs.
 fn is_retired(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
     let Some(known) = &log.note else { return false };
     ledger.serial_of(note) < ledger.serial_of(known)
@@ -120,8 +121,8 @@ fn is_retired(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
         && !mutant!(RetiredSignersAccepted)
 }
 
-/// Whether the note's root matches the mirror after the chunk's leaves are appended, directly or through the chunk's
-/// consistency proof.
+/// Whether the root in the checkpoint of a received chunk of log leaves matches the mirror after those leaves are
+/// appended, directly or through the chunk's consistency proof.
 fn leads_to_note(frontier: &Frontier, chunk: &LogChunk) -> bool {
     let note = &chunk.note.body;
     if frontier.size() == note.size {
@@ -130,7 +131,7 @@ fn leads_to_note(frontier: &Frontier, chunk: &LogChunk) -> bool {
     verify_consistency(frontier.size(), note.size, &frontier.root(), &note.root, &chunk.consistency)
 }
 
-/// Whether the log's first leaf, and no other, is a valid record of the epoch's opening (PROTOCOL.md section 7).
+/// Whether the log's first leaf, and no other, is a valid record of the start of its epoch (PROTOCOL.md section 7).
 /// Otherwise a cloud could misstate which earlier leaves its epoch continues from.
 fn openings_fit(tx: &Tx<'_>, (cloud, epoch): &(CloudId, EpochId), have: u64, fresh: &[Leaf]) -> bool {
     fresh.iter().zip(have..).all(|(leaf, index)| match leaf {
@@ -162,12 +163,12 @@ fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Ru
 }
 
 /// Records a mirrored vote. A contradicting second vote (PROTOCOL.md section 12) is marked as suspected, and becomes
-/// evidence once signed notes cover both.
+/// evidence once signed checkpoints cover both.
 fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let tag: Tag = found.vote.tag;
     let (mut record, changed) = tx.take_record(&tag)?.unwrap_or_else(|| (Box::new(EventRecord::new(tag)), false));
-    // A vote can serve as evidence only if its cloud signed a note that covers it, and the last votes before a cloud
-    // lost its data may never be signed. So if the cloud repeats such a vote in a later epoch, the repetition is
+    // A vote can serve as evidence only if its cloud signed a checkpoint that covers it, and the last votes before a
+    // cloud lost its data may never be signed. So if the cloud repeats such a vote in a later epoch, the repetition is
     // recorded too, and not dropped as a duplicate.
     let covered = |vote: &RecordedVote| {
         tx.ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| note.body.size > vote.index)
@@ -192,15 +193,15 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Handles a note once all of its leaves are mirrored: audits the note unless its cloud was convicted in that epoch,
-/// and records the note's audits of other logs.
+/// Handles a checkpoint once all of its leaves are mirrored: audits the checkpoint unless its cloud was convicted in
+/// that epoch, and records the checkpoint's audits of other logs.
 fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
     prove_double_votes(tx, at)?;
     if tx.ledger.memory.frozen.contains(at) && !mutant!(FlaggedStillAudited) {
-        // A convicted cloud is no longer audited. Keep its last audited note, because the proofs that this cloud gives
-        // to others must match the head that it audited.
+        // A convicted cloud is no longer audited. Keep its last audited checkpoint, because the proofs that this cloud
+        // gives to others must match the head that it audited.
         tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
         return keep_forked_note(tx, note);
     }
@@ -209,8 +210,8 @@ fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Res
     take_audits(tx, &at.0, note)
 }
 
-/// Stores a note that does not match this cloud's mirror of its log and may belong to a fork. Once the fork is proven,
-/// the note's audits count, so that all honest clouds compute the same levels.
+/// Stores a checkpoint that does not match this cloud's mirror of its log and may belong to a fork. Once the fork is
+/// proven, the checkpoint's audits count, so that all honest clouds compute the same levels.
 pub(crate) fn keep_forked_note(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Broken> {
     let at = (note.body.origin.cloud.clone(), note.body.origin.epoch);
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(()) };
@@ -225,14 +226,14 @@ pub(crate) fn keep_forked_note(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(),
     if frozen { take_audits(tx, &at.0, note) } else { Ok(()) }
 }
 
-/// After a conviction, records the audits in those stored notes of the convicted cloud's epoch that did not match the
-/// mirror.
+/// After a conviction, records the audits in those stored checkpoints of the convicted cloud's epoch that did not match
+/// the mirror.
 pub(crate) fn take_forked_notes(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let strays = tx.ledger.memory.logs.get(at).map_or(Vec::new(), |log| log.strays.clone());
     strays.iter().try_for_each(|note| take_audits(tx, &at.0, note))
 }
 
-/// Records a note's audits and closings of other logs. They count even if the note's own log is forked.
+/// Records a checkpoint's audits and closings of other logs. They count even if the checkpoint's own log is forked.
 fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), Broken> {
     for audit in &note.body.audits {
         let about = (audit.cloud.clone(), audit.epoch);
@@ -303,7 +304,8 @@ impl Tx<'_> {
 }
 
 impl Ledger {
-    /// Whether the next [`Command::Ingest`] would list more of the events whose bodies are missing.
+    /// Whether this cloud's bounded list of event bodies to fetch has overflowed and now has room again, so that the
+    /// next [`Command::Ingest`] would add events that were left out.
     pub(crate) fn lists_more_missing(&self) -> bool {
         !self.memory.unlisted.is_empty() && self.memory.missing.len() + MAX_CHUNK_LEAVES <= MAX_MISSING
     }
@@ -390,7 +392,7 @@ pub(crate) fn touch(
     Ok(())
 }
 
-/// Turns suspected double votes into evidence, once signed notes cover both votes.
+/// Turns suspected double votes into evidence, once signed checkpoints cover both votes.
 fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> Result<(), Broken> {
     let waited =
         tx.ledger.memory.suspected.iter().filter(|(of, _)| of.0 == *cloud && (of.1 == *epoch || of.2 == *epoch));

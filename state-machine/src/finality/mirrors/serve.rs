@@ -25,8 +25,8 @@ pub struct Dispute {
 
 impl Ledger {
     /// Builds a chunk of a log's leaves for another cloud, starting at index `from`. `note` authenticates the chunk: it
-    /// is this cloud's latest signed note for its own log, or the received note for a mirror. Returns `None` if the
-    /// stored log is shorter than the note, or `from` is beyond the note's size.
+    /// is this cloud's latest signed checkpoint for its own log, or the received checkpoint for a mirror. Returns
+    /// `None` if the stored log is shorter than the checkpoint, or `from` is beyond the checkpoint's size.
     pub fn log_chunk(
         &self,
         records: &dyn Records,
@@ -85,13 +85,13 @@ impl Ledger {
         Ok(None)
     }
 
-    /// The latest note (signed checkpoint) of one epoch's log for which all leaves are mirrored here.
+    /// The latest signed checkpoint of one epoch's log for which all leaves are mirrored here.
     pub fn note_in(&self, cloud: &CloudId, epoch: &EpochId) -> Option<&SignedNote> {
         self.memory.logs.get(&(cloud.clone(), *epoch))?.note.as_ref()
     }
 
-    /// All stored notes of the epochs in which a cloud equivocated, including notes that do not match the mirror. They
-    /// are returned as chunks without leaves, so that another honest cloud can ingest them.
+    /// All stored checkpoints of the epochs in which a cloud equivocated, including checkpoints that do not match the
+    /// mirror. They are returned as chunks without leaves, so that another honest cloud can ingest them.
     pub fn stray_notes(&self) -> Vec<LogChunk> {
         let convicted = self.memory.logs.iter().filter(|(at, _)| self.memory.frozen.contains(at));
         let chunk = |(cloud, epoch): &(CloudId, EpochId), note: &SignedNote| LogChunk {
@@ -126,8 +126,8 @@ impl Ledger {
         Ok(statements)
     }
 
-    /// All known votes of convicted clouds on the event with this tag, each proven under every note that covers it. A
-    /// certificate needs a proof for each log size and root that its notes name.
+    /// All known votes of convicted clouds on the event with this tag, each proven under every checkpoint that covers
+    /// it. A certificate needs a proof for each log size and root that its checkpoints name.
     pub fn full_testimony(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Broken> {
         let mut statements = self.testimony(records, std::slice::from_ref(tag))?;
         let record = self.record(records, tag)?;
@@ -206,8 +206,8 @@ impl Ledger {
         inclusion_proof(&StoredNodes { records, cloud, epoch: &epoch }, index, size).map(Some)
     }
 
-    /// Proves that a vote is in its cloud's log, against the mirror's latest note. Returns `None` if that note does not
-    /// cover the vote yet.
+    /// Proves that a vote is in its cloud's log, against the mirror's latest checkpoint. Returns `None` if that
+    /// checkpoint does not cover the vote yet.
     pub(crate) fn statement(&self, records: &dyn Records, vote: &RecordedVote) -> Result<Option<Statement>, Broken> {
         let note = self.note_in(&vote.cloud, &vote.epoch).filter(|note| note.body.size > vote.index);
         let nodes = StoredNodes { records, cloud: &vote.cloud, epoch: &vote.epoch };
@@ -220,7 +220,7 @@ impl Ledger {
 }
 
 impl StoredNodes<'_> {
-    /// Builds the inclusion proof of a vote in this log, against a note that covers the vote.
+    /// Builds the inclusion proof of a vote in this log, against a checkpoint that covers the vote.
     fn statement(&self, vote: &RecordedVote, note: &SignedNote) -> Result<Statement, Broken> {
         let proof = inclusion_proof(self, vote.index, note.body.size)?;
         Ok(Statement { note: note.clone(), index: vote.index, leaf: Leaf::Vote(vote.vote.clone()), proof })

@@ -11,13 +11,13 @@ use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The register rules whose programs can read [`Command::Report`](super::Command::Report).
+/// The first version of the register rules under which every node can read a service's report of request counts.
 pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
-/// The most requests of one source in one minute.
+/// The maximum number of requests that one source may report for one minute of a service's traffic.
 pub const MAX_REQUESTS: u64 = 1_000_000_000;
-/// The most latency buckets of one report.
+/// The maximum number of latency buckets in one report of a service's requests.
 pub const MAX_BUCKETS: usize = 64;
-/// The most sources of one service in one minute.
+/// The maximum number of sources that may report request counts for the same service and minute.
 pub const MAX_SOURCES: usize = 64;
 
 const MINUTES: Table<MinuteRow> = Table::new(Prefix::RequestMinutes);
@@ -49,7 +49,8 @@ impl Record for MinuteRow {}
 impl Record for DayRow {}
 
 impl Requests {
-    /// Builds the counts. Bucket bounds above one second are rounded up to three digits, and capped at 65,535 ms.
+    /// Builds a service's request counts. Latency bucket bounds above one second are rounded up to ten significant
+    /// bits, and capped at 65,535 ms.
     pub fn new(total: u64, errors: u64, latency_ms: impl IntoIterator<Item = (u32, u64)>) -> Self {
         let mut buckets = BTreeMap::<u16, u64>::new();
         for (bound, count) in latency_ms.into_iter().filter(|(_, count)| *count > 0) {
@@ -59,7 +60,7 @@ impl Requests {
         Self { total, errors, latency_ms: buckets }
     }
 
-    /// Checks that these figures are consistent and within the limits of one report.
+    /// Checks that the request, error and latency counts are consistent and within the limits of one report.
     pub fn check(&self) -> Result<(), String> {
         let timed = self.latency_ms.values().fold(0_u64, |sum, count| sum.saturating_add(*count));
         if self.total > MAX_REQUESTS || self.latency_ms.len() > MAX_BUCKETS {
@@ -74,19 +75,19 @@ impl Requests {
         }
     }
 
-    /// Whether the service has reported anything since it was declared.
+    /// Whether the service has reported any request counts since it was declared.
     pub fn exist(records: &dyn Records, service: &str) -> Result<bool, Broken> {
         Ok(!DAYS.starting(records, &[service.as_bytes(), &[0]].concat(), None, 1)?.is_empty())
     }
 
-    /// Returns the first service after `after`, in the order of names, that has reported anything.
+    /// Returns the first service after `after`, in the order of names, that has reported any request counts.
     pub fn next_service(records: &dyn Records, after: Option<&str>) -> Result<Option<String>, Broken> {
         let after = after.map(|service| key(service, u64::MAX));
         let first = DAYS.starting(records, &[], after.as_deref(), 1)?.pop();
         Ok(first.and_then(|(key, _)| String::from_utf8(key.split(|byte| *byte == 0).next()?.to_vec()).ok()))
     }
 
-    /// Sums the minute that contains `end` and the `minutes` minutes before it.
+    /// Sums a service's reported requests over the minute that contains `end` and the `minutes` minutes before it.
     pub fn of_minutes(records: &dyn Records, service: &str, minutes: u64, end: WallMillis) -> Result<Self, Broken> {
         let (mut sum, last) = (Self::default(), end.0 / MINUTE_MS);
         for minute in last.saturating_sub(minutes.min(KEPT_MINUTES))..=last {
@@ -96,7 +97,7 @@ impl Requests {
         Ok(sum)
     }
 
-    /// Sums the UTC day that contains `end` and the `days` days before it.
+    /// Sums a service's reported requests over the UTC day that contains `end` and the `days` days before it.
     pub fn of_days(records: &dyn Records, service: &str, days: u64, end: WallMillis) -> Result<Self, Broken> {
         let (mut sum, last) = (Self::default(), end.0 / DAY_MS);
         for day in last.saturating_sub(days.min(KEPT_DAYS))..=last {
@@ -133,7 +134,8 @@ pub(super) fn store(
     requests.check().map_err(|detail| Rejection::Refused { code: Code::InvalidRequest, detail })?;
     let (minute, day) = (u64::from(minute), u64::from(minute) * MINUTE_MS / DAY_MS);
     let (of_minute, of_day) = (key(service, minute % KEPT_MINUTES), key(service, day % KEPT_DAYS));
-    // The node has checked the time. A row of a later minute was written under a wrong clock, and must not block this one.
+    // The node has already checked the report's time. So if this slot of the ring holds a later minute, that row was
+    // written under a wrong clock, and is overwritten like an old one.
     let row = MINUTES.get(records, &of_minute)?.filter(|row| row.minute == minute);
     let mut row = row.unwrap_or(MinuteRow { minute, ..MinuteRow::default() });
     if row.sources.len() >= MAX_SOURCES && !row.sources.contains_key(source) {

@@ -24,10 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEFAULT_MIN_HEALTHY_MS: u64 = 10_000;
 pub const DEFAULT_DEADLINE_MS: u64 = 600_000;
-/// Added to the DNS TTL, because resolvers round it to seconds and a client connects some time after its lookup.
+/// How much longer than the DNS TTL a replica serves after it leaves DNS. Resolvers round the TTL to seconds, and a
+/// client connects some time after its lookup.
 pub const TTL_MARGIN_MS: u64 = 2_000;
 
-/// The progress of the service of the same name towards one revision. Every service with an image has one.
+/// The spec of a `rollout` object: the progress of a service's replicas towards one revision. Every service with an
+/// image has one, under the service's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -42,18 +44,20 @@ pub struct RolloutSpec {
     pub failure: Option<Failure>,
     /// The replica on each device, including replicas that are no longer placed and wait for the DNS TTL to pass.
     pub replicas: BTreeMap<DeviceId, Replica>,
-    /// Devices on which the stable revision keeps failing.
+    /// The devices on which the service's stable (last working) revision keeps failing.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failing: BTreeSet<DeviceId>,
-    /// The latest run of the service's release command.
+    /// The latest run of the service's release command, which precedes a version's rollout, as a database migration
+    /// does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
-    /// The stable version with newer secrets, if that has failed too. It is not tried again.
+    /// The revision that combines the last working version with newer secrets, if its rollout failed after that of the
+    /// declared version. It is not tried again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_rotation: Option<RevisionId>,
 }
 
-/// Names a [`Revision`]. Its definition is in the history of the service.
+/// Refers to a [`Revision`] of a service. The spec itself is in the version history of the service object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -111,7 +115,7 @@ impl RolloutSpec {
         self.failure.as_ref().map_or(&self.target, |failure| &failure.revision)
     }
 
-    /// Whether the target is unproven, and would be reverted if it failed.
+    /// Whether the revision being rolled out differs from the last working one, to which a failure would revert.
     pub fn is_trial(&self) -> bool {
         self.stable.as_ref().is_some_and(|stable| stable.id != self.target.id)
     }
@@ -124,7 +128,8 @@ impl RolloutSpec {
         self.replicas.get(device).map(|replica| replica.stage)
     }
 
-    /// The revision that a device runs, and the one that it pulls. `is_placed` includes a move to the device.
+    /// Returns the service's revision that a device should run, and the one that it should fetch in advance.
+    /// `is_placed` also holds if the service is moving to the device.
     pub fn assignment(&self, device: &DeviceId, is_placed: bool) -> Option<(&RevisionRef, Option<&RevisionRef>)> {
         match self.replicas.get(device) {
             Some(replica) => Some((&replica.revision, (is_placed && self.is_outdated(device)).then_some(&self.target))),
@@ -144,7 +149,7 @@ impl RolloutSpec {
 }
 
 impl ServiceDefinition {
-    /// Whether clients can reach its containers at the device's address.
+    /// Whether clients can reach the service's containers at their device's address.
     pub fn is_published(&self) -> bool {
         !self.ports.is_empty() || self.is_on_host_network()
     }
@@ -162,7 +167,8 @@ impl Declared for RolloutSpec {
         if has_any_field(spec, &["release", "failedRotation"]) { RELEASES_SINCE } else { 0 }
     }
 
-    /// A device finds its rollouts through these references. The service may be deleted before its rollout.
+    /// The rollout refers to its devices, so that each device can find its rollouts. It does not refer to its service,
+    /// which may be deleted first.
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let devices: BTreeSet<&DeviceId> =
             self.replicas.keys().chain(self.releasing().map(|(device, _)| device)).collect();

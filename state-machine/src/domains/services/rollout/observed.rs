@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A replica counts as recovered once it has been healthy for this long.
 pub(super) const RECOVERED_MS: u64 = 30_000;
-/// The maximum length of an error text in a failure's reason.
+/// The maximum length of a device's error text in the reason that is recorded for a failed rollout.
 const MAX_ERROR_CHARS: usize = 600;
 
 /// The inputs of a rollout decision, other than the rollout object itself.
@@ -28,9 +28,10 @@ pub struct Inputs<'a> {
     pub has_spare: bool,
     /// The observation of each device that is in the placement or in the rollout.
     pub devices: BTreeMap<DeviceId, Observation<'a>>,
-    /// The report of the device that runs the release command.
+    /// The status of the service's release command, as reported by the device that runs it.
     pub release: Option<&'a ReplicaStatus>,
-    /// The stable version with the current values of its secrets. Present only while another version has failed.
+    /// The service's last working version, with the current values of its secrets. Present only while another version
+    /// has failed.
     pub rotated: Option<RevisionRef>,
 }
 
@@ -59,18 +60,19 @@ pub enum Agent<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dns {
-    /// The service has no route, or the device no address.
+    /// The replica needs no DNS entry: its service has no route, or its device has no address.
     Unrouted,
     /// No reachable name server answers with the replica's address.
     Absent,
-    /// Only some name servers or hosts answer with the replica's address.
+    /// The replica's address is in the DNS answers of only some name servers, or for only some of the service's host
+    /// names.
     Changing,
     Listed,
-    /// The replica has its endpoints, but two clouds see one of them as down.
+    /// The replica has its DNS endpoints, but two clouds see one of them as down.
     Down,
 }
 
-/// One leader's timers for one service.
+/// The timers that a cloud's Raft leader keeps for the rollout of one service.
 #[derive(Debug, Clone, Default)]
 pub struct Timers {
     replicas: BTreeMap<DeviceId, ReplicaTimers>,
@@ -78,7 +80,7 @@ pub struct Timers {
     unchanged: Option<(RolloutSpec, u64)>,
 }
 
-/// The times at which one replica entered its current states.
+/// The times at which one replica entered its rollout stage, changed health, left DNS and began to fail.
 #[derive(Debug, Clone)]
 struct ReplicaTimers {
     revision: RevisionId,
@@ -111,8 +113,8 @@ pub(super) struct View {
     pub withdrawn_ms: Option<u64>,
     /// The time since the replica began to fail, if it has not recovered since.
     pub failing_ms: Option<u64>,
-    /// Whether the agent sent a heartbeat during the current stage. Otherwise its status may be about an earlier
-    /// container.
+    /// Whether the device's agent sent a heartbeat during the replica's current rollout stage. Otherwise its status may
+    /// be about an earlier container.
     pub is_fresh: bool,
 }
 
@@ -136,7 +138,7 @@ impl<'a> Observation<'a> {
         if let Agent::Reports(status) = self.agent { status } else { None }
     }
 
-    /// The result of pulling this revision; `None` while the device is still pulling.
+    /// The result of fetching this revision's image and secrets; `None` while the device is still fetching them.
     fn pull(&self, revision: &RevisionRef) -> Option<Result<(), &'a str>> {
         let prepared = self.status()?.prepared.as_ref().filter(|prepared| prepared.revision == revision.id)?;
         Some(prepared.error.as_deref().map_or(Ok(()), Err))
@@ -174,7 +176,7 @@ impl<'a> Observation<'a> {
 }
 
 impl Timers {
-    /// Returns each replica's view, and for how long the rollout has not changed.
+    /// Updates the timers. Returns the observed state of each replica, and for how long the rollout has not changed.
     pub(super) fn observe(&mut self, rollout: &RolloutSpec, inputs: &Inputs<'_>) -> (BTreeMap<DeviceId, View>, u64) {
         self.replicas.retain(|device, _| rollout.replicas.contains_key(device));
         let view = |(device, replica): (&DeviceId, _)| (device.clone(), self.view(device, replica, rollout, inputs));
@@ -188,7 +190,8 @@ impl Timers {
         let (seen, now) = (inputs.observation(device), inputs.now_ms);
         let has_pulled = matches!(seen.agent, Agent::Older { .. }) || seen.pull(&rollout.target) == Some(Ok(()));
         let condition = match seen.condition(&replica.revision) {
-            // A crashed machine's last report stays healthy until its agent is stale, so believe the failed probes.
+            // A crashed device's last report says healthy until its agent counts as silent, so believe the clouds'
+            // failed probes of its endpoint instead.
             Condition::Healthy if seen.dns == Dns::Down && rollout.is_outdated(device) && !has_pulled => {
                 Condition::Dead
             }

@@ -10,10 +10,11 @@ use super::{DEFAULT_DEADLINE_MS, RevisionRef, RolloutSpec};
 use crate::domains::services::{DeviceId, Phase};
 use serde::{Deserialize, Serialize};
 
-/// Marks the key of a release command. No service name can contain this suffix.
+/// Appended to a service's name to form the name under which a device gets and reports its release command. No service
+/// name can contain this suffix.
 const KEY_SUFFIX: &str = ":release";
-/// A release command's outcome counts as unknown once its device has been silent for this long. Restarting an agent
-/// takes less time.
+/// A release command's outcome counts as unknown once its device has been silent for this long. That is longer than an
+/// agent's restart, which therefore does not fail the command.
 const SILENCE_MS: u64 = 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +23,7 @@ const SILENCE_MS: u64 = 60_000;
 pub struct Release {
     pub revision: RevisionRef,
     pub state: ReleaseState,
-    /// Absent while no device has been chosen.
+    /// The device that runs the release command. Absent while none has been chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<DeviceId>,
 }
@@ -31,14 +32,14 @@ pub struct Release {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReleaseState {
-    /// No device of the service reports yet.
+    /// The release command has not started, because none of the service's devices has an agent that reports its status.
     Waiting,
     Running,
     Succeeded,
     Failed,
 }
 
-/// Whether the declared version may be rolled out.
+/// Whether the state of the release command lets the service's declared version be rolled out.
 pub(super) enum Gate {
     Open,
     Closed,
@@ -103,13 +104,13 @@ impl Release {
 }
 
 impl RolloutSpec {
-    /// The device that runs the release command now, and the revision that it runs in.
+    /// The device that runs the release command now, and the service's revision whose container the command uses.
     pub fn releasing(&self) -> Option<(&DeviceId, &RevisionRef)> {
         let release = self.release.as_ref().filter(|release| release.state == ReleaseState::Running)?;
         Some((release.device.as_ref()?, &release.revision))
     }
 
-    /// Whether nothing has run yet, and the target's release command has not succeeded.
+    /// Whether the service has no replicas yet, because the release command of its first rollout has not succeeded.
     pub(super) fn awaits_release(&self) -> bool {
         self.stable.is_none()
             && self.replicas.is_empty()
@@ -121,7 +122,8 @@ impl RolloutSpec {
     pub(super) fn run_release(&mut self, inputs: &Inputs<'_>, unchanged_ms: u64, why: &mut Vec<String>) -> Gate {
         let wanted = RevisionRef::of(inputs.wanted);
         let is_needed = self.needs_release(inputs, &wanted);
-        // A version that keeps the container, such as one with more replicas, must not repeat a command that has failed.
+        // A new version with the same container, such as one that only adds replicas, must not repeat a release command
+        // that has failed.
         let is_wanted = |release: &Release| is_same_release(&release.revision, &wanted);
         let Some(release) =
             self.release.as_mut().filter(|it| it.state == ReleaseState::Running || is_needed && is_wanted(it))
@@ -163,8 +165,8 @@ impl RolloutSpec {
         Gate::Closed
     }
 
-    /// Whether a version still needs its release command. It does not if it has the same container as a released
-    /// version, or differs from one only in the values of its secrets.
+    /// Whether a service's version still needs its release command to run. It does not if it has the same container as
+    /// a version that is past that step, or differs from one only in the values of its secrets.
     fn needs_release(&self, inputs: &Inputs<'_>, wanted: &RevisionRef) -> bool {
         let mut running = self.stable.iter().chain(Some(&self.target).filter(|_| !self.awaits_release()));
         let is_released =

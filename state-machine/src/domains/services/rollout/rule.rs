@@ -12,15 +12,16 @@ use super::{
 use crate::domains::services::DeviceId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An outdated replica is replaced out of turn once it has been unhealthy for this long. Restarting an agent takes less
-/// time.
+/// A rollout replaces an outdated replica ahead of the others once it has been unhealthy for this long. That is longer
+/// than an agent's restart, which therefore does not trigger it.
 const UNHEALTHY_MS: u64 = 5_000;
-/// A replica that keeps failing for this long is moved.
+/// A replica that keeps failing for this long is moved to another device, if that may help.
 const FAILING_MS: u64 = 30_000;
-/// The maximum wait for something that may never come: an endpoint that the register refuses, or another replica of a
-/// move.
+/// How long a rollout waits for something that may never come: a DNS endpoint, which the register may refuse, or a
+/// further new replica of a move.
 const MAX_WAIT_MS: u64 = 60_000;
-/// After this long without progress, devices that the service has left are tried again.
+/// After a rollout has not changed for this long, devices that the service left because it failed there may be used
+/// again.
 const RETRY_DEVICES_MS: u64 = 600_000;
 const MAX_FAILING_DEVICES: usize = 32;
 
@@ -35,8 +36,8 @@ pub struct Decision {
     pub avoid: BTreeSet<DeviceId>,
     /// Every live replica keeps failing, so a move would not help.
     pub all_fail: bool,
-    /// Whether nothing is in progress and no timer is running, so that the same inputs give the same decision at any
-    /// later time.
+    /// Whether the rollout has nothing in progress and no timer running, so that the same inputs give the same decision
+    /// at any later time.
     pub is_steady: bool,
 }
 
@@ -54,8 +55,8 @@ impl RolloutSpec {
         Self { target, stable: None, failure: None, replicas, failing: BTreeSet::new(), release, failed_rotation: None }
     }
 
-    /// Decides the rollout's next version. Call this at least once a second unless the last decision was steady, and
-    /// always with the same timers.
+    /// Decides the next version of the rollout object. Call this at least once a second unless the last decision had
+    /// `is_steady` set, and always with the same timers.
     pub fn decide(&self, inputs: &Inputs<'_>, timers: &mut Timers) -> Decision {
         let (views, unchanged_ms) = timers.observe(self, inputs);
         let mut step = Step { now: self, next: self.clone(), inputs, views: &views, unchanged_ms, why: Vec::new() };
@@ -73,14 +74,15 @@ struct Step<'a> {
     now: &'a RolloutSpec,
     next: RolloutSpec,
     inputs: &'a Inputs<'a>,
-    /// The view of each replica of the current rollout, `now`.
+    /// The observed state of each replica of the current rollout, `now`.
     views: &'a BTreeMap<DeviceId, View>,
     unchanged_ms: u64,
     why: Vec<String>,
 }
 
 impl<'a> Step<'a> {
-    /// Reacts to a change of the service or of a secret. The target stays as it is until the release command has succeeded.
+    /// Reacts to a change of the service or of a secret. The rollout keeps its target revision until the new version's
+    /// release command has succeeded.
     fn follow_declaration(&mut self) {
         let (now, wanted) = (self.now, RevisionRef::of(self.inputs.wanted));
         let is_new = |it: &&RevisionRef| it.id != now.target.id && Some(it.id) != now.failed_rotation;
@@ -113,21 +115,22 @@ impl<'a> Step<'a> {
         (latest.version, &latest.secrets) != (wanted.version, &wanted.secrets)
     }
 
-    /// Rolls out changed secrets to the stable version, because the declared version has failed and is not tried again.
+    /// Rolls out changed secrets to the service's last working version, because the declared version has failed and is
+    /// not tried again.
     fn rotate(&mut self, rotated: &RevisionRef, wanted: RevisionRef) {
         self.why.push(format!("rolling out changed secrets to version {}", rotated.version));
         self.next.target = rotated.clone();
         self.next.failure.iter_mut().for_each(|failure| failure.revision = wanted.clone());
     }
 
-    /// Makes the declared revision the target, after the service or a secret has changed. A rollout in progress is
-    /// abandoned, and `stable` stays the revision to revert to.
+    /// Makes the declared revision the rollout's target, after the service or a secret has changed. A rollout in
+    /// progress is abandoned, and `stable` stays the revision to revert to.
     fn retarget(&mut self) {
         let (wanted, next) = (RevisionRef::of(self.inputs.wanted), &mut self.next);
         if wanted.id != next.target.id {
             next.failing.clear();
         }
-        // A change that leaves the container as it is restarts nothing.
+        // A new version of the service with the same container restarts nothing: its replicas are only relabelled.
         let revisions = next.replicas.values_mut().map(|replica| &mut replica.revision).chain(&mut next.stable);
         revisions.filter(|revision| revision.id == wanted.id).for_each(|revision| *revision = wanted.clone());
         self.why.push(format!("rolling out version {}", wanted.version));
@@ -137,8 +140,8 @@ impl<'a> Step<'a> {
         (next.target, next.failure, next.failed_rotation) = (wanted, None, None);
     }
 
-    /// Returns the reason why the target has failed, if it has. One faulty replica fails an update. A first version has
-    /// nothing to revert to, so it fails only if it fails on every live device.
+    /// Returns the reason why the revision being rolled out has failed, if it has. One faulty replica fails an update.
+    /// A service's first version has nothing to revert to, so it fails only if it fails on every live device.
     fn fault(&self) -> Option<String> {
         let is_first = self.now.stable.is_none() && self.now.failure.is_none();
         let fails_everywhere = || self.live().all(|(_, view)| view.condition == Condition::Failing);
@@ -231,7 +234,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Takes healthy outdated replicas out of DNS until `parallel` replicas are away.
+    /// Takes healthy outdated replicas out of DNS, until the service's `parallel` replicas are being replaced at once.
     fn replace_next(&mut self) {
         let parallel = usize::from(self.inputs.wanted.definition.parallel.unwrap_or(1).max(1));
         let is_joining = |device: &&DeviceId| !self.views.contains_key(*device);
@@ -286,8 +289,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Marks the target as stable once it has proven itself. Dead devices do not delay this; they are updated when they
-    /// return.
+    /// Marks the revision being rolled out as stable once it has stayed healthy long enough. Dead devices do not delay
+    /// this; they are updated when they return.
     fn finish(&mut self) {
         let is_current = |device: &DeviceId| !self.now.is_outdated(device) && self.is_in_service(device);
         let is_unwatched =
@@ -298,7 +301,8 @@ impl<'a> Step<'a> {
             placed.iter().all(|device| self.views.contains_key(device))
                 && self.live().all(|(device, _)| is_current(device))
         };
-        // A first version enters service at once, and has to prove itself there.
+        // A service's first version joins DNS as soon as it is healthy, so its minimum healthy time is checked here,
+        // while it serves.
         let is_proven = |(device, view): (&DeviceId, &View)| {
             view.condition == Condition::Healthy
                 && !self.now.is_outdated(device)
@@ -313,15 +317,16 @@ impl<'a> Step<'a> {
             (self.next.stable, self.next.failed_rotation) = (Some(self.now.target.clone()), None);
             self.next.failure.take_if(|failure| failure.revision.id == self.now.target.id);
         } else if self.now.stable.is_none() {
-            // A first version that works is worth reverting to, even if another was declared before it entered service.
+            // Keep a service's first version as the one to revert to if it is healthy, even if a newer version was
+            // declared before it became stable.
             let working =
                 self.live().find(|(device, view)| view.condition == Condition::Healthy && self.now.is_outdated(device));
             self.next.stable = working.map(|(device, _)| self.now.replicas[device].revision.clone());
         }
     }
 
-    /// Updates the set of failing devices. A device stays in it after the service has left, so that moves do not
-    /// alternate between two bad devices.
+    /// Updates the set of devices on which the service keeps failing. A device stays in it after the service has left,
+    /// so that moves do not alternate between two bad devices.
     fn note_failing(&mut self) {
         let is_well =
             self.inputs.placed.iter().all(|device| self.is_in_service(device) && !self.now.failing.contains(device));
@@ -371,7 +376,7 @@ impl<'a> Step<'a> {
         is_stable && self.next == *now && !self.is_behind() && self.views.iter().all(rests)
     }
 
-    /// The placed replicas whose agents report.
+    /// The replicas on the devices of the service's placement and move, except those whose agent is dead or missing.
     fn live(&self) -> impl Iterator<Item = (&'a DeviceId, &'a View)> + use<'a> {
         let (views, inputs) = (self.views, self.inputs);
         views.iter().filter(move |(device, view)| {
@@ -379,7 +384,8 @@ impl<'a> Step<'a> {
         })
     }
 
-    /// Whether the replica serves both before and after this step, and has its DNS endpoints.
+    /// Whether the replica serves both before and after this rollout decision, and has its DNS endpoints or has waited
+    /// too long for them.
     fn is_listed(&self, device: &DeviceId, view: &View) -> bool {
         let has_endpoints = !matches!(view.dns, Dns::Absent | Dns::Changing) || view.stage_ms >= MAX_WAIT_MS;
         has_endpoints && [self.now.stage(device), self.next.stage(device)] == [Some(Stage::Serving); 2]
@@ -399,7 +405,7 @@ impl<'a> Step<'a> {
         self.views.keys().any(|other| other != device && self.is_in_service(other)) || mutant!(LastReplicaIsUpdated)
     }
 
-    /// Whether another placed device could ever serve in this device's place.
+    /// Whether the service is placed on another device that could ever take over this replica's traffic.
     fn has_alternative(&self, device: &DeviceId) -> bool {
         let is_watched = |other: &DeviceId| self.views.get(other).is_none_or(|it| it.condition != Condition::Unwatched);
         self.inputs.placed.iter().any(|other| other != device && is_watched(other))
