@@ -197,6 +197,22 @@ fn an_operator_decides(cluster: &Cluster, holds: &str) {
     }
 }
 
+fn a_renewal_is_refused_because_it_ends_no_conviction(cluster: &Cluster) {
+    let refusal = |options: &[&str]| {
+        let mut renew = std::process::Command::new(tercet_tests::programs::tercetd());
+        renew.args(["renew", "--config"]).arg(cluster.data_dir().join("cluster.toml")).args(options);
+        let done = renew.output().unwrap();
+        assert!(!done.status.success(), "{options:?}");
+        String::from_utf8(done.stderr).unwrap()
+    };
+    for options in [&["--cloud", "gcp"][..], &["--cloud", "gcp", "--plan"]] {
+        assert!(refusal(options).contains("gcp is convicted"), "{}", refusal(options));
+    }
+    for options in [&["--cloud", "gcp", "--force"][..], &["--cloud", "aws"]] {
+        assert!(refusal(options).contains("still exists"), "{}", refusal(options));
+    }
+}
+
 #[test]
 fn a_forked_log_puts_finals_in_review_until_the_third_vote_stands() {
     let lie = Deceived::start();
@@ -234,6 +250,7 @@ fn a_forked_log_puts_finals_in_review_until_the_third_vote_stands() {
     for cloud in HONEST {
         eprintln!("proven at {cloud}: {:?}", convicted_at(&lie, cloud));
     }
+    a_renewal_is_refused_because_it_ends_no_conviction(&lie.cluster);
     for id in ["order-1", "order-2"] {
         agreed(&lie, id, "FINAL or SEALED, and no longer in REVIEW", |event| {
             let level = event["level"].as_str().unwrap_or_default();

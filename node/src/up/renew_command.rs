@@ -55,6 +55,13 @@ impl Renew {
         if self.cancel {
             return self.cancel(&file, &reports);
         }
+        // This comes first, because the later refusals advise moving away state that an investigation needs.
+        ensure!(
+            self.force || !self.others(&file).all(|by| reports.convicts(by, &self.cloud)),
+            "{} is convicted, and a renewal does not end a conviction; see `tercet evidence list`. Nothing was changed; --force \
+             overrides this",
+            self.cloud
+        );
         let renewal = Renewal::prepare(&self.config, &file, &self.cloud, backup.as_ref(), entropy)?;
         let begun = Instant::now();
         while !self.force

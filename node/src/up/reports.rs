@@ -74,6 +74,12 @@ impl Reports {
         leaders.map(|status| status.clouds.iter().any(|it| it.cloud == *cloud && it.connected)).max()
     }
 
+    /// Whether a node of `by` reports that `cloud` is convicted.
+    pub fn convicts(&self, by: &CloudId, cloud: &CloudId) -> bool {
+        let convicts = |status: &Status| status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
+        self.of(by).any(|(_, report)| matches!(report, Report::Running { status, .. } if convicts(status)))
+    }
+
     /// Whether two clouds refuse this folder, or some node does and none accepts it.
     pub fn is_folder_outdated(&self) -> bool {
         let refuses = |it: &Report| matches!(it, Report::OtherAuthority | Report::OtherToken);
