@@ -54,7 +54,7 @@ pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
 const MIN_LEASE_MS: u64 = 100;
 /// The maximum delay, TTL or `max_wait` of a message: one year.
 pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
-/// The maximum number of queues that ever had a message.
+/// The cluster's limit on queues that store messages. A queue counts from its first message on, even once it is empty.
 pub const MAX_QUEUES: usize = 10_000;
 /// The maximum number of messages that all queues together may hold. Each takes about 400 bytes of memory.
 pub const MAX_HELD: u64 = 4_000_000;

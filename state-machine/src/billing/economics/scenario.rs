@@ -91,7 +91,7 @@ pub struct ScenarioSpec {
     /// The relative change in cost, by provider.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub provider_cost: BTreeMap<String, Change>,
-    /// The relative change in latency, by the region of a customer or a price.
+    /// The relative change in p95 latency, by region. The region is one that a customer or a price names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub latency: BTreeMap<String, Change>,
     /// The p95 latency before the change in milliseconds, by customer or region. It overrides a measured one.
