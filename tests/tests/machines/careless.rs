@@ -19,6 +19,8 @@ struct Operator {
     events: usize,
     /// Whether the old folder is from before a rotation.
     is_old_refused: bool,
+    /// The cloud that was last renewed in the old folder, so that the current one lacks its node's key.
+    renewed_in_old: Option<usize>,
 }
 
 #[test]
@@ -26,7 +28,7 @@ fn no_sequence_of_careless_commands_stops_finality_loses_an_event_or_convicts_a_
     let seed = std::env::var("TERCET_SEED").map_or(1, |seed| seed.parse().unwrap());
     let machines = Machines::start(|_| {});
     let (cli, random) = (machines.administer(), fastrand::Rng::with_seed(seed));
-    let mut operator = Operator { machines, cli, random, events: 0, is_old_refused: false };
+    let mut operator = Operator { machines, cli, random, events: 0, is_old_refused: false, renewed_in_old: None };
     operator
         .sh(&format!("cp -a made old; for it in aws azure gcp; do echo \"{OWN_SETTING}\" >> $it/cluster.toml; done"))
         .unwrap();
@@ -127,7 +129,8 @@ impl Operator {
             self.tercetd("made", &format!("{renew} --cancel")).unwrap();
             assert!(self.tercetd("made", &format!("{renew} --cancel")).unwrap_err().contains("no renewal to cancel"));
             let told = self.send("made", cloud).unwrap_or_else(|refusal| refusal);
-            assert!(!told.contains("cannot start the node"), "the folder's keys and epochs differ: {told}");
+            let lacks_key = self.renewed_in_old == Some(at);
+            assert_eq!(told.contains("cannot start the node"), lacks_key, "{told}");
         }
     }
 
@@ -140,6 +143,7 @@ impl Operator {
             assert!(self.send(folder, cloud).unwrap_err().contains("old copy"));
             folder = "made";
         }
+        self.renewed_in_old = if folder == "old" { Some(at) } else { self.renewed_in_old.filter(|it| *it != at) };
         self.interrupt(folder, &renew);
         for _ in 0..2 {
             self.tercetd(folder, &renew).unwrap();
@@ -152,7 +156,12 @@ impl Operator {
 
     fn rotate(&mut self, subject: &str) {
         let rotate = format!("rotate {subject} --all");
-        assert!(self.tercetd("made", &rotate).unwrap_err().contains("paused"));
+        // A cloud that was just renewed answers 503 until it has fetched the accounts, and the command then asks to be repeated.
+        eventually("the rotation pauses", LIMIT, || {
+            let told = self.tercetd("made", &rotate).unwrap_err();
+            assert!(told.contains("paused") || told.contains("may still be starting"), "{told}");
+            check(told.contains("paused"), || told)
+        });
         self.seal_an_event();
         self.interrupt("made", &format!("{rotate} --yes"));
         self.seal_an_event();
@@ -174,11 +183,9 @@ impl Operator {
         let misdirected = format!(
             "tar -C made -c genesis.json cluster.toml openings.json admin.pub ca/{{peer,client}}.pem nodes/{cloud}-1"
         );
-        assert!(
-            self.sh(&format!("{misdirected} | tercetd join accept --data-dir {other}"))
-                .unwrap_err()
-                .contains("nothing was changed")
-        );
+        let refusal = self.sh(&format!("{misdirected} | tercetd join accept --data-dir {other}")).unwrap_err();
+        let lacks_key = self.renewed_in_old == Some(at) && refusal.contains("cannot start the node");
+        assert!(lacks_key || refusal.contains("nothing was changed"), "{refusal}");
         for folder in ["made", "old"] {
             let told = self.send(folder, CLOUDS[at]).unwrap_or_else(|refusal| refusal);
             assert!(!told.contains("Installed"), "{told}");
