@@ -70,11 +70,15 @@ impl Client {
                 call.headers.push((REQUEST_HEADER, serde_json::to_string(&request).expect("it is plain JSON")));
             }
             let (mut refusal, mut silence, mut denial) = (None, None, None);
+            let before = self.clouds();
             for (cloud, node) in
                 self.order(route)?.into_iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node)))
             {
-                match self.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await {
+                let opened = self.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await;
+                self.follow_members(cloud, node).await;
+                match opened {
                     Ok(response) => return Ok(Download(response, cloud.name.clone())),
+                    Err(Failure::Refused { problem, .. }) if self.may_have_new_value(&problem, before) => break,
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
                     }
@@ -85,6 +89,12 @@ impl Client {
                     Err(Failure::Refused { problem, .. }) => refusal = Some(format!("{}: {problem}", node.id)),
                     Err(Failure::Unsent(why) | Failure::Lost(why)) => silence = Some(format!("{}: {why}", node.id)),
                 }
+            }
+            if let (Route::Only(cloud), None) = (route, &refusal) {
+                self.ask_for_members(cloud).await;
+            }
+            if !std::ptr::eq(before, self.clouds()) && patience.total.is_none_or(|total| begun.elapsed() < total) {
+                continue;
             }
             if let Some((_, problem)) = denial.filter(|_| refusal.is_none()) {
                 return Err(Error::Refused(problem));

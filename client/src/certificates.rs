@@ -59,6 +59,7 @@ fn describe(bad: &Bad) -> String {
             "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to this \
              client, or the current certificates to the node"
         ),
+        Bad::ApplicationVerificationFailure => crate::node_name::OTHER_NODE.to_owned(),
         other => format!("its certificate cannot be used: {other}"),
     }
 }

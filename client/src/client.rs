@@ -5,7 +5,7 @@
 use crate::addresses::Addresses;
 use crate::backpressure::Backpressure;
 use crate::context::{CloudAddress, Context};
-use crate::credentials::{Files, bearer};
+use crate::credentials::{Bound, Files};
 use crate::error::{Error, Outcome, Problem, follows_a_lost_attempt};
 use crate::events::Lanes;
 use crate::http::{Answer, Call, Failure, Missed, Transport};
@@ -160,9 +160,10 @@ impl Client {
         patience: Patience,
     ) -> Result<Self, Error> {
         let (fed, now) = (context.trust_bundle()?.genesis.fed_id(), crate::clock::now());
-        let pass = |cloud: &CloudId| Ok((cloud.clone(), bearer(&Pass::sign_for(&fed, cloud, now, roots).to_text())?));
-        let client = Self::with_token(context, "", preferred, patience)?;
-        client.transport.bind(context.clouds.iter().map(|cloud| pass(&cloud.name)).collect::<Result<_, Error>>()?);
+        let (client, roots) = (Self::with_token(context, "", preferred, patience)?, roots.to_vec());
+        client.transport.bind(Bound::new(move |cloud, replacements| {
+            Some(Pass::sign_for(&fed, cloud, replacements, now, &roots).to_text())
+        }));
         Ok(client)
     }
 
@@ -239,9 +240,9 @@ impl Client {
         let (mut unknown, mut ever_listened, mut backoff) = (false, false, BACKOFF_MIN);
         // The time that must be left to start another round. A cloud without a quorum takes seconds to refuse, and
         // abandoning a request before that refusal would leave its outcome unknown.
-        let mut needed = ATTEMPT_MIN;
+        let (mut needed, mut has_asked_others) = (ATTEMPT_MIN, false);
         let mut call = std::borrow::Cow::Borrowed(call);
-        loop {
+        'rounds: loop {
             let (mut pause, clouds, mut met_cut_off) = (None, self.clouds(), false);
             let (mut last, mut denial) = (None, None);
             let refused = |mut refusal: Box<Problem>, lost: bool| {
@@ -256,6 +257,10 @@ impl Client {
                 let asked = Instant::now();
                 match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
                     Ok(answer) => return Ok(answer),
+                    Err(Ok((refusal, lost))) if self.may_have_new_value(&refusal, clouds) && has_time() => {
+                        unknown |= lost;
+                        continue 'rounds;
+                    }
                     Err(Ok((refusal, lost))) if needs_second_cloud(&refusal, cloud, &denial) => {
                         unknown |= lost;
                         denial = Some((cloud.name.clone(), refusal));
@@ -297,6 +302,13 @@ impl Client {
             }
             // Another program may have learned of new nodes while this one was idle.
             self.addresses.read_file();
+            if let Route::Only(cloud) = route
+                && patience.again
+                && !ever_listened
+                && !std::mem::replace(&mut has_asked_others, true)
+            {
+                self.ask_for_members(cloud).await;
+            }
             if !std::ptr::eq(clouds, self.clouds()) && has_time() {
                 continue;
             }
@@ -309,6 +321,15 @@ impl Client {
             }
             tokio::time::sleep_until(resumed).await;
         }
+    }
+
+    /// Asks the other clouds for newer member lists. Only they know the nodes of a cloud's successor.
+    pub(crate) async fn ask_for_members(&self, of: &CloudId) {
+        // The body is ignored: the answer's header announces the versions of the member lists.
+        let (call, deadline) = (&Call::get(&["livez"]), Some(Instant::now() + crate::addresses::FETCH_TIMEOUT));
+        let ask =
+            |cloud| async move { self.visit(cloud, &mut Cloud::nodes_in_order(cloud), false, call, deadline).await };
+        join_all(Vec::from_iter(self.clouds().iter().filter(|cloud| cloud.name != *of).map(ask))).await;
     }
 
     /// A hedged `send_for`, for calls that cannot wait for a dead connection to time out. If no answer arrives within

@@ -3,7 +3,9 @@
 
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
+use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::certificate::TrustBundle;
+use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId, TenantId};
 use tercet_core::quote::word;
 use tercet_core::signature::SigningKey;
@@ -159,8 +161,28 @@ impl Context {
         Ok(token.to_owned())
     }
 
-    /// Reads the trust bundle, which holds the cluster's public keys.
+    /// Reads the trust bundle, which holds the cluster's public keys, and adds the root updates that clients have stored
+    /// beside the context.
     pub fn trust_bundle(&self) -> Result<TrustBundle, ContextError> {
+        let mut trust = self.trust_file()?;
+        self.add_root_updates(&mut trust);
+        Ok(trust)
+    }
+
+    /// Adds the root updates that are stored beside the context to `trust`, as far as they extend its own.
+    pub fn add_root_updates(&self, trust: &mut TrustBundle) {
+        trust.merge(self.stored_lists().root_updates.iter().map(Opening::from));
+    }
+
+    /// The member lists and root updates beside the context, unverified. A missing or damaged file counts as empty,
+    /// because clients fetch its contents again.
+    pub(crate) fn stored_lists(&self) -> MemberLists {
+        let bytes = read_bounded(&self.folder().join(LISTS_FILE)).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    /// Reads the trust bundle exactly as its file has it.
+    pub fn trust_file(&self) -> Result<TrustBundle, ContextError> {
         let Some(path) = &self.trust else {
             return Err(invalid(&self.path, "it names no trust bundle; add trust = \"trust.json\""));
         };

@@ -8,14 +8,27 @@ use crate::error::Error;
 use reqwest::Certificate;
 use reqwest::header::HeaderValue;
 use std::collections::BTreeMap;
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::tokens::{self, BoundValue, SecretToken};
+use tercet_core::roots::MAX_ROOT_UPDATES;
 
-/// The `Authorization` header for each cloud.
-pub(crate) type Bound = BTreeMap<CloudId, HeaderValue>;
+/// Returns the bearer value for a cloud that has been replaced so many times, if there is one.
+type Bind = dyn Fn(&CloudId, u32) -> Option<String> + Send;
+
+/// The `Authorization` header for each cloud, and for each of its successors.
+pub(crate) struct Bound {
+    bind: Box<Bind>,
+    made: BTreeMap<(CloudId, u32), Option<HeaderValue>>,
+}
+
+impl Bound {
+    pub fn new(bind: impl Fn(&CloudId, u32) -> Option<String> + Send + 'static) -> Self {
+        Self { bind: Box::new(bind), made: BTreeMap::new() }
+    }
+}
 
 pub(crate) struct Credentials {
-    ca_pem: Vec<u8>,
+    pub ca_pem: Vec<u8>,
     pub authorities: Vec<Certificate>,
     /// The token as it was given.
     pub bearer: HeaderValue,
@@ -45,9 +58,17 @@ impl Credentials {
         })
     }
 
-    /// The `Authorization` header for a node of this cloud. A bound token has none for a node whose cloud is not known.
-    pub fn bearer_for(&self, cloud: Option<&CloudId>) -> Option<HeaderValue> {
-        self.bound.as_ref().map_or(Some(&self.bearer), |bound| bound.get(cloud?)).cloned()
+    /// The `Authorization` header for a node of a cloud that has been replaced so many times. A bound token has none for a
+    /// node whose cloud is not known.
+    pub fn bearer_for(&mut self, cloud: Option<&CloudId>, replacements: u32) -> Option<HeaderValue> {
+        let Some(Bound { bind, made }) = &mut self.bound else { return Some(self.bearer.clone()) };
+        let cloud = cloud?;
+        made.entry((cloud.clone(), replacements)).or_insert_with(|| bearer(&bind(cloud, replacements)?).ok()).clone()
+    }
+
+    /// The federation that the token names, if it is one that can be bound.
+    pub fn fed(&self) -> Option<FedId> {
+        self.bearer.to_str().ok()?.split_once(tokens::PREFIX)?.1.split_once('.')?.0.parse().ok()
     }
 
     pub fn reload_token(&mut self) {
@@ -84,7 +105,12 @@ fn authorities(pem: &[u8]) -> Result<Vec<Certificate>, Error> {
 
 fn bound(token: &str, context: &Context) -> Result<Option<Bound>, Error> {
     if let Some(value) = BoundValue::read(token) {
-        return Ok(Some([(value.cloud().clone(), bearer(token)?)].into()));
+        let fed = context.trust_file().ok().map(|trust| trust.genesis.fed_id());
+        return Ok(Some(Bound::new(move |cloud, replacements| {
+            let is_for = |count| fed.is_some_and(|fed| value.is_valid_at(&fed, cloud, count));
+            let is_successors = || !is_for(replacements) && (replacements..=MAX_ROOT_UPDATES).any(is_for);
+            (value.cloud() == cloud && !is_successors()).then(|| value.to_text())
+        })));
     }
     // A damaged token still holds most of its secret key, so any text with the prefix is bound or rejected, never sent
     // as it is (PROTOCOL.md, "Routes").
@@ -93,11 +119,10 @@ fn bound(token: &str, context: &Context) -> Result<Option<Bound>, Error> {
     }
     let damaged = || Error::Invalid("the token is incomplete or damaged; copy it into the token file again".into());
     let token = SecretToken::read(token).ok_or_else(damaged)?;
-    let of = |cloud: &CloudId| Ok((cloud.clone(), bearer(&token.bind(cloud).to_text())?));
-    context.clouds.iter().map(|cloud| of(&cloud.name)).collect::<Result<_, _>>().map(Some)
+    Ok(Some(Bound::new(move |cloud, replacements| Some(token.bind(cloud, replacements).to_text()))))
 }
 
-pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
+fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let mut bearer = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| {
         Error::Invalid("the token contains characters that an HTTP header cannot carry; check the token file".into())
     })?;
@@ -121,7 +146,7 @@ mod tests {
     use std::path::Path;
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
-    use tercet_core::ids::{EventKey, FedId, NodeId, TenantId};
+    use tercet_core::ids::{EventKey, NodeId, TenantId};
     use tercet_core::signature::SigningKey;
 
     const PATIENCE: Duration = Duration::from_secs(60);
@@ -211,12 +236,15 @@ mod tests {
                 write(&context.token_file, text);
                 assert!(transport.open(url, &Call::get(&["v1"]), PATIENCE).await.is_err());
             }
-            let expected = [&first, &first, &first, &second].map(|token| token.bind(&cloud.name).to_text());
+            let expected = [&first, &first, &first, &second].map(|token| token.bind(&cloud.name, 0).to_text());
             assert_eq!(*seen.lock().unwrap(), expected);
         }
         let (aws, gcp) = (&context.clouds[0].name, &context.clouds[1].name);
-        let of_aws = Credentials::new(b"", &first.bind(aws).to_text(), files()).unwrap();
-        assert_eq!([Some(aws), Some(gcp), None].map(|cloud| of_aws.bearer_for(cloud).is_some()), [true, false, false]);
+        let mut of_aws = Credentials::new(b"", &first.bind(aws, 0).to_text(), files()).unwrap();
+        assert_eq!(
+            [Some(aws), Some(gcp), None].map(|cloud| of_aws.bearer_for(cloud, 0).is_some()),
+            [true, false, false]
+        );
     }
 
     #[test]

@@ -383,6 +383,20 @@ impl Client {
         Ok((self.cloud_of(&answer).clone(), answer.json()?))
     }
 
+    /// Like [`Client::list`], for the events that are marked REVIEW or CONFLICT and have no decision. A page may be
+    /// empty although more follow.
+    pub async fn list_undecided(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        after: Option<u64>,
+        limit: u32,
+    ) -> Result<(CloudId, Page), Error> {
+        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", limit.min(MAX_PAGE));
+        let answer = self.send(route, &call.query_if("after", after).query("undecided", true)).await?;
+        Ok((self.cloud_of(&answer).clone(), answer.json()?))
+    }
+
     /// Downloads the event's certificate. Only a Raft leader serves it.
     pub async fn certificate(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<Bytes, Error> {
         Ok(self.send(route, &event_call(tenant, key, &["certificate"])).await?.body)

@@ -40,8 +40,8 @@ pub struct CheckedProof {
     pub bytes: Bytes,
     /// The event, if the proof is its certificate.
     pub event: Option<Verified>,
-    /// An updated trust bundle, if the proof needs keys that the given one lacks. The clouds' root keys have signed the
-    /// new keys.
+    /// An updated trust bundle, if the given one lacks a root update, or keys that the proof needs. The clouds' root
+    /// keys have signed the additions.
     pub newer_trust: Option<TrustBundle>,
 }
 
@@ -139,11 +139,12 @@ impl Client {
 
     async fn checked_proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
         let bytes = self.unverified_proof(route, proof).await?;
-        if let Ok(event) = proof.open(&bytes, trust) {
-            return Ok(CheckedProof { bytes, event, newer_trust: None });
+        let mut trust = trust.clone();
+        let has_new_roots = self.add_root_updates(&mut trust);
+        if let Ok(event) = proof.open(&bytes, &trust) {
+            return Ok(CheckedProof { bytes, event, newer_trust: has_new_roots.then_some(trust) });
         }
         // A cloud may have been renewed since the trust bundle was written.
-        let mut trust = trust.clone();
         let _ = self.refresh_trust(route, &mut trust).await;
         let event = proof.open(&bytes, &trust).map_err(|why| proof.refuse(&why))?;
         Ok(CheckedProof { bytes, event, newer_trust: Some(trust) })

@@ -1,12 +1,13 @@
 //! Sends one request to one node over TLS 1.3. It trusts only the context's certificate authority, sends the bearer value for the node's cloud, and
 //! follows no redirects or proxies. It repeats a request only once, after the token file or CA file was replaced; `client` decides all other retries.
-//! A connection that has gone silent, for example after a NAT dropped its state, is not reused.
+//! A connection that has gone silent, for example after a NAT dropped its state, is not reused. Once a cloud was replaced, a request for it
+//! goes only to a node whose certificate names a node of the successor.
 
-use crate::addresses::Addresses;
+use crate::addresses::{Addresses, Recipient};
 use crate::certificates;
 use crate::credentials::{Bound, Credentials, Files};
 use crate::error::{Error, Outcome, Problem};
-use crate::lock;
+use crate::{lock, node_name};
 use bytes::Bytes;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, StatusCode, Url};
@@ -17,12 +18,15 @@ use std::time::Duration;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::members::VERSIONS_HEADER;
 use tercet_api::problem::MEDIA_TYPE;
+use tercet_core::ids::{FedId, NodeId};
 use tokio::time::Instant;
 
 /// The longest wait for a TCP connection and its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The idle time before an HTTP/2 keep-alive ping, and the timeout for its reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// How long a node that is not the expected one may take to announce its member lists.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest answer that is read, in bytes.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 /// The longest pause that a server's Retry-After may ask of us.
@@ -177,6 +181,8 @@ pub struct Transport {
     /// Maps each node to its cloud, to choose the bound token.
     addresses: Option<Arc<Addresses>>,
     https_only: bool,
+    /// Whether any node at an address may answer, even that of a replaced cloud. It gets the value for the first cloud of its name.
+    accepts_any_node: bool,
     /// The connection pools, by node address.
     pools: Arc<Mutex<HashMap<Url, Arc<Pool>>>>,
     on_stale: Arc<OnceLock<StaleHook>>,
@@ -196,9 +202,11 @@ impl std::fmt::Debug for StaleHook {
 #[derive(Debug)]
 struct Pool {
     client: reqwest::Client,
+    /// For a successor's node: the connections on which the certificate has named it.
+    named: Mutex<Option<(NodeId, reqwest::Client)>>,
     /// When the node last answered, or else when this pool was created.
     heard: Mutex<Instant>,
-    /// The versions of the member lists in the node's latest answer, until the client takes them.
+    /// The versions of the member lists in the node's answer to the latest request.
     member_versions: Mutex<Option<HeaderValue>>,
 }
 
@@ -212,16 +220,32 @@ impl Transport {
     pub(crate) fn reloading(ca_pem: &[u8], token: &str, files: Option<Files>) -> Result<Self, Error> {
         install_provider();
         let credentials = Arc::new(Mutex::new(Credentials::new(ca_pem, token, files)?));
-        let this =
-            Self { credentials, addresses: None, https_only: true, pools: Arc::default(), on_stale: Arc::default() };
+        let this = Self {
+            credentials,
+            addresses: None,
+            https_only: true,
+            accepts_any_node: false,
+            pools: Arc::default(),
+            on_stale: Arc::default(),
+        };
         // Build a client now, so that a bad certificate authority is reported here and not as an unreachable node.
-        this.client().map_err(|error| Error::Invalid(format!("cannot set up TLS: {}", cause(&error))))?;
+        this.client(None).map_err(|why| Error::Invalid(format!("cannot set up TLS: {why}")))?;
         Ok(this)
     }
 
     /// This transport, with the addresses that map nodes to clouds.
     pub(crate) fn among(self, addresses: Arc<Addresses>) -> Self {
         Self { addresses: Some(addresses), ..self }
+    }
+
+    /// This transport, for fetching signed statements from whichever node has an address now.
+    pub(crate) fn to_any_node(&self) -> Self {
+        Self { accepts_any_node: true, ..self.clone() }
+    }
+
+    /// The federation that the token names, if it is one that can be bound.
+    pub(crate) fn fed_of_token(&self) -> Option<FedId> {
+        lock(&self.credentials).fed()
     }
 
     /// Sets the per-cloud values that are sent in place of the token.
@@ -260,10 +284,15 @@ impl Transport {
         credentials.bearer.clone()
     }
 
-    fn client(&self) -> reqwest::Result<reqwest::Client> {
-        let authorities = lock(&self.credentials).authorities.clone();
-        reqwest::Client::builder()
-            .tls_certs_only(authorities)
+    /// With `node`, the client connects only to a server whose certificate was issued to that node.
+    fn client(&self, node: Option<&NodeId>) -> Result<reqwest::Client, String> {
+        let (builder, credentials) = (reqwest::Client::builder(), lock(&self.credentials));
+        let builder = match node {
+            Some(node) => builder.tls_backend_preconfigured(node_name::tls_config(&credentials.ca_pem, node)?),
+            None => builder.tls_certs_only(credentials.authorities.clone()),
+        };
+        drop(credentials);
+        builder
             .tls_version_min(reqwest::tls::Version::TLS_1_3)
             .https_only(self.https_only)
             .no_proxy()
@@ -274,6 +303,17 @@ impl Transport {
             .http2_keep_alive_while_idle(true)
             .user_agent(concat!("tercet/", env!("CARGO_PKG_VERSION")))
             .build()
+            .map_err(|error| cause(&error))
+    }
+
+    fn named_client(&self, pool: &Pool, node: NodeId) -> Result<reqwest::Client, Failure> {
+        let mut named = lock(&pool.named);
+        if let Some((_, client)) = named.as_ref().filter(|(name, _)| *name == node) {
+            return Ok(client.clone());
+        }
+        let client = self.client(Some(&node)).map_err(Failure::Unsent)?;
+        *named = Some((node, client.clone()));
+        Ok(client)
     }
 
     fn pool(&self, base: &Url) -> Result<Arc<Pool>, Failure> {
@@ -281,15 +321,16 @@ impl Transport {
         if let Some(pool) = pools.get(base) {
             return Ok(pool.clone());
         }
-        let client = self.client().map_err(|error| Failure::Unsent(cause(&error)))?;
-        let pool = Arc::new(Pool { client, heard: Mutex::new(Instant::now()), member_versions: Mutex::default() });
+        let client = self.client(None).map_err(Failure::Unsent)?;
+        let (named, member_versions) = Default::default();
+        let pool = Arc::new(Pool { client, named, heard: Mutex::new(Instant::now()), member_versions });
         pools.insert(base.clone(), pool.clone());
         Ok(pool)
     }
 
     /// The versions of the member lists that a node announced in its last answer.
-    pub(crate) fn take_member_versions(&self, base: &Url) -> Option<String> {
-        let versions = lock(&lock(&self.pools).get(base)?.member_versions).take()?;
+    pub(crate) fn member_versions(&self, base: &Url) -> Option<String> {
+        let versions = lock(&lock(&self.pools).get(base)?.member_versions).clone()?;
         versions.to_str().ok().map(str::to_owned)
     }
 
@@ -390,6 +431,11 @@ impl Transport {
                 lock(&self.credentials).reload_authorities();
                 // Drop the pool, because it keeps the certificate authority that it was built with.
                 lock(&self.pools).remove(base);
+                if matches!(&first, Err(Missed { failure: Failure::Unsent(why), .. }) if node_name::explains(why)) {
+                    // The address may belong to a successor that this client has not heard of. Any answer announces that.
+                    let limit = timeout.map_or(ANNOUNCE_TIMEOUT, |timeout| timeout.min(ANNOUNCE_TIMEOUT));
+                    let _ = self.to_any_node().send(node, base, &Call::get(&["livez"]), Some(limit)).await;
+                }
             }
             _ => return first,
         }
@@ -408,9 +454,17 @@ impl Transport {
         timeout: Option<Duration>,
     ) -> Result<reqwest::Response, Missed> {
         let pool = self.pool(base)?;
-        let mut request = pool.client.request(call.method.clone(), call.url(base));
         let cloud = self.addresses.as_ref().and_then(|addresses| addresses.cloud_at(node, base));
-        let bearer = lock(&self.credentials).bearer_for(cloud);
+        let known = self.addresses.as_ref().zip(cloud).filter(|_| !self.accepts_any_node);
+        let (client, replacements) = match known.map(|(addresses, cloud)| addresses.recipient(cloud, node, base)) {
+            None | Some(Recipient::First) => (pool.client.clone(), 0),
+            Some(Recipient::Successor { node, replacements }) => (self.named_client(&pool, node)?, replacements),
+            Some(Recipient::Replaced) => {
+                return Err(Missed { failure: Failure::Unsent(node_name::REPLACED.into()), untrusted: true });
+            }
+        };
+        let mut request = client.request(call.method.clone(), call.url(base));
+        let bearer = lock(&self.credentials).bearer_for(cloud, replacements);
         if let Some(bearer) = bearer.filter(|_| !call.headers.iter().any(|(name, _)| AUTHORIZATION == *name)) {
             request = request.header(AUTHORIZATION, bearer);
         }
@@ -424,6 +478,7 @@ impl Transport {
             request = request.header(CONTENT_TYPE, *content_type).body(body.clone());
         }
         let response = request.send().await.map_err(|error| {
+            *lock(&pool.member_versions) = None;
             let certificate = certificates::explain(&error);
             let untrusted = certificate.is_some();
             let why = certificate.unwrap_or_else(|| cause(&error));

@@ -77,6 +77,7 @@ pub mod logs;
 pub mod loopback;
 mod members;
 mod metering;
+mod node_name;
 mod notifications;
 pub mod objects;
 pub mod picker;

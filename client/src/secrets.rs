@@ -13,11 +13,11 @@ use tercet_api::objects::ChangeAnswer;
 use tercet_api::secrets::{Sealing, SetSecretRequest};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::declared::ObjectId;
-use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::register::change::Operation;
 use tercet_core::register::values;
-use tercet_core::secrets::{SECRET, SaltedValue, SecretSpec, Shares};
+use tercet_core::roots::Roots;
+use tercet_core::secrets::{SECRET, SaltedValue, SealingKey, SecretSpec, Shares};
 use tercet_sealing::Subject;
 
 /// How long to wait for the third cloud to contradict two that report no sealing keys.
@@ -138,30 +138,37 @@ impl Client {
     }
 
     async fn share(&self, secret: &mut NewSecret) -> Result<Storage, Error> {
-        let (sealing, genesis) = (self.agreed_sealing().await?, self.genesis_for_sealing().await?);
+        let (sealing, roots) = (self.agreed_sealing().await?, self.roots_for_sealing().await?);
+        if let Some(SealingKey { cloud, .. }) = sealing.retired.first() {
+            return Err(Error::Invalid(format!(
+                "the root key of {cloud} was replaced, and the old one can open its shares; run `tercet secret reshare` first"
+            )));
+        }
         if sealing.keys.is_empty() {
-            return self.expect_no_sealing_keys(&genesis).await.map(|()| Storage::WholeWithoutSealingKeys);
+            return self.expect_no_sealing_keys(&roots).await.map(|()| Storage::WholeWithoutSealingKeys);
         }
         if sealing.has_keyless_device {
             return Ok(Storage::WholeForKeylessDevice);
         }
         let (value, key) = tercet_sealing::encrypt(secret.value.value()).map_err(Error::Invalid)?;
         let (_, spec) = values::event(&secret.id.name, &value).map_err(Error::Invalid)?;
-        let subject = Subject { fed: &genesis.fed_id(), secret: &secret.id.name, value_id: &spec.value_id };
-        let shares = key.split(&genesis, &sealing.keys, subject);
+        let subject = Subject { fed: roots.fed_id(), secret: &secret.id.name, value_id: &spec.value_id };
+        let shares = key.split(&roots, &sealing.keys, subject);
         secret.shares = shares.map_err(|why| Error::Invalid(format!("{why}; run `tercet secret reshare`")))?;
         secret.value = value;
         Ok(Storage::Shared)
     }
 
-    /// Fails if any cloud shows root-signed sealing keys for all clouds (PROTOCOL.md, "The register"). Otherwise a
+    /// Fails if any cloud shows sealing keys for all clouds that any of their root keys signed
+    /// (PROTOCOL.md, "The register"). Otherwise a
     /// Byzantine cloud and a lagging one could agree that there are no keys, and the secret would be stored
     /// unencrypted.
-    async fn expect_no_sealing_keys(&self, genesis: &Genesis) -> Result<(), Error> {
+    async fn expect_no_sealing_keys(&self, roots: &Roots) -> Result<(), Error> {
+        let genesis = roots.genesis();
         let ask = |cloud: &CloudId| self.sealing(Route::Only(cloud.clone()), Patience::once(OBJECTION));
         for (cloud, answer) in genesis.clouds().zip(join_all(genesis.clouds().map(ask)).await) {
-            let keys = answer.map(|sealing| sealing.keys).unwrap_or_default();
-            if genesis.clouds().all(|of| keys.iter().any(|key| key.cloud == *of && key.verifies(genesis))) {
+            let keys = answer.map(|sealing| [sealing.keys, sealing.retired].concat()).unwrap_or_default();
+            if genesis.clouds().all(|of| keys.iter().any(|key| key.cloud == *of && key.was_signed(roots))) {
                 return Err(Error::NoQuorum(format!(
                     "the clouds disagree on the sealing keys: {cloud} has them, so another lags or lies; see `tercet status`"
                 )));
@@ -174,16 +181,16 @@ impl Client {
     /// lacks the route, agrees with a newer one.
     async fn sealing(&self, route: Route, patience: Patience) -> Result<Sealing, Error> {
         let sealing = self.with_patience(patience).find::<Sealing>(&route, &Call::get(&["v1", "sealing"])).await?;
-        Ok(sealing.filter(|sealing| !sealing.keys.is_empty()).unwrap_or_default())
+        Ok(sealing.filter(|sealing| !sealing.keys.is_empty() || !sealing.retired.is_empty()).unwrap_or_default())
     }
 
-    /// The genesis with the clouds' root keys: from the context's trust bundle, or else from a quorum of clouds.
-    async fn genesis_for_sealing(&self) -> Result<Genesis, Error> {
-        if let Some(genesis) = self.addresses.genesis() {
-            return Ok(genesis.clone());
+    /// The root keys in force: from the context's trust bundle and the updates since, or else from a quorum of clouds.
+    async fn roots_for_sealing(&self) -> Result<Roots, Error> {
+        if let Some(roots) = self.addresses.roots() {
+            return Ok(roots);
         }
         let read = |route| async move {
-            Ok(self.send(&route, &Call::get(&["v1", "trust"])).await?.json::<TrustBundle>()?.genesis)
+            Ok(self.send(&route, &Call::get(&["v1", "trust"])).await?.json::<TrustBundle>()?.roots())
         };
         Ok(self.agreed("the root keys", read).await?.into_inner())
     }

@@ -27,10 +27,11 @@ impl Client {
         self.send(route, &Call::new(Method::PUT, &["v1", "signers"]).json(set)).await?.json()
     }
 
-    /// Adds the epochs and signer sets that a cloud knows to `trust`, as far as the root keys in `trust` have signed them. Returns
-    /// whether any was new.
+    /// Adds the root updates, epochs and signer sets that a cloud knows to `trust`, as far as the root keys in force have signed
+    /// them. Returns whether any was new.
     pub async fn refresh_trust(&self, route: &Route, trust: &mut TrustBundle) -> Result<bool, Error> {
         let served: TrustBundle = self.send(route, &Call::get(&["v1", "trust"])).await?.json()?;
-        Ok(trust.merge(served.openings))
+        // The cloud may withhold a root update that another has announced.
+        Ok(self.add_root_updates(trust) | trust.merge(served.openings))
     }
 }

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clocks;
+mod replaced;
 mod verdict;
 
 use crate::client::{Client, Cloud, Node};
@@ -9,6 +10,8 @@ use crate::http::{Call, Failure, Missed};
 pub use alerts::ClusterAlerts;
 pub use clocks::Clock;
 use futures::future::join_all;
+pub use replaced::AWAITS_SUCCESSOR;
+use replaced::Replaced;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -238,6 +241,7 @@ struct Asked<'a> {
     /// Whether the node returned its status, or a retryable refusal.
     answers: bool,
     ready: bool,
+    replaced: Replaced,
 }
 
 impl CloudStatus {
@@ -282,8 +286,10 @@ impl Client {
             .filter_map(|(cloud, nodes)| best(nodes).map(|status| (cloud.name.clone(), status.clone())))
             .collect();
         let fed_id = views.first().map(|(_, status)| status.fed_id.clone());
+        let replaced = Vec::from_iter(clouds.iter().filter_map(|nodes| Some(speaker(nodes)?.0.replaced.clone())));
         let merge = |(cloud, nodes): (&Cloud, Vec<Asked<'_>>)| merge(&cloud.name, nodes, &views);
-        let clouds: Vec<CloudStatus> = self.clouds().iter().zip(clouds).map(merge).collect();
+        let mut clouds: Vec<CloudStatus> = self.clouds().iter().zip(clouds).map(merge).collect();
+        clouds.iter_mut().for_each(|cloud| cloud.apply_replaced(&replaced));
         ClusterStatus { fed_id, counts: counts(&clouds), clouds, clock }
     }
 
@@ -311,13 +317,14 @@ impl Client {
                 Err(Failure::Refused { problem, .. }) if problem.status < 500 => Some(problem.code.clone()),
                 _ => None,
             };
+            let replaced = status.as_ref().ok().and_then(|answer| answer.json().ok()).unwrap_or_default();
             let status: Result<NodeStatus, String> = match status {
                 Ok(answer) => answer.json().map_err(|error| error.to_string()),
                 Err(Failure::Unsent(why) | Failure::Lost(why)) => Err(why),
                 Err(Failure::Refused { problem, .. }) => Err(problem.to_string()),
             };
             let clock = status.as_ref().ok().and_then(|status| Clock::read(status.now.as_deref()?, asked, took));
-            Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok() }
+            Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok(), replaced }
         }))
         .await
     }
@@ -346,8 +353,12 @@ fn counts(clouds: &[CloudStatus]) -> BTreeMap<String, u64> {
 
 /// The node status that represents a cloud: that of its leader with the latest term, else the most advanced one.
 fn best<'a>(nodes: &'a [Asked<'_>]) -> Option<&'a NodeStatus> {
-    let answered = nodes.iter().filter_map(|asked| asked.status.as_ref().ok());
-    answered.max_by_key(|status| (status.role == "leader", status.term, status.applied))
+    speaker(nodes).map(|(_, status)| status)
+}
+
+fn speaker<'a, 'n>(nodes: &'a [Asked<'n>]) -> Option<(&'a Asked<'n>, &'a NodeStatus)> {
+    let answered = nodes.iter().filter_map(|asked| Some((asked, asked.status.as_ref().ok()?)));
+    answered.max_by_key(|(_, status)| (status.role == "leader", status.term, status.applied))
 }
 
 fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]) -> CloudStatus {
@@ -430,11 +441,11 @@ fn audited_size(value: Option<&Value>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn node(id: &str) -> Node {
+    pub(super) fn node(id: &str) -> Node {
         Node { id: NodeId::new(id).unwrap(), url: "https://127.0.3.1:1".parse().unwrap() }
     }
 
-    fn status(role: &str, term: u64, size: u64) -> NodeStatus {
+    pub(super) fn status(role: &str, term: u64, size: u64) -> NodeStatus {
         serde_json::from_value(serde_json::json!({
             "fedId": "ab", "cloud": "gcp", "node": "gcp-1", "role": role, "leader": "gcp-1", "term": term, "applied": 9,
             "clouds": [{"cloud": "gcp", "weight": 1, "epoch": "e0", "size": size, "root": "r", "audited": {"aws": size},
@@ -444,9 +455,18 @@ mod tests {
         .unwrap()
     }
 
-    fn asked(node: &Node, status: Result<NodeStatus, String>, ready: bool) -> Asked<'_> {
+    pub(super) fn asked(node: &Node, status: Result<NodeStatus, String>, ready: bool) -> Asked<'_> {
         let up = status.is_ok();
-        Asked { node, status, refusal: None, clock: None, listens: up, answers: up, ready }
+        Asked {
+            node,
+            status,
+            refusal: None,
+            clock: None,
+            listens: up,
+            answers: up,
+            ready,
+            replaced: Replaced::default(),
+        }
     }
 
     #[test]

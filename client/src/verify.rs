@@ -5,10 +5,12 @@ mod armor;
 
 use serde::Serialize;
 use tercet_core::canonical::canonicalise;
-use tercet_core::certificate::{Certificate, TRUST_VERSION, TRUST_VERSION_WITH_SIGNER_SETS, TrustBundle, Verified};
+use tercet_core::certificate::{Certificate, TRUST_VERSION, TRUST_VERSION_WITH_ROOT_UPDATES, TrustBundle, Verified};
+use tercet_core::epochs::Opening;
 use tercet_core::evidence::Evidence;
 use tercet_core::ids::{CloudId, FedId, Hash};
 use tercet_core::leases::{Grant, NotGranted};
+use tercet_core::roots::Roots;
 use tercet_core::text;
 use tercet_core::wire::{Reader, domain};
 
@@ -75,13 +77,17 @@ pub fn read_trust(json: &[u8], pinned: Option<&FedId>) -> Result<TrustBundle, Ve
             "it was rewritten: objects must stay objects, and keys and signatures lower-case hexadecimal".into()
         ));
     }
-    if !(TRUST_VERSION..=TRUST_VERSION_WITH_SIGNER_SETS).contains(&trust.version) {
-        let known = format!("{TRUST_VERSION} and {TRUST_VERSION_WITH_SIGNER_SETS}");
+    if !(TRUST_VERSION..=TRUST_VERSION_WITH_ROOT_UPDATES).contains(&trust.version) {
+        let known = format!("{TRUST_VERSION} to {TRUST_VERSION_WITH_ROOT_UPDATES}");
         return Err(bad(format!("it has version {}, this program reads {known}", trust.version)));
     }
     trust.genesis.check().map_err(|error| bad(error.to_string()))?;
-    for opening in &trust.openings {
-        opening.check(&trust.genesis).map_err(|error| bad(error.to_string()))?;
+    let mut roots = Roots::new(&trust.genesis);
+    for update in trust.openings.iter().filter_map(Opening::root_update) {
+        roots.push(update).map_err(|error| bad(error.to_string()))?;
+    }
+    for opening in trust.openings.iter().filter(|opening| !opening.is_root_update()) {
+        opening.check_under(&roots).map_err(|error| bad(error.to_string()))?;
     }
     let found = trust.genesis.fed_id();
     match pinned {
@@ -105,6 +111,18 @@ pub fn verify(bytes: &[u8], trust: &TrustBundle) -> Result<Checked, VerifyError>
             Err(kind.refuse("the file has several different blocks; save each in a file of its own".into()))
         }
     }
+}
+
+/// Whether a file holds evidence against a cloud that has been replaced since. Such evidence says nothing about the
+/// successor, which has the same name. Call [`verify`] first.
+pub fn is_against_predecessor(file: &[u8], trust: &TrustBundle) -> bool {
+    let bytes = if is_binary(file) {
+        Some(file.to_vec())
+    } else {
+        armor::read(Kind::Evidence.label(), file).and_then(Result::ok)
+    };
+    let evidence = bytes.and_then(|bytes| Evidence::decode(&bytes).ok());
+    evidence.is_some_and(|evidence| evidence.is_against_predecessor(&trust.genesis, &trust.openings))
 }
 
 /// Whether a file holds a certificate or evidence in either form, which may be damaged.

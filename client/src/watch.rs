@@ -36,6 +36,10 @@ pub struct Watch<'a> {
     stream: Option<reqwest::Response>,
     parser: Parser,
     node: usize,
+    /// Whether the last message was a heartbeat.
+    is_quiet: bool,
+    /// How often the cloud had been replaced when the stream was opened.
+    replacements: Option<u32>,
     /// The reason while no stream is open, so that the caller can report it once.
     pub interrupted: Option<String>,
     /// Whether the stream has caught up. After an interruption, the missed facts are replayed first.
@@ -45,8 +49,9 @@ pub struct Watch<'a> {
 impl<'a> Watch<'a> {
     /// Watches one cloud, optionally for one tenant. With `last_id`, the stream resumes after that message.
     pub fn new(client: &'a Client, cloud: CloudId, tenant: Option<TenantId>, last_id: Option<String>) -> Self {
-        let parser = Parser::default();
-        Self { client, cloud, tenant, last_id, stream: None, parser, node: 0, interrupted: None, is_live: false }
+        let (stream, parser, node, is_quiet, replacements) = Default::default();
+        let (interrupted, is_live) = (None, false);
+        Self { client, cloud, tenant, last_id, stream, parser, node, is_quiet, replacements, interrupted, is_live }
     }
 
     /// Returns the next message, or `None` if the connection was lost or could not be made. In that case `interrupted`
@@ -58,11 +63,16 @@ impl<'a> Watch<'a> {
                     self.last_id.clone_from(&message.id);
                 }
                 // An empty message is a heartbeat with the stream's position, and means that the stream has caught up.
-                if message.event.is_empty() && message.data.is_empty() {
-                    self.is_live = true;
-                    continue;
+                let is_heartbeat = message.event.is_empty() && message.data.is_empty();
+                let was_quiet = std::mem::replace(&mut self.is_quiet, is_heartbeat);
+                if !is_heartbeat {
+                    return Ok(Some(message));
                 }
-                return Ok(Some(message));
+                self.is_live = true;
+                if was_quiet && self.is_replaced().await {
+                    return Ok(self.interrupt("the cloud was replaced"));
+                }
+                continue;
             }
             let Some(stream) = &mut self.stream else {
                 if !self.connect().await? {
@@ -74,19 +84,30 @@ impl<'a> Watch<'a> {
             match tokio::time::timeout(SILENCE, stream.chunk()).await {
                 Ok(Ok(Some(bytes))) => self.parser.push(&bytes)?,
                 ended => {
-                    (self.stream, self.is_live) = (None, false);
-                    self.parser = Parser::default();
                     let why = if ended.is_err() { "the node stopped responding" } else { "the node closed the stream" };
-                    self.interrupted = Some(why.into());
-                    self.node += 1;
-                    return Ok(None);
+                    return Ok(self.interrupt(why));
                 }
             }
         }
     }
 
+    fn interrupt(&mut self, why: &str) -> Option<Message> {
+        (self.stream, self.is_live, self.is_quiet) = (None, false, false);
+        self.parser = Parser::default();
+        self.interrupted = Some(why.into());
+        self.node += 1;
+        None
+    }
+
+    /// Whether the cloud got a successor since the stream was opened. A predecessor may go on sending heartbeats, and
+    /// only the other clouds tell.
+    async fn is_replaced(&self) -> bool {
+        self.client.ask_for_members(&self.cloud).await;
+        self.client.replacements(&self.cloud) != self.replacements
+    }
+
     async fn connect(&mut self) -> Result<bool, Error> {
-        let cloud = self.client.cloud(&self.cloud)?;
+        let (before, cloud) = (self.client.clouds(), self.client.cloud(&self.cloud)?);
         let mut call = Call::get(&["v1", "watch"]).query_if("tenant", self.tenant.as_ref());
         call.headers.push(("accept", "text/event-stream".into()));
         if let Some(id) = &self.last_id {
@@ -94,6 +115,7 @@ impl<'a> Watch<'a> {
         }
         for step in 0..cloud.nodes.len() {
             let node = &cloud.nodes[(self.node + step) % cloud.nodes.len()];
+            self.replacements = self.client.replacements(&self.cloud);
             let opened = self.client.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await;
             self.client.follow_members(cloud, node).await;
             match opened {
@@ -103,7 +125,11 @@ impl<'a> Watch<'a> {
                     self.interrupted = None;
                     return Ok(true);
                 }
-                Err(Failure::Refused { problem, .. }) if !problem.retryable && problem.status != 421 => {
+                Err(Failure::Refused { problem, .. })
+                    if !problem.retryable
+                        && problem.status != 421
+                        && !self.client.may_have_new_value(&problem, before) =>
+                {
                     return Err(Error::Refused(problem));
                 }
                 Err(Failure::Refused { problem, .. }) => self.interrupted = Some(problem.to_string()),
@@ -113,7 +139,7 @@ impl<'a> Watch<'a> {
             }
         }
         // A quiet stream may have outlasted all nodes of its cloud. The other clouds know the new ones.
-        self.client.ask_for_members().await;
+        self.client.ask_for_members(&self.cloud).await;
         Ok(false)
     }
 }

@@ -249,6 +249,9 @@ def consistent(old, new, old_root, new_root, path):
 
 # ---- genesis, epochs, trust bundle ----
 
+OPTIONAL_INT = object()
+
+
 def check_form(value, form, where="the trust bundle"):
     """Exactly this form: an object has these members and no other, an integer fits its bytes, bytes are lower-case hexadecimal."""
     if isinstance(form, dict):
@@ -263,6 +266,9 @@ def check_form(value, form, where="the trust bundle"):
         require(isinstance(value, list) and len(value) == len(form), "%s is no array of %d" % (where, len(form)))
         for item, inner in zip(value, form):
             check_form(item, inner, where)
+    elif form is OPTIONAL_INT:
+        if value is not None:
+            check_form(value, int, where)
     elif form is int:
         require(type(value) is int and 0 <= value < 2**32, "%s is no integer of 32 bits" % where)
     elif form is str:
@@ -279,13 +285,17 @@ BUNDLE = {
     "openings": [{"cloud": str, "number": int, "keys": [(str, 32)], "threshold": int, "root_signature": 64}],
 }
 SIGNER_SET = {"cloud": str, "epoch": int, "serial": int, "keys": [(str, 32)], "threshold": int, "root_signature": 64}
+ROOT_UPDATE = {"serial": int, "previous": 32, "cloud": str, "key": 32, "kept": [32], "successor": OPTIONAL_INT,
+               "signatures": [{"cloud": str, "signature": 64}]}
 
 
 class Trust:
     def __init__(self, bundle):
-        sets = bundle.get("signer_sets") if isinstance(bundle, dict) else None
-        check_form(bundle, dict(BUNDLE, signer_sets=[SIGNER_SET]) if sets else BUNDLE)
-        require(bundle["version"] == (2 if sets else 1), "unknown version of the trust bundle")
+        require(isinstance(bundle, dict), "the trust bundle is no object")
+        sets, updates = bundle.get("signer_sets"), bundle.get("root_updates")
+        further = {name: [form] for name, form in [("signer_sets", SIGNER_SET), ("root_updates", ROOT_UPDATE)] if bundle.get(name)}
+        check_form(bundle, dict(BUNDLE, **further))
+        require(bundle["version"] == (3 if updates else 2 if sets else 1), "unknown version of the trust bundle")
         require(len(sets or []) <= 3000, "more than 3000 signer sets")
         require(len(bundle["openings"]) <= 1024, "more than 1024 epochs")
         genesis = bundle["genesis"]
@@ -301,11 +311,49 @@ class Trust:
         for name in names:
             self.genesis += lp(name.encode()) + u32(self.weights[name]) + self.root_keys[name]
         self.fed = sha256(self.genesis)
+        self.serial, self.latest = 0, self.fed
+        # For each cloud: its replaced root keys, the hashes that stay valid under them, and its successors' first epochs.
+        self.old_keys, self.kept, self.successors = ({name: [] for name in names} for _ in range(3))
+        for update in updates or []:
+            self.follow(update)
         self.epochs = {}
         for opening in bundle["openings"]:
             epoch, keys = self.open(opening)
             self.epochs[(opening["cloud"], epoch)] = (opening["number"], opening["threshold"], keys)
         self.sets = [(it["cloud"], it["epoch"], it["threshold"], self.open(it)[1]) for it in sets or []]
+
+    def update_bytes(self, update):
+        out = domain(b"root-update") + self.fed + u32(update["serial"]) + bytes.fromhex(update["previous"])
+        out += lp(update["cloud"].encode()) + bytes.fromhex(update["key"])
+        out += u32(len(update["kept"])) + bytes.fromhex("".join(update["kept"]))
+        return out + (b"\0" if update["successor"] is None else b"\1" + u32(update["successor"]))
+
+    def follow(self, update):
+        """Verifies the next root update, and applies it."""
+        cloud, key, kept, successor = update["cloud"], bytes.fromhex(update["key"]), update["kept"], update["successor"]
+        is_next = (update["serial"], update["previous"]) == (self.serial + 1, self.latest.hex())
+        require(is_next and update["serial"] <= 100, "a root update does not follow the one before")
+        require(cloud in self.weights, "a root update of an unknown cloud")
+        require(decompress(key) and not small_order(decompress(key)), "a root update's key is no valid point")
+        require(key not in sum(self.old_keys.values(), list(self.root_keys.values())), "a root key is used again")
+        require(len(kept) <= 2048 and kept == sorted(set(kept)), "what a root update keeps is not sorted, or too much")
+        require(successor is None or max([0] + self.successors[cloud]) < successor < 60, "a successor's epoch is out of range")
+        message, signers = self.update_bytes(update), [it["cloud"] for it in update["signatures"]]
+        require(signers == sorted(set(signers)) and set(signers) <= set(self.weights), "signers are not sorted or unknown")
+        for it in update["signatures"]:
+            signed = ed25519_verify(self.root_keys[it["cloud"]], message, bytes.fromhex(it["signature"]))
+            require(signed, "the root key in force of %s did not sign a root update" % it["cloud"])
+        weight = sum(self.weights[by] for by in signers if successor is None or by != cloud)
+        require(weight >= self.quorum, "the signatures of a root update do not reach the quorum")
+        self.serial, self.latest = update["serial"], sha256(message)
+        self.old_keys[cloud].append(self.root_keys[cloud])
+        self.root_keys[cloud] = key
+        self.kept[cloud] += kept
+        self.successors[cloud] += [] if successor is None else [successor]
+
+    def replacements_since(self, cloud, epoch):
+        """How often the cloud has been replaced since this epoch began. The epoch is retired unless that is 0."""
+        return sum(first > self.epochs[(cloud, epoch)][0] for first in self.successors[cloud])
 
     def signers(self, cloud, epoch):
         """The threshold and the keys of each signer set of an epoch, its opening first."""
@@ -330,12 +378,16 @@ class Trust:
         require(opening["cloud"] in self.weights, "an epoch of an unknown cloud")
         require(1 <= len(keys) <= 9 and nodes == sorted(set(nodes)), "the nodes of an epoch are not sorted")
         require(len({key for _, key in keys}) == len(keys), "two nodes share a key")
-        require(opening.get("number", opening.get("epoch")) < 60, "a cloud has at most 60 epochs")
+        cloud, number = opening["cloud"], opening.get("number", opening.get("epoch"))
+        require(number < 60, "a cloud has at most 60 epochs")
         require(1 <= opening.get("serial", 1) <= 1000, "the serial of a signer set is not 1 to 1000")
         require(len(keys) < 2 * threshold <= 2 * len(keys), "the threshold is not a majority")
         data = self.opening_bytes(opening)
-        signed = ed25519_verify(self.root_keys[opening["cloud"]], data, bytes.fromhex(opening["root_signature"]))
-        require(signed, "the root key of %s did not sign its epoch" % opening["cloud"])
+        is_kept = sha256(data).hex() in self.kept[cloud]
+        require(is_kept or number >= max([0] + self.successors[cloud]), "no root update keeps these keys of a retired epoch")
+        roots = [self.root_keys[cloud]] + (self.old_keys[cloud] if is_kept else [])
+        signed = any(ed25519_verify(root, data, bytes.fromhex(opening["root_signature"])) for root in roots)
+        require(signed, "the root key of %s did not sign its epoch" % cloud)
         return sha256(data)[:16], {node: bytes.fromhex(key) for node, key in keys}
 
 
@@ -564,6 +616,13 @@ def grew(note, before):
     return audited and closed and more((note.size, note.root), (before.size, before.root))
 
 
+def accused(cloud, epochs, trust):
+    """Both parts must be from between the same two replacements. Says so if they accuse only a predecessor."""
+    since = {trust.replacements_since(cloud, epoch) for epoch in epochs}
+    require(len(since) == 1, "the cloud was replaced between the two parts")
+    return {"cloud": cloud} if since == {0} else {"cloud": cloud, "replaced": True}
+
+
 def verify_evidence(data, trust):
     r = Reader(data, b"evidence")
     cloud, kind = check_name(r.text(32), 32), r.u8()
@@ -582,25 +641,26 @@ def verify_evidence(data, trust):
         note.verify(trust)
         require(note.cloud == cloud, "a note is of another cloud")
     same_log = notes[0].origin == notes[1].origin
+    proven = dict(accused(cloud, [note.epoch for note in notes], trust), id=sha256(data).hex())
     if kind == 2:
         require(same_log and notes[0].size == notes[1].size and notes[0].root != notes[1].root, "no fork at a size")
-        return {"kind": "fork-at-size", "cloud": cloud, "id": sha256(data).hex()}
+        return {"kind": "fork-at-size", **proven}
     if kind == 4:
         require(same_log and not (notes[0].size == notes[1].size and notes[0].root != notes[1].root), "a fork at a size")
         require(not grew(notes[0], notes[1]) and not grew(notes[1], notes[0]), "one note grew from the other")
-        return {"kind": "diverging-notes", "cloud": cloud, "id": sha256(data).hex()}
+        return {"kind": "diverging-notes", **proven}
     for part in parts:
         root = root_from_inclusion(leaf_hash(part["leaf"]["bytes"]), part["index"], part["note"].size, part["path"])
         require(root == part["note"].root, "a leaf is not in the log that its note signs")
     leaves, same_place = [part["leaf"] for part in parts], same_log and parts[0]["index"] == parts[1]["index"]
     if kind == 3:
         require(same_place and leaves[0]["bytes"] != leaves[1]["bytes"], "no fork at an index")
-        return {"kind": "fork-at-index", "cloud": cloud, "id": sha256(data).hex()}
+        return {"kind": "fork-at-index", **proven}
     require(not same_place and all(leaf["kind"] == "vote" for leaf in leaves), "not two votes at two places")
     require(leaves[0]["tag"] == leaves[1]["tag"], "the votes are for different events")
     answers = [(leaf["verdict"], leaf["content"]) for leaf in leaves]
     require(answers[0] != answers[1], "the votes say the same")
-    return {"kind": "double-vote", "cloud": cloud, "id": sha256(data).hex()}
+    return {"kind": "double-vote", **proven}
 
 
 # ---- the vectors ----
@@ -638,18 +698,18 @@ def read_lease_vote(r, trust):
     stated = r.data[begun:r.at]
     message = domain(b"lease-vote") + trust.fed + lp(cloud.encode()) + epoch + stated + u64(r.u64())
     read_voters(r, message, cloud, epoch, trust)
-    return cloud, claim, r.data[start:r.at]
+    return cloud, epoch, claim, r.data[start:r.at]
 
 
 def verify_double_lease_vote(r, cloud, trust):
-    (first, claim, one), (second, other, two) = read_lease_vote(r, trust), read_lease_vote(r, trust)
+    (first, epoch, claim, one), (second, other_epoch, other, two) = read_lease_vote(r, trust), read_lease_vote(r, trust)
     r.finish()
     require(one < two, "the parts are not in order")
     require(first == second == cloud, "a vote is of another cloud")
     key = lambda claim: [claim[part] for part in ("tenant", "lease", "fencingToken", "renewal")]
     require(key(claim) == key(other), "the votes have different keys")
     require(claim != other, "the votes say the same")
-    return {"kind": "double-lease-vote", "cloud": cloud}
+    return {"kind": "double-lease-vote", **accused(cloud, [epoch, other_epoch], trust)}
 
 
 def verify_grant(data, trust):
@@ -658,13 +718,15 @@ def verify_grant(data, trust):
     claim = read_claim(r)
     scope = read_scope(r)
     stated = data[begun:r.at]
-    clouds, first = [], None
+    voters, clouds, first = [], [], None
     for _ in r.count(3):
         cloud, epoch, voted_at = r.text(32), r.raw(16), r.u64()
-        require(not clouds or clouds[-1] < cloud, "the votes are not sorted by cloud")
+        require(not voters or voters[-1] < cloud, "the votes are not sorted by cloud")
         message = domain(b"lease-vote") + trust.fed + lp(cloud.encode()) + epoch + stated + u64(voted_at)
         read_voters(r, message, cloud, epoch, trust)
-        clouds.append(cloud)
+        voters.append(cloud)
+        if not trust.replacements_since(cloud, epoch):
+            clouds.append(cloud)
         first = voted_at if first is None else min(first, voted_at)
     r.finish()
     weight = sum(trust.weights[cloud] for cloud in clouds)
@@ -848,16 +910,21 @@ def check_pass(token, trust, at=None):
 
 
 def bound_to(name, trust, cloud):
-    return domain(name) + trust.fed + lp(cloud.encode()) + bytes(4)
+    return domain(name) + trust.fed + lp(cloud.encode()) + u32(len(trust.successors[cloud]))
+
+
+def check_bound_value(text, trust):
+    """A token's bearer value for one cloud. Returns the token's key, and what it signed."""
+    word, cloud, key, signature = text.split(".")
+    message = bound_to(b"bound-token", trust, cloud)
+    require(word == "tercet-bound" and ed25519_verify(bytes.fromhex(key), message, bytes.fromhex(signature)), "a bound value")
+    return key, message
 
 
 def check_token(case, trust):
-    """A token's bearer value for one cloud."""
-    word, cloud, key, signature = case["boundValue"].split(".")
-    message = bound_to(b"bound-token", trust, cloud)
+    key, message = check_bound_value(case["boundValue"], trust)
     require(case["public"] == {"hash": sha256(case["text"].encode()).hex(), "key": key}, "the public part of a token")
-    require(word == "tercet-bound" and message.hex() == case["message"], "what a token signs")
-    require(ed25519_verify(bytes.fromhex(key), message, bytes.fromhex(signature)), "a bound value")
+    require(message.hex() == case["message"], "what a token signs")
 
 
 def check_register(vectors, trust):
@@ -1094,6 +1161,60 @@ def check_signer_sets(vectors, before, earlier):
     return len(vectors["bytes"])
 
 
+def refuses(why, verify, *arguments):
+    try:
+        verify(*arguments)
+    except Refused:
+        return
+    raise Refused("%s is taken" % why)
+
+
+def check_first_leaves(case, trust):
+    """A successor's first leaves, under a checkpoint that covers exactly them."""
+    note, leaves = Note(case["checkpoint"]), [read_leaf(bytes.fromhex(leaf)) for leaf in case["bytes"]]
+    note.verify(trust)
+    require((note.size, note.root) == (len(leaves), tree_root([leaf_hash(leaf["bytes"]) for leaf in leaves])), "the first leaves")
+    heads = [(head["epoch"], head["size"], bytes.fromhex(head["root"])) for head in case["heads"]]
+    require([leaf["predecessor"] for leaf in leaves] == heads + [None], "the heads that a successor names")
+    for leaf in leaves:
+        named = (leaf["opening"][:16], leaf["config"], leaf["config_hash"])
+        require(named == (note.epoch, case["range"], trust.fed), "the fields of a successor's first leaf")
+    since = trust.replacements_since(note.cloud, note.epoch)
+    require(all(trust.replacements_since(note.cloud, bytes.fromhex(head[0])) > since for head in heads), "a head is not retired")
+
+
+def check_root_updates(vectors, before):
+    """`before` lacks the updates."""
+    bundle, valid, invalid = vectors["trust"], vectors["valid"], vectors["invalid"]
+    trust, data = Trust(bundle), lambda name: bytes.fromhex(valid[name])
+    messages = [trust.update_bytes(update) for update in bundle["root_updates"]]
+    require([{"bytes": it.hex(), "hash": sha256(it).hex()} for it in messages] == vectors["updates"], "a root update")
+    check_first_leaves(vectors["firstLeaves"], trust)
+    for name, verify in [("earlierCertificate", verify_certificate), ("certificate", verify_certificate), ("grant", verify_grant)]:
+        verify(data(name), trust)
+    replaced = [verify_evidence(data("evidenceAgainst" + whom), trust).get("replaced") for whom in ("Predecessor", "Successor")]
+    require(replaced == [True, None], "whom evidence accuses")
+    check_pass(valid["pass"], trust, "gcp")
+    check_bound_value(valid["boundValue"], trust)
+
+    adding = lambda member, item: dict(bundle, **{member: bundle[member] + [item]})
+    Trust(adding("root_updates", vectors["next"]["valid"]))
+    verify_grant(bytes.fromhex(invalid["grant"]), before)
+    refusals = [
+        ("a successor's certificate without the update", verify_certificate, data("certificate"), before),
+        ("a root update in version 2", Trust, dict(bundle, version=2)),
+        ("a grant that needs the predecessor's vote", verify_grant, bytes.fromhex(invalid["grant"]), trust),
+        ("a pass that needs a replaced root key", check_pass, invalid["pass"], trust, "gcp"),
+        ("a bound value that the predecessor saw", check_bound_value, invalid["boundValue"], trust),
+    ]
+    refusals += [("evidence across a replacement", verify_evidence, bytes.fromhex(it), trust) for it in invalid["evidence"]]
+    refusals += [(it["why"], Trust, adding(it["member"], it["keys"])) for it in invalid["keys"]]
+    refusals += [("an update with " + it["why"], Trust, adding("root_updates", it["update"])) for it in vectors["next"]["invalid"]]
+    for refusal in refusals:
+        refuses(*refusal)
+    return len(messages) + len(valid) + len(refusals)
+
+
 def check_vectors():
     folder = pathlib.Path(__file__).resolve().parent
     load = lambda name: json.loads((folder / name).read_text(encoding="utf-8"))
@@ -1102,6 +1223,7 @@ def check_vectors():
         ("trust bundles that are refused", check_refused_bundles(load("trust.json"))),
         ("epochs", check_epochs(load("epochs.json"), trust)),
         ("signer sets", check_signer_sets(load("signer-sets.json"), trust, load("certificates.json")["certificates"])),
+        ("root updates", check_root_updates(load("root-updates.json"), trust)),
         ("contents", check_contents(load("contents.json"))),
         ("tenant signatures", check_signatures(load("tenant-signatures.json"))),
         ("leaves", check_leaves(load("leaves.json"))),

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 use tercet::events::{Draft, Payload};
 use tercet::http::Call;
+use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::Confirm;
@@ -125,6 +126,9 @@ pub trait Port: Send + Sync + 'static {
     fn root_key(&self, cloud: &str) -> Option<SigningKey>;
     /// The trust bundle, as JSON: public keys only.
     fn trust(&self) -> Vec<u8>;
+
+    /// Adds a signer set to the operator's files, from which a root update takes the statements that it keeps.
+    fn keep_signer_set(&self, _set: &SignerSet) {}
 
     /// Whether a node's Raft log or stored state contains these bytes; `None` if this layer cannot look.
     fn disk_contains(&self, _node: &str, _bytes: &[u8]) -> Option<bool> {

@@ -22,6 +22,14 @@ fn seeds_hold_every_invariant_and_run_twice_alike() {
 }
 
 #[test]
+fn a_convicted_cloud_is_replaced_and_then_another_one_lies() {
+    let (good, told, errors) = jepsen(&["sim", "--seeds", "6", "--sim-time", "40s", "-o", "json"]);
+    assert!(good, "{told}\n{errors}");
+    let told: Value = serde_json::from_str(&told).expect("JSON");
+    assert_eq!(told["seedsWithReplacementAfterConviction"], 1, "{told}");
+}
+
+#[test]
 fn a_campaign_fails_if_too_few_seeds_exercise_an_invariant() {
     // Seed 2 has no audit log, whose invariants are the first of the optional ones.
     let (good, told, errors) = jepsen(&["sim", "--seeds", "2", "--sim-time", "20s", "--min-exercised", "1"]);

@@ -47,13 +47,13 @@ enum Command {
     /// Bring a node's files to its machine, or prepare a new node for a running cluster
     #[command(subcommand, after_help = join_command::HELP)]
     Join(join_command::Join),
-    /// Recover a cloud that permanently lost its state, with new node keys and a new epoch
+    /// Recover a cloud that permanently lost its state, or replace one that is convicted or distrusted
     #[command(after_help = RENEW_HELP)]
     Renew(up::Renew),
     /// Manage the nodes' TLS certificates, which name each node's address and expire after ten years
     #[command(subcommand)]
     Certificates(Certificates),
-    /// Replace the TLS authorities or the cluster token while the cluster runs
+    /// Replace the TLS authorities, the cluster token or a root key while the cluster runs
     #[command(after_help = ROTATE_HELP)]
     Rotate(up::Rotate),
     /// Print a shell completion script
@@ -168,10 +168,16 @@ Examples:
   tercetd rotate tls switch
   tercetd rotate tls finish
   tercetd rotate token begin --config federation/cluster.toml
+  tercetd rotate root --cloud gcp --plan
+  tercetd rotate root --cloud gcp --root-key /media/vault/aws.key
+  tercetd rotate root --sign root-update.json --root-key azure.key
+  tercetd rotate root --cloud gcp --signed root-update.json
 
 Run this where the cluster was created. With --all, nodes get their files through the API, signed with their cloud's root key, and make their own TLS keys. It waits once, while you give the new file to your clients, and continues where it was interrupted.
 
-Without --all, each step writes files next to cluster.toml, makes the nodes reload them, and prints what to copy to nodes on other machines. A step is refused until every node has loaded the one before, and can be repeated. For signing keys and tenant keys, see `tercet rotate`.";
+Without --all, each step writes files next to cluster.toml, makes the nodes reload them, and prints what to copy to nodes on other machines. A step is refused until every node has loaded the one before, and can be repeated. For signing keys and tenant keys, see `tercet rotate`.
+
+A root key that has leaked or is lost is replaced by a quorum of the root keys, and no node restarts. If the keys here are no quorum, the command writes root-update.json; their holders sign it with --sign, and you repeat the command with --signed. If the cloud's nodes cannot be trusted either, use `tercetd renew --replace`.";
 
 const CONTEXT_HELP: &str = "\
 Example:
@@ -186,12 +192,17 @@ Examples:
   tercetd renew --cloud azure --cancel
   tercetd renew --cloud aws --from-backup aws.backup
   age -d -i key.txt aws.backup.age | tercetd renew --cloud aws --from-backup -
+  tercetd renew --cloud gcp --replace --plan
+  tercetd renew --cloud gcp --replace --node gcp-4=10.4.0.1:7100,10.4.0.1:7200
+  tercetd renew --cloud gcp --replace --signed root-update.json
 
 If all three clouds lost their state, restore one backup into the cloud that it was taken from, and renew the other two without one. The backup is verified first, and a damaged one changes nothing.
 
 This command needs the cloud's root key (roots/<cloud>.key) and the certificate authorities (ca/) next to cluster.toml. The cloud votes again once both other clouds have closed its old epoch.
 
-It asks all nodes first, and refuses while the cloud is running, or if it finds state of the cloud's nodes. It never deletes state, and has no effect until the renewed nodes start. A cloud that still has a majority of its nodes needs no new epoch: start those nodes, and the others copy their state from them.";
+It asks all nodes first, and refuses while the cloud is running, or if it finds state of the cloud's nodes. It never deletes state, and has no effect until the renewed nodes start. A cloud that still has a majority of its nodes needs no new epoch: start those nodes, and the others copy their state from them.
+
+With --replace, the root keys of the other two clouds shut the cloud's nodes and root key out for good, and appoint a successor under the same name. Both other clouds must be running and hold the whole history. If their keys are not here, the command writes root-update.json; their holders sign it with `tercetd rotate root --sign FILE`, and you repeat the command with --signed. After an interruption, repeat the command.";
 
 fn main() -> ExitCode {
     // Make every file that this process or a library creates accessible to its owner only.

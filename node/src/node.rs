@@ -234,7 +234,9 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
 
 /// The member lists in the node's directory.
 fn open_members(config: &Config, directory: Arc<Directory>) -> Result<Members> {
-    let (saved, file) = (read_lists(&config.data_dir)?, config.data_dir.join(LISTS_FILE));
+    let (mut saved, file) = (read_lists(&config.data_dir)?, config.data_dir.join(LISTS_FILE));
+    // In a cluster folder, the node may have been down during a root update.
+    saved.root_updates.extend(read_lists(&config.root).unwrap_or_default().root_updates);
     let save = move |lists: &MemberLists| keys::write_private(&file, &lists.to_file()).map_err(io::Error::other);
     Ok(Members::new(directory, config.node.clone(), saved, Box::new(save)))
 }

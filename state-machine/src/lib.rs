@@ -8,7 +8,7 @@
 //! | purpose | items |
 //! |---|---|
 //! | Verify offline | [`certificate`] for events, [`leases::Grant`] for roles, [`evidence`] against a cloud, [`audit::bundle`] for the audit log and invoices |
-//! | Trust | [`certificate::TrustBundle`], [`genesis`], [`epochs::Opening`], [`epochs::SignerSet`], [`transparency`] |
+//! | Trust | [`certificate::TrustBundle`], [`genesis`], [`roots`], [`epochs::Opening`], [`epochs::SignerSet`], [`transparency`] |
 //! | Names, keys, time and errors | [`ids`], [`signature`], [`time`], [`rejection::Code`] |
 //! | Events | [`content`], [`cloudevents`], [`canonical`], [`events::Level`], [`events::Marks`], [`tenants`] |
 //! | Roles and agents | [`leases`], [`agents`] |
@@ -70,7 +70,9 @@ pub mod state;
 
 #[doc(hidden)]
 pub use base::{attributes, codec, consent, decision, limits, quote, records, rules, secrecy, text, wire};
-pub use base::{canonical, cloudevents, content, declared, genesis, ids, rejection, signature, time, transparency};
+pub use base::{
+    canonical, cloudevents, content, declared, genesis, ids, rejection, roots, signature, time, transparency,
+};
 pub use domains::*;
 #[doc(hidden)]
 pub use finality::{backlog, mirrors, read};

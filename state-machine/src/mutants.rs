@@ -217,6 +217,10 @@ planted! {
     SignerSetNotChecked, Core, "state-machine/src/base/transparency/note.rs", "a note verifies under a signer set that no root key signed";
     SignerKeyReused, Core, "state-machine/src/finality/epochs/signers.rs", "a signer set may keep a key of an earlier one";
     RetiredSignersAccepted, Core, "state-machine/src/finality/mirrors/apply.rs", "a mirror takes new leaves under a signer set that its cloud has replaced";
+    RootChainNotChecked, Core, "state-machine/src/base/roots.rs", "a root update need not name the one before it";
+    OldRootKeyAccepted, Core, "state-machine/src/base/roots.rs", "a replaced root key can still certify keys";
+    SuccessorIgnoresABranch, Core, "state-machine/src/finality/replacement/heads.rs", "a successor votes on a tag that its predecessor voted on in another branch";
+    OldKeysAccuseSuccessor, Core, "state-machine/src/finality/replacement/votes.rs", "any vote by a predecessor's keys counts against its successor";
     OldSignerSetsDropped, Simulation, "state-machine/src/finality/epochs/signers.rs", "the trust bundle has only the latest signer sets";
     SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
     NextKeyNotStored, Node, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";

@@ -335,6 +335,7 @@ kinds! {
         erasure::ExpirySpec;
         queues::forget::QueueRetentionSpec;
         backups::PolicySpec;
+        crate::base::roots::RootUpdate;
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::base::records::RecordsMut;
 use crate::base::rejection::{Rejection, reply};
+use crate::base::roots::RootUpdate;
 use crate::base::transparency::SignedNote;
 use crate::domains::leases;
 use crate::finality::epochs::{self, Opening};
@@ -26,9 +27,20 @@ impl State {
         note: &SignedNote,
         opening: &Opening,
     ) -> Result<Result<(), Rejection>, Broken> {
+        self.restore_under(records, note, &[], opening)
+    }
+
+    /// Like [`State::restore`], after these root updates of the cluster. The backup may be older than any of them.
+    pub fn restore_under(
+        &mut self,
+        records: &mut dyn RecordsMut,
+        note: &SignedNote,
+        updates: &[RootUpdate],
+        opening: &Opening,
+    ) -> Result<Result<(), Rejection>, Broken> {
         self.replies.clear();
         leases::drop_votes(records, self.now())?;
         self.domains.queues.drop_undecided(records);
-        reply(epochs::restore(&mut Tx::new(&mut self.ledger, records), note, opening))
+        reply(epochs::restore(&mut Tx::new(&mut self.ledger, records), note, updates, opening))
     }
 }

@@ -15,6 +15,7 @@ use crate::domains::scope::Rights;
 use crate::domains::tenants;
 use crate::erasure;
 use crate::finality::ledger::{self, InMemory, Ledger, Tx};
+use crate::finality::replacement::{self, REPLACED};
 use crate::finality::{epochs, events, evidence};
 use crate::parts::{Declarable, Domains, Fact};
 use crate::register::{self, Effect, Round};
@@ -79,7 +80,9 @@ impl State {
             state.ledger.restore(memory);
             state.replies = replies;
         }
-        state.ledger.signer_sets = epochs::load_signer_sets(records)?;
+        state.ledger.roots = replacement::load_roots(&state.ledger.genesis, records)?;
+        state.ledger.replaced = REPLACED.get(records, &[])?.unwrap_or_default();
+        epochs::load_signer_sets(&mut state.ledger, records)?;
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
         state.domains = Domains::load(records)?;
@@ -94,6 +97,7 @@ impl State {
     pub fn hot_rows(&self) -> Vec<Row> {
         [IN_MEMORY.row(&[], &(&self.ledger.memory, &self.replies))]
             .into_iter()
+            .chain(self.roots().updates().first().map(|_| REPLACED.row(&[], &self.ledger.replaced)))
             .chain(self.domains.flushed_rows())
             .collect()
     }

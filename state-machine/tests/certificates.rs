@@ -218,7 +218,7 @@ fn a_certificate_of_another_federation_or_an_unknown_epoch_is_refused() {
         "epoch 0 of the trust bundle: the epoch is not signed by the root key of cloud aws"
     );
     let mut versioned = scene.trust();
-    versioned.version = 3;
+    versioned.version = 4;
     assert!(refusal(&certificate, &versioned).contains("this build reads 1"));
     let mut weighted = scene.trust();
     weighted.genesis.quorum = 1;

@@ -6,8 +6,9 @@ use std::fs;
 use std::path::Path;
 
 const FLOORS: [&str; 7] = ["base", "domains", "finality", "register", "queues", "audit", "billing"];
-/// How many parts may know each other: events, mirrors, evidence, epochs, their backlog and the ledger that they share.
-const MOST_IN_A_CIRCLE: usize = 6;
+/// How many parts may know each other: events, mirrors, evidence, epochs, replacement, their backlog and the ledger that
+/// they share.
+const MOST_IN_A_CIRCLE: usize = 7;
 
 type Sources = BTreeMap<String, String>;
 

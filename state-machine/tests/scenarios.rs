@@ -128,6 +128,8 @@ impl goldenscript::Runner for Script {
             "lose" => clouds.lose(&next("a cloud")?),
             // forget CLOUD: the opening of its latest epoch is lost where clouds are renewed.
             "forget" => clouds.forget(&next("a cloud")?),
+            // replace CLOUD: the others commit its replacement, and its successor starts without any state.
+            "replace" => clouds.replace(&next("a cloud")?),
             // rotate CLOUD: it opens a new epoch with fresh keys and loses nothing.
             "rotate" => clouds.rotate(&next("a cloud")?),
             // rekey CLOUD, rekey-unchanged CLOUD: it commits its next signer set, with a fresh key or with its old one.
@@ -204,4 +206,5 @@ scenarios!(
     a_cloud_replaces_its_keys,
     retired_keys_extend_no_mirror,
     a_fork_across_two_signer_sets_convicts,
+    a_forked_cloud_is_replaced,
 );

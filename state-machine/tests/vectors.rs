@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods)] // A test may read and write files.
 
 mod bundles;
+mod root_updates;
 mod support;
 
 use serde_json::{Value, json};
@@ -24,6 +25,7 @@ use tercet_core::register::link::{Link, Place, Results};
 use tercet_core::register::objects::Object;
 use tercet_core::register::roots::Pass;
 use tercet_core::register::tokens::{BoundValue, PublicToken, SecretToken};
+use tercet_core::roots::Roots;
 use tercet_core::tenants::{TenantSignature, batch_message, single_message};
 use tercet_core::time::WallMillis;
 use tercet_core::transparency::{
@@ -60,6 +62,7 @@ fn the_published_vectors_are_what_this_build_writes() {
         ("leases.json", leases()),
         ("register.json", register()),
         ("bundles.json", bundles::vectors()),
+        ("root-updates.json", root_updates::vectors()),
     ];
     for (name, value) in vectors {
         let (path, expected) = (folder().join(name), text(&value));
@@ -139,20 +142,18 @@ fn register() -> Value {
     assert!(!Pass { roots: pass.roots[..1].to_vec(), ..pass.clone() }.opens(&federation.genesis, pass.at));
     assert_eq!(Pass::read(&pass.to_text()), Some(pass.clone()));
     let (aws, gcp) = (cloud("aws"), cloud("gcp"));
-    let bound_pass = Pass::sign_for(&fed, &aws, pass.at, &roots);
-    assert!(bound_pass.opens_at(&aws, &federation.genesis, pass.at));
-    assert!(
-        !bound_pass.opens_at(&gcp, &federation.genesis, pass.at) && !bound_pass.opens(&federation.genesis, pass.at)
-    );
+    let (bound_pass, in_force) = (Pass::sign_for(&fed, &aws, 0, pass.at, &roots), Roots::new(&federation.genesis));
+    assert!(bound_pass.opens_at(&aws, 0, &in_force, pass.at));
+    assert!(!bound_pass.opens_at(&gcp, 0, &in_force, pass.at) && !bound_pass.opens(&federation.genesis, pass.at));
     let token = SecretToken::new(fed, &seeded("token").seed());
-    let value = token.bind(&aws).to_text();
-    let is_valid = |text: &str, at| BoundValue::read(text).unwrap().is_valid_at(&fed, at);
+    let value = token.bind(&aws, 0).to_text();
+    let is_valid = |text: &str, at| BoundValue::read(text).unwrap().is_valid_at(&fed, at, 0);
     assert!(is_valid(&value, &aws) && !is_valid(&value, &gcp) && !is_valid(&value.replace(".aws.", ".gcp."), &gcp));
     json!({
-        "boundPass": { "cloud": aws, "token": bound_pass.to_text(), "message": to_hex(Pass::message_for(&fed, &aws, pass.at)) },
+        "boundPass": { "cloud": aws, "token": bound_pass.to_text(), "message": to_hex(Pass::message_for(&fed, &aws, 0, pass.at)) },
         "token": {
             "text": token.to_text(), "public": PublicToken::of(&token.to_text()), "boundValue": value,
-            "message": to_hex(BoundValue::message(&fed, &aws)),
+            "message": to_hex(BoundValue::message(&fed, &aws, 0)),
         },
         "pass": { "token": pass.to_text(), "message": to_hex(Pass::message(&fed, pass.at)) },
         "change": { "payload": to_hex(&content.payload), "id": id, "contentHash": content.hash(), "rootMessage": to_hex(message) },

@@ -6,6 +6,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
+use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_api::problem::MEDIA_TYPE;
 use tercet_core::ids::CloudId;
 use tercet_core::register::tokens::SecretToken;
@@ -19,8 +20,8 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(40);
 pub struct Api {
     client: reqwest::Client,
     token: String,
-    /// The address of each node of the context, and its cloud.
-    clouds: Vec<(String, CloudId)>,
+    /// The address of each node of the context, its cloud, and how often that cloud has been replaced.
+    clouds: Vec<(String, CloudId, u32)>,
 }
 
 /// What came back.
@@ -55,12 +56,15 @@ impl Api {
             .timeout(REQUEST_LIMIT)
             .build()
             .expect("TLS can be set up");
+        let lists = std::fs::read(data_dir.join(LISTS_FILE)).ok();
+        let lists: MemberLists = lists.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let mut clouds = Vec::new();
         for cloud in context["clouds"].as_array().expect("clouds") {
             let name = CloudId::new(cloud["name"].as_str().expect("a name")).expect("a cloud's name");
             let urls =
                 cloud["nodes"].as_array().expect("nodes").iter().map(|node| node["url"].as_str().expect("a URL"));
-            clouds.extend(urls.map(|url| (format!("{url}/"), name.clone())));
+            let replaced = lists.root_updates.iter().filter(|it| it.cloud == name && it.successor.is_some()).count();
+            clouds.extend(urls.map(|url| (format!("{url}/"), name.clone(), replaced as u32)));
         }
         Self { client, token: token.trim().to_owned(), clouds }
     }
@@ -75,8 +79,9 @@ impl Api {
 
     pub fn request(&self, method: &str, url: &str) -> Request<'_> {
         let method = reqwest::Method::from_bytes(method.as_bytes()).expect("a method");
-        let cloud = self.clouds.iter().find(|(node, _)| url.starts_with(node));
-        let bound = SecretToken::read(&self.token).zip(cloud).map(|(token, (_, cloud))| token.bind(cloud).to_text());
+        let cloud = self.clouds.iter().find(|(node, ..)| url.starts_with(node));
+        let bound = SecretToken::read(&self.token).zip(cloud);
+        let bound = bound.map(|(token, (_, cloud, replaced))| token.bind(cloud, *replaced).to_text());
         Request { api: self, builder: self.client.request(method, url), token: bound.or(Some(self.token.clone())) }
     }
 }

@@ -240,6 +240,11 @@ impl Cluster {
         self.api.as_ref().expect("the cluster was started")
     }
 
+    /// Reads the context again, after a cloud has been replaced.
+    pub fn reconnect(&mut self) {
+        self.api = Some(Api::new(&self.data_dir()));
+    }
+
     pub fn cli(&self) -> Cli {
         Cli::new(&self.data_dir())
     }

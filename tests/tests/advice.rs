@@ -294,7 +294,11 @@ fn complaint(command: &str) -> Option<String> {
     let program = words.next()?;
     // Whatever stands for a value becomes one that its flag takes.
     let is_value = |word: &str| word.contains(['{', '<', '.', '…']) || word.chars().all(|c| c.is_ascii_uppercase());
-    let value = |flag| if flag == "--month" { "2026-11" } else { "x1" };
+    let value = |flag| match flag {
+        "--month" => "2026-11",
+        "cloud-fork" => "gcp",
+        _ => "x1",
+    };
     let words = command.split(' ').zip(words).map(|(before, word)| if is_value(word) { value(before) } else { word });
     let done = Command::new(programs::folder().join(program)).args(words).arg("--help").output().unwrap();
     (!done.status.success()).then(|| format!("{command}: {}", String::from_utf8_lossy(&done.stderr)))

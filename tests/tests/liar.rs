@@ -142,7 +142,23 @@ fn a_cloud_that_votes_twice_is_convicted_and_the_honest_clouds_agree() {
         let listed = lie.cluster.cli().json(&["--cloud", "aws", "alert", "list"]);
         check(listed["alerts"][0]["name"] == "gcp.convicted", || listed.to_string())
     });
+    let cli = lie.cluster.cli();
+    let status = cli.run(&["status"]).ok().text();
+    assert!(status.contains("`tercetd renew --cloud gcp --replace`"), "{status}");
+    let listed = cli.run(&["event", "list", "--undecided", "--cloud", "aws"]).ok().text();
+    assert!(listed.lines().any(|line| line.contains("order-1") && line.ends_with("FINAL CONFLICT REVIEW")), "{listed}");
+    let findings = |name: &str| {
+        let report = cli.run(&["doctor", "-o", "json"]).expect(3).json();
+        Value::from_iter(report["findings"].as_array().unwrap().iter().filter(|it| it["check"] == name).cloned())
+    };
+    assert!(findings("nodes").to_string().contains("renew --cloud gcp --replace"), "{}", findings("nodes"));
+    let conflict = &findings("events")[0];
+    assert!(conflict["status"] == "problem" && conflict["summary"].to_string().contains("order-1"), "{conflict}");
     an_operator_decides(&lie.cluster, at_aws["contentHash"].as_str().unwrap());
+    eventually("no event is left to decide", LIMIT, || {
+        let events = findings("events");
+        check(events[0]["status"] == "ok", || events.to_string())
+    });
 
     let before = HONEST.map(|cloud| audited(&lie, cloud));
     lie.cluster.submit("aws", "order-2", &json!("C")).ok();
@@ -206,7 +222,8 @@ fn a_renewal_is_refused_because_it_ends_no_conviction(cluster: &Cluster) {
         String::from_utf8(done.stderr).unwrap()
     };
     for options in [&["--cloud", "gcp"][..], &["--cloud", "gcp", "--plan"]] {
-        assert!(refusal(options).contains("gcp is convicted"), "{}", refusal(options));
+        let refusal = refusal(options);
+        assert!(refusal.contains("gcp is convicted") && refusal.contains("--cloud gcp --replace"), "{refusal}");
     }
     for options in [&["--cloud", "gcp", "--force"][..], &["--cloud", "aws"]] {
         assert!(refusal(options).contains("still exists"), "{}", refusal(options));
@@ -245,6 +262,9 @@ fn a_forked_log_puts_finals_in_review_until_the_third_vote_stands() {
         Ok(event)
     });
     assert_eq!(reviewed["level"], "FINAL", "{reviewed}");
+    let undecided = || lie.cluster.cli().json(&["event", "list", "--undecided", "--limit", "1", "--cloud", "azure"]);
+    let page = undecided();
+    assert!(page["events"][0]["marks"]["review"] == true && page["next"] == page["events"][0]["seq"], "{page}");
 
     lie.heal();
     for cloud in HONEST {
@@ -259,6 +279,7 @@ fn a_forked_log_puts_finals_in_review_until_the_third_vote_stands() {
                 && event["marks"]["conflict"] == false
         });
     }
+    assert_eq!(undecided()["events"], json!([]));
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl From<Error> for Failure {
         };
         let mut message = match error.code() {
             // The server's message is about the HTTP header, so it is replaced with advice for users of the CLI.
-            Some("unauthenticated") => {
+            Some("unauthenticated") if !matches!(&error, Error::Refused(it) if it.text("replaced").is_some()) => {
                 "the cluster refuses the token of this context; put a valid token in the token file, which `tercet status` names".into()
             }
             _ => error.to_string(),

@@ -64,9 +64,9 @@ impl Folder {
         &self.path
     }
 
-    pub fn write(&self, name: &str, text: &str) -> Result<(), String> {
+    pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> Result<(), String> {
         let path = self.path.join(name);
-        fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
+        fs::write(&path, bytes).map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
     pub fn listen(&self, name: &str) -> Result<UnixListener, String> {

@@ -1,5 +1,7 @@
 //! The names and addresses of the sample shop. Each demo takes a random loopback subnet and free ports, so several can run at once.
 
+use crate::fork::COPY;
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 pub const TENANT: &str = "shop";
@@ -33,15 +35,13 @@ pub struct Host {
 #[derive(Debug, Clone)]
 pub struct Layout {
     subnet: [u8; 3],
-    peer_port: u16,
-    client_port: u16,
+    /// For peers, and for clients.
+    node_ports: [u16; 2],
+    /// The same for the copy of a forked node.
+    copy_ports: [u16; 2],
     dns_port: u16,
     web_port: u16,
     search_port: u16,
-}
-
-pub fn node(cloud: &str) -> String {
-    format!("{cloud}-1")
 }
 
 impl Layout {
@@ -61,8 +61,8 @@ impl Layout {
         };
         Ok(Self {
             subnet,
-            peer_port: port()?,
-            client_port: port()?,
+            node_ports: [port()?, port()?],
+            copy_ports: [port()?, port()?],
             dns_port: port()?,
             web_port: port()?,
             search_port: port()?,
@@ -77,13 +77,27 @@ impl Layout {
         if host == WEB { self.web_port } else { self.search_port }
     }
 
-    pub fn cluster_toml(&self) -> String {
-        let Self { peer_port, client_port, .. } = self;
-        let clouds = CLOUDS.into_iter().zip(REGIONS).zip(1..).map(|((cloud, region), number)| {
-            let (node, ip) = (node(cloud), self.address(number));
+    /// Where a cloud's node listens for peers, and for clients.
+    pub fn addresses(&self, cloud: &str) -> [SocketAddr; 2] {
+        self.node_ports.map(|port| (self.host_of(cloud), port).into())
+    }
+
+    /// The same for a copy of that node. The host is the same, because the node's certificate names it.
+    pub fn copy_addresses(&self, cloud: &str) -> [SocketAddr; 2] {
+        self.copy_ports.map(|port| (self.host_of(cloud), port).into())
+    }
+
+    /// The configuration with these nodes, by cloud. With `copied`, it is the one for the copy of that cloud's node.
+    pub fn cluster_toml(&self, nodes: &BTreeMap<&str, String>, copied: Option<&str>) -> String {
+        let clouds = CLOUDS.into_iter().zip(REGIONS).map(|(cloud, region)| {
+            let ([peer, client], data_dir) = match copied == Some(cloud) {
+                true => (self.copy_addresses(cloud), format!("data_dir = \"{COPY}\"\n")),
+                false => (self.addresses(cloud), String::new()),
+            };
             format!(
-                "\n[[clouds]]\nname = \"{cloud}\"\nweight = 1\nregion = \"{region}\"\n\n[[clouds.nodes]]\nid = \"{node}\"\n\
-                 peer_addr = \"{ip}:{peer_port}\"\nclient_addr = \"{ip}:{client_port}\"\n"
+                "\n[[clouds]]\nname = \"{cloud}\"\nweight = 1\nregion = \"{region}\"\n\n[[clouds.nodes]]\nid = \"{}\"\n\
+                 peer_addr = \"{peer}\"\nclient_addr = \"{client}\"\n{data_dir}",
+                nodes[cloud]
             )
         });
         format!("[federation]\nquorum = 2\n{}", clouds.collect::<String>())
@@ -96,6 +110,10 @@ impl Layout {
             .replace("{dns_port}", &self.dns_port.to_string())
             .replace("{web_port}", &self.web_port.to_string())
             .replace("{search_port}", &self.search_port.to_string())
+    }
+
+    fn host_of(&self, cloud: &str) -> Ipv4Addr {
+        self.address(1 + CLOUDS.into_iter().take_while(|name| *name != cloud).count() as u8)
     }
 
     fn address(&self, number: u8) -> Ipv4Addr {

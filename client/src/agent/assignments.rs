@@ -203,8 +203,8 @@ impl Memory {
 }
 
 fn epochs(trust: &TrustBundle) -> BTreeMap<CloudId, u32> {
-    let latest =
-        |cloud: &CloudId| trust.openings.iter().filter(|it| it.cloud == *cloud).map(Opening::epoch_number).max();
+    let keys = || trust.openings.iter().filter(|it| !it.is_root_update());
+    let latest = |cloud: &CloudId| keys().filter(|it| it.cloud == *cloud).map(Opening::epoch_number).max();
     trust.genesis.clouds().map(|cloud| (cloud.clone(), latest(cloud).unwrap_or(0))).collect()
 }
 
@@ -253,6 +253,14 @@ mod tests {
         }
         assert!(memory.follow_epochs(at([5, 2, 2])) && memory.heights == Heights::default());
         assert!(!memory.follow_epochs(at([5, 2, 2])));
+    }
+
+    #[test]
+    fn a_root_update_is_no_epoch() {
+        let mut trust: TrustBundle = serde_json::from_str(include_str!("../../../docs/vectors/trust.json")).unwrap();
+        let (before, voter) = (epochs(&trust), trust.genesis.voters[0].clone());
+        trust.openings.push(Opening::from(&trust.roots().draft(&voter.cloud, voter.root_key, [], None)));
+        assert_eq!(epochs(&trust), before);
     }
 
     #[test]

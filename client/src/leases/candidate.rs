@@ -298,6 +298,7 @@ impl Shared {
                 let vote = shared.client.vote_on_lease(&cloud, &signed, shared.duration).await;
                 match vote {
                     Ok(vote) => {
+                        shared.follow_root_updates();
                         let heard = shared.campaign().hear(vote.clone());
                         if let Err(Unusable::NotVoted(_)) = heard {
                             shared.learn(&cloud).await;
@@ -343,6 +344,14 @@ impl Shared {
         let mut learned = lock(&self.learned);
         learned.merge(trust.openings);
         self.campaign().learn(learned.openings.clone());
+    }
+
+    /// Applies the root updates that any cloud has announced. A predecessor's votes would otherwise go on verifying.
+    fn follow_root_updates(&self) {
+        let mut learned = lock(&self.learned);
+        if self.client.add_root_updates(&mut learned) {
+            self.campaign().learn(learned.openings.clone());
+        }
     }
 
     /// The release of this vote's tenure, if the candidate has already sent one.

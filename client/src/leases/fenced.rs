@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{LeaseId, TenantId};
 use tercet_core::leases::{Grant, Granted, NotGranted, Scope};
+use tercet_core::roots::Roots;
 use tercet_core::signature::PublicKey;
 use tercet_core::text;
 
@@ -39,7 +40,7 @@ pub enum NotAdmitted {
 /// The fencing guard of one resource. It remembers the highest token that it has admitted, optionally in a file that
 /// survives restarts.
 pub struct FencedResource {
-    trust: TrustBundle,
+    pub(crate) trust: TrustBundle,
     tenant: TenantId,
     lease: LeaseId,
     /// The only scope that is admitted. Otherwise one Byzantine cloud could sign a grant of scope `cloud` on its own
@@ -82,10 +83,12 @@ impl FencedResource {
         Ok(Self { highest, file, ..Self::new(trust, tenant, lease, scope) })
     }
 
-    /// Replaces the trust bundle after a cloud opened an epoch or changed its signer set. A bundle of another
-    /// federation is ignored.
+    /// Replaces the trust bundle after a cloud opened an epoch or changed its signer set, or after a root update. A bundle
+    /// of another federation is ignored, and so is one that lacks a known root update, because it would restore old keys.
     pub fn learn(&mut self, trust: TrustBundle) {
-        if trust.genesis == self.trust.genesis {
+        let (known, offered) = (self.trust.roots(), trust.roots());
+        let hashes = |roots: &Roots| Vec::from_iter(roots.updates().iter().map(|update| update.hash(roots.fed_id())));
+        if trust.genesis == self.trust.genesis && hashes(&offered).starts_with(&hashes(&known)) {
             self.trust = trust;
         }
     }

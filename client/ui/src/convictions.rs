@@ -8,7 +8,7 @@ use tercet::Context;
 use tercet::client::{Client, Route};
 use tercet::http::Call;
 use tercet::status::{ClusterStatus, NodeStatus};
-use tercet::verify::{Checked, verify};
+use tercet::verify::{Checked, is_against_predecessor, verify};
 use tercet_core::ids::CloudId;
 use tokio::time::timeout;
 
@@ -19,26 +19,35 @@ const MAX_TRIED: usize = 4;
 
 /// The clouds whose conviction was confirmed.
 #[derive(Default)]
-pub struct Convictions(BTreeSet<CloudId>);
+pub struct Convictions {
+    clouds: BTreeSet<CloudId>,
+    /// The number of root updates that were known then.
+    root_updates: usize,
+}
 
 impl Convictions {
     /// Keeps a cloud flagged only if two clouds say so, or if one has evidence that verifies here.
     pub async fn review(&mut self, client: &Client, context: &Context, status: &mut ClusterStatus) {
+        // One cloud could otherwise keep a successor flagged, by never withdrawing its accusation of the predecessor.
+        let root_updates = client.root_updates();
+        if std::mem::replace(&mut self.root_updates, root_updates) != root_updates {
+            self.clouds.clear();
+        }
         let confirmed = confirmed(client, context, self.unconfirmed(status)).await;
         self.apply(status, &confirmed);
     }
 
     fn unconfirmed(&self, status: &ClusterStatus) -> Vec<CloudId> {
-        let accused = status.clouds.iter().filter(|cloud| cloud.flagged && !self.0.contains(&cloud.cloud));
+        let accused = status.clouds.iter().filter(|cloud| cloud.flagged && !self.clouds.contains(&cloud.cloud));
         accused.map(|cloud| cloud.cloud.clone()).collect()
     }
 
     fn apply(&mut self, status: &mut ClusterStatus, confirmed: &[CloudId]) {
-        self.0.extend(confirmed.iter().cloned());
+        self.clouds.extend(confirmed.iter().cloned());
         for cloud in &mut status.clouds {
             if !cloud.flagged {
-                self.0.remove(&cloud.cloud);
-            } else if !self.0.contains(&cloud.cloud) {
+                self.clouds.remove(&cloud.cloud);
+            } else if !self.clouds.contains(&cloud.cloud) {
                 cloud.flagged = false;
                 cloud.ready = cloud.nodes.iter().any(|node| node.ready && node.role.as_deref() == Some("leader"));
             }
@@ -68,11 +77,20 @@ async fn accuses(client: &Client, route: Route, accused: &CloudId) -> bool {
 }
 
 async fn proves(client: &Client, context: &Context, route: &Route, accused: &CloudId) -> bool {
-    let (Ok(trust), Ok(mut listed)) = (context.trust_bundle(), client.evidence_list(route).await) else { return false };
+    let (Ok(mut trust), Ok(mut listed)) = (context.trust_bundle(), client.evidence_list(route).await) else {
+        return false;
+    };
+    // A successor's epoch is not in a bundle from before the replacement.
+    if client.root_updates() > 0 {
+        client.add_root_updates(&mut trust);
+        let _ = client.refresh_trust(route, &mut trust).await;
+    }
     listed.retain(|evidence| evidence.cloud == accused.as_str());
     for evidence in listed.into_iter().rev().take(MAX_TRIED) {
         let Ok(bytes) = client.evidence(route, &evidence.id).await else { continue };
-        if matches!(verify(&bytes, &trust), Ok(Checked::Evidence(checked)) if checked.cloud == *accused) {
+        if matches!(verify(&bytes, &trust), Ok(Checked::Evidence(checked)) if checked.cloud == *accused)
+            && !is_against_predecessor(&bytes, &trust)
+        {
             return true;
         }
     }

@@ -78,8 +78,12 @@ impl Health {
             _ if lost.iter().all(|(_, state)| *state == State::Unknown) => {
                 Self::new(Tone::Warn, sentence, "The token may be revoked or expired; see `tercet status`.")
             }
-            [(_, State::Convicted)] => {
-                Self::new(Tone::Bad, sentence, "It signed conflicting statements, so its new votes do not count.")
+            [(cloud, State::Convicted)] => {
+                let consequence = format!(
+                    "It signed conflicting statements, so its new votes do not count. Replace it with `tercetd renew --cloud {} --replace`.",
+                    cloud.cloud
+                );
+                Self::new(Tone::Bad, sentence, consequence)
             }
             [(cloud, _)] if cloud.lives_without != Some(false) => {
                 let consequence =

@@ -24,6 +24,7 @@ mod shell;
 mod sources;
 mod view;
 
+pub use convictions::Convictions;
 pub use server::{Server, open_browser};
 
 use futures::future::BoxFuture;

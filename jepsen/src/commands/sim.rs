@@ -5,7 +5,7 @@ use super::duration::{self, parse_seeds};
 use super::{Output, not_shown};
 use anyhow::{Context as _, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
-use jepsen::sim::summary::{Failure, Summary};
+use jepsen::sim::summary::{self, Failure, Summary};
 use jepsen::sim::swarm::Lie;
 use jepsen::sim::views::Checks;
 use serde_json::json;
@@ -229,6 +229,9 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
     let liars = all.iter().filter(|summary| summary.liar.is_some()).count();
     let per_day = liars as f64 / real * 86_400.0;
     let sum = |of: fn(&Summary) -> usize| all.iter().map(of).sum::<usize>();
+    let with = |names: &[&str]| all.iter().filter(|it| names.iter().any(|name| it.faults.contains_key(*name))).count();
+    let replaced = with(&[summary::REPLACE_CONVICTED, summary::REPLACE_DISTRUSTED, summary::REPLACE_HONEST]);
+    let (convicted, rekeyed) = (with(&[summary::REPLACE_CONVICTED]), with(&[summary::REPLACE_ROOT_KEY]));
     let seeds_of = |(name, _): (&'static str, _)| (name, all.iter().filter(|it| it.held.contains(name)).count());
     let exercised: Vec<(&str, usize)> = jepsen::checker::invariants().into_iter().map(seeds_of).collect();
     if args.output.json() {
@@ -251,6 +254,9 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             "deliveries": sum(|summary| summary.deliveries),
             "convictions": sum(|summary| summary.convictions),
             "conflictingFinals": sum(|summary| summary.conflicts),
+            "seedsWithReplacement": replaced,
+            "seedsWithReplacementAfterConviction": convicted,
+            "seedsWithNewRootKey": rekeyed,
             "faults": faults,
             "faultsThatMetNothing": sum(|summary| summary.missed),
             "invariantChecks": sum(|summary| summary.invariant_checks.all() as usize),
@@ -282,6 +288,9 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             sum(|summary| summary.rebalances),
             sum(|summary| summary.outages),
             sum(|summary| summary.deliveries)
+        );
+        println!(
+            "{replaced} seeds completed the replacement of a cloud, {convicted} of them after a conviction; {rekeyed} replaced a root key alone"
         );
         let faults: Vec<String> = faults.iter().map(|(fault, times)| format!("{fault} {times}")).collect();
         println!("faults: {}; {} more had no effect", faults.join(", "), sum(|summary| summary.missed));

@@ -11,7 +11,7 @@ pub fn check(views: &Views<'_>) -> Result<(), String> {
     let everybody = views.genesis.clouds().all(|cloud| views.clouds.iter().any(|view| view.cloud == *cloud));
     for (view, key, event) in views.events() {
         let mut voters: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for vote in event.votes.iter().filter(|vote| views.is_honest(&vote.cloud) && vote.confirms(vote.content)) {
+        for vote in event.votes.iter().filter(|vote| views.is_honest_vote(vote) && vote.confirms(vote.content)) {
             voters.entry(vote.content).or_default().insert(&vote.cloud);
         }
         let weight = |clouds: &BTreeSet<&CloudId>| clouds.iter().map(|cloud| views.genesis.weight(cloud)).sum::<u64>();

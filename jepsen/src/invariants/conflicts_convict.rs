@@ -3,9 +3,10 @@
 use super::Views;
 
 pub fn check(views: &Views<'_>) -> Result<(), String> {
-    for (view, key, _) in views.events().filter(|(_, _, event)| event.marks.conflict) {
+    for (view, key, event) in views.events().filter(|(_, _, event)| event.marks.conflict) {
         let proven = view.evidence.values().any(|proof| proof.verified.is_ok() && view.flagged.contains(&proof.cloud));
-        if !proven {
+        let mut retired = event.votes.iter().filter(|vote| views.is_of_replaced_liar(&vote.epoch));
+        if !proven && !retired.any(|vote| views.has_convicted_predecessor(view, &vote.cloud)) {
             return Err(format!("{} is in conflict at {}, and nobody is proven to have lied", key.1.id(), view.cloud));
         }
     }

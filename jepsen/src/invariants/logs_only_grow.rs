@@ -1,4 +1,4 @@
-//! Leaves, audits, evidence and convictions are never removed.
+//! Leaves, audits and evidence are never removed. A conviction ends only when a successor is admitted.
 
 use super::CloudView;
 
@@ -18,7 +18,8 @@ pub fn check(before: &CloudView, after: &CloudView) -> Result<(), String> {
             return Err(format!("{by} had audited {size} leaves of {}, says {cloud}; now it is fewer", at.0));
         }
     }
-    if !before.flagged.is_subset(&after.flagged) {
+    let is_succeeded = |of| after.admitted.contains(of) && !before.admitted.contains(of);
+    if !before.flagged.difference(&after.flagged).all(is_succeeded) {
         return Err(format!("{cloud} no longer flags {:?}", before.flagged));
     }
     match before.evidence.keys().find(|id| !after.evidence.contains_key(id)) {

@@ -15,6 +15,7 @@ mod logs_only_grow;
 mod mirrors_are_prefixes;
 mod one_vote_per_key;
 mod sealed_never_conflicts;
+mod successors_abstain;
 mod views;
 
 pub use views::{CloudView, EventView, LogView, Proof, Views, VoteView};
@@ -27,13 +28,14 @@ pub type OfOwner = (&'static str, fn(&CloudView, &Views<'_>) -> Result<(), Strin
 pub type OfChange = (&'static str, fn(&CloudView, &CloudView) -> Result<(), String>);
 
 /// What must hold in every state.
-pub const ALWAYS: [OfState; 6] = [
+pub const ALWAYS: [OfState; 7] = [
     ("no honest cloud is ever accused", honest_clouds_are_never_accused::check),
     ("all evidence verifies offline", evidence_verifies::check),
     ("nothing contradicts a SEALED", sealed_never_conflicts::check),
     ("FINALs conflict only if a cloud lies", finals_conflict_only_by_a_lie::check),
     ("an honest cloud votes once for a key, ever", one_vote_per_key::check),
     ("a quorum of clouds voted for what is FINAL", levels_have_votes::check),
+    ("a successor never votes where its predecessor did", successors_abstain::check),
 ];
 
 /// What must hold of each honest cloud at rest: its view holds everything that it has committed. Where

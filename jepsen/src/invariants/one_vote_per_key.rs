@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub fn check(views: &Views<'_>) -> Result<(), String> {
     let mut answers = BTreeMap::new();
     for (_, key, event) in views.events() {
-        for vote in event.votes.iter().filter(|vote| views.is_honest(&vote.cloud)) {
+        for vote in event.votes.iter().filter(|vote| views.is_honest_vote(vote)) {
             let answer = (vote.verdict, vote.content);
             let first = *answers.entry((key, &vote.cloud)).or_insert(answer);
             if first != answer {

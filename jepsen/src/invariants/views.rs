@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::events::{EventRecord, Level, Marks, RecordedVote};
+use tercet_core::evidence::Lie;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EpochId, EventKey, Hash, TenantId};
 use tercet_core::records::{Broken, Records};
@@ -12,7 +13,10 @@ use tercet_core::transparency::Verdict;
 /// All clouds at one moment. A lying cloud may be here more than once, or not at all.
 pub struct Views<'a> {
     pub genesis: &'a Genesis,
+    /// The clouds that may lie now.
     pub liars: &'a BTreeSet<CloudId>,
+    /// The epochs of replaced clouds, and whether the cloud may have lied in each.
+    pub retired: &'a BTreeMap<EpochId, bool>,
     pub clouds: &'a [&'a CloudView],
 }
 
@@ -23,6 +27,8 @@ pub struct CloudView {
     pub events: BTreeMap<(TenantId, EventKey), EventView>,
     pub logs: BTreeMap<(CloudId, EpochId), LogView>,
     pub flagged: BTreeSet<CloudId>,
+    /// The replaced clouds whose successors it has admitted.
+    pub admitted: BTreeSet<CloudId>,
     pub evidence: BTreeMap<Hash, Proof>,
 }
 
@@ -40,8 +46,11 @@ pub struct EventView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteView {
     pub cloud: CloudId,
+    pub epoch: EpochId,
     pub verdict: Verdict,
     pub content: Hash,
+    /// Whether its cloud has been replaced since, and some cloud has audited it.
+    pub is_inherited: bool,
 }
 
 /// One epoch of one cloud's log.
@@ -58,6 +67,8 @@ pub struct LogView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
     pub cloud: CloudId,
+    /// The epochs of its two statements.
+    pub epochs: [EpochId; 2],
     /// What a stranger with public keys only makes of its bytes.
     pub verified: Result<(), String>,
 }
@@ -95,11 +106,13 @@ impl CloudView {
     }
 
     fn without_events(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<Self, Broken> {
+        let is_admitted = |cloud: &&CloudId| state.roots().first_epoch(cloud) > 0 && !state.awaits_successor(cloud);
         Ok(Self {
             cloud: state.me().clone(),
             events: BTreeMap::new(),
             logs: logs(state),
             flagged: state.genesis().clouds().filter(|cloud| state.is_flagged(cloud)).cloned().collect(),
+            admitted: state.genesis().clouds().filter(is_admitted).cloned().collect(),
             evidence: proofs(state, records, before)?,
         })
     }
@@ -109,8 +122,10 @@ impl EventView {
     fn of(state: &State, tenant: &TenantId, record: &EventRecord) -> Self {
         let vote = |vote: &RecordedVote| VoteView {
             cloud: vote.cloud.clone(),
+            epoch: vote.epoch,
             verdict: vote.verdict(),
             content: vote.vote.content,
+            is_inherited: state.is_retired(&vote.epoch) && !state.audited_by(vote).is_empty(),
         };
         let votes = record.votes.iter().map(vote).collect();
         let by_hand = state.tenant(tenant).is_some_and(|tenant| tenant.confirm == Confirm::Manual);
@@ -137,6 +152,25 @@ impl Views<'_> {
         !self.liars.contains(cloud)
     }
 
+    /// Whether this is the epoch of a lying cloud that has been replaced.
+    pub fn is_of_replaced_liar(&self, epoch: &EpochId) -> bool {
+        self.retired.get(epoch) == Some(&true)
+    }
+
+    pub fn is_honest_vote(&self, vote: &VoteView) -> bool {
+        self.is_honest(&vote.cloud) && !self.is_of_replaced_liar(&vote.epoch)
+    }
+
+    /// Whether a lying predecessor signed both statements of this proof.
+    pub fn is_against_replaced_liar(&self, proof: &Proof) -> bool {
+        proof.epochs.iter().all(|epoch| self.is_of_replaced_liar(epoch))
+    }
+
+    /// Whether a cloud holds a valid proof against the lying predecessor of `cloud`.
+    pub fn has_convicted_predecessor(&self, view: &CloudView, cloud: &CloudId) -> bool {
+        view.evidence.values().any(|it| it.cloud == *cloud && it.verified.is_ok() && self.is_against_replaced_liar(it))
+    }
+
     /// What every cloud here holds of every event.
     pub fn events(&self) -> impl Iterator<Item = (&CloudView, &(TenantId, EventKey), &EventView)> {
         self.clouds.iter().flat_map(|view| view.events.iter().map(|(key, event)| (*view, key, event)))
@@ -156,6 +190,14 @@ fn logs(state: &State) -> BTreeMap<(CloudId, EpochId), LogView> {
     logs
 }
 
+fn epochs(lie: &Lie) -> [EpochId; 2] {
+    match lie {
+        Lie::DoubleVote(a, b) | Lie::ForkAtIndex(a, b) => [a, b].map(|it| it.note.body.origin.epoch),
+        Lie::ForkAtSize(a, b) | Lie::DivergingNotes(a, b) => [a, b].map(|it| it.body.origin.epoch),
+        Lie::DoubleLeaseVote(a, b) => [a, b].map(|it| it.vote.epoch),
+    }
+}
+
 fn proofs(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<BTreeMap<Hash, Proof>, Broken> {
     let known = before.map(|view| view.evidence.clone()).unwrap_or_default();
     if state.evidence_ids().iter().all(|id| known.contains_key(id)) {
@@ -167,7 +209,7 @@ fn proofs(state: &State, records: &dyn Records, before: Option<&CloudView>) -> R
         let id = evidence.id();
         let proof = known.get(&id).cloned().unwrap_or_else(|| {
             let verified = evidence.verify(state.genesis(), &openings).map_err(|error| error.to_string());
-            Proof { cloud: evidence.cloud.clone(), verified }
+            Proof { cloud: evidence.cloud.clone(), epochs: epochs(&evidence.lie), verified }
         });
         proofs.insert(id, proof);
     }

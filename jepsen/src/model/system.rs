@@ -186,6 +186,7 @@ impl FinalityModel {
     pub fn with_views<T>(&self, clouds: &[Id], judge: impl FnOnce(&Views<'_>) -> T) -> T {
         let held: Vec<_> = clouds.iter().map(|id| self.clouds.get(*id)).collect();
         let views: Vec<&CloudView> = held.iter().map(|cloud| &cloud.view).collect();
-        judge(&Views { genesis: &self.clouds.federation.genesis, liars: &self.liars, clouds: &views })
+        let (genesis, retired) = (&self.clouds.federation.genesis, &Default::default());
+        judge(&Views { genesis, liars: &self.liars, retired, clouds: &views })
     }
 }

@@ -56,7 +56,9 @@ impl Taken {
         let disk = Disk::new("restoring", cluster.seed, (sync, 2 * sync), cluster.trace.clone());
         let (mount, opening) = (disk.mount(), cluster.next_opening(self.cloud()));
         let reader = Reader::new(self.bytes.as_slice(), None).map_err(|error| error.to_string())?;
-        let restored = tercetd::raft::restore(reader, &opening, Arc::new(mount.clone()), &mount).await;
+        let roots = cluster.roots();
+        let restored =
+            tercetd::raft::restore_under(reader, roots.updates(), &opening, Arc::new(mount.clone()), &mount).await;
         restored.map(|()| disk.backup()).map_err(|error| format!("{error:#}"))
     }
 }

@@ -2,6 +2,7 @@
 //! network, clock and random source. A node can be killed at any moment and restarted from its disk.
 
 mod members;
+mod roots;
 
 use super::disk::{Disk, Mount};
 use super::lane::Seat;
@@ -15,10 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tercet_core::certificate::{TRUST_VERSION, TrustBundle};
+use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, FedId, NodeId};
+use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
@@ -115,6 +117,9 @@ pub struct Cluster {
     pub seed: u64,
     places: Arc<Mutex<BTreeMap<Seat, Place>>>,
     directory: Arc<Mutex<Arc<Directory>>>,
+    roots: Arc<Mutex<Roots>>,
+    /// The signer sets that the operator has signed, committed or not.
+    signer_sets: Arc<Mutex<Vec<Opening>>>,
     timers: Timers,
     /// How many bytes a second the disks take, if that is limited.
     narrow: Arc<OnceLock<u64>>,
@@ -132,12 +137,12 @@ pub fn node_key(node: &NodeId, epoch: u32) -> SigningKey {
 }
 
 /// An epoch of a cloud under fresh keys, certified by the cloud's root key.
-fn opening(genesis: &Genesis, entry: &CloudEntry, number: u32) -> Opening {
+fn opening(genesis: &Genesis, entry: &CloudEntry, number: u32, root: &SigningKey) -> Opening {
     let keys: Vec<_> = entry.nodes.iter().map(|n| (n.node.clone(), node_key(&n.node, number).public())).collect();
     let threshold = (keys.len() / 2 + 1) as u32;
     let root_signature = Signature([0; 64]);
     let mut opening = Opening { cloud: entry.cloud.clone(), number, keys, threshold, root_signature };
-    opening.root_signature = key_of(&format!("root {}", entry.cloud)).sign(&opening.bytes(&genesis.fed_id()));
+    opening.root_signature = root.sign(&opening.bytes(&genesis.fed_id()));
     opening
 }
 
@@ -155,13 +160,10 @@ fn directory() -> Directory {
             .collect(),
     };
     let clouds: Vec<CloudEntry> = (1..).zip(CLOUDS).map(entry).collect();
-    let voter = |entry: &CloudEntry| Voter {
-        cloud: entry.cloud.clone(),
-        weight: 1,
-        root_key: key_of(&format!("root {}", entry.cloud)).public(),
-    };
+    let root = |entry: &CloudEntry| roots::root_key(entry.cloud.as_str(), 0);
+    let voter = |entry: &CloudEntry| Voter { cloud: entry.cloud.clone(), weight: 1, root_key: root(entry).public() };
     let genesis = Genesis { voters: clouds.iter().map(voter).collect(), quorum: 2, nonce: [7; 32] };
-    let openings = clouds.iter().map(|entry| opening(&genesis, entry, 0)).collect();
+    let openings = clouds.iter().map(|entry| opening(&genesis, entry, 0, &root(entry))).collect();
     Directory { genesis, openings, clouds }
 }
 
@@ -183,6 +185,8 @@ impl Cluster {
             trace,
             seed,
             places: Arc::new(Mutex::new(places)),
+            roots: Arc::new(Mutex::new(Roots::new(&directory.genesis))),
+            signer_sets: Arc::default(),
             directory: Arc::new(Mutex::new(directory)),
             timers,
             narrow: Arc::default(),
@@ -236,7 +240,8 @@ impl Cluster {
 
     pub fn trust(&self) -> TrustBundle {
         let directory = self.directory();
-        TrustBundle { version: TRUST_VERSION, genesis: directory.genesis.clone(), openings: directory.openings.clone() }
+        let keys = directory.openings.iter().cloned().chain(self.roots().openings()).collect();
+        TrustBundle::new(directory.genesis.clone(), keys)
     }
 
     /// Starts a process from its disk, unless one is running. If the disk refuses a write, the process does not come up. That is
@@ -364,7 +369,7 @@ impl Cluster {
         let directory = self.directory();
         let entry = &self.current_entry(cloud, &directory);
         let number = directory.openings.iter().filter(|opening| opening.cloud == entry.cloud).count() as u32;
-        opening(&directory.genesis, entry, number)
+        opening(&directory.genesis, entry, number, &self.root_key(cloud))
     }
 
     /// The operator gives a cloud that lost everything a new epoch: fresh keys, certified by its root.
@@ -380,7 +385,7 @@ impl Cluster {
                 place.keys = MemoryKeys::new(node_key(&place.node, number));
             });
         }
-        self.renew_members(&self.current_entry(cloud, &current), number, &current.genesis);
+        self.renew_members(&self.current_entry(cloud, &current), number, &current);
     }
 
     /// A second copy of a cloud's places, with its keys and what its disks hold now. Returns the
@@ -393,7 +398,7 @@ impl Cluster {
                 let disk = Disk::new(&name, self.seed, self.timers.sync, self.trace.clone());
                 disk.restore(&place.disk.backup());
                 let mut twin = self::place(&place.node, &place.cloud, disk, &place.directory, self.seed);
-                twin.keys = place.keys.copy();
+                (twin.keys, twin.membership) = (place.keys.copy(), place.membership.copy());
                 twin
             });
             lock(&self.places).insert(name.clone(), twin);

@@ -22,7 +22,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
 /// The first bytes of rows that the state holds in memory.
-const WRITTEN_WHOLE: [u8; 2] = *b"hg";
+const WRITTEN_WHOLE: [u8; 3] = *b"hg\x81";
 const LOOK: Duration = Duration::from_millis(50);
 /// How often whole states are compared; it takes its time.
 const COMPARE: Duration = Duration::from_secs(30);
@@ -34,14 +34,16 @@ const QUIET: Duration = Duration::from_secs(60);
 /// The most violations that are written down: the first ones tell the story.
 const MAX_VIOLATIONS: usize = 20;
 
-/// A group of replicas: a cloud, or its twin.
+/// A group of replicas: a cloud, its twin, or its lying predecessor.
 type Group = String;
 type Event = (TenantId, EventKey);
 
 pub struct Monitor {
     cluster: Cluster,
     recorder: Arc<Recorder>,
-    liars: BTreeSet<String>,
+    /// The clouds that may lie now, and those whose predecessors lied.
+    liars: Mutex<BTreeSet<String>>,
+    replaced_liars: Mutex<BTreeSet<String>>,
     begun: Instant,
     views: Mutex<HonestViews>,
     inner: Mutex<Inner>,
@@ -74,11 +76,6 @@ struct Standing {
     conflict: bool,
 }
 
-fn group(seat: &str) -> Group {
-    let cloud = seat.split('-').next().unwrap_or_default();
-    if seat.ends_with("-twin") { format!("{cloud}-twin") } else { cloud.to_owned() }
-}
-
 fn cloud(group: &str) -> &str {
     group.split('-').next().unwrap_or_default()
 }
@@ -92,7 +89,8 @@ impl Monitor {
         let liars: BTreeSet<String> = liars.iter().cloned().collect();
         let views = HonestViews::new(cluster.directory().genesis.clone(), liars.iter().map(|liar| id(liar)).collect());
         let (begun, views, inner) = (Instant::now(), Mutex::new(views), Mutex::default());
-        let monitor = Arc::new(Self { cluster, recorder, liars, begun, views, inner });
+        let (liars, replaced_liars) = (Mutex::new(liars), Mutex::default());
+        let monitor = Arc::new(Self { cluster, recorder, liars, replaced_liars, begun, views, inner });
         monitor.every(LOOK, Self::look);
         monitor.every(COMPARE, |monitor| monitor.compare_replicas());
         monitor.every(EVALUATE, |monitor| monitor.evaluate());
@@ -122,6 +120,11 @@ impl Monitor {
     /// The end of a run. If all has healed, what must hold once all is told has to come true.
     pub async fn finish(&self) {
         let healed = self.recorder.count(|what| matches!(what, What::Healed { complete: true, .. })) > 0;
+        self.check_quiet(healed).await;
+    }
+
+    /// Like [`Self::finish`], for a part of a run whose healing the history does not record.
+    pub async fn check_quiet(&self, healed: bool) {
         let begun = Instant::now();
         let unquiet = loop {
             self.evaluate();
@@ -177,8 +180,46 @@ impl Monitor {
         self.views().forget(&epoch.cloud, epoch.id(&self.cluster.fed()));
     }
 
+    /// A cloud is about to be replaced. Its successor is honest.
+    pub fn retire(&self, cloud: &str) {
+        self.forget(cloud);
+        if lock(&self.liars).remove(cloud) {
+            lock(&self.replaced_liars).insert(cloud.to_owned());
+        }
+        let (id, fed, directory) = (id(cloud), self.cluster.fed(), self.cluster.directory());
+        self.views().retire(&id, directory.openings.iter().filter(|it| it.cloud == id).map(|it| it.id(&fed)));
+    }
+
+    /// From now on this cloud may lie.
+    pub fn distrust(&self, cloud: &str) {
+        lock(&self.liars).insert(cloud.to_owned());
+        self.views().distrust(&id(cloud));
+    }
+
+    /// The clouds that are honest now.
+    pub fn honest(&self) -> Vec<String> {
+        CLOUDS.into_iter().filter(|cloud| self.is_honest(cloud)).map(ToOwned::to_owned).collect()
+    }
+
     fn is_honest(&self, group: &str) -> bool {
-        !self.liars.contains(cloud(group))
+        group == cloud(group) && !lock(&self.liars).contains(group)
+    }
+
+    /// Whether this cloud or its predecessor may have lied. `invariants/` tells the two apart.
+    fn may_have_lied(&self, cloud: &str) -> bool {
+        lock(&self.liars).contains(cloud) || lock(&self.replaced_liars).contains(cloud)
+    }
+
+    fn nobody_lied(&self) -> bool {
+        !CLOUDS.iter().any(|cloud| self.may_have_lied(cloud))
+    }
+
+    fn group(&self, seat: &str) -> Group {
+        match cloud(seat) {
+            cloud if seat.ends_with("-twin") => format!("{cloud}-twin"),
+            cloud if self.cluster.is_predecessor(seat) => format!("{cloud}-predecessor"),
+            cloud => cloud.to_owned(),
+        }
     }
 
     fn look(self: &Arc<Self>) {
@@ -197,7 +238,7 @@ impl Monitor {
         if !leadership.is_leader {
             return;
         }
-        let group = group(seat);
+        let group = self.group(seat);
         let before = {
             let mut inner = self.inner();
             let leaders = inner.leaders.entry((group.clone(), leadership.term)).or_default();
@@ -207,7 +248,7 @@ impl Monitor {
             return;
         }
         self.cluster.trace.note(|| format!("{seat} leads in term {}", leadership.term));
-        if !seat.ends_with("-twin") {
+        if group == cloud(&group) {
             let (cloud, node) = (cloud(&group).to_owned(), seat.clone());
             self.recorder.write(What::Led { cloud, node, term: leadership.term, process: running.start });
         }
@@ -224,7 +265,7 @@ impl Monitor {
         let applied = *running.core.replica.applied().borrow();
         let from = self.inner().checked.get(seat).copied().unwrap_or(0);
         let disk = self.cluster.with(seat, |place| place.disk.clone());
-        let (group, mut jumped) = (group(seat), false);
+        let (group, mut jumped) = (self.group(seat), false);
         for index in from..=applied {
             let Some((position, bytes)) = disk.entry(index) else {
                 jumped = true;
@@ -276,7 +317,7 @@ impl Monitor {
     }
 
     fn hear(&self, seat: &Seat, batch: &FactBatch) {
-        let group = group(seat);
+        let group = self.group(seat);
         if !self.is_honest(&group) {
             return;
         }
@@ -302,7 +343,7 @@ impl Monitor {
 
     /// Facts of this replica were missed: everything that it holds is looked at.
     fn look_at_all(&self, seat: &Seat) {
-        let group = group(seat);
+        let group = self.group(seat);
         let Some(running) = self.cluster.running(seat).filter(|_| self.is_honest(&group)) else { return };
         let read = running.core.replica.read(|view| {
             let mut events = Vec::new();
@@ -344,7 +385,7 @@ impl Monitor {
             // Also of a cloud that lost its log and was renewed: it may know less for a while, but neither
             // does it quarantine what it called FINAL, nor has that another content without a conflict. Under a
             // liar QUARANTINED may end in FINAL, so a replica that lags may show it: `Levels` judges that.
-            if level == Level::Quarantined && self.liars.is_empty() {
+            if level == Level::Quarantined && self.nobody_lied() {
                 wrong.push((
                     "FINAL never reverses",
                     format!("{event:?} was {was:?} at {group} and is {level:?} at {seat}"),
@@ -366,7 +407,7 @@ impl Monitor {
                 let why = format!("{event:?} has {} contents, at {who:?}", contents.len());
                 if reached == Level::Sealed {
                     wrong.push(("SEALED never conflicts", why));
-                } else if self.liars.is_empty() {
+                } else if self.nobody_lied() {
                     wrong.push(("FINAL conflicts only under a liar", why));
                 } else {
                     inner.conflicts.insert(event.clone());
@@ -378,7 +419,7 @@ impl Monitor {
     }
 
     fn look_at_conviction(&self, seat: &Seat, group: &Group, of: &str, evidence: &Hash) {
-        if !self.liars.contains(of) {
+        if !self.may_have_lied(of) {
             self.violated("no honest cloud is convicted", format!("{seat} convicted {of} by evidence {evidence}"));
         }
         if !self.inner().convicted.insert((group.clone(), *evidence)) {

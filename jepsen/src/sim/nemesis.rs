@@ -5,6 +5,7 @@ mod links;
 mod loss;
 mod members;
 mod mirrored;
+pub mod replace;
 mod restore;
 
 use super::backups::Taken;
@@ -16,6 +17,7 @@ use super::network::Way;
 use super::port::SimPort;
 use super::swarm::{Fault, Swarm};
 use crate::history::{Recorder, What};
+use crate::lock;
 use crate::random::Random;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,6 +53,8 @@ pub struct Nemesis {
     pub numbers: Arc<AtomicU64>,
     /// No fault begins after this.
     until: Instant,
+    /// Added to the numbers of its random streams.
+    streams: u64,
     /// Clouds whose data is being harmed now.
     damaged: Arc<Mutex<BTreeSet<String>>>,
     /// How many epochs ended so far, and whether one is ending now.
@@ -79,13 +83,28 @@ impl Nemesis {
         until: Instant,
     ) -> Self {
         let (numbers, damaged, ended, renewed, backups) = Default::default();
-        Self { cluster, port, monitor, recorder, swarm, numbers, until, damaged, ended, renewed, backups }
+        Self { cluster, port, monitor, recorder, swarm, numbers, until, streams: 0, damaged, ended, renewed, backups }
+    }
+
+    /// The nemesis of a later round of faults in the same run, which lasts this long from now.
+    pub fn again(&self, round: u64, time: Duration) -> Self {
+        Self { until: Instant::now() + time, streams: round << 32, ..self.clone() }
+    }
+
+    /// Lets a cloud lose its state, and returns once it has recovered. Other faults may prevent that for as long as this round lasts.
+    pub async fn lose_once(&self, fault: Fault) {
+        let mut number = 0;
+        while lock(&self.ended).0 == 0 && Instant::now() < self.until {
+            self.harm(fault, self.swarm.storm, Random::new(self.cluster.seed, self.streams + 100 + number)).await;
+            tokio::time::sleep(NOTICE).await;
+            number += 1;
+        }
     }
 
     /// Harms until the time is over, then ends what still lasts.
     pub async fn run(&self) {
         let until = self.until;
-        let mut random = Random::new(self.cluster.seed, 2);
+        let mut random = Random::new(self.cluster.seed, self.streams + 2);
         let mut storms = JoinSet::new();
         let mut number = 0;
         loop {
@@ -100,7 +119,7 @@ impl Nemesis {
             while storms.try_join_next().is_some() {}
             let fault = *random.choose(&self.swarm.faults);
             let storm = random.between(self.swarm.storm / 4, self.swarm.storm * 7 / 4);
-            let (this, own) = (self.clone(), Random::new(self.cluster.seed, 10_000 + number));
+            let (this, own) = (self.clone(), Random::new(self.cluster.seed, self.streams + 10_000 + number));
             number += 1;
             let left = until.saturating_duration_since(Instant::now());
             storms.spawn(async move { this.harm(fault, storm.min(left), own).await });

@@ -20,6 +20,7 @@ use std::time::Duration;
 use tercet::http::Call;
 use tercet::sign::Signer;
 use tercet_core::content::TenantSecret;
+use tercet_core::epochs::SignerSet;
 use tercet_core::events::{Level, Marks};
 use tercet_core::ids::TenantId;
 use tercet_core::signature::SigningKey;
@@ -248,6 +249,14 @@ impl SimPort {
         }
     }
 
+    /// An event's bundle, if the cloud has a leader and a snapshot covers the event.
+    pub async fn bundle(&self, at: &str, event: &Event) -> Option<Vec<u8>> {
+        let leader = self.cluster.leader(&self.cluster.seats_of(at))?;
+        let path = format!("/v1/tenants/{}/events/{}/bundle", event.tenant(), event.id);
+        let Reply::Said(200, _, bytes) = self.call(&leader, &Method::GET, &path, &[], None).await else { return None };
+        Some(bytes.to_vec())
+    }
+
     async fn get(&self, at: &str, path: &str) -> Result<(Value, Bytes), String> {
         match self.ask(at, Method::GET, path, None).await {
             Tried::Ok(value, bytes) => Ok((value, bytes)),
@@ -387,7 +396,11 @@ impl Port for SimPort {
     }
 
     fn root_key(&self, cloud: &str) -> Option<SigningKey> {
-        Some(super::cluster::key_of(&format!("root {cloud}")))
+        Some(self.cluster.root_key(cloud))
+    }
+
+    fn keep_signer_set(&self, set: &SignerSet) {
+        self.cluster.keep_signer_set(set);
     }
 
     fn disk_contains(&self, node: &str, bytes: &[u8]) -> Option<bool> {

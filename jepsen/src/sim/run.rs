@@ -2,11 +2,13 @@
 
 use super::cluster::{CLOUDS, Cluster};
 use super::entropy;
+use super::issued::Issued;
 use super::liar::Liar;
 use super::monitor::Monitor;
 use super::nemesis::Nemesis;
 use super::port::SimPort;
-use super::swarm::{Lie, Swarm};
+use super::succession::Succession;
+use super::swarm::{Lie, Replacing, Swarm};
 use super::trace::Trace;
 use super::views::Checks;
 use crate::history::run::SIM_LIMIT;
@@ -98,17 +100,23 @@ async fn simulate(options: Options) -> Report {
     let world = Arc::new(World::new(port.clone(), recorder.clone(), swarm.mix, options.seed, honest.clone()));
     let workloads = workload::all();
     let until = begun + options.sim_time * STORMY.0 / STORMY.1;
-    storm(&cluster, &port, &monitor, &recorder, &swarm, (&world, &workloads), until).await;
+    let nemesis = Nemesis::new(cluster.clone(), port.clone(), monitor.clone(), recorder.clone(), swarm.clone(), until);
+    let issued = swarm.replacing.is_some().then(|| Issued::collect(options.seed, &port, &monitor));
+    storm(&nemesis, &world, &workloads, until).await;
     trace.note(|| "everything is healed".into());
     let folder = std::env::temp_dir().join(format!("jepsen-{}-{}", std::process::id(), options.seed));
     let judge = Judge { product: Box::new(Library), folder, keep: false, most: MOST_SEPARATELY };
     settle::settle(&world, &workloads, SIM_LIMIT, &judge).await;
     monitor.finish().await;
     monitor.compare_replicas();
+    let mut history = recorder.finish();
+    if let Some(issued) = issued {
+        history.extend(Succession { nemesis: &nemesis, judge: &judge, sim_time: options.sim_time }.run(issued).await);
+    }
     for panic in take_panics() {
         monitor.violated("no task panics", panic);
     }
-    let history = recorder.finish();
+    history.extend(recorder.finish());
     trace.note(|| format!("{} records", history.len()));
     let frames = cluster.network.counts().0;
     let (conflicts, checks) = (monitor.conflicts(), monitor.checks());
@@ -160,30 +168,27 @@ pub(super) async fn form(cluster: &Cluster, port: &SimPort) -> Result<(), String
 }
 
 /// Load, faults and lies until then; afterwards every fault is ended and every node runs.
-async fn storm(
-    cluster: &Cluster,
-    port: &Arc<SimPort>,
-    monitor: &Arc<Monitor>,
-    recorder: &Arc<Recorder>,
-    swarm: &Arc<Swarm>,
-    (world, workloads): (&Arc<World>, &[Arc<dyn Workload>]),
-    until: Instant,
-) {
+async fn storm(nemesis: &Nemesis, world: &Arc<World>, workloads: &[Arc<dyn Workload>], until: Instant) {
     let mut actors = JoinSet::new();
     for actor in workload::actors(workloads, world) {
         actors.spawn(actor);
     }
-    let nemesis = Nemesis::new(cluster.clone(), port.clone(), monitor.clone(), recorder.clone(), swarm.clone(), until);
-    let liar = swarm.liar.clone().map(|(cloud, lie)| {
-        let (cluster, port, monitor, recorder) = (cluster.clone(), port.clone(), monitor.clone(), recorder.clone());
-        (Liar { cluster, port, monitor, recorder, cloud }, lie)
-    });
+    let liar = nemesis.swarm.liar.as_ref().map(|(cloud, lie)| (Liar::new(nemesis, cloud, "t"), *lie));
     let lying = async {
         if let Some((liar, lie)) = &liar {
             liar.run(*lie, until).await;
         }
     };
-    tokio::join!(nemesis.run(), nemesis.change_members(), lying);
+    let replacing = async {
+        match (&liar, &nemesis.swarm.replacing) {
+            (Some((liar, _)), Some(Replacing::Liar { .. })) => {
+                tokio::join!(nemesis.replace(), liar.use_retired_keys(until));
+            }
+            _ => nemesis.replace().await,
+        }
+    };
+    // `join!` starts with another future at each poll, so a fourth one would reorder the runs without a replacement.
+    tokio::join!(nemesis.run(), nemesis.change_members(), futures::future::join(lying, replacing));
     nemesis.restart_all().await;
     if let Some((liar, _)) = &liar {
         liar.note_detectable().await;

@@ -1,5 +1,7 @@
 //! The summary of one run, which its process passes to the campaign.
 
+pub use super::nemesis::replace::{REPLACE_CONVICTED, REPLACE_DISTRUSTED, REPLACE_HONEST, REPLACE_ROOT_KEY};
+
 use super::run::Report;
 use super::views::Checks;
 use crate::checker;

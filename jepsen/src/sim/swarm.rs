@@ -1,7 +1,7 @@
 //! Each seed draws its own timers, load and subset of faults. A bug that one fault hides shows up in a run without that
 //! fault (swarm testing: Groce et al., ISSTA 2012).
 
-use super::cluster::Timers;
+use super::cluster::{CLOUDS, Timers};
 use crate::random::Random;
 use crate::world::Mix;
 use std::time::Duration;
@@ -177,6 +177,50 @@ impl Lie {
             Self::VoteTwice => "vote-twice",
         }
     }
+
+    /// Whether the honest clouds can prove this lie.
+    pub fn leaves_evidence(self) -> bool {
+        matches!(self, Self::Twins | Self::Equivocate | Self::VoteTwice)
+    }
+}
+
+/// What the operator replaces in a run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Replacing {
+    /// The lying cloud. Afterwards a cloud may lose its state, and then the `next` cloud lies.
+    Liar { next: (String, Lie), loss: Option<Fault> },
+    /// Root keys of honest clouds and, if no cloud lies, the clouds themselves.
+    Honest,
+}
+
+impl Replacing {
+    /// Seeds come in blocks of six, one for each set of workloads. One block in four replaces a liar, and makes sure that
+    /// there is one. One block in eight replaces honest clouds and root keys.
+    fn draw(seed: u64, liar: &mut Option<(String, Lie)>, is_given: bool) -> Option<Self> {
+        if seed / 6 % 4 != 1 {
+            return (seed / 6 % 8 == 3).then_some(Self::Honest);
+        }
+        let mut random = Random::new(seed, 8);
+        let (first, second) = (random.below(CLOUDS.len()), 1 + random.below(2));
+        let lie = match random.below(16) {
+            0 => *random.choose(&Lie::ALL),
+            1 | 2 => Lie::VoteTwice,
+            _ => *random.choose(&[Lie::Twins, Lie::Equivocate]),
+        };
+        if !is_given {
+            *liar = Some((CLOUDS[first].to_owned(), lie));
+        }
+        let first = CLOUDS.iter().position(|cloud| liar.as_ref().is_some_and(|(liar, _)| liar == cloud))?;
+        // The other lies are signed with the first keys of an epoch, and these seeds rotate keys.
+        let lie = match random.below(3) {
+            _ if matches!(seed % 6, 2 | 3) => Lie::Twins,
+            0 => *random.choose(&Lie::ALL),
+            _ => *random.choose(&[Lie::Twins, Lie::Equivocate]),
+        };
+        let losses = [Fault::LostCloud, Fault::RestoredCloud, Fault::FromBackup];
+        let loss = (random.below(2) == 0).then(|| *random.choose(&losses));
+        Some(Self::Liar { next: (CLOUDS[(first + second) % CLOUDS.len()].to_owned(), lie), loss })
+    }
 }
 
 /// Everything that a seed draws for a run.
@@ -190,6 +234,7 @@ pub struct Swarm {
     /// How long a fault lasts, on average.
     pub storm: Duration,
     pub liar: Option<(String, Lie)>,
+    pub replacing: Option<Replacing>,
 }
 
 impl Swarm {
@@ -216,14 +261,15 @@ impl Swarm {
             manual: random.below(15),
             look_pause: Duration::from_millis(4_000),
         };
-        let mut liar = (random.below(3) == 0).then(|| super::cluster::CLOUDS[random.below(3)].to_owned());
+        let mut liar = (random.below(3) == 0).then(|| CLOUDS[random.below(3)].to_owned());
         // What is told has a stream of its own: a new kind of lie leaves the seeds without a liar alone.
         let mut telling = Random::new(seed, 5);
         let told = lie.unwrap_or_else(|| *telling.choose(&Lie::ALL));
         if lie.is_some() && liar.is_none() {
-            liar = Some((*telling.choose(&super::cluster::CLOUDS)).to_owned());
+            liar = Some((*telling.choose(&CLOUDS)).to_owned());
         }
-        let liar = liar.map(|cloud| (cloud, told));
+        let mut liar = liar.map(|cloud| (cloud, told));
+        let replacing = Replacing::draw(seed, &mut liar, lie.is_some());
         // What came later has a stream of its own as well, so that the other seeds go on telling what they told.
         let mut later = Random::new(seed, 6);
         let mut chance = |fault: &Fault| if *fault >= Fault::LostClouds { later.below(3) } else { random.below(3) };
@@ -234,7 +280,11 @@ impl Swarm {
         }
         let calm = Duration::from_millis([1_000, 5_000, 15_000][random.below(3)]);
         let storm = Duration::from_millis([2_000, 6_000, 12_000][random.below(3)]);
-        Self { timers, mix, faults, calm, storm, liar }
+        Self { timers, mix, faults, calm, storm, liar, replacing }
+    }
+
+    pub fn restores_after_replacement(&self) -> bool {
+        matches!(self.replacing, Some(Replacing::Liar { loss: Some(Fault::FromBackup), .. }))
     }
 }
 
@@ -258,8 +308,19 @@ mod tests {
     }
 
     #[test]
-    fn about_one_run_in_three_has_a_liar_and_every_kind_of_lie_is_told() {
-        let drawn: Vec<Lie> = (0..600).filter_map(|seed| Swarm::draw(seed, None).liar).map(|(_, lie)| lie).collect();
+    fn a_fifth_of_all_runs_replace_a_convicted_cloud_and_another_one_lies_next() {
+        let replaces = |swarm: &Swarm| match (&swarm.liar, &swarm.replacing) {
+            (Some((first, lie)), Some(Replacing::Liar { next, .. })) => lie.leaves_evidence() && next.0 != *first,
+            _ => false,
+        };
+        assert!((0..600).map(|seed| Swarm::draw(seed, None)).filter(replaces).count() >= 120);
+    }
+
+    #[test]
+    fn about_one_in_three_of_the_other_runs_has_a_liar_and_every_kind_of_lie_is_told() {
+        let swarms = (0..).map(|seed| Swarm::draw(seed, None));
+        let others = swarms.filter(|swarm| !matches!(swarm.replacing, Some(Replacing::Liar { .. }))).take(600);
+        let drawn: Vec<Lie> = others.filter_map(|swarm| swarm.liar).map(|(_, lie)| lie).collect();
         assert!((150..250).contains(&drawn.len()), "{} of 600", drawn.len());
         assert_eq!(drawn.into_iter().collect::<BTreeSet<_>>().len(), Lie::ALL.len());
         let swarm = Swarm::draw(1, Some(Lie::Forge));

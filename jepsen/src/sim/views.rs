@@ -17,6 +17,7 @@ pub struct HonestViews {
     liars: BTreeSet<CloudId>,
     latest: BTreeMap<CloudId, Latest>,
     lost: BTreeSet<EpochId>,
+    retired: BTreeMap<EpochId, bool>,
     rested: BTreeSet<CloudId>,
     pub checks: Checks,
 }
@@ -45,8 +46,8 @@ impl Checks {
 
 impl HonestViews {
     pub fn new(genesis: Genesis, liars: BTreeSet<CloudId>) -> Self {
-        let (latest, lost, rested, checks) = Default::default();
-        Self { genesis, liars, latest, lost, rested, checks }
+        let (latest, lost, retired, rested, checks) = Default::default();
+        Self { genesis, liars, latest, lost, retired, rested, checks }
     }
 
     fn honest(&self) -> impl Iterator<Item = &CloudId> {
@@ -127,6 +128,20 @@ impl HonestViews {
         self.lost.insert(epoch);
     }
 
+    /// A cloud with these epochs is replaced by an honest successor.
+    pub fn retire(&mut self, cloud: &CloudId, epochs: impl IntoIterator<Item = EpochId>) {
+        let has_lied = self.liars.remove(cloud);
+        for epoch in epochs {
+            self.retired.entry(epoch).or_insert(has_lied);
+        }
+    }
+
+    /// From now on this cloud may lie, so its state no longer counts.
+    pub fn distrust(&mut self, cloud: &CloudId) {
+        self.latest.remove(cloud);
+        self.liars.insert(cloud.clone());
+    }
+
     /// An honest cloud of which there is no view.
     fn unseen(&self) -> Option<String> {
         let cloud = self.honest().find(|cloud| !self.latest.contains_key(*cloud))?;
@@ -141,7 +156,7 @@ impl HonestViews {
 
     fn with_views<T>(&self, judge: impl FnOnce(&Views<'_>) -> T) -> T {
         let clouds: Vec<&CloudView> = self.latest.values().map(|latest| &latest.view).collect();
-        judge(&Views { genesis: &self.genesis, liars: &self.liars, clouds: &clouds })
+        judge(&Views { genesis: &self.genesis, liars: &self.liars, retired: &self.retired, clouds: &clouds })
     }
 }
 

@@ -105,7 +105,7 @@ async fn snapshots(world: &World, at: &str) -> Option<SnapshotList> {
 }
 
 /// Returns the size of the audit log in a snapshot that was requested now.
-pub(super) async fn take_snapshot(world: &World, end: &End<'_>, at: &str) -> Result<u64, String> {
+pub(crate) async fn take_snapshot(world: &World, end: &End<'_>, at: &str) -> Result<u64, String> {
     let serial = retry(end, "no snapshot can be requested", || request_snapshot(world, at)).await?;
     let answered = || async {
         let list = snapshots(world, at).await.filter(|list| list.answered_request >= serial)?;
@@ -142,6 +142,11 @@ pub(super) async fn entries(world: &World, at: &str, tenant: &str, size: u64) ->
         entries.extend(page.entries.into_iter().filter(|entry| entry.position < size).map(Entry::from));
     }
     Some(entries)
+}
+
+/// The ids of those entries.
+pub(crate) async fn ids(world: &World, at: &str, tenant: &str, size: u64) -> Option<Vec<String>> {
+    Some(entries(world, at, tenant, size).await?.into_iter().map(|entry| entry.id).collect())
 }
 
 fn nobody_lies(world: &World) -> bool {

@@ -190,7 +190,7 @@ async fn send(world: &World, cloud: &str, request: &Value) -> bool {
 }
 
 /// Tries until it holds, or time is over.
-pub(super) async fn until<F: Future<Output = bool>>(
+pub(crate) async fn until<F: Future<Output = bool>>(
     end: &End<'_>,
     otherwise: &str,
     holds: impl Fn() -> F,
@@ -199,7 +199,7 @@ pub(super) async fn until<F: Future<Output = bool>>(
 }
 
 /// Tries until there is a result, or time is over.
-pub(super) async fn retry<T, F: Future<Output = Option<T>>>(
+pub(crate) async fn retry<T, F: Future<Output = Option<T>>>(
     end: &End<'_>,
     otherwise: &str,
     attempt: impl Fn() -> F,

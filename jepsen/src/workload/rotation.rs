@@ -120,6 +120,7 @@ impl Rotation {
         let set: SignerSet = serde_json::from_value(world.port.call(cloud, prepare).await.ok()?).ok()?;
         let trust: TrustBundle = serde_json::from_slice(&world.port.trust()).ok()?;
         let set = set.signed_by(&trust.genesis.fed_id(), &world.port.root_key(cloud)?);
+        world.port.keep_signer_set(&set);
         lock(&self.signed).push(set.clone());
         Some(set)
     }

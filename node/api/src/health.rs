@@ -16,6 +16,14 @@ pub const UNLESS_CUT_OFF_HEADER: &str = "tercet-unless-cut-off";
 /// Begins the `waitsFor` of a node that serves requests, but cannot sign for its cloud.
 pub const NO_SIGNING_KEY: &str = "this node lacks its key of the current signer set, so it cannot sign";
 
+/// The only remedy for a conviction.
+pub fn replace_advice(cloud: &CloudId) -> String {
+    format!("stop its nodes, and replace it with `tercetd renew --cloud {cloud} --replace`; see docs/replacing.md")
+}
+
+/// What to do between the replacement of a cloud and the admission of its successor.
+pub const AWAIT_ADVICE: &str = "start the successor's nodes, and keep both other clouds running until they have admitted it; see docs/replacing.md";
+
 /// Why a node's state may be behind the cluster's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

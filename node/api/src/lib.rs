@@ -41,6 +41,7 @@ pub mod pricing;
 pub mod problem;
 pub mod queues;
 pub mod rollouts;
+pub mod roots;
 #[cfg(feature = "schemas")]
 #[doc(hidden)]
 pub mod schemas;

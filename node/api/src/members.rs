@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList};
+use tercet_core::roots::{RootUpdate, Roots};
 
-/// Names the versions of the member lists that a node holds, as in `aws=0.3, gcp=1.0`. It is absent until a cloud's membership changes.
+/// Names the versions of the member lists that a node holds, and its number of root updates, as in
+/// `aws=0.3, gcp=1.0, root-updates:1`. It is absent until a cloud's membership or root key changes.
 pub const VERSIONS_HEADER: &str = "tercet-members";
 /// The detail with which a node refuses requests until it has been added and has caught up. The refusal names the node in `node`.
 pub const JOINING: &str =
@@ -17,7 +19,9 @@ pub const MISSED_RENEWAL: &str = "a node missed a renewal of this cloud";
 /// The file in which nodes and clients keep the [`MemberLists`].
 pub const LISTS_FILE: &str = "members.json";
 
-/// The value of [`VERSIONS_HEADER`].
+const ROOT_UPDATES: &str = "root-updates:";
+
+/// The versions of the lists in a [`VERSIONS_HEADER`].
 pub fn versions(lists: &[MemberList]) -> String {
     let each = lists.iter().map(|list| format!("{}={}.{}", list.cloud, list.epoch, list.serial));
     each.collect::<Vec<_>>().join(", ")
@@ -32,18 +36,54 @@ pub fn parse_versions(header: &str) -> impl Iterator<Item = (&str, (u32, u32))> 
     })
 }
 
-/// The latest signed member list of each cloud whose membership has changed.
+/// The number of root updates in a [`VERSIONS_HEADER`].
+pub fn parse_root_updates(header: &str) -> usize {
+    header.split(',').find_map(|item| item.trim().strip_prefix(ROOT_UPDATES)?.parse().ok()).unwrap_or(0)
+}
+
+/// The latest signed member list of each cloud whose membership has changed, and the root updates that verify them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct MemberLists {
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
     pub lists: Vec<MemberList>,
+    /// All root updates, oldest first.
+    #[serde(default, rename = "rootUpdates", skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub root_updates: Vec<RootUpdate>,
 }
 
 impl MemberLists {
     pub fn new(lists: Vec<MemberList>) -> Self {
-        Self { lists }
+        Self { lists, root_updates: Vec::new() }
+    }
+
+    /// The value of [`VERSIONS_HEADER`], or `None` if there is nothing to announce.
+    pub fn header(&self) -> Option<String> {
+        let updates = (!self.root_updates.is_empty()).then(|| format!("{ROOT_UPDATES}{}", self.root_updates.len()));
+        let items = Vec::from_iter((!self.lists.is_empty()).then(|| versions(&self.lists)).into_iter().chain(updates));
+        (!items.is_empty()).then(|| items.join(", "))
+    }
+
+    /// Adopts the root updates that extend `roots`, and then the newer lists that verify under them. Drops a list that
+    /// no longer does. Returns whether anything changed.
+    pub fn adopt(
+        &mut self,
+        roots: &mut Roots,
+        updates: Vec<RootUpdate>,
+        lists: impl IntoIterator<Item = MemberList>,
+    ) -> bool {
+        roots.follow(updates);
+        let mut is_changed = self.root_updates != roots.updates();
+        if is_changed {
+            self.root_updates = roots.updates().to_vec();
+            self.lists.retain(|list| list.check_under(roots).is_ok());
+        }
+        for list in lists {
+            is_changed |= self.lacks(&list) && list.check_under(roots).is_ok() && self.insert(list);
+        }
+        is_changed
     }
 
     pub fn of(&self, cloud: &CloudId) -> Option<&MemberList> {

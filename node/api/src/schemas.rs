@@ -347,7 +347,7 @@ pub struct Opening {
     pub root_signature: SignatureHex,
 }
 
-/// [`Trust`] with the field that version 2 adds. The API's description knows it by that name.
+/// [`Trust`] with the fields that versions 2 and 3 add. The API's description knows it by that name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Trust, description = "The public keys of a federation (docs/PROTOCOL.md, section 10).")]
@@ -359,6 +359,37 @@ pub struct TrustWithSignerSets {
     /// Present from version 2 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signer_sets: Vec<SignerSet>,
+    /// Present from version 3 on, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub root_updates: Vec<RootUpdate>,
+}
+
+/// The replacement of a cloud's root key, signed by a quorum of root keys (docs/PROTOCOL.md, section 24).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RootUpdate {
+    /// 1 for the first update of a cluster.
+    pub serial: u32,
+    /// The hash of the previous update, or the federation's id.
+    pub previous: HashHex,
+    pub cloud: Name,
+    /// The cloud's next root key.
+    pub key: KeyHex,
+    /// The hashes of the statements of the cloud's earlier root keys that stay valid.
+    pub kept: Vec<HashHex>,
+    /// If the cloud itself is replaced, the number of its successor's first epoch.
+    pub successor: Option<u32>,
+    pub signatures: Vec<RootUpdateSignature>,
+}
+
+/// The signature of one cloud's root key on a root update.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RootUpdateSignature {
+    pub cloud: Name,
+    pub signature: SignatureHex,
 }
 
 /// The node keys that sign for a cloud, certified by its root key.
@@ -437,6 +468,10 @@ mod tests {
         let voter = genesis::Voter { cloud: cloud.clone(), weight: 1, root_key: key };
         let genesis = genesis::Genesis { voters: vec![voter], quorum: 2, nonce: [0; 32] };
         let keys = vec![(ids::NodeId::new("aws-1").unwrap(), key)];
+        let roots = tercet_core::roots::Roots::new(&genesis);
+        let mut update = roots.draft(&cloud, key, [vec![1]], Some(1));
+        update.sign(roots.fed_id(), &cloud, &SigningKey::from_seed(&[1; 32]));
+        describes::<TrustWithSignerSets>(&certificate::TrustBundle::new(genesis.clone(), vec![(&update).into()]));
         let opening = epochs::Opening { cloud, number: 0, keys, threshold: 1, root_signature: signature };
         describes::<Trust>(&certificate::TrustBundle::new(genesis, vec![opening]));
     }

@@ -88,6 +88,10 @@ pub struct Sealing {
     /// The public keys of each cloud, signed by its root key. Empty until an older cluster has run `tercet secret reshare`.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
     pub keys: Vec<SealingKey>,
+    /// The keys of the clouds whose root key was replaced since. No share may be sealed to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
+    pub retired: Vec<SealingKey>,
     /// Whether the register has a device whose agent has no public key. Such a device cannot fetch shares.
     pub has_keyless_device: bool,
 }

@@ -59,6 +59,25 @@ pub struct Status {
     pub version: String,
 }
 
+/// The answer of `/v1/status`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct StatusWithReplaced {
+    #[serde(flatten)]
+    pub status: Status,
+    /// The clouds that have been replaced, and whose successor this cloud has not admitted yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub replaced: Vec<CloudId>,
+}
+
+impl StatusWithReplaced {
+    pub fn new(status: Status, replaced: Vec<CloudId>) -> Self {
+        Self { status, replaced }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 pub struct Version {

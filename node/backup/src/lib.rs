@@ -117,6 +117,17 @@ pub struct Summary {
     pub is_encrypted: bool,
 }
 
+impl Summary {
+    /// Verifies the checkpoint under the root keys in force in `trust`. The backup's own keys may lack a root update, and
+    /// whoever has the replaced key could then have made it.
+    pub fn check_under(&self, trust: &TrustBundle) -> Result<(), Error> {
+        let mut trust = trust.clone();
+        trust.merge(self.trailer.trust.openings.clone());
+        let verified = self.note.verify_among(&trust.genesis, &trust.openings);
+        verified.map(drop).map_err(|error| Error::Invalid(format!("a root update has withdrawn its keys: {error}")))
+    }
+}
+
 pub struct Writer<W>(FrameWriter<W>);
 
 impl<W: Write> Writer<W> {

@@ -19,8 +19,9 @@ use hpke::kem::X25519HkdfSha256 as X25519;
 use hpke::rand_core::UnwrapErr;
 use hpke::{Deserializable, Kem, OpModeR, OpModeS, Serializable};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use tercet_core::genesis::{CLOUDS, Genesis};
+use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, FedId, Hash};
+use tercet_core::roots::Roots;
 use tercet_core::secrets::{SaltedValue, SealedShare, SealingKey, Share, Shares};
 use tercet_core::wire::{Writer, domain};
 use vsss_rs::Gf256;
@@ -67,15 +68,16 @@ impl ValueKey {
         Some(cipher.open_in_place(nonce, Aad::empty(), &mut bytes).ok()?.to_vec())
     }
 
-    /// Splits the key afresh, and seals one share to each cloud. It refuses a key that the cloud's root key did not certify.
-    pub fn split(&self, genesis: &Genesis, keys: &[SealingKey], subject: Subject<'_>) -> Result<Shares, String> {
+    /// Splits the key afresh, and seals one share to each cloud. It refuses a key that the cloud's root key in force did
+    /// not certify.
+    pub fn split(&self, roots: &Roots, keys: &[SealingKey], subject: Subject<'_>) -> Result<Shares, String> {
         let shares = Gf256::split_bytes(THRESHOLD, CLOUDS, self.0, UnwrapErr(SysRng)).expect("two of three");
         let seal_for = |(cloud, share): (&CloudId, Vec<u8>)| {
-            let key = keys.iter().find(|key| key.cloud == *cloud && key.verifies(genesis));
+            let key = keys.iter().find(|key| key.cloud == *cloud && key.verifies(roots));
             let sealed = key.and_then(|key| seal(key, subject, &share));
             Ok((cloud.clone(), sealed.ok_or_else(|| format!("{cloud} has no sealing key that its root key signed"))?))
         };
-        genesis.clouds().zip(shares).map(seal_for).collect()
+        roots.genesis().clouds().zip(shares).map(seal_for).collect()
     }
 
     /// A key encrypts one value only, so the nonce is constant.

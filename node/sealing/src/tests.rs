@@ -1,5 +1,5 @@
 use super::*;
-use tercet_core::genesis::Voter;
+use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::secrets::MAX_VALUE_BYTES;
 use tercet_core::signature::SigningKey;
 
@@ -9,18 +9,18 @@ fn root(at: usize) -> SigningKey {
     SigningKey::from_seed(&[at as u8 + 1; 32])
 }
 
-fn federation() -> (Genesis, FedId, Vec<SealingKey>) {
+fn federation() -> (Roots, FedId, Vec<SealingKey>) {
     let voter = |(at, name)| Voter { cloud: CloudId::new(name).unwrap(), weight: 1, root_key: root(at).public() };
     let voters = ["aws", "azure", "gcp"].into_iter().enumerate().map(voter).collect();
     let genesis = Genesis { voters, quorum: 2, nonce: [0; 32] };
     let fed = genesis.fed_id();
     let keys = genesis.clouds().enumerate().map(|(at, cloud)| certify(&fed, cloud, &root(at), 2..=3)).collect();
-    (genesis, fed, keys)
+    (Roots::new(&genesis), fed, keys)
 }
 
 #[test]
 fn any_two_shares_give_the_value_and_a_wrong_one_gives_nothing() {
-    let (genesis, fed, keys) = federation();
+    let (roots, fed, keys) = federation();
     let subject = Subject { fed: &fed, secret: "shop/db", value_id: &VALUE_ID };
     for plain in [vec![7], vec![7; MAX_VALUE_BYTES]] {
         let (value, key) = encrypt(&plain).unwrap();
@@ -28,7 +28,7 @@ fn any_two_shares_give_the_value_and_a_wrong_one_gives_nothing() {
             let open = |(at, (cloud, share))| PrivateKey::derive(&fed, &root(at), 3).open(cloud, subject, share);
             shares.iter().enumerate().map(open).map(Option::unwrap).collect()
         };
-        let [shares, renewed] = [(); 2].map(|()| open(key.split(&genesis, &keys, subject).unwrap()));
+        let [shares, renewed] = [(); 2].map(|()| open(key.split(&roots, &keys, subject).unwrap()));
         let read = |a: &Share, b: &Share| ValueKey::combine([a, b])?.decrypt(&value);
         for (a, b) in [(0, 1), (0, 2), (2, 1)] {
             assert_eq!(read(&shares[a], &shares[b]).as_ref(), Some(&plain));
@@ -43,9 +43,9 @@ fn any_two_shares_give_the_value_and_a_wrong_one_gives_nothing() {
 
 #[test]
 fn a_share_opens_only_with_its_key_and_for_its_cloud_secret_and_value() {
-    let (genesis, fed, keys) = federation();
+    let (roots, fed, keys) = federation();
     let subject = Subject { fed: &fed, secret: "shop/db", value_id: &VALUE_ID };
-    let shares = encrypt(b"x").unwrap().1.split(&genesis, &keys, subject).unwrap();
+    let shares = encrypt(b"x").unwrap().1.split(&roots, &keys, subject).unwrap();
     let (aws, azure, key) = (&keys[0].cloud, &keys[1].cloud, PrivateKey::derive(&fed, &root(0), 3));
     assert!(key.open(aws, subject, &shares[aws]).is_some());
     assert!(key.open(azure, subject, &shares[aws]).is_none() && key.open(azure, subject, &shares[azure]).is_none());
@@ -62,9 +62,21 @@ fn a_share_opens_only_with_its_key_and_for_its_cloud_secret_and_value() {
 
 #[test]
 fn nothing_is_sealed_to_a_key_that_another_root_key_signed() {
-    let (genesis, fed, mut keys) = federation();
+    let (roots, fed, mut keys) = federation();
     keys[1] = certify(&fed, &keys[1].cloud, &root(0), 9..=9);
     let subject = Subject { fed: &fed, secret: "shop/db", value_id: &VALUE_ID };
-    let error = encrypt(b"x").unwrap().1.split(&genesis, &keys, subject).unwrap_err();
+    let error = encrypt(b"x").unwrap().1.split(&roots, &keys, subject).unwrap_err();
     assert_eq!(error, "azure has no sealing key that its root key signed");
+}
+
+#[test]
+fn nothing_is_sealed_to_a_key_of_a_replaced_root_key() {
+    let (mut roots, fed, mut keys) = federation();
+    let mut update = roots.draft(&keys[2].cloud, root(3).public(), [], None);
+    (0..2).for_each(|at| update.sign(&fed, &keys[at].cloud, &root(at)));
+    roots.push(update).unwrap();
+    let (subject, key) = (Subject { fed: &fed, secret: "shop/db", value_id: &VALUE_ID }, encrypt(b"x").unwrap().1);
+    assert_eq!(key.split(&roots, &keys, subject).unwrap_err(), "gcp has no sealing key that its root key signed");
+    keys[2] = certify(&fed, &keys[2].cloud, &root(3), 4..=4);
+    assert_eq!(key.split(&roots, &keys, subject).unwrap()[&keys[2].cloud].serial, 4);
 }

@@ -147,6 +147,11 @@ impl ClusterFile {
         Ok(file)
     }
 
+    /// Reads the file again, without the changes of membership that [`Self::read_current`] applies.
+    pub(crate) fn as_written(&self) -> Result<Self, ConfigError> {
+        Self::read(&self.path)
+    }
+
     /// The directory against which relative paths are resolved.
     pub fn root(&self) -> &Path {
         self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))

@@ -12,6 +12,7 @@ use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::MemberList;
+use tercet_core::roots::Roots;
 use toml::Spanned;
 
 pub(crate) const JOIN_FILE: &str = "join.json";
@@ -65,12 +66,19 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// The latest member lists that any node or client has stored below this file's directory.
+    /// The root keys in force, after the root updates that are stored below this file's directory.
+    pub(crate) fn roots(&self) -> Result<Roots, ConfigError> {
+        let mut roots = Roots::new(&read_json(&self.root().join(&self.federation.genesis), "the genesis")?);
+        roots.follow(self.member_lists()?.root_updates);
+        Ok(roots)
+    }
+
+    /// The root updates and the latest member lists that any node or client has stored below this file's directory.
     pub(crate) fn member_lists(&self) -> Result<MemberLists, ConfigError> {
         let named = self.clouds.iter().flat_map(|cloud| &cloud.nodes).map(|node| self.data_dir(node));
         let present = std::fs::read_dir(self.root().join("nodes")).into_iter().flatten().flatten().map(|it| it.path());
         // A damaged copy is reported by the node that owns it.
-        let lists_in = |dir: &Path| read_lists(dir).unwrap_or_default().lists;
+        let stored_in = |dir: &Path| read_lists(dir).unwrap_or_default();
         // The list of a renewal counts once its nodes have started. A client then stores it beside cluster.toml.
         let is_pending = |list: &MemberList| {
             crate::up::pending::epochs(self.root(), &list.cloud)
@@ -78,16 +86,18 @@ impl ClusterFile {
                 .iter()
                 .any(|it| it.number == list.epoch)
         };
-        let of_nodes = named.chain(present).filter(|dir| dir.is_dir()).flat_map(|dir| lists_in(&dir));
-        let found: Vec<_> = of_nodes.filter(|list| !is_pending(list)).chain(lists_in(self.root())).collect();
+        let (mut found, mut updates) = (Vec::new(), Vec::new());
+        for stored in named.chain(present).filter(|dir| dir.is_dir()).map(|dir| stored_in(&dir)) {
+            found.extend(stored.lists.into_iter().filter(|list| !is_pending(list)));
+            updates.extend(stored.root_updates);
+        }
+        let beside = stored_in(self.root());
+        found.extend(beside.lists);
+        updates.extend(beside.root_updates);
         let mut latest = MemberLists::default();
-        if !found.is_empty() {
+        if !found.is_empty() || !updates.is_empty() {
             let genesis: Genesis = read_json(&self.root().join(&self.federation.genesis), "the genesis")?;
-            for list in found {
-                if latest.lacks(&list) && list.check(&genesis).is_ok() {
-                    latest.insert(list);
-                }
-            }
+            latest.adopt(&mut Roots::new(&genesis), updates, found);
         }
         Ok(latest)
     }

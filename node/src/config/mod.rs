@@ -22,6 +22,7 @@ use std::time::Duration;
 use tercet_core::epochs::{Opening, OpeningError, SignerSet};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, FedId, NodeId};
+use tercet_core::roots::Roots;
 
 /// The federation as its files describe it. For the current nodes, ask [`Members`](crate::members::Members).
 #[derive(Debug, Clone)]
@@ -118,9 +119,17 @@ impl Config {
         }
         let keys = NodeKeys::load(&root, &data_dir)?;
         let openings_path = root.join(&file.federation.openings);
-        for opening in &openings {
-            let checked =
-                if opening.is_epoch() { opening.check(&genesis) } else { Err(OpeningError::TooMany(opening.number)) };
+        let mut roots = Roots::new(&genesis);
+        roots
+            .follow([read_lists(&data_dir)?.root_updates, read_lists(&root).unwrap_or_default().root_updates].concat());
+        // The file may be older than a root update that did not keep one of its epochs. The state refuses that epoch.
+        let was_signed = |it: &Opening| roots.was_signed(&it.cloud, &it.bytes(&fed), &it.root_signature);
+        for opening in openings.iter().filter(|it| roots.updates().is_empty() || !it.is_epoch() || !was_signed(it)) {
+            let checked = if opening.is_epoch() {
+                opening.check_under(&roots)
+            } else {
+                Err(OpeningError::TooMany(opening.number))
+            };
             checked.map_err(|e| ConfigError::BadOpening { path: openings_path.clone(), error: e })?;
         }
         check_key(&openings, &cloud.name, node, &keys, &data_dir)?;

@@ -17,7 +17,7 @@ use crate::domains::services::fleet::Reports;
 use crate::domains::services::{compliance, placement, rollouts, survey};
 use crate::domains::traffic::dns::Published;
 use crate::domains::traffic::{challenges, failover, probes, weights};
-use crate::domains::{agents, audit, erasure, queues};
+use crate::domains::{agents, audit, erasure, queues, root_updates};
 use crate::env::Env;
 use crate::federation::Federation;
 use crate::raft::Replica;
@@ -114,6 +114,7 @@ impl Controllers {
             Box::new(erasure::retention::Retention),
             Box::new(pricing::Pricing::default()),
             Box::new(agents::Signing::default()),
+            Box::new(root_updates::RootUpdates),
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),
@@ -144,6 +145,7 @@ impl Controllers {
         let (mut rollouts, mut earlier_reports) = (BTreeMap::new(), None);
         loop {
             let has_evidence = agreed.borrow_and_update().evidence > 0;
+            let root_update = self.federation.members().changed();
             let changed = objects.follow(&self.replica).await?;
             let reports = Reports::of(&self.replica, &objects.fleet)?;
             let is_unchanged = changed.is_empty() && earlier_reports.take().is_some_and(|it| reports.say_the_same(&it));
@@ -197,6 +199,7 @@ impl Controllers {
                     biased;
                     changed = agreed.changed() => changed,
                     changed = contacts.changed() => changed,
+                    () = root_update => Ok(()),
                     () = attention::quarantine(&self.replica) => Ok(()),
                 };
                 if woken.is_err() {

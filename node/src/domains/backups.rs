@@ -77,7 +77,9 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
             }
             continue;
         }
-        let others = shared.other_clouds();
+        // A convicted cloud's word would hide the alert.
+        let mut others = shared.other_clouds();
+        others.retain(|cloud| shared.replica.read(|view| Ok(!view.state.is_flagged(cloud))).unwrap_or(false));
         let answers = join_all(others.iter().map(|cloud| shared.request(cloud, AskLatest, ASK_TIMEOUT))).await;
         let now = shared.env.wall.now();
         let reports =

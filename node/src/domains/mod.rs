@@ -11,12 +11,13 @@ pub(crate) mod billing;
 pub(crate) mod erasure;
 pub mod queues;
 pub(crate) mod register_heights;
+pub(crate) mod root_updates;
 pub(crate) mod services;
 pub(crate) mod traffic;
 
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::{Topic, topic};
-use crate::federation::{Shared, restore};
+use crate::federation::{Shared, replacement, restore};
 use crate::peer::{Handler, Method};
 use crate::raft::leader;
 use alerts::notifications;
@@ -47,6 +48,7 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<restore::Continuations>(),
     topic::<restore::ClosedChunk>(),
     topic::<backups::AskLatest>(),
+    topic::<replacement::FetchRetired>(),
 ];
 
 /// The requests that this cloud's leader answers for its followers.

@@ -1,8 +1,8 @@
 //! The leader introduces epochs that the configuration or other clouds know and the state does not. It opens this cloud's own epoch
 //! only after the others have had a chance to show that they already hold leaves of it.
 
-use super::Shared;
 use super::peer_status::Rival;
+use super::{Shared, replacement};
 use crate::raft::ProposeError;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
@@ -17,6 +17,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// the epoch before it, and the configuration may name one that was never started. They are learned only from other
 /// clouds, and so ultimately from the renewed nodes themselves.
 pub(super) async fn introduce_configured(shared: &Shared) {
+    replacement::commit_updates(shared).await;
     let is_first = |opening: &&Opening| opening.cloud != shared.me && opening.number == 0;
     introduce(shared, shared.directory.openings.iter().filter(is_first).cloned().collect()).await;
 }
@@ -29,7 +30,7 @@ pub(super) async fn introduce(shared: &Shared, mut openings: Vec<Opening>) {
             continue;
         }
         // PROTOCOL.md, "Epoch certificates": without the root key's signature, a peer could invent keys for another cloud.
-        if let Err(error) = opening.check(&shared.directory.genesis) {
+        if let Err(error) = opening.check_under(&shared.members.roots()) {
             tracing::warn!(cloud = %opening.cloud, "an epoch was not introduced: {error}");
             continue;
         }
@@ -39,8 +40,12 @@ pub(super) async fn introduce(shared: &Shared, mut openings: Vec<Opening>) {
 }
 
 /// Whether an epoch of this cloud that a peer reported should be introduced. A recovering cloud accepts its past
-/// epochs. A cloud that has not opened an epoch yet accepts those that openings.json lacks.
+/// epochs. A cloud that has not opened an epoch yet accepts those that openings.json lacks. A successor always accepts its
+/// predecessor's.
 fn takes_own(shared: &Shared, opening: &Opening) -> bool {
+    if shared.members.roots().is_retired(opening) {
+        return true;
+    }
     let lacks = !shared.directory.openings.contains(opening);
     let takes = shared
         .replica
@@ -52,11 +57,12 @@ fn takes_own(shared: &Shared, opening: &Opening) -> bool {
 /// epoch or conflicts with it. The others keep the first epoch that they learn of, and accept nothing of a conflicting
 /// one.
 pub(super) fn rival(shared: &Shared, found: &[Opening]) -> Option<Rival> {
-    let configured = shared.configured_epoch()?;
+    let (configured, roots) = (shared.configured_epoch()?, shared.members.roots());
     let lacks = |opening: &&Opening| {
         opening.cloud == shared.me
             && !shared.directory.openings.contains(opening)
-            && opening.check(&shared.directory.genesis).is_ok()
+            && !roots.is_retired(opening)
+            && opening.check_under(&roots).is_ok()
     };
     let number = found.iter().filter(lacks).map(|opening| opening.number).max()?;
     let replaced = found.contains(configured) && number > configured.number;
@@ -93,7 +99,7 @@ pub(super) async fn open_own(shared: &Shared) {
     introduce(shared, shared.directory.openings.iter().filter(|it| it.cloud == shared.me).cloned().collect()).await;
 }
 
-/// The ids of the epochs and signer sets that this cloud knows.
+/// The ids of the epochs, signer sets and root updates that this cloud knows.
 pub(super) fn known(shared: &Shared) -> Vec<EpochId> {
     let openings = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
     openings.iter().map(|opening| opening.id(&shared.fed)).collect()

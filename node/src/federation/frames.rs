@@ -18,6 +18,7 @@ use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, EpochId, FedId, Hash, NodeId, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_BODIES};
 use tercet_core::queues::copies::{Has, Parcel};
+use tercet_core::roots::MAX_ROOT_UPDATES;
 use tercet_core::transparency::{Leaf, SignedNote};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -39,9 +40,9 @@ pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// Maximum pieces of evidence, and maximum openings, in one answer.
 pub(super) const MAX_ASKED_EVIDENCE: usize = 16;
 pub(super) const MAX_OPENINGS: usize = 256;
-/// Maximum openings and signer sets in one answer. Signer sets are sent in the form of openings, and nodes before 0.2.3
+/// Maximum openings, signer sets and root updates in one answer. The latter two are sent in the form of openings, and nodes before 0.2.3
 /// ignore them as invalid.
-pub(super) const MAX_TRUSTED_KEYS: usize = MAX_OPENINGS + CLOUDS * MAX_SIGNER_SETS as usize;
+pub(super) const MAX_TRUSTED_KEYS: usize = MAX_OPENINGS + CLOUDS * MAX_SIGNER_SETS as usize + MAX_ROOT_UPDATES as usize;
 /// Maximum evidence ids in an announcement. The latest ones are sent.
 pub(super) const MAX_ANNOUNCED: usize = 1024;
 

@@ -147,16 +147,18 @@ pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
     }
     // PROTOCOL.md, "Evidence": only a cloud's own signatures prove a fault. Without this check, a peer could get an
     // honest cloud convicted.
-    if let Err(error) = evidence.verify(&shared.directory.genesis, &openings) {
+    if let Err(error) = evidence.verify_parts(&shared.directory.genesis, &openings) {
         tracing::warn!(evidence = %id, cloud = %evidence.cloud, "{error}");
         return;
     }
-    let cloud = evidence.cloud.clone();
+    let (cloud, is_replaced) =
+        (evidence.cloud.clone(), evidence.is_against_predecessor(&shared.directory.genesis, &openings));
     let command = Command::Evidence(evidence::Command::Accuse(Box::new(evidence)));
     loop {
         match shared.replica.propose(None, command.clone()).await {
             Ok(committed) => {
                 match committed.reply {
+                    Ok(_) if is_replaced => {}
                     Ok(_) => {
                         Stats::add(&shared.peer_status.stats.convictions);
                         tracing::error!(%cloud, evidence = %id, "cloud {cloud} is convicted");

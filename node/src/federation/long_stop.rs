@@ -68,10 +68,11 @@ fn end_doubt(shared: &Shared) {
     }
 }
 
-/// Whether this node still needs an answer from `cloud`. A convicted cloud's answer would prove nothing.
+/// Whether this node still needs an answer from `cloud`. The answer of a convicted or replaced cloud would prove
+/// nothing.
 fn is_awaited(shared: &Shared, cloud: &CloudId) -> bool {
-    let is_flagged = shared.replica.read(|view| Ok(view.state.is_flagged(cloud))).unwrap_or(false);
-    !is_flagged && shared.peer_status.with(cloud, |peer| peer.answered) != Some(true)
+    let is_out = shared.replica.read(|view| Ok(view.state.is_flagged(cloud) || view.state.awaits_successor(cloud)));
+    is_out != Ok(true) && shared.peer_status.with(cloud, |peer| peer.answered) != Some(true)
 }
 
 fn advice(shared: &Shared, silent: &CloudId) -> String {

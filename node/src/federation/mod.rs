@@ -21,6 +21,7 @@ mod peer_status;
 mod pull;
 mod register;
 mod relay;
+pub(crate) mod replacement;
 pub(crate) mod requests;
 pub(crate) mod restore;
 pub(crate) mod rotation;
@@ -302,6 +303,11 @@ impl Federation {
         all_know(&self.shared, rules).await
     }
 
+    /// Whether all nodes of this cloud, and the connected clouds, know these register rules.
+    pub(crate) async fn all_clouds_know(&self, rules: u32) -> Result<bool, ProposeError> {
+        Ok(all_know(&self.shared, rules).await && versions::other_clouds_know(&self.shared, rules).await?)
+    }
+
     /// Whether this cloud can take a change now: one of a new kind waits until all its nodes are upgraded.
     pub async fn knows_rules_of(&self, change: &Content) -> Result<bool, Broken> {
         register::knows_rules_of(&self.shared, change).await
@@ -383,6 +389,7 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     }
     work.spawn(guard::lead(shared.clone()));
     work.spawn(restore::lead(shared.clone()));
+    work.spawn(replacement::lead(shared.clone()));
     work.spawn(sign::lead(shared.clone()));
     work.spawn(leases::lead(shared.clone()));
     work.spawn(register::lead(shared.clone()));

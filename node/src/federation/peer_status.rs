@@ -40,6 +40,8 @@ pub(super) enum Wish {
     StopRelay(CloudId),
     /// An epoch has begun: resubscribe to each log in its current epoch.
     FollowEpochs,
+    /// The reason why a chunk was refused may be gone: resume paused subscriptions.
+    Resume,
     /// The connection delivers nothing although there is new data: dial again.
     Restart,
 }
@@ -379,7 +381,9 @@ impl PeerStatus {
 }
 
 /// Advice to the operator of a cloud whose state is older than its signed notes.
-const RENEW: &str = "stop its nodes and run `tercetd renew` to open a new epoch with new keys";
+/// The cloud may not know that the others have convicted it.
+const RENEW: &str = "stop its nodes and run `tercetd renew` to open a new epoch with new keys. If `tercet status` shows it as \
+                     convicted, run `tercetd renew --replace` instead; see docs/replacing.md";
 
 /// Compares a valid note of this cloud's log with the local log. Returns the reason to refuse signing, if there is one.
 fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<String>, Broken> {
@@ -390,9 +394,11 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         if configured.is_some_and(|configured| configured != epoch) {
             return Ok(None);
         }
+        let is_convicted = view.state.is_flagged(&shared.me) && !view.state.awaits_successor(&shared.me);
+        let advice = if is_convicted { tercet_api::health::replace_advice(&shared.me) } else { RENEW.into() };
         let Some(head) = view.state.head(&shared.me) else {
             return Ok((size > 0).then(|| {
-                format!("cloud {by} holds {size} leaves that this cloud signed in epoch {epoch}, and none are here: this cloud lost its state; {RENEW}")
+                format!("cloud {by} holds {size} leaves that this cloud signed in epoch {epoch}, and none are here: this cloud lost its state; {advice}")
             }));
         };
         if head.epoch != epoch {
@@ -400,12 +406,12 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         }
         if view.state.signers_of(note).is_none() {
             return Ok(Some(format!(
-                "cloud {by} holds a checkpoint of ours under newer node keys than we know: this cloud restored old state; {RENEW}"
+                "cloud {by} holds a checkpoint of ours under newer node keys than we know: this cloud restored old state; {advice}"
             )));
         }
         if size > head.size {
             return Ok(Some(format!(
-                "cloud {by} holds our log at size {size}, but the local copy has size {}: this cloud lost or restored old state; {RENEW}",
+                "cloud {by} holds our log at size {size}, but the local copy has size {}: this cloud lost or restored old state; {advice}",
                 head.size
             )));
         }
@@ -415,9 +421,9 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         // audits, its next note with a new leaf would diverge from the shown one and convict it.
         if fits && !view.state.note_body().is_some_and(|body| body.grew_from(&note.body)) {
             return Ok(Some(format!(
-                "cloud {by} holds a checkpoint of ours that audits more of the other logs than we hold: this cloud lost or restored old state; {RENEW}"
+                "cloud {by} holds a checkpoint of ours that audits more of the other logs than we hold: this cloud lost or restored old state; {advice}"
             )));
         }
-        Ok((!fits).then(|| format!("cloud {by} holds our log at size {size} with another root: this cloud's log was forked; {RENEW}")))
+        Ok((!fits).then(|| format!("cloud {by} holds our log at size {size} with another root: this cloud's log was forked; {advice}")))
     })
 }

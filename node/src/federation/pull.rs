@@ -38,6 +38,8 @@ enum Greeted {
 
 /// Keeps a connection to another cloud's leader for as long as this node leads.
 pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
+    // Otherwise a renewed cloud could audit a replaced one before it has committed the replacement.
+    super::replacement::commit_updates(&shared).await;
     let alerts = shared.replica.local_alerts().while_leading().after(UNREACHABLE_AFTER);
     let (mut at, mut backoff, mut failures) = (0, BACKOFF, 0);
     // A replaced node stops dialling. It has the same name as a node of the renewed cloud, and would displace that
@@ -61,7 +63,11 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
                 failures = 0;
                 alerts.clear(cloud.as_str(), UNREACHABLE);
                 let begun = Instant::now();
-                let ended = session::run(&shared, &cloud, &node, welcome, sender, receiver).await;
+                let ended = tokio::select! {
+                    biased;
+                    () = shared.members.removal_of(&node) => Ok(()),
+                    ended = session::run(&shared, &cloud, &node, welcome, sender, receiver) => ended,
+                };
                 shared.peer_status.update(&cloud, |peer| (peer.link, peer.via) = (None, None));
                 match ended {
                     Ok(()) => tracing::info!(%cloud, via = %node, "the stream ended"),

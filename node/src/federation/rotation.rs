@@ -97,7 +97,7 @@ pub(crate) async fn commit(shared: &Shared, set: SignerSet) -> Result<(), Signer
     let refuse = |why: String| Err(Rejection::BadEpoch(why).into());
     // PROTOCOL.md, "Epoch certificates": a signer set needs its cloud's root signature, or no verifier would accept its
     // notes.
-    if let Err(error) = set.check(&shared.directory.genesis) {
+    if let Err(error) = set.check_under(&shared.members.roots()) {
         return refuse(error.to_string());
     }
     if set.cloud != shared.me {
@@ -169,6 +169,7 @@ pub(super) async fn follow(shared: &Shared) {
     let (mut applied, alerts) = (shared.replica.applied(), shared.replica.local_alerts());
     loop {
         applied.mark_unchanged();
+        adopt_committed_updates(shared);
         let failure = switch(shared).err().map(|error| {
             format!("this node cannot replace its signing key, so the old one is still on its disk: {error}")
         });
@@ -180,6 +181,15 @@ pub(super) async fn follow(shared: &Shared) {
             return;
         }
         sleep(if has_failed { RETRY } else { FOLLOW_PAUSE }).await;
+    }
+}
+
+/// Gives this node the root updates in its state, in case it missed their exchange or has lost its member lists.
+fn adopt_committed_updates(shared: &Shared) {
+    let known = shared.members.roots().updates().len();
+    let newer = shared.replica.read(|view| Ok(view.state.roots().updates().get(known..).unwrap_or_default().to_vec()));
+    if let Some(Err(error)) = newer.ok().filter(|it| !it.is_empty()).map(|it| shared.members.adopt(it, Vec::new())) {
+        tracing::error!("cannot store the root updates: {error}");
     }
 }
 
@@ -218,8 +228,9 @@ pub(super) async fn learn(shared: &Shared, sets: Vec<Opening>) {
     let known = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
     for keys in sets.into_iter().filter(|keys| !known.contains(keys)) {
         let set = SignerSet::from(&keys);
-        if let Err(error) = keys.check(&shared.directory.genesis) {
-            // An honest cloud sends no invalid set, so the rest of the answer is not worth checking.
+        if let Err(error) = keys.check_under(&shared.members.roots()) {
+            // An honest cloud sends no invalid set once it has the latest root update, so the rest of the answer is not
+            // worth checking.
             return tracing::warn!(cloud = %set.cloud, "a signer set was not learned: {error}");
         }
         if !shared.replica.read(|view| Ok(view.state.may_learn(&set))).unwrap_or(false) {

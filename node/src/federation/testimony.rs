@@ -32,7 +32,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         applied.mark_unchanged();
         let read = shared.replica.read(|view| {
-            let convictions = view.state.evidence_ids().len();
+            // The checkpoints of a replaced cloud are exchanged like those of a convicted one.
+            let convictions = view.state.evidence_ids().len() + usize::from(view.state.has_retired());
             Ok((convictions, view.state.wanted_testimony(MAX_TESTIMONY)))
         });
         let (convictions, wanted) = match read {

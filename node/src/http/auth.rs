@@ -25,12 +25,16 @@ use tokio::time::timeout;
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long a request for the outcome of a change outlives its token: that change may be what revoked it.
 const OUTCOME_GRACE: Duration = Duration::from_secs(2);
+/// The routes that also accept a value for a predecessor of this cloud, so that a client can learn of the replacement.
+/// They return only public keys and addresses that root keys have signed.
+const OPEN_TO_EARLIER_VALUES: [&str; 2] = ["/v1/members/lists", "/v1/trust"];
 
 /// The token and the required rights of an open request, kept in order to check them again.
 struct Admission {
     context: Arc<Context>,
     token: String,
     demand: Demand,
+    accepts_earlier_value: bool,
 }
 
 pub async fn require_token(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
@@ -42,7 +46,8 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
         let detail = "this route needs a token; send \"Authorization: Bearer <value>\" with the value that `tercet token show --cloud CLOUD` prints";
         return Problem::new(Code::Unauthenticated, detail).into_response();
     };
-    let admission = Admission { context, token, demand };
+    let accepts_earlier_value = parts.method == Method::GET && OPEN_TO_EARLIER_VALUES.contains(&parts.uri.path());
+    let admission = Admission { context, token, demand, accepts_earlier_value };
     let caller = match admission.check() {
         Ok(caller) => caller,
         Err(problem) => {
@@ -81,13 +86,25 @@ fn knows_objects(context: &Context) -> Result<(), Problem> {
 
 impl Admission {
     fn check(&self) -> Result<Caller, Problem> {
-        let caller = tokens::authenticate(&self.context, &self.token)?;
-        if caller.is_err() {
-            knows_objects(&self.context)?;
-        }
-        let caller = caller.map_err(|detail| Problem::new(Code::Unauthenticated, detail))?;
+        let caller = tokens::authenticate(&self.context, &self.token)?.or_else(|why| self.check_earlier_value(why))?;
         caller.check(&self.demand)?;
         Ok(caller)
+    }
+
+    /// Decides on a bearer value that was refused because of `why`, and may have been made for a predecessor.
+    fn check_earlier_value(&self, why: String) -> Result<Caller, Problem> {
+        match tokens::authenticate_for_predecessor(&self.context, &self.token)? {
+            Some(caller) if self.accepts_earlier_value => Ok(caller),
+            Some(_) => {
+                let cloud = &self.context.cloud;
+                let detail = format!(
+                    "cloud {cloud} was replaced, and this value is its predecessor's; use a current client with the token \
+                     itself, or the value that `tercet token show --cloud {cloud}` prints now"
+                );
+                Err(Problem::new(Code::Unauthenticated, detail).with("replaced", cloud.as_str()))
+            }
+            None => knows_objects(&self.context).and(Err(Problem::new(Code::Unauthenticated, why))),
+        }
     }
 
     /// Resolves with the refusal once the request is no longer authorized.

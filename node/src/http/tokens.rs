@@ -2,6 +2,8 @@
 //!
 //! A cloud that receives a token itself can use it at the other clouds. So this node raises an alert when it receives one that could have
 //! been bound, and refuses all of them if the `authentication` object says so.
+//!
+//! Bound values and passes also name how often the cloud has been replaced, so a successor refuses those that its predecessor received.
 
 use super::Context;
 use super::error::Problem;
@@ -42,8 +44,9 @@ const UNBOUND: &str = "this cluster refuses unbound tokens; send the value that 
 pub type Authenticated = Result<Caller, String>;
 
 pub struct Tokens {
-    /// The hashes of bound values with a valid signature. Whether their tokens are still valid is checked for each request.
-    verified: Mutex<BTreeSet<Hash>>,
+    /// The hashes of bound values with a valid signature, each with its number of replacements. Whether their tokens are
+    /// still valid is checked for each request.
+    verified: Mutex<BTreeSet<(Hash, u32)>>,
     /// `refuse_unbound_tokens`, which is read again when the register has changed.
     refuses_unbound: Mutex<(watch::Receiver<Agreed>, bool)>,
     exposed: Mutex<BTreeMap<Hash, Exposed>>,
@@ -67,19 +70,33 @@ struct Held {
 }
 
 pub fn authenticate(context: &Context, bearer: &str) -> Result<Authenticated, Problem> {
+    authenticate_for(context, bearer, context.api.federation.members().replacements())
+}
+
+/// The caller, if the bearer value was made for a predecessor of this cloud. That predecessor may be the sender.
+pub fn authenticate_for_predecessor(context: &Context, bearer: &str) -> Result<Option<Caller>, Problem> {
+    for replacements in 0..context.api.federation.members().replacements() {
+        if let Ok(caller) = authenticate_for(context, bearer, replacements)? {
+            return Ok(Some(caller));
+        }
+    }
+    Ok(None)
+}
+
+fn authenticate_for(context: &Context, bearer: &str, replacements: u32) -> Result<Authenticated, Problem> {
     if let Some(value) = BoundValue::read(bearer) {
-        return of_bound(context, &value, bearer);
+        return of_bound(context, &value, bearer, replacements);
     }
     let (hash, now) = (sha256(bearer.as_bytes()), context.api.env.wall.now());
-    let genesis = &context.api.directory.genesis;
     let caller = if context.admin_tokens.accepts(&hash) {
         raise_alert(context, bearer, hash, None);
         Caller::Administrator(hash)
     } else if let Some(pass) = Pass::read(bearer) {
-        if pass.opens_at(&context.cloud, genesis, now) {
+        let roots = context.api.federation.members().roots();
+        if pass.opens_at(&context.cloud, replacements, &roots, now) {
             return Ok(Ok(Caller::Administrator(hash)));
         }
-        if !pass.opens(genesis, now) {
+        if !pass.opens_under(&roots, now) {
             return Ok(Err(UNKNOWN.into()));
         }
         Caller::Administrator(hash)
@@ -101,7 +118,7 @@ pub fn cluster_token(context: &Context, bearer: &str) -> Option<Hash> {
     }
 }
 
-fn of_bound(context: &Context, value: &BoundValue, bearer: &str) -> Result<Authenticated, Problem> {
+fn of_bound(context: &Context, value: &BoundValue, bearer: &str, replacements: u32) -> Result<Authenticated, Problem> {
     let own = &context.cloud;
     if value.cloud() != own {
         return Ok(Err(format!(
@@ -113,22 +130,22 @@ fn of_bound(context: &Context, value: &BoundValue, bearer: &str) -> Result<Authe
         Some(hash) => Some(Caller::Administrator(hash)),
         None => Held::by_key(&context.api.replica, value.key(), context.api.env.wall.now())?.map(Held::caller),
     };
-    Ok(caller.filter(|_| is_signed(context, value, bearer)).ok_or_else(|| UNKNOWN.into()))
+    Ok(caller.filter(|_| is_signed(context, value, bearer, replacements)).ok_or_else(|| UNKNOWN.into()))
 }
 
-fn is_signed(context: &Context, value: &BoundValue, bearer: &str) -> bool {
-    let hash = sha256(bearer.as_bytes());
-    if lock(&context.tokens.verified).contains(&hash) {
+fn is_signed(context: &Context, value: &BoundValue, bearer: &str, replacements: u32) -> bool {
+    let entry = (sha256(bearer.as_bytes()), replacements);
+    if lock(&context.tokens.verified).contains(&entry) {
         return true;
     }
-    if !value.is_valid_at(&context.fed, &context.cloud) && !mutant!(BoundValueNotVerified) {
+    if !value.is_valid_at(&context.fed, &context.cloud, replacements) && !mutant!(BoundValueNotVerified) {
         return false;
     }
     let mut verified = lock(&context.tokens.verified);
     if verified.len() >= MAX_VERIFIED {
         verified.clear();
     }
-    verified.insert(hash);
+    verified.insert(entry);
     true
 }
 

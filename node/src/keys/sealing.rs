@@ -64,15 +64,39 @@ impl SealingKeys {
     }
 
     /// Stores keys durably, and destroys those before `first`. Later ones stay, so a repeated old request removes no current key.
+    ///
+    /// Only the last of `keys` replaces a key that is held. After a root update the others derive from the new root key, while
+    /// the existing shares need the keys from the old one.
     pub fn install(&self, first: u32, keys: Vec<PrivateKey>) -> Result<(), KeyError> {
         let mut held = lock(&self.held);
         let mut next = held.clone();
         next.private_keys.retain(|serial, _| *serial >= first);
-        next.private_keys.extend((first..).zip(keys));
+        let end = first + keys.len() as u32;
+        for (serial, key) in (first..).zip(keys) {
+            if serial + 1 == end || !next.private_keys.contains_key(&serial) {
+                next.private_keys.insert(serial, key);
+            }
+        }
         if let Some(dir) = &self.dir {
             next.write(dir)?;
         }
         *held = next;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_of_the_old_root_key_stays_until_the_secrets_are_reshared() {
+        let (keys, key) = (SealingKeys::default(), |byte| PrivateKey([byte; 32]));
+        let held = || [0, 1].map(|serial| keys.private_key(serial).map(|key| key.0[0]));
+        keys.install(0, vec![key(1), key(2)]).unwrap();
+        keys.install(0, vec![key(3), key(4)]).unwrap();
+        assert_eq!(held(), [Some(1), Some(4)]);
+        keys.install(1, vec![key(4)]).unwrap();
+        assert_eq!(held(), [None, Some(4)]);
     }
 }

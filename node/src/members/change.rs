@@ -183,10 +183,10 @@ impl Federation {
     /// Stores a step if it is the one that the plan has now. The leader then completes it without the caller.
     pub(crate) async fn request_members(&self, step: SignedMemberStep) -> Result<(), ChangeError> {
         let (shared, SignedMemberStep { change, list, signers, .. }) = (&self.shared, step);
-        let genesis = &shared.directory.genesis;
-        list.check(genesis).map_err(ChangeError::Refused)?;
+        let roots = &self.members().roots();
+        list.check_under(roots).map_err(ChangeError::Refused)?;
         if let Some(set) = &signers {
-            set.check(genesis).map_err(|error| ChangeError::Refused(error.to_string()))?;
+            set.check_under(roots).map_err(|error| ChangeError::Refused(error.to_string()))?;
         }
         let _changing = self.members().0.changing.lock().await;
         let plan = self.plan_members(&change).await?;

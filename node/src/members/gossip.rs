@@ -1,4 +1,4 @@
-//! Spreads member lists. An exchange is one frame in each direction, with all lists of its sender. Lists are signed, so any node with a
+//! Spreads member lists. An exchange is one frame in each direction, with all lists and root updates of its sender. Lists are signed, so any node with a
 //! certificate of this cluster may take part: a new node that the receiver has never heard of, and a removed one that does not know it yet.
 //!
 //! A node sends each new list to every member until that member has stored it. It also asks for lists when it may have missed one. A cluster
@@ -13,6 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tercet_api::members::MemberLists;
 use tercet_core::codec;
 use tercet_core::ids::NodeId;
 use tercet_core::mutant;
@@ -25,8 +26,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// How often a node checks whether it may have missed a list.
 const CHECK: Duration = Duration::from_secs(5);
-/// The largest frame that is decoded: three full lists with the longest names and addresses.
-const MAX_LISTS_BYTES: usize = 1 << 20;
+/// The largest frame that is decoded: three full lists with the longest names and addresses, and root updates that
+/// keep all signer sets.
+const MAX_LISTS_BYTES: usize = 2 << 20;
 
 pub(crate) async fn run(members: Members, peers: PeerClient, replica: Replica) {
     tokio::join!(spread(&members, &peers), ask_when_isolated(&members, &peers, &replica));
@@ -109,7 +111,10 @@ pub(crate) fn handler(members: Members) -> StreamHandler {
 }
 
 async fn send(members: &Members, connection: &mut Connection) -> io::Result<()> {
-    connection.sink.send(codec::encode(&members.lists().lists).into()).await
+    let MemberLists { lists, root_updates, .. } = members.lists();
+    // Older nodes read only lists. A root update is made once all nodes are upgraded.
+    let frame = if root_updates.is_empty() { codec::encode(&lists) } else { codec::encode(&(lists, root_updates)) };
+    connection.sink.send(frame.into()).await
 }
 
 async fn receive(members: &Members, connection: &mut Connection) -> io::Result<()> {
@@ -117,6 +122,7 @@ async fn receive(members: &Members, connection: &mut Connection) -> io::Result<(
     if frame.len() > MAX_LISTS_BYTES {
         return Err(io::Error::other(format!("the member lists exceed {MAX_LISTS_BYTES} bytes")));
     }
-    let merged = members.merge(codec::decode(&frame).map_err(io::Error::other)?);
-    merged.inspect_err(|error| tracing::error!("cannot store the member lists: {error}"))
+    let offered = codec::decode(&frame).or_else(|_| codec::decode(&frame).map(|lists| (lists, Vec::new())));
+    let (lists, updates) = offered.map_err(io::Error::other)?;
+    members.adopt(updates, lists).inspect_err(|error| tracing::error!("cannot store the member lists: {error}"))
 }

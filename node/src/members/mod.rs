@@ -3,6 +3,8 @@
 //! cluster.toml names the nodes that a cluster began with. From a cloud's first membership change on, its signed member list decides who
 //! belongs to it. [`Members`] holds the latest lists and stores them on disk, `gossip.rs` spreads them, `plan.rs` checks a requested change,
 //! and `change.rs` carries it out. An address in cluster.toml overrides a list's, so a machine can reach a node by another route.
+//!
+//! Root updates are stored and spread with the lists, which they verify. A successor's list removes its predecessor's nodes.
 
 pub(crate) mod change;
 pub(crate) mod gossip;
@@ -20,6 +22,7 @@ use tercet_api::members::{MISSED_RENEWAL, MemberLists};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList, owner_of_name};
+use tercet_core::roots::{RootUpdate, Roots};
 use tokio::sync::watch;
 
 /// Writes the lists durably.
@@ -45,6 +48,7 @@ struct Inner {
 }
 
 struct Current {
+    roots: Arc<Roots>,
     lists: MemberLists,
     clouds: Vec<CloudEntry>,
     removed: Vec<NodeEntry>,
@@ -54,11 +58,10 @@ impl Members {
     /// The members that a node knows at its start. `configured` names the node, and `saved` is what `save` last wrote.
     pub fn new(configured: Arc<Directory>, node: NodeId, saved: MemberLists, save: Save) -> Self {
         let cloud = configured.cloud_of(&node).expect("the configuration names this node").cloud.clone();
-        let mut lists = MemberLists::default();
-        for list in saved.lists.into_iter().filter(|list| is_acceptable(&configured, &cloud, list)) {
-            lists.insert(list);
-        }
-        let current = watch::Sender::new(Arc::new(Current::new(&configured, lists)));
+        let (mut lists, mut roots) = (MemberLists::default(), Roots::new(&configured.genesis));
+        let usable = saved.lists.into_iter().filter(|list| is_usable(&configured, &cloud, list));
+        lists.adopt(&mut roots, saved.root_updates, usable);
+        let current = watch::Sender::new(Arc::new(Current::new(&configured, roots, lists)));
         let (save, met_stranger, changing) = (Mutex::new(save), AtomicBool::new(false), Default::default());
         Self(Arc::new(Inner {
             configured,
@@ -102,8 +105,17 @@ impl Members {
 
     /// The value of the header that tells clients which lists this node holds.
     pub(crate) fn versions(&self) -> Option<String> {
-        let lists = &self.0.current.borrow().lists.lists;
-        (!lists.is_empty()).then(|| tercet_api::members::versions(lists))
+        self.0.current.borrow().lists.header()
+    }
+
+    /// The root keys in force, as far as this node has heard. Its cloud's state may not have committed them yet.
+    pub fn roots(&self) -> Arc<Roots> {
+        self.0.current.borrow().roots.clone()
+    }
+
+    /// How often this node's cloud had been replaced when the node's epoch began.
+    pub(crate) fn replacements(&self) -> u32 {
+        self.0.current.borrow().roots.replacements(&self.0.cloud, self.epoch())
     }
 
     /// The list of this node's cloud, if its membership has changed in this epoch or an earlier one.
@@ -175,7 +187,7 @@ impl Members {
         let _ = self.0.current.subscribe().wait_for(|current| current.has_removed(node)).await;
     }
 
-    /// Resolves when a newer list arrives after this call.
+    /// Resolves when a newer list or root update arrives after this call.
     pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
         let (mut current, alive) = (self.0.current.subscribe(), self.clone());
         async move {
@@ -186,19 +198,19 @@ impl Members {
 
     /// Verifies lists from any source, and uses the newer ones once they are on disk. Invalid ones are ignored.
     pub(crate) fn merge(&self, offered: Vec<MemberList>) -> io::Result<()> {
+        self.adopt(Vec::new(), offered)
+    }
+
+    /// Like `merge`, after the root updates that extend this node's chain.
+    pub fn adopt(&self, updates: Vec<RootUpdate>, offered: Vec<MemberList>) -> io::Result<()> {
         let Inner { configured, cloud, current, save, .. } = &*self.0;
         let save = lock(save);
-        let (mut lists, mut is_changed) = (self.lists(), false);
-        for list in offered.into_iter().take(CLOUDS) {
-            if lists.lacks(&list) && is_acceptable(configured, cloud, &list) {
-                let nodes = joined(list.members().map(|it| &it.node));
-                tracing::info!(cloud = %list.cloud, serial = list.serial, %nodes, "new member list");
-                is_changed = lists.insert(list);
-            }
-        }
-        if is_changed {
+        let (mut lists, mut roots) = (self.lists(), Roots::clone(&self.roots()));
+        let usable = offered.into_iter().take(CLOUDS).filter(|list| is_usable(configured, cloud, list));
+        if lists.adopt(&mut roots, updates, usable) {
             save(&lists)?;
-            current.send_replace(Arc::new(Current::new(configured, lists)));
+            tracing::info!(versions = lists.header(), "new member list or root update");
+            current.send_replace(Arc::new(Current::new(configured, roots, lists)));
         }
         Ok(())
     }
@@ -210,8 +222,8 @@ impl Members {
 }
 
 /// A list of this node's own cloud must be of its epoch, because each epoch has its own Raft group and ids.
-fn is_acceptable(configured: &Directory, own: &CloudId, list: &MemberList) -> bool {
-    (list.cloud != *own || list.epoch == latest_epoch(configured, own)) && list.check(&configured.genesis).is_ok()
+fn is_usable(configured: &Directory, own: &CloudId, list: &MemberList) -> bool {
+    list.cloud != *own || list.epoch == latest_epoch(configured, own)
 }
 
 fn latest_epoch(configured: &Directory, cloud: &CloudId) -> u32 {
@@ -219,7 +231,7 @@ fn latest_epoch(configured: &Directory, cloud: &CloudId) -> u32 {
 }
 
 impl Current {
-    fn new(configured: &Directory, lists: MemberLists) -> Self {
+    fn new(configured: &Directory, roots: Roots, lists: MemberLists) -> Self {
         let (mut clouds, mut removed) = (configured.clouds.clone(), Vec::new());
         for cloud in &mut clouds {
             let Some(list) = lists.of(&cloud.cloud) else { continue };
@@ -229,7 +241,7 @@ impl Current {
                 if listed.removed { removed.extend(entry) } else { cloud.nodes.extend(entry) }
             }
         }
-        Self { lists, clouds, removed }
+        Self { roots: Arc::new(roots), lists, clouds, removed }
     }
 
     fn entries(&self) -> impl Iterator<Item = &NodeEntry> {

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use tercet_backup::Reader;
 use tercet_core::epochs::Opening;
 use tercet_core::records::Broken;
+use tercet_core::roots::RootUpdate;
 use tercet_core::state::State;
 
 /// The Raft log position that a state restored from a backup has in its new Raft group.
@@ -65,7 +66,18 @@ impl Drop for StateReader {
 /// Restores a backup into the empty storage engine and Raft log of one node. `opening` is the epoch certificate for the
 /// new epoch of the backup's cloud. After an error, both the engine and the log must be discarded.
 pub async fn restore(
+    backup: Reader<impl Read>,
+    opening: &Opening,
+    engine: Arc<dyn Engine>,
+    log: &dyn Log,
+) -> anyhow::Result<()> {
+    restore_under(backup, &[], opening, engine, log).await
+}
+
+/// Like [`restore`], after these root updates of the cluster. The backup may be older than any of them.
+pub async fn restore_under(
     mut backup: Reader<impl Read>,
+    updates: &[RootUpdate],
     opening: &Opening,
     engine: Arc<dyn Engine>,
     log: &dyn Log,
@@ -82,7 +94,7 @@ pub async fn restore(
     let summary = backup.finish()?;
     let mut overlay = Overlay::new(engine.clone());
     let mut state = State::load(summary.trailer.trust.genesis, summary.header.cloud, String::new(), &overlay)?;
-    state.restore(&mut overlay, &summary.note, opening)?.map_err(|refusal| anyhow!("{refusal}"))?;
+    state.restore_under(&mut overlay, &summary.note, updates, opening)?.map_err(|refusal| anyhow!("{refusal}"))?;
 
     let members: BTreeMap<u64, String> = (1..).zip(opening.keys.iter().map(|(node, _)| node.to_string())).collect();
     let is_alone = members.len() == 1;

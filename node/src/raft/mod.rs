@@ -43,7 +43,7 @@ use crate::storage::{Disk, Engine};
 use anyhow::{Context, anyhow};
 use apply::Store;
 pub(crate) use backup::StateReader;
-pub use backup::restore;
+pub use backup::{restore, restore_under};
 pub(crate) use group::Group;
 use openraft::ReadPolicy;
 use openraft::ServerState;

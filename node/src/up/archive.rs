@@ -8,7 +8,10 @@ use super::join::CLUSTER_FILE;
 use super::machines::is_running;
 use super::reports::{OUTDATED, Report, Reports};
 use super::{pending, program};
-use crate::config::{ClusterFile, Config, IDENTITY_FILE, RAFT_DIR, STATE_DIR, latest_opening, node_dir, read_json};
+use crate::config::{
+    CloudSection, ClusterFile, Config, IDENTITY_FILE, RAFT_DIR, STATE_DIR, latest_opening, node_dir, read_json,
+    read_lists,
+};
 use crate::keys::admin_tokens::{self, PUBLIC_FILES};
 use crate::keys::{self, files, make_private_dir, write_private};
 use anyhow::{Context, Result, bail, ensure};
@@ -35,6 +38,7 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
     );
     let reports = Reports::refresh(config).await?;
     ensure!(!reports.is_folder_outdated(), OUTDATED);
+    super::check_not_removed(config, node)?;
     let file = ClusterFile::read_current(config)?;
     let ((cloud, entry), root) = (file.find(node)?, file.root());
     let (cloud, dir) = (&cloud.name, file.data_dir(entry));
@@ -59,7 +63,11 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
     let has_run = |(_, it): (_, &Report)| matches!(it, Report::Running { status, .. } if status.counts.sealed > 0);
     let is_running_here = reports.of(cloud).any(|(_, it)| !matches!(it, Report::Silent));
     let ran_before = file.clouds.iter().any(|other| reports.of(&other.name).any(has_run));
-    if ran_before && !is_running_here && pending::epochs(root, cloud)?.is_empty() {
+    let (mut roots, latest) = (file.roots()?, file.member_lists()?);
+    let first = roots.first_epoch(cloud);
+    let is_known = |other: &CloudSection| reports.knows_epoch(&other.name, cloud, first);
+    let is_new_successor = first > 0 && !file.clouds.iter().any(is_known);
+    if ran_before && !is_running_here && !is_new_successor && pending::epochs(root, cloud)?.is_empty() {
         eprintln!(
             "warning: {cloud} has run before, and none of its nodes answers; if it has lost its state, run `tercetd renew --cloud {cloud}` first"
         );
@@ -83,8 +91,10 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
         archive.append_data(&mut header, within.join(name), bytes)
     };
     append(pending::OPENINGS_FILE, &serde_json::to_vec_pretty(&pending::openings_for(root, cloud, &openings)?)?)?;
-    if !dir.join(LISTS_FILE).exists() && !file.member_lists()?.lists.is_empty() {
-        append(LISTS_FILE, &file.member_lists()?.to_file())?;
+    // The node keeps the list of its own cloud that it was prepared with, and needs all root updates to verify the epochs.
+    let (mut lists, has_lists) = (read_lists(&dir)?, dir.join(LISTS_FILE).exists());
+    if lists.adopt(&mut roots, Vec::new(), latest.lists.into_iter().filter(|it| !has_lists || it.cloud != *cloud)) {
+        append(LISTS_FILE, &lists.to_file())?;
     }
     Ok(archive.into_inner()?.flush()?)
 }

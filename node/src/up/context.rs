@@ -1,13 +1,13 @@
 //! Writes `context.toml` and `trust.json`, which tell `tercet` how to reach and verify a cluster. Both are derived from
 //! other files in the data directory, so they can be regenerated if lost.
 
-use super::create::write_json;
+use super::renew::write_trust;
 use crate::config::{Address, ClusterFile, read_json};
 use crate::keys::write_private;
 use anyhow::{Context, Result};
 use std::fmt::Write;
 use std::path::Path;
-use tercet_core::certificate::{TRUST_VERSION, TrustBundle};
+use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::word;
 
@@ -62,9 +62,8 @@ pub fn write_again(file: &ClusterFile) -> Result<()> {
     if trust.exists() {
         return Ok(());
     }
-    let genesis = read_json(&file.root().join(&file.federation.genesis), "the genesis")?;
-    let openings = read_json(&file.root().join(&file.federation.openings), "the epochs")?;
-    write_json(&trust, &TrustBundle { version: TRUST_VERSION, genesis, openings })
+    let openings: Vec<Opening> = read_json(&file.root().join(&file.federation.openings), "the epochs")?;
+    write_trust(file, &file.roots()?, &openings, Vec::new())
 }
 
 fn text<'a>(settings: &str, clouds: impl Iterator<Item = (&'a CloudId, Nodes<'a>)>) -> String {

@@ -16,10 +16,11 @@ use tercet_core::content::TenantSecret;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, FedId, NodeId, TenantId};
+use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::tenants::{Confirm, Tenant};
 
-/// The folder of the clouds' root keys. Nothing can replace them.
+/// The folder of the clouds' root keys.
 pub(super) const ROOTS: &str = "roots";
 /// The default tenant's limit on events that wait for FINAL in one cloud.
 const DEFAULT_MAX_PENDING: u64 = 1_000_000;
@@ -197,7 +198,7 @@ fn make_nodes(
             make_private_dir(&folder)?;
             let key = make_signing_key(entropy);
             write_signing_key(&folder.join(keys::SIGNING_KEY), &key)?;
-            super::sealing::for_node(dir, &fed, &cloud.name, root, false)?.write(&folder)?;
+            super::sealing::for_node(dir, &Roots::new(genesis), &cloud.name, root, false)?.write(&folder)?;
             authorities.certify(&folder, &node.node, node.at.client.host())?;
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: node.node.clone() })?;
             node_keys.push((node.node.clone(), key.public()));

@@ -1,11 +1,12 @@
 //! The demo event of `tercetd up`. Using the public API, it waits until the clouds are ready, creates the default
 //! tenant on each, submits one event, and shows it become FINAL and SEALED.
 
+use super::access::{Access, REQUEST_TIMEOUT};
 use super::administrator;
 use super::lamps::{Lamp, Lamps, level_name};
 use super::prepare::Cluster;
-use super::program;
-use crate::config::{CloudEntry, NodeEntry};
+use super::{program, tercet_in};
+use crate::config::{CloudEntry, ClusterFile, NodeEntry};
 use crate::env::{Os, WallClock};
 use crate::http::{REFUSING, SIGNING};
 use crate::keys;
@@ -13,8 +14,6 @@ use anyhow::{Context, Result, bail};
 use reqwest::Client;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::canonical::canonicalise;
 use tercet_core::content::Content;
@@ -22,12 +21,9 @@ use tercet_core::events::Level;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
 use tercet_core::quote::word;
-use tercet_core::register::tokens::SecretToken;
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
 
-/// How long one request may take.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two polls.
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout of one long poll for the event's next level. It is short, so that the progress line keeps updating.
@@ -46,7 +42,7 @@ const TENANT: &str = "default";
 const CHANGE: &str = "/v1/objects?timeoutMs=3000";
 
 pub async fn show(cluster: &Cluster, begun: Instant) -> Result<()> {
-    let api = Api::open(&cluster.dir)?;
+    let api = Api::open(cluster)?;
     let origin = origin(cluster).context("no cloud has enough of its nodes left to elect a leader")?;
     wait_until_ready(cluster, &api).await?;
     let ready_after = begun.elapsed();
@@ -56,7 +52,7 @@ pub async fn show(cluster: &Cluster, begun: Instant) -> Result<()> {
     let genesis = &cluster.directory.genesis;
     let target = best_level(genesis, &reachable);
     if target == Level::Sealed
-        && let Err(error) = declare(cluster, &api, origin).await
+        && let Err(error) = declare(cluster, &api, origin, &reachable).await
     {
         // This is not fatal: everything except the register works without an administrator.
         say!("Could not set up the first administrator: {error:#}");
@@ -112,11 +108,15 @@ async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
                 "not ready after {} s: {}; run `{} status` to see why",
                 READY_TIMEOUT.as_secs(),
                 clouds(),
-                tercet(cluster)
+                tercet_in(&cluster.dir)
             );
         }
         if !told && begun.elapsed() > PATIENCE {
-            say!("Still waiting for {}; run `{} status` in another terminal to see why.", clouds(), tercet(cluster));
+            say!(
+                "Still waiting for {}; run `{} status` in another terminal to see why.",
+                clouds(),
+                tercet_in(&cluster.dir)
+            );
             told = true;
         }
         tokio::time::sleep(LOOK_PAUSE).await;
@@ -166,15 +166,15 @@ async fn put_tenant(cluster: &Cluster, api: &Api, reachable: &BTreeSet<CloudId>)
 }
 
 /// Makes the first administrator and declares the first tenant, unless somebody did.
-async fn declare(cluster: &Cluster, api: &Api, origin: &CloudEntry) -> Result<()> {
+async fn declare(cluster: &Cluster, api: &Api, origin: &CloudEntry, reachable: &BTreeSet<CloudId>) -> Result<()> {
     let genesis = &cluster.directory.genesis;
-    let listed = async |kind: &str| {
-        let all =
-            api.until_ok(origin, format!("/v1/objects?kind={kind}&deleted=true"), |url| api.client.get(url)).await?;
-        anyhow::Ok(all["objects"].as_array().is_some_and(|objects| !objects.is_empty()))
-    };
-    if listed("administrators").await? {
-        return Ok(());
+    // A renewed cloud or a successor may not have caught up with the register yet.
+    for entry in cluster.directory.clouds.iter().filter(|entry| reachable.contains(&entry.cloud)) {
+        let path = "/v1/objects?kind=administrators&deleted=true";
+        let all = api.until_ok(entry, path.into(), |url| api.client.get(url)).await?;
+        if all["objects"].as_array().is_some_and(|objects| !objects.is_empty()) {
+            return Ok(());
+        }
     }
     let Some(first) = administrator::first(&cluster.dir, genesis)? else { return Ok(()) };
     let made = api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&first)).await?;
@@ -243,7 +243,7 @@ fn signed_event(cluster: &Cluster, id: &str) -> Result<Value> {
     let key = keys::load_signing_key(&cluster.dir.join("tenants/default.key")).with_context(|| {
         format!(
             "cannot load the tenant's signing key; if it is lost, run `{} tenant create {TENANT}` to replace it",
-            tercet(cluster)
+            tercet_in(&cluster.dir)
         )
     })?;
     let signature = TenantSignature::sign(&cluster.directory.genesis.fed_id(), &content.hash(), &key);
@@ -282,17 +282,8 @@ fn explain(cluster: &Cluster, reachable: &BTreeSet<CloudId>, target: Level) {
     }
 }
 
-/// Returns the `tercet` command for this cluster, with `--context` unless the cluster is in `.tercet`.
-fn tercet(cluster: &Cluster) -> String {
-    let tercet = program("tercet");
-    match cluster.dir.ends_with(".tercet") {
-        true => tercet,
-        false => format!("{tercet} --context {}", word(cluster.dir.join("context.toml"))),
-    }
-}
-
 fn print_next(cluster: &Cluster) {
-    let tercet = tercet(cluster);
+    let tercet = tercet_in(&cluster.dir);
     say!(
         "\nThe cluster runs until Ctrl-C. Next, in another terminal:\n\
          \x20 {tercet} status\n\
@@ -311,30 +302,19 @@ fn print_next(cluster: &Cluster) {
 
 /// The public API of all nodes, over TLS with the admin token.
 struct Api {
+    access: Access,
     client: Client,
     token: String,
 }
 
-/// A client that trusts the client authorities of the cluster in `dir`.
-pub(super) fn https_client(dir: &Path) -> Result<Client> {
-    let mut roots = rustls::RootCertStore::empty();
-    keys::load_authorities(&dir.join(keys::CLIENT_CA))?.into_iter().try_for_each(|ca| roots.add(ca))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Ok(Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT).build()?)
-}
-
-/// Returns the bearer value to send to a cloud: the token bound to that cloud, or an old unbound token unchanged.
-pub(super) fn bearer(token: &str, cloud: &CloudId) -> String {
-    SecretToken::read(token).map_or_else(|| token.to_owned(), |token| token.bind(cloud).to_text())
-}
-
 impl Api {
-    fn open(dir: &Path) -> Result<Self> {
-        Ok(Self { client: https_client(dir)?, token: keys::load_token(&dir.join(keys::ADMIN_TOKEN))? })
+    fn open(cluster: &Cluster) -> Result<Self> {
+        let access = Access::open(&ClusterFile::read_current(&cluster.config_path())?)?;
+        Ok(Self {
+            client: access.client.clone(),
+            access,
+            token: keys::load_token(&cluster.dir.join(keys::ADMIN_TOKEN))?,
+        })
     }
 
     /// Whether the cloud has a leader that can take submissions. A cloud that lost its state also elects a leader, but
@@ -353,7 +333,9 @@ impl Api {
         for entry in cluster.able() {
             let Some(node) = self.leader(entry).await else { return false };
             let url = format!("https://{}/v1/status", node.client_addr);
-            let Ok(answer) = self.client.get(url).bearer_auth(bearer(&self.token, &entry.cloud)).send().await else {
+            let Ok(answer) =
+                self.client.get(url).bearer_auth(self.access.bearer(&self.token, &entry.cloud)).send().await
+            else {
                 return false;
             };
             let Ok(status) = answer.json::<Value>().await else { return false };
@@ -420,7 +402,8 @@ impl Api {
             let error = anyhow::Error::new(e).context(format!("{} does not answer", node.node));
             Refused { passing: true, error }
         };
-        let answer = request.bearer_auth(bearer(&self.token, &entry.cloud)).send().await.map_err(passing)?;
+        let answer =
+            request.bearer_auth(self.access.bearer(&self.token, &entry.cloud)).send().await.map_err(passing)?;
         let status = answer.status();
         if status.is_success() {
             return answer.json().await.map_err(passing);

@@ -120,12 +120,16 @@ pub fn join_locally(config: &Path, node: &NodeId, entropy: &dyn Entropy) -> Resu
     accept(config, file.root(), &approve(config, request(file.root(), node, addresses, None, entropy)?)?)
 }
 
-/// Fails if the node's own directory records that it was removed.
+/// Fails if the node's own directory records that it was removed, or the folder that its cloud was replaced.
 pub fn check_not_removed(config: &Path, node: &NodeId) -> Result<()> {
     // `Config::load` reports what is wrong with the files.
     let Ok(file) = ClusterFile::read(config) else { return Ok(()) };
     let dir = file.find(node).map_or_else(|_| node_dir(file.root(), node), |(_, entry)| file.data_dir(entry));
-    let lists = read_lists(&dir).unwrap_or_default().lists;
+    let mut lists = read_lists(&dir).unwrap_or_default().lists;
+    // A replaced cloud's nodes store no list of its successor, but the cluster folder does.
+    if let (Ok(roots), Ok(known)) = (file.roots(), file.member_lists()) {
+        lists.extend(known.lists.into_iter().filter(|list| roots.first_epoch(&list.cloud) > 0));
+    }
     let is_own = |cloud: &CloudId| match file.find(node) {
         Ok((section, _)) => section.name == *cloud,
         Err(_) => owner_of_name(node, file.clouds.iter().map(|it| &it.name)) == Some(cloud),
@@ -226,7 +230,7 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
         _ => (None, Some(admin_tokens::load_current(root)?)),
     };
     let approval = Approval {
-        sealing: super::sealing::for_joining(root, &genesis, &cloud)?,
+        sealing: super::sealing::for_joining(root, &file.roots()?, &cloud)?,
         openings: pending::openings_for(root, &cloud, &openings)?,
         cloud,
         peer_certificate,
@@ -288,8 +292,11 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
     }
     let about_secrets = super::sealing::accept(&dir, approval.sealing.as_ref())?;
     let is_renewal = dir.join(LISTS_FILE).exists() && dir.join(IDENTITY_FILE).exists();
-    if !is_renewal && !approval.members.lists.is_empty() {
+    if !is_renewal && approval.members.header().is_some() {
         write_private(&dir.join(LISTS_FILE), &approval.members.to_file())?;
+    } else if !approval.members.root_updates.is_empty() {
+        // The node may have been down during a root update, without which it cannot verify the new openings.json.
+        write_private(&root.join(LISTS_FILE), &approval.members.to_file())?;
     }
     write_json(&dir.join(JOIN_FILE), &approval.joined())?;
     write_json(&dir.join(IDENTITY_FILE), &Identity { fed_id: approval.genesis.fed_id(), node: node.clone() })?;

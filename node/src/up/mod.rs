@@ -10,6 +10,7 @@ macro_rules! say {
     }};
 }
 
+mod access;
 mod administrator;
 mod archive;
 mod certificates;
@@ -27,6 +28,8 @@ mod renew_command;
 mod renewed_members;
 mod reports;
 mod restore;
+mod root_keys;
+mod root_update;
 mod rotate;
 mod sealing;
 
@@ -113,6 +116,14 @@ pub async fn up(options: Options) -> Result<()> {
     }
     say!("Stopped. All data is kept; run the same command to start again.");
     outcome
+}
+
+/// Returns the `tercet` command for the cluster in `dir`, with `--context` unless that is `.tercet`.
+fn tercet_in(dir: &Path) -> String {
+    match dir.ends_with(".tercet") {
+        true => program("tercet"),
+        false => format!("{} --context {}", program("tercet"), word(dir.join("context.toml"))),
+    }
 }
 
 /// Returns the command that runs one of Tercet's programs: its name if it is on `PATH`, or else its path beside this

@@ -102,8 +102,7 @@ pub(super) fn cancel(file: &ClusterFile, cloud: &CloudSection) -> Result<()> {
     write_json(&folder.with_extension("cancelled.json"), &[all, pending.clone()].concat())?;
     let mut openings: Vec<Opening> = read_json(&path, "the epochs")?;
     openings.retain(|opening| !pending.contains(opening));
-    let genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
-    super::renew::write_trust(root, genesis, &openings, Vec::new())?;
+    super::renew::write_trust(file, &file.roots()?, &openings, Vec::new())?;
     write_json(&path, &openings)?;
     remove(&folder)
 }

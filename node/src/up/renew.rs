@@ -3,23 +3,23 @@
 //! wait. It never modifies existing state. With a backup, the nodes start from its state (`restore.rs`).
 
 use super::certificates::Authorities;
-use super::create::{ROOTS, sign_opening, write_json};
+use super::create::{sign_opening, write_json};
 use super::machines::{copying, exporting, is_local, is_running};
 use super::prepare::lock_cloud;
 use super::restore::{Backup, remove_draft};
-use super::{pending, program};
+use super::{pending, program, root_keys};
 use crate::config::{
     CloudSection, ClusterFile, ConfigError, IDENTITY_FILE, Identity, RAFT_DIR, STATE_DIR, latest_opening, read_json,
 };
 use crate::env::Entropy;
-use crate::keys::{self, KeyError, load_signing_key, make_private_dir, make_signing_key, write_signing_key};
+use crate::keys::{self, KeyError, make_private_dir, make_signing_key, write_signing_key};
 use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
-use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_core::roots::Roots;
 use tercet_core::signature::SigningKey;
 
 /// A new epoch that is signed, but not written yet.
@@ -27,7 +27,7 @@ pub(super) struct Renewal<'a> {
     config: &'a Path,
     file: &'a ClusterFile,
     section: &'a CloudSection,
-    genesis: Genesis,
+    roots: Roots,
     /// The known openings, without the new one.
     openings: Vec<Opening>,
     opening: Opening,
@@ -69,7 +69,7 @@ impl<'a> Renewal<'a> {
     ) -> Result<Self> {
         let root = file.root();
         let section = section_of(config, file, cloud)?;
-        let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
+        let mut roots = file.roots()?;
         let mut openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;
         former_openings(root)?;
         for cancelled in pending::cancelled(root, cloud)? {
@@ -77,10 +77,22 @@ impl<'a> Renewal<'a> {
                 openings.push(cancelled);
             }
         }
-        let fed = genesis.fed_id();
+        let fed = *roots.fed_id();
         if let Some(backup) = backup {
-            backup.check(&fed, cloud, &mut openings)?;
+            backup.check(&mut roots, cloud, &mut openings)?;
         }
+        if !roots.updates().is_empty() {
+            openings.retain(|it| it.check_under(&roots).is_ok());
+        }
+        let root_key = root_keys::load(root, &roots, cloud)
+            .context("a new epoch must be signed with the cloud's root key; copy the key here for this command")?;
+        let (first, lists) = (roots.first_epoch(cloud), file.member_lists()?);
+        let latest = latest_opening(&openings, cloud).map(|it| it.number);
+        ensure!(
+            first == 0 || (latest >= Some(first) && lists.of(cloud).is_some()),
+            "{cloud} was replaced, and this folder lacks its successor's epoch or member list. Finish `tercetd renew --replace`, or use \
+             the current cluster folder"
+        );
         for node in &section.nodes {
             let folder = file.data_dir(node);
             let mut remains = [RAFT_DIR].into_iter().chain(backup.map(|_| STATE_DIR)).map(|name| folder.join(name));
@@ -104,9 +116,7 @@ impl<'a> Renewal<'a> {
                 bail!("{} is still running with the old keys in memory; stop it first", node.id.get_ref());
             }
         }
-        let number = latest_opening(&openings, cloud).map_or(0, |last| last.number + 1);
-        let root_key = load_signing_key(&root.join(ROOTS).join(format!("{cloud}.key")))
-            .context("a new epoch must be signed with the cloud's root key; copy the key here for this command")?;
+        let number = latest.map_or(0, |latest| latest + 1);
         Authorities::renew(root, fed)?;
         let keys: Vec<_> = section.nodes.iter().map(|_| make_signing_key(entropy)).collect();
         let nodes = section.nodes.iter().map(|node| node.id.get_ref().clone());
@@ -114,11 +124,11 @@ impl<'a> Renewal<'a> {
         node_keys.sort_by(|a, b| a.0.cmp(&b.0));
         let threshold = node_keys.len() as u32 / 2 + 1;
         let opening = sign_opening(&fed, cloud, number, node_keys, threshold, &root_key);
-        opening.check(&genesis)?;
+        opening.check_under(&roots)?;
         let backed_up = backup.into_iter().flat_map(|backup| backup.summary.trailer.trust.openings.clone());
         let signer_sets = backed_up.collect();
-        let sealing = super::sealing::for_node(root, &fed, cloud, &root_key, true)?;
-        Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys, root_key, sealing })
+        let sealing = super::sealing::for_node(root, &roots, cloud, &root_key, true)?;
+        Ok(Self { config, file, section, roots, openings, opening, signer_sets, keys, root_key, sealing })
     }
 
     pub fn describe(&self) -> String {
@@ -148,7 +158,7 @@ impl<'a> Renewal<'a> {
         let (config, file, cloud) = (self.config, self.file, &self.section.name);
         let folders: Vec<_> = self.section.nodes.iter().map(|node| file.data_dir(node)).collect();
         let stays_here = self.section.nodes.iter().all(is_local);
-        let drafts = backup.draft(&self.opening, &folders, file.storage.engine).await?;
+        let drafts = backup.draft(&self.roots, &self.opening, &folders, file.storage.engine).await?;
         let (number, next) = (self.opening.number, self.write(true)?);
         drafts.put_in_place()?;
         let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
@@ -173,12 +183,12 @@ impl<'a> Renewal<'a> {
 
     /// Writes the nodes' files and makes the epoch known. Returns how to start the nodes.
     fn write(self, has_state: bool) -> Result<String> {
-        let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh, root_key, sealing } =
+        let Self { config, file, section, roots, mut openings, opening, signer_sets, keys: fresh, root_key, sealing } =
             self;
-        let (root, fed) = (file.root(), genesis.fed_id());
+        let (root, fed) = (file.root(), *roots.fed_id());
         let authorities = Authorities::renew(root, fed)?;
         pending::begin(file, section, &opening)?;
-        super::renewed_members::keep_current(file)?;
+        super::renewed_members::keep_current(file, &roots)?;
         let number = opening.number;
         openings.push(opening);
         let for_nodes = pending::openings_for(root, &section.name, &openings)?;
@@ -192,8 +202,8 @@ impl<'a> Renewal<'a> {
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
             write_json(&folder.join(pending::OPENINGS_FILE), &for_nodes)?;
         }
-        super::renewed_members::write(file, section, number, &fed, &root_key)?;
-        write_trust(root, genesis, &openings, signer_sets)?;
+        super::renewed_members::write(file, section, number, &roots, &root_key)?;
+        write_trust(file, &roots, &openings, signer_sets)?;
         // The openings are written last, because this write publishes the epoch.
         write_json(&root.join(&file.federation.openings), &openings)?;
         Ok(match section.nodes.iter().all(is_local) {
@@ -208,16 +218,17 @@ pub(super) fn section_of<'a>(config: &Path, file: &'a ClusterFile, cloud: &Cloud
     section.with_context(|| format!("{}: there is no cloud named {cloud}; check --cloud", config.display()))
 }
 
-/// Writes trust.json with these epochs. It keeps its signer sets, and gains those among `more`.
-pub(super) fn write_trust(root: &Path, genesis: Genesis, epochs: &[Opening], more: Vec<Opening>) -> Result<()> {
-    let mut trust = TrustBundle::new(genesis, epochs.to_vec());
-    trust.merge(Vec::from_iter(former_openings(root)?.into_iter().chain(more).filter(|keys| !keys.is_epoch())));
-    write_json(&root.join("trust.json"), &trust)
+/// Writes trust.json with these root updates and epochs. It keeps its valid signer sets, and gains those among `more`.
+pub(super) fn write_trust(file: &ClusterFile, roots: &Roots, epochs: &[Opening], more: Vec<Opening>) -> Result<()> {
+    let mut trust = TrustBundle::new(roots.genesis().clone(), roots.openings().collect());
+    let others = former_openings(file.root())?.into_iter().chain(more).filter(|keys| !keys.is_epoch());
+    trust.merge(epochs.iter().cloned().chain(others));
+    write_json(&file.root().join("trust.json"), &trust)
 }
 
 /// Returns the openings in `trust.json`, or none if it is missing or damaged. A file that is too large to read is an
 /// error, because overwriting it could lose signer sets.
-fn former_openings(root: &Path) -> Result<Vec<Opening>> {
+pub(super) fn former_openings(root: &Path) -> Result<Vec<Opening>> {
     match read_json::<TrustBundle>(&root.join("trust.json"), "a trust bundle") {
         Err(error @ ConfigError::Keys(KeyError::Malformed { .. })) => Err(error.into()),
         read => Ok(read.map(|former| former.openings).unwrap_or_default()),
@@ -225,7 +236,7 @@ fn former_openings(root: &Path) -> Result<Vec<Opening>> {
 }
 
 /// Returns instructions for starting the renewed nodes on this machine.
-fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
+pub(super) fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
     let (tercetd, config, dir) = (program("tercetd"), word(config), word(file.root()));
     // A running `tercetd up` keeps the cloud's lock even after the cloud's nodes have exited.
     if lock_cloud(file.root(), &cloud.name).is_err() {

@@ -4,6 +4,7 @@ use super::pending;
 use super::renew::{Renewal, section_of};
 use super::reports::{OUTDATED, Report, Reports};
 use super::restore::Backup;
+use super::root_update::{self, NewNode, Request};
 use crate::config::{CloudSection, ClusterFile};
 use crate::env::Entropy;
 use anyhow::{Result, bail, ensure};
@@ -22,7 +23,7 @@ pub struct Renew {
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
     config: PathBuf,
-    /// The cloud that lost its state
+    /// The cloud that lost its state, or that is to be replaced
     #[arg(long, value_name = "NAME")]
     cloud: CloudId,
     /// Start from this backup of the cloud, which `tercet backup create` wrote, or - for stdin
@@ -34,8 +35,23 @@ pub struct Renew {
     /// Show the plan, or why the renewal is refused, and create no epoch
     #[arg(long, visible_alias = "dry-run")]
     plan: bool,
-    /// Undo a renewal whose nodes have not started
-    #[arg(long, conflicts_with_all = ["from_backup", "plan"])]
+    /// Shut a convicted or distrusted cloud out, and prepare a successor with a new root key and new nodes
+    #[arg(long, conflicts_with = "from_backup")]
+    replace: bool,
+    /// A node of the successor (repeatable); add ,IP to listen on another local address [default: new names at the old addresses]
+    #[arg(long, value_name = "NAME=PEER_ADDR,CLIENT_ADDR", requires = "replace")]
+    node: Vec<NewNode>,
+    /// With --replace: another cloud's root key that is not in roots/ (repeatable)
+    #[arg(long, value_name = "FILE", requires = "replace")]
+    root_key: Vec<PathBuf>,
+    /// With --replace: root-update.json, after the holders of the root keys have signed it
+    #[arg(long, value_name = "FILE", requires = "replace")]
+    signed: Option<PathBuf>,
+    /// With --replace: do not ask for confirmation
+    #[arg(long, requires = "replace")]
+    yes: bool,
+    /// Undo a renewal whose nodes have not started, or abandon a replacement that lacks signatures
+    #[arg(long, conflicts_with_all = ["from_backup", "plan", "signed"])]
     cancel: bool,
     /// Go on although the nodes' answers speak against it
     #[arg(long)]
@@ -47,6 +63,16 @@ impl Renew {
     pub async fn run(&self, entropy: &dyn Entropy) -> Result<String> {
         let file = ClusterFile::read_current(&self.config)?;
         section_of(&self.config, &file, &self.cloud)?;
+        if self.cancel && (self.replace || root_update::has_replacement(file.root(), &self.cloud)?) {
+            return root_update::cancel(&self.config, &self.cloud).await;
+        }
+        if self.replace {
+            let Self { config, cloud, node: nodes, root_key: root_keys, plan, yes, force, .. } = self;
+            let (signed, plan, yes, force) = (self.signed.as_deref(), *plan, *yes, *force);
+            return Request { config, cloud, replace: true, nodes, root_keys, signed, plan, yes, force }
+                .run(entropy)
+                .await;
+        }
         let backup =
             self.from_backup.as_ref().map(|path| Backup::verify_in(path, self.passphrase_file.as_deref(), file.root()));
         let backup = backup.transpose()?;
@@ -58,9 +84,9 @@ impl Renew {
         // This comes first, because the later refusals advise moving away state that an investigation needs.
         ensure!(
             self.force || !self.others(&file).all(|by| reports.convicts(by, &self.cloud)),
-            "{} is convicted, and a renewal does not end a conviction; see `tercet evidence list`. Nothing was changed; --force \
-             overrides this",
-            self.cloud
+            "{cloud} is convicted, and a renewal does not end a conviction; see `tercet evidence list`, and replace it with `tercetd \
+             renew --cloud {cloud} --replace`. Nothing was changed; --force overrides this",
+            cloud = self.cloud
         );
         let renewal = Renewal::prepare(&self.config, &file, &self.cloud, backup.as_ref(), entropy)?;
         let begun = Instant::now();
@@ -127,7 +153,9 @@ impl Renew {
     fn cancel(&self, file: &ClusterFile, reports: &Reports) -> Result<String> {
         let (cloud, section): (_, &CloudSection) = (&self.cloud, section_of(&self.config, file, &self.cloud)?);
         let Some(last) = pending::epochs(file.root(), cloud)?.pop() else {
-            bail!("{cloud} has no renewal to cancel; one whose nodes have started cannot be undone");
+            bail!(
+                "{cloud} has no renewal to cancel; one whose nodes have started cannot be undone, and neither can a replacement"
+            );
         };
         let is_empty = |report: &Report| matches!(report, Report::Running { status, .. } if status.applied == 0);
         if let Some((node, _)) = reports.of(cloud).find(|(_, report)| is_empty(report) && !self.force) {

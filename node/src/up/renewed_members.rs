@@ -5,17 +5,17 @@ use crate::config::{CloudSection, ClusterFile, JOIN_FILE, Joined, NodeSection};
 use crate::keys::write_private;
 use anyhow::Result;
 use tercet_api::members::LISTS_FILE;
-use tercet_core::ids::FedId;
 use tercet_core::members::{ListedNode, MemberList};
+use tercet_core::roots::Roots;
 use tercet_core::signature::SigningKey;
 
-/// Writes the member lists for the nodes of a new epoch, if any cloud's members have changed. The nodes' directories
+/// Writes the member lists for the nodes of a new epoch, if any cloud's members or root key have changed. The nodes' directories
 /// must exist.
 pub(super) fn write(
     file: &ClusterFile,
     cloud: &CloudSection,
     epoch: u32,
-    fed: &FedId,
+    roots: &Roots,
     root_key: &SigningKey,
 ) -> Result<()> {
     let mut lists = file.member_lists()?;
@@ -25,9 +25,9 @@ pub(super) fn write(
         };
         let nodes = cloud.nodes.iter().map(listed).chain(before.nodes.iter().filter(|it| it.removed).cloned());
         let list = MemberList::unsigned(cloud.name.clone(), epoch, 0, nodes.collect());
-        lists.insert(list.signed_by(fed, root_key));
+        lists.insert(list.signed_by(roots.fed_id(), root_key));
     }
-    if lists.lists.is_empty() {
+    if lists.header().is_none() {
         return Ok(());
     }
     for node in &cloud.nodes {
@@ -45,10 +45,11 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Saves the lists in use beside cluster.toml, because the only copy may be in a directory that the renewal overwrites.
-pub(super) fn keep_current(file: &ClusterFile) -> Result<()> {
-    let lists = file.member_lists()?;
-    if !lists.lists.is_empty() {
+/// Saves the root updates and lists in use beside cluster.toml, because the only copy may be in a directory that the renewal overwrites.
+pub(super) fn keep_current(file: &ClusterFile, roots: &Roots) -> Result<()> {
+    let mut lists = file.member_lists()?;
+    lists.adopt(&mut roots.clone(), Vec::new(), []);
+    if lists.header().is_some() {
         write_private(&file.root().join(LISTS_FILE), &lists.to_file())?;
     }
     Ok(())

@@ -1,23 +1,23 @@
 //! Queries all nodes through the API before a command in the cluster folder acts, and brings the folder up to date.
-//! Only epochs and member lists are stored, and those carry root signatures.
+//! Only root updates, epochs and member lists are stored, and those carry root signatures.
 
+use super::access::{Access, answer};
 use super::create::write_json;
-use super::hello::{bearer, https_client};
 use super::pending;
+use super::renew::{former_openings, write_trust};
 use crate::config::{ClusterFile, NodeSection, read_json};
 use crate::keys::{ADMIN_TOKEN, load_token, write_private};
 use anyhow::Result;
 use futures::future::join_all;
 use reqwest::{Client, StatusCode};
-use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::path::Path;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_api::status::Status;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
-use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::members::MemberList;
 
 pub(super) enum Report {
     Silent,
@@ -38,27 +38,41 @@ impl Report {
     pub(super) fn is_running(&self) -> bool {
         matches!(self, Self::Running { .. })
     }
+
+    fn openings(&self) -> &[Opening] {
+        if let Self::Running { openings, .. } = self { openings } else { &[] }
+    }
+
+    fn lists(&self) -> Option<&MemberLists> {
+        if let Self::Running { lists, .. } = self { Some(lists) } else { None }
+    }
 }
 
 pub(super) const OUTDATED: &str = "the nodes have another authority than this folder's ca/client.pem, or refuse its admin.token, so \
                                    it is probably an old copy. Use the current cluster folder";
 
+#[derive(Default)]
 pub(super) struct Reports(Vec<(CloudId, NodeId, Report)>);
 
 impl Reports {
     /// Queries all nodes, and stores the epochs and member lists that the folder lacks. Newly discovered nodes are
     /// queried too.
     pub async fn refresh(config: &Path) -> Result<Self> {
+        Self::refresh_doubting(config, None).await
+    }
+
+    /// Like `refresh`, when a cloud's root key may have leaked: what it signed is stored only if both other clouds report it.
+    pub async fn refresh_doubting(config: &Path, doubted: Option<&CloudId>) -> Result<Self> {
         let file = ClusterFile::read_current(config)?;
         let reports = Self::ask(&file).await?;
-        reports.store(&file)?;
+        reports.store(&file, doubted)?;
         let current = ClusterFile::read_current(config)?;
         let is_asked = |node: &NodeSection| file.find(node.id.get_ref()).is_ok();
         if current.clouds.iter().flat_map(|cloud| &cloud.nodes).all(is_asked) {
             return Ok(reports);
         }
         let reports = Self::ask(&current).await?;
-        reports.store(&current).map(|()| reports)
+        reports.store(&current, doubted).map(|()| reports)
     }
 
     pub fn of<'a>(&'a self, cloud: &'a CloudId) -> impl Iterator<Item = (&'a NodeId, &'a Report)> {
@@ -78,6 +92,11 @@ impl Reports {
     pub fn convicts(&self, by: &CloudId, cloud: &CloudId) -> bool {
         let convicts = |status: &Status| status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
         self.of(by).any(|(_, report)| matches!(report, Report::Running { status, .. } if convicts(status)))
+    }
+
+    /// Whether a node of `by` knows the epoch of `cloud` that has this number.
+    pub fn knows_epoch(&self, by: &CloudId, cloud: &CloudId, number: u32) -> bool {
+        self.of(by).flat_map(|(_, report)| report.openings()).any(|it| it.cloud == *cloud && it.number == number)
     }
 
     /// Whether two clouds refuse this folder, or some node does and none accepts it.
@@ -106,45 +125,70 @@ impl Reports {
     /// Queries all nodes without changing the folder.
     pub async fn ask(file: &ClusterFile) -> Result<Self> {
         // A folder without the token can still renew a cloud.
-        let (client, token) = (https_client(file.root())?, load_token(&file.root().join(ADMIN_TOKEN)).ok());
+        let (access, token) = (Access::open(file)?, load_token(&file.root().join(ADMIN_TOKEN)).ok());
         let nodes = file.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (&cloud.name, node)));
         let asked = nodes.map(async |(cloud, node)| {
             (
                 cloud.clone(),
                 node.id.get_ref().clone(),
-                report(&client, node, token.as_ref().map(|token| bearer(token, cloud))).await,
+                report(&access.client, node, token.as_ref().map(|token| access.bearer(token, cloud))).await,
             )
         });
         Ok(Self(join_all(asked).await))
     }
 
-    fn store(&self, file: &ClusterFile) -> Result<()> {
+    /// The member lists that the nodes of a cloud hold.
+    pub fn lists_of<'a>(&'a self, cloud: &'a CloudId) -> impl Iterator<Item = &'a MemberList> {
+        self.of(cloud).filter_map(|(_, report)| report.lists()).flat_map(|lists| &lists.lists)
+    }
+
+    /// Whether both clouds other than `cloud` have a node whose report satisfies `has`.
+    fn both_others(&self, cloud: &CloudId, has: impl Fn(&Report) -> bool) -> bool {
+        let others = self.0.iter().filter(|(by, _, report)| by != cloud && has(report));
+        BTreeSet::from_iter(others.map(|(by, ..)| by)).len() > 1
+    }
+
+    fn store(&self, file: &ClusterFile, doubted: Option<&CloudId>) -> Result<()> {
         let (root, path) = (file.root(), file.root().join(&file.federation.openings));
-        let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
-        let (mut known, mut lists) = (read_json::<Vec<Opening>>(&path, "the epochs")?, file.member_lists()?);
-        let (before, mut has_new_lists) = (known.clone(), false);
-        for (.., report) in &self.0 {
-            let Report::Running { openings, lists: theirs, .. } = report else { continue };
-            for started in openings.iter().filter(|it| it.is_epoch() && it.check(&genesis).is_ok()) {
-                // Another copy of the folder may have used the number of a renewal that is pending here.
-                let is_rival =
-                    |it: &Opening| (&it.cloud, it.number) == (&started.cloud, started.number) && it != started;
-                if pending::started(root, started)? {
-                    known.retain(|it| !is_rival(it));
-                }
-                if !known.iter().any(|it| it == started || is_rival(it)) {
-                    known.push(started.clone());
-                }
+        let (mut roots, mut lists, reports) = (file.roots()?, file.member_lists()?, || self.0.iter().map(|it| &it.2));
+        // A client may have stored a root update in trust.json alone.
+        let bundled = former_openings(root).unwrap_or_default();
+        let updates = reports().filter_map(Report::lists).flat_map(|it| it.root_updates.clone());
+        let updates = updates.chain(bundled.iter().filter_map(Opening::root_update)).collect();
+        let is_believed = |list: &&MemberList| {
+            let has = |it: &Report| it.lists().is_some_and(|held| held.lists.contains(list));
+            doubted != Some(&list.cloud) || self.both_others(&list.cloud, has)
+        };
+        let offered = reports().filter_map(Report::lists).flat_map(|it| &it.lists).filter(is_believed).cloned();
+        let (known_updates, has_new_lists) = (roots.updates().len(), lists.adopt(&mut roots, updates, offered));
+        let mut known = read_json::<Vec<Opening>>(&path, "the epochs")?;
+        let before = known.clone();
+        if !roots.updates().is_empty() {
+            known.retain(|it| it.check_under(&roots).is_ok());
+        }
+        for started in reports().flat_map(Report::openings).filter(|it| it.is_epoch() && it.check_under(&roots).is_ok())
+        {
+            let is_believed =
+                known.contains(started) || self.both_others(&started.cloud, |it| it.openings().contains(started));
+            if doubted == Some(&started.cloud) && !is_believed {
+                continue;
             }
-            for list in theirs.lists.iter().filter(|list| list.check(&genesis).is_ok()) {
-                has_new_lists |= lists.lacks(list) && lists.insert(list.clone());
+            // Another copy of the folder may have used the number of a renewal that is pending here. A root update may keep both.
+            let is_rival = |it: &Opening| {
+                (&it.cloud, it.number) == (&started.cloud, started.number) && it != started && !roots.is_retired(it)
+            };
+            if pending::started(root, started)? {
+                known.retain(|it| !is_rival(it));
+            }
+            if !known.iter().any(|it| it == started || is_rival(it)) {
+                known.push(started.clone());
             }
         }
         if has_new_lists {
             write_private(&root.join(LISTS_FILE), &lists.to_file())?;
         }
-        if known != before {
-            super::renew::write_trust(root, genesis, &known, Vec::new())?;
+        if known != before || roots.updates().len() > known_updates {
+            write_trust(file, &roots, &known, Vec::new())?;
             write_json(&path, &known)?;
         }
         Ok(())
@@ -167,17 +211,13 @@ async fn report(client: &Client, node: &NodeSection, token: Option<String>) -> R
     if status.node != *node.id.get_ref() {
         return Report::Silent;
     }
-    let (trust, lists) = (format!("{base}/trust"), format!("{base}/members/lists"));
-    let (trust, lists) = tokio::join!(get::<TrustBundle>(client, &trust, token), get(client, &lists, token));
+    let get = |route| client.get(format!("{base}/{route}")).bearer_auth(token);
+    let (trust, lists) = tokio::join!(answer::<TrustBundle>(get("trust")), answer(get("members/lists")));
     Report::Running {
         status: status.into(),
         openings: trust.map(|it| it.openings).unwrap_or_default(),
         lists: lists.unwrap_or_default(),
     }
-}
-
-async fn get<T: DeserializeOwned>(client: &Client, url: &str, token: &str) -> Option<T> {
-    client.get(url).bearer_auth(token).send().await.ok()?.error_for_status().ok()?.json().await.ok()
 }
 
 #[cfg(test)]

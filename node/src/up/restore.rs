@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet_backup::{Passphrase, Reader, Summary};
 use tercet_core::epochs::Opening;
-use tercet_core::ids::{CloudId, FedId};
+use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_core::roots::Roots;
 use tokio::time::Instant;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -54,9 +55,10 @@ impl Backup {
         Ok(Self { path: path.to_owned(), file, passphrase, summary })
     }
 
-    /// Refuses a backup of another cluster or cloud, and adds the epochs that only the backup knows to `openings`.
-    pub(super) fn check(&self, fed: &FedId, cloud: &CloudId, openings: &mut Vec<Opening>) -> Result<()> {
+    /// Refuses a backup of another cluster or cloud, and adds the root updates and epochs that only the backup knows.
+    pub(super) fn check(&self, roots: &mut Roots, cloud: &CloudId, openings: &mut Vec<Opening>) -> Result<()> {
         let (name, Summary { fed_id, header, trailer, .. }) = (word(&self.path), &self.summary);
+        let fed = roots.fed_id();
         ensure!(fed_id == fed, "{name} is a backup of another cluster: its federation is {fed_id}, not {fed}");
         ensure!(
             header.cloud == *cloud,
@@ -64,8 +66,13 @@ impl Backup {
              renew it without --from-backup, and it fetches everything from the other clouds",
             of = header.cloud
         );
-        for opening in trailer.trust.openings.iter().filter(|keys| keys.is_epoch()) {
-            match openings.iter().find(|known| (&known.cloud, known.number) == (&opening.cloud, opening.number)) {
+        roots.follow(trailer.trust.openings.iter().filter_map(Opening::root_update));
+        for opening in trailer.trust.openings.iter().filter(|keys| keys.is_epoch() && keys.check_under(roots).is_ok()) {
+            // A root update may keep several epochs of a replaced cloud that have one number.
+            let is_rival = |known: &Opening| {
+                (&known.cloud, known.number) == (&opening.cloud, opening.number) && !roots.is_retired(opening)
+            };
+            match openings.iter().find(|known| *known == opening || is_rival(known)) {
                 None => openings.push(opening.clone()),
                 Some(known) if known == opening => {}
                 Some(_) => bail!(
@@ -80,7 +87,13 @@ impl Backup {
     }
 
     /// Builds the state and log of `opening` in each of its nodes' folders.
-    pub(super) async fn draft(&self, opening: &Opening, folders: &[PathBuf], engine: EngineKind) -> Result<Drafts> {
+    pub(super) async fn draft(
+        &self,
+        roots: &Roots,
+        opening: &Opening,
+        folders: &[PathBuf],
+        engine: EngineKind,
+    ) -> Result<Drafts> {
         let mut drafts = Drafts(Vec::new());
         for folder in folders {
             let draft = folder.join(RESTORE_DIR);
@@ -92,7 +105,14 @@ impl Backup {
                 let backup = open(&self.file, self.passphrase.as_ref(), format!("restoring {}", folder.display()))?;
                 ensure!(*backup.header() == self.summary.header, "the file was replaced meanwhile");
                 let log = raft::open_log(Some(draft.join(RAFT_DIR))).await?;
-                raft::restore(backup, opening, storage::open(engine, &draft.join(STATE_DIR))?, &*log).await
+                raft::restore_under(
+                    backup,
+                    roots.updates(),
+                    opening,
+                    storage::open(engine, &draft.join(STATE_DIR))?,
+                    &*log,
+                )
+                .await
             };
             let failed =
                 || format!("cannot restore {} into {}, so nothing was changed", word(&self.path), word(folder));

@@ -1,12 +1,13 @@
 //! Derives the sealing keys of new, joining and renewed nodes from their cloud's root key.
 
-use super::create::{ROOTS, write_json};
+use super::create::write_json;
+use super::root_keys;
 use crate::config::read_json;
 use crate::keys::{SealingFile, load_signing_key};
 use anyhow::Result;
 use std::path::Path;
-use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, FedId};
+use tercet_core::roots::Roots;
 use tercet_core::secrets::SealingKey;
 use tercet_core::signature::SigningKey;
 use tercet_sealing::{CERTIFICATES_FILE, PrivateKey, certify};
@@ -25,26 +26,31 @@ pub(super) fn create<'a>(
 /// a rotation, and a value needs two clouds' keys. The node destroys them once the register shows that rotation.
 pub(super) fn for_node(
     dir: &Path,
-    fed: &FedId,
+    roots: &Roots,
     cloud: &CloudId,
     root: &SigningKey,
     is_renewed: bool,
 ) -> Result<SealingFile> {
     let certificates = certificates(dir)?;
-    let (last, first) = certificates.iter().find(|it| it.cloud == *cloud).map_or((0, 0), SealingKey::order);
-    let private_keys = PrivateKey::derive_all(fed, root, if is_renewed { 0..=last } else { first..=last });
+    let own = certificates.iter().find(|it| it.cloud == *cloud);
+    // The keys belong to a retired root key, until `tercet secret reshare` certifies and installs new ones.
+    if own.is_some_and(|own| !own.verifies(roots)) {
+        return Ok(SealingFile { certificates, ..SealingFile::default() });
+    }
+    let (last, first) = own.map_or((0, 0), SealingKey::order);
+    let private_keys = PrivateKey::derive_all(roots.fed_id(), root, if is_renewed { 0..=last } else { first..=last });
     Ok(SealingFile { certificates, private_keys })
 }
 
 /// The file for a joining node, without private keys if the root key is kept elsewhere. `None` in a cluster without sealing keys.
-pub(super) fn for_joining(dir: &Path, genesis: &Genesis, cloud: &CloudId) -> Result<Option<SealingFile>> {
-    let (certificates, path) = (certificates(dir)?, dir.join(ROOTS).join(format!("{cloud}.key")));
+pub(super) fn for_joining(dir: &Path, roots: &Roots, cloud: &CloudId) -> Result<Option<SealingFile>> {
+    let (certificates, path) = (certificates(dir)?, root_keys::path(dir, cloud));
     if certificates.is_empty() {
         return Ok(None);
     }
     let root = path.exists().then(|| load_signing_key(&path)).transpose()?;
-    match root.filter(|root| genesis.voter(cloud).is_some_and(|voter| voter.root_key == root.public())) {
-        Some(root) => for_node(dir, &genesis.fed_id(), cloud, &root, false).map(Some),
+    match root.filter(|root| roots.key(cloud) == Some(root.public())) {
+        Some(root) => for_node(dir, roots, cloud, &root, false).map(Some),
         None => Ok(Some(SealingFile { certificates, ..SealingFile::default() })),
     }
 }
@@ -56,8 +62,8 @@ pub(super) fn accept(node_dir: &Path, approved: Option<&SealingFile>) -> Result<
     file.write(node_dir)?;
     Ok(match file.private_keys.is_empty() {
         true => {
-            "\n\nThe request was approved without the cloud's root key, so the node cannot open shares of secrets yet. Once it is \
-             a member, run `tercet secret reshare`."
+            "\n\nThe request was approved without the root key that the sealing keys belong to, so the node cannot open shares of \
+             secrets yet. Once it is a member, run `tercet secret reshare`."
         }
         false => "",
     })

@@ -62,7 +62,8 @@ pub fn objection(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut
     if let Err(why) = cut.may_follow(before) {
         return Ok(Some(why));
     }
-    let is_proven = |epoch: &EpochId| ledger.opening_of(epoch).is_some_and(|it| ledger.is_flagged(&it.cloud));
+    let is_proven =
+        |epoch: &EpochId| ledger.opening_of(epoch).is_some_and(|it| ledger.is_convicted_in(&it.cloud, epoch));
     if !cut.convicted.iter().all(|epoch| before.convicted.contains(epoch) || is_proven(epoch)) {
         return Ok(Some("it leaves out a cloud that is not convicted here".into()));
     }
@@ -107,6 +108,9 @@ pub(super) fn epochs_of(ledger: &Ledger, cloud: &CloudId) -> Vec<EpochId> {
 /// The final size of a closed epoch's log, or `None` until a later epoch states it. Leaves beyond that size are void
 /// (PROTOCOL.md section 7).
 fn end(ledger: &Ledger, records: &dyn Records, cloud: &CloudId, epoch: &EpochId) -> Result<Option<u64>, Broken> {
+    if ledger.is_retired(epoch) {
+        return Ok(ledger.retired_size(epoch));
+    }
     if epochs::stands(ledger, records, (cloud, epoch), 0)? == Some(false) {
         return Ok(Some(0));
     }

@@ -24,6 +24,8 @@ pub(crate) mod prefix;
 pub mod quote;
 pub mod records;
 pub mod rejection;
+pub mod root_update;
+pub mod roots;
 pub mod rules;
 pub mod secrecy;
 pub mod severity;

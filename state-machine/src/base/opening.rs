@@ -3,6 +3,7 @@
 
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, EpochId, FedId, Hash, NodeId};
+use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature};
 use crate::base::signer_set::MAX_SIGNER_SETS;
 use crate::base::wire::{Writer, domain};
@@ -18,8 +19,8 @@ pub const MAX_EPOCHS: u32 = 60;
 /// An epoch certificate (PROTOCOL.md section 3): the node keys with which a cloud starts an epoch, signed by its root
 /// key. The epoch's id is a hash over these new keys, so an id cannot be reused.
 ///
-/// The lists of keys that verifiers take also use this type for later signer sets; [`Opening::is_epoch`] tells the two
-/// apart.
+/// The lists of keys that verifiers take also use this type for later signer sets and for root updates;
+/// [`Opening::is_epoch`] and [`Opening::is_root_update`] tell them apart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opening {
@@ -78,9 +79,15 @@ impl Opening {
     }
 
     /// Validates an epoch certificate or signer set: its epoch and serial numbers, its node keys, the number of
-    /// signatures that it requires, and the signature of the cloud's root key.
+    /// signatures that it requires, and the signature of the cloud's root key in the genesis. That key may have been
+    /// replaced, so prefer [`Self::check_under`].
     pub fn check(&self, genesis: &Genesis) -> Result<(), OpeningError> {
-        let voter = genesis.voter(&self.cloud).ok_or_else(|| OpeningError::UnknownCloud(self.cloud.clone()))?;
+        self.check_under(&Roots::new(genesis))
+    }
+
+    /// Like [`Self::check`], under the root keys in force.
+    pub fn check_under(&self, roots: &Roots) -> Result<(), OpeningError> {
+        roots.genesis().voter(&self.cloud).ok_or_else(|| OpeningError::UnknownCloud(self.cloud.clone()))?;
         if self.epoch_number() >= MAX_EPOCHS || self.serial() > MAX_SIGNER_SETS {
             return Err(OpeningError::TooMany(self.number));
         }
@@ -98,8 +105,13 @@ impl Opening {
         if 2 * threshold as usize <= nodes || threshold as usize > nodes {
             return Err(OpeningError::BadThreshold { threshold, nodes });
         }
-        let signed = voter.root_key.verify(&self.bytes(&genesis.fed_id()), &self.root_signature);
-        signed.map_err(|_| OpeningError::BadSignature(self.cloud.clone()))
+        let (cloud, message) = (&self.cloud, self.bytes(roots.fed_id()));
+        // A successor's root key must not add keys to its predecessor's epochs.
+        let is_late = roots.is_retired(self) && !roots.keeps(cloud, &message);
+        match roots.certifies(cloud, &message, &self.root_signature) && !is_late {
+            true => Ok(()),
+            false => Err(OpeningError::BadSignature(cloud.clone())),
+        }
     }
 }
 

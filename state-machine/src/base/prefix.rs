@@ -1,7 +1,7 @@
 //! The list of all table prefixes. A prefix is the first byte of every key in its table. It is stored on disk, so it
 //! never changes and is never reused. The compiler refuses two variants with the same byte.
 //!
-//! To add a table, append a variant with the next unused byte from `0x80` on, as in `Reminders = 0x80`, and pass it to
+//! To add a table, append a variant with the next unused byte from `0x80` on, as in `Reminders = 0x82`, and pass it to
 //! `Table::new`. The bytes up to `0xfe` are free; keys that start with `0xff` belong to the node.
 
 #[derive(Clone, Copy)]
@@ -128,4 +128,7 @@ pub(crate) enum Prefix {
     SignerSets = b'x',
     MembershipChange = b'5',
     LatestBackup = b'*',
+    RootUpdates = 0x80,
+    /// The row with the retired epochs of replaced clouds, and the heads that their successors named.
+    Replaced = 0x81,
 }

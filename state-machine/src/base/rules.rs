@@ -87,3 +87,5 @@ pub const QUARANTINED_SINCE: u32 = 9;
 /// From this version of the register rules, the hash of execution results that a block carries must be that of one of
 /// the block's ancestors, and not of a block on another branch of a fork.
 pub const BRANCH_RESULTS_SINCE: u32 = 9;
+/// The version of the register rules that added root updates, and the replacement of clouds.
+pub const ROOT_UPDATES_SINCE: u32 = 9;

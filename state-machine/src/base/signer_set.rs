@@ -6,6 +6,7 @@
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, NodeId};
 use crate::base::opening::{Opening, OpeningError};
+use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,11 @@ impl SignerSet {
         Opening::from(self.clone()).check(genesis)
     }
 
+    /// Like [`Self::check`], under the root keys in force.
+    pub fn check_under(&self, roots: &Roots) -> Result<(), OpeningError> {
+        Opening::from(self.clone()).check_under(roots)
+    }
+
     /// The nodes that have a key in this signer set.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.keys.iter().map(|(node, _)| node)
@@ -90,7 +96,8 @@ impl From<&Opening> for SignerSet {
 }
 
 impl Opening {
-    /// Whether this value is an epoch certificate. Otherwise it is a later [`SignerSet`] of an epoch.
+    /// Whether this value is an epoch certificate. Otherwise it is a later [`SignerSet`] of an epoch, or a root
+    /// update.
     pub fn is_epoch(&self) -> bool {
         self.serial() == 0
     }

@@ -9,6 +9,7 @@ use crate::base::ids::{CloudId, FedId, NodeId, TenantId};
 use crate::base::opening::MAX_NODES_PER_CLOUD;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, refuse};
+use crate::base::roots::Roots;
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::signer_set::SignerSet;
 use crate::base::table::{Prefix, Record, Table};
@@ -113,12 +114,20 @@ impl MemberList {
         (1..).zip(&self.nodes).find(|(_, it)| it.node == *node).map(|(id, _)| id)
     }
 
-    /// Checks that the member list is well-formed, and signed by its cloud's root key.
+    /// Checks that the member list is well-formed, and signed by its cloud's root key in the genesis. That key may have
+    /// been replaced, so prefer [`Self::check_under`].
     pub fn check(&self, genesis: &Genesis) -> Result<(), String> {
+        self.check_under(&Roots::new(genesis))
+    }
+
+    /// Like [`Self::check`], under the root keys in force.
+    pub fn check_under(&self, roots: &Roots) -> Result<(), String> {
         self.check_form()?;
-        let voter = genesis.voter(&self.cloud).ok_or_else(|| format!("this cluster has no cloud {}", self.cloud))?;
-        let verified = voter.root_key.verify(&self.bytes(&genesis.fed_id()), &self.root_signature);
-        verified.map_err(|_| format!("the member list is not signed by the root key of cloud {}", self.cloud))
+        roots.genesis().voter(&self.cloud).ok_or_else(|| format!("this cluster has no cloud {}", self.cloud))?;
+        match roots.certifies(&self.cloud, &self.bytes(roots.fed_id()), &self.root_signature) {
+            true => Ok(()),
+            false => Err(format!("the member list is not signed by the root key of cloud {}", self.cloud)),
+        }
     }
 
     /// Checks that the member list is well-formed and within its size limits. It does not verify the signature.

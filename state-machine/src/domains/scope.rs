@@ -5,6 +5,7 @@ use crate::base::ids::{CloudId, EpochId, FedId, HolderId, TenantId};
 use crate::base::opening::Opening;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Rejection};
+use crate::base::roots::Roots;
 use crate::base::time::Millis;
 use std::collections::BTreeMap;
 
@@ -32,6 +33,7 @@ pub struct Cloud<'a> {
     pub(crate) epochs: &'a [(CloudId, EpochId)],
     /// The signer sets that key rotations and membership changes added to the known epochs.
     pub(crate) signer_sets: &'a [Opening],
+    pub(crate) roots: &'a Roots,
     /// The current epoch of each cloud.
     pub(crate) current: &'a BTreeMap<CloudId, EpochId>,
 }

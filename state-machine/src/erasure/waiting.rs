@@ -155,10 +155,11 @@ pub(super) fn judge_under(
     })
 }
 
-/// Whether an event's level allows erasure: SEALED, or FINAL once a cloud is convicted, since SEALED may then be out of
-/// reach.
+/// Whether an event's level allows erasure: SEALED, or FINAL once a cloud is convicted or one of its voters is
+/// replaced, since SEALED may then be out of reach.
 fn is_settled(ledger: &Ledger, record: &EventRecord) -> bool {
-    record.level == Level::Sealed || (record.level == Level::Final && !ledger.memory.flagged.is_empty())
+    let is_out_of_reach = !ledger.memory.flagged.is_empty() || ledger.has_retired_vote(record);
+    record.level == Level::Sealed || (record.level == Level::Final && is_out_of_reach)
 }
 
 /// Whether no further vote can make the event FINAL, not even a second vote of a Byzantine cloud. Either all clouds

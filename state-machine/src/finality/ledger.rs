@@ -6,6 +6,7 @@ use crate::base::genesis::{CloudSet, Genesis};
 use crate::base::ids::{CloudId, EpochId, EventKey, FedId, Hash, Tag, TenantId};
 use crate::base::opening::{Closing, Opening};
 use crate::base::records::{Broken, ByTag, Records, RecordsMut};
+use crate::base::roots::Roots;
 use crate::base::time::Millis;
 use crate::base::transparency::{Audit, NoteBody, Origin, Verdict};
 use crate::domains::scope::Cloud;
@@ -14,6 +15,7 @@ use crate::finality::backlog::Backlog;
 use crate::finality::epochs::Recovery;
 use crate::finality::events::{self, Counts, EventRecord, Level, Marks, PerVote};
 use crate::finality::logs::{Log, keys};
+use crate::finality::replacement::Replaced;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,6 +45,10 @@ pub struct Ledger {
     /// An in-memory copy of the table of signer sets: the node keys that each cloud certified after the start of an
     /// epoch.
     pub(crate) signer_sets: Vec<Opening>,
+    /// The stored signer sets that an earlier root key certified, and that no root update keeps.
+    pub(crate) refused_sets: Vec<Opening>,
+    pub(crate) roots: Roots,
+    pub(crate) replaced: Replaced,
     /// A cache of the decoded records of events that are not SEALED. Each such record is updated several times within a
     /// second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
@@ -180,8 +186,23 @@ impl Ledger {
     pub(crate) fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let fed = genesis.fed_id();
         let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
-        let (epochs, recent) = (Vec::new(), ByTag::default());
-        Self { genesis, fed, me, region, memory, tenants, epochs, signer_sets: Vec::new(), recent, notes }
+        let (epochs, signer_sets, refused_sets, replaced, recent) = Default::default();
+        let roots = Roots::new(&genesis);
+        Self {
+            genesis,
+            fed,
+            me,
+            region,
+            memory,
+            tenants,
+            epochs,
+            signer_sets,
+            refused_sets,
+            roots,
+            replaced,
+            recent,
+            notes,
+        }
     }
 
     /// Installs the in-memory state that was loaded from the key-value store.
@@ -202,6 +223,7 @@ impl Ledger {
             openings: &self.memory.openings,
             epochs: &self.epochs,
             signer_sets: &self.signer_sets,
+            roots: &self.roots,
             current: &self.memory.current,
         }
     }
@@ -264,7 +286,7 @@ impl Ledger {
 
     /// Whether this cloud may vote: its epoch is open and it is not recovering from lost data.
     pub fn may_vote(&self) -> bool {
-        self.memory.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0)
+        self.memory.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0 && !log.closed)
     }
 
     /// The checkpoint that this cloud's nodes would sign now, or `None` if it has no epoch yet.
@@ -273,7 +295,9 @@ impl Ledger {
         let log = self.own_log()?;
         let mut audits: Vec<Audit> = Vec::new();
         for ((cloud, epoch), log) in &self.memory.logs {
-            if let Some(&(size, root)) = log.audits.get(&self.me).filter(|_| *cloud != self.me) {
+            if let Some(&(size, root)) =
+                log.audits.get(&self.me).filter(|_| *cloud != self.me && !self.is_branch(epoch))
+            {
                 audits.push(Audit { cloud: cloud.clone(), epoch: *epoch, size, root });
             }
         }
@@ -315,7 +339,7 @@ impl<'a> Tx<'a> {
         for tag in touched {
             let Some((mut record, changed)) = self.take_record(&tag)? else { continue };
             let heard = self.record_branch_audits(&mut record);
-            let judged = self.judge(&record, flagged);
+            let judged = self.judge(&record, flagged.union(self.ledger.excluded_from(&record)));
             self.want_testimony(&record, judged.level);
             if (judged.level, judged.marks, judged.settled) == (record.level, record.marks, record.settled) {
                 if heard || changed {
@@ -400,10 +424,13 @@ impl<'a> Tx<'a> {
     /// event to those about which this cloud asks the others. It does so if an honest cloud audited a branch whose vote
     /// on the event is unknown here, and the event is not SEALED or the honest clouds' votes differ.
     fn want_testimony(&mut self, record: &EventRecord, level: Level) {
-        let memory = &mut self.ledger.memory;
-        if memory.frozen.is_empty() {
+        // Every cloud stores all branches of a retired log, and needs no testimony about it.
+        let frozen = self.ledger.memory.frozen.iter().filter(|(_, epoch)| !self.ledger.is_retired(epoch));
+        let frozen = Vec::from_iter(frozen.cloned());
+        if frozen.is_empty() {
             return;
         }
+        let memory = &mut self.ledger.memory;
         let known = |at: &(CloudId, EpochId), by: &CloudId| {
             let mut votes = record.votes.iter().filter(|vote| (&vote.cloud, vote.epoch) == (&at.0, at.1));
             votes.any(|vote| vote.branch.as_ref().is_some_and(|branch| branch.audited_by.contains(by)))
@@ -414,7 +441,7 @@ impl<'a> Tx<'a> {
         };
         let honest: Vec<_> = record.votes.iter().filter(|vote| !memory.flagged.contains(&vote.cloud)).collect();
         let differ = honest.windows(2).any(|pair| !pair[0].says_the_same(pair[1]));
-        if !(level < Level::Sealed || differ) || !memory.frozen.iter().any(unheard) {
+        if !(level < Level::Sealed || differ) || !frozen.iter().any(unheard) {
             memory.testimony.remove(&record.tag);
         } else if memory.testimony.len() < MAX_TESTIMONY {
             memory.testimony.insert(record.tag);

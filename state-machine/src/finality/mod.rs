@@ -10,3 +10,4 @@ pub mod ledger;
 pub(crate) mod logs;
 pub mod mirrors;
 pub mod read;
+pub(crate) mod replacement;

@@ -4,6 +4,7 @@ use crate::base::content::Content;
 use crate::base::genesis::{CloudSet, Genesis};
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
 use crate::base::records::{Broken, Records};
+use crate::base::roots::Roots;
 use crate::base::time::Millis;
 use crate::base::transparency::SignedNote;
 use crate::domains::tenants::Tenant;
@@ -47,6 +48,11 @@ pub struct EventView {
 impl Ledger {
     pub fn genesis(&self) -> &Genesis {
         &self.genesis
+    }
+
+    /// The root keys in force, after the root updates that this cloud has committed.
+    pub fn roots(&self) -> &Roots {
+        &self.roots
     }
 
     pub fn me(&self) -> &CloudId {
@@ -252,18 +258,20 @@ impl Ledger {
 
     /// The clouds that audited a checkpoint containing this vote, as verified here.
     pub fn audited_by(&self, vote: &RecordedVote) -> CloudSet {
+        let elsewhere = self.audited_in_branches(vote);
         if let Some(branch) = &vote.branch {
-            return self.genesis.set(&branch.audited_by);
+            return self.genesis.set(&branch.audited_by).union(elsewhere);
         }
         let log = self.memory.logs.get(&(vote.cloud.clone(), vote.epoch));
         let audits = log.into_iter().flat_map(|log| &log.audits);
-        self.genesis.set(audits.filter(|(_, (size, _))| *size > vote.index).map(|(by, _)| by))
+        self.genesis.set(audits.filter(|(_, (size, _))| *size > vote.index).map(|(by, _)| by)).union(elsewhere)
     }
 
     /// Converts a vote to the input for computing an event's level. Returns `None` if the voting cloud is not in the
-    /// genesis.
+    /// genesis, or has been replaced and no cloud audited the vote.
     pub(crate) fn vote_fact(&self, vote: &RecordedVote) -> Option<VoteFact> {
-        let cloud = self.genesis.position(&vote.cloud)?;
-        Some(VoteFact { cloud, verdict: vote.verdict(), content: vote.vote.content, audited_by: self.audited_by(vote) })
+        let (cloud, audited_by) = (self.genesis.position(&vote.cloud)?, self.audited_by(vote));
+        let counts = !audited_by.is_empty() || !self.is_retired(&vote.epoch);
+        counts.then_some(VoteFact { cloud, verdict: vote.verdict(), content: vote.vote.content, audited_by })
     }
 }

@@ -214,9 +214,8 @@ impl Register {
         let mut journal = Journal { records: &mut *tx.records, before: Vec::new(), failed: None };
         let rules = rules::enter(&mut journal, kinds, link.rules)?;
         for (hash, change) in changes {
-            let (genesis, fed) = (&tx.ledger.genesis, &tx.ledger.fed);
-            let result =
-                reply(execute(&mut journal, &change, &Context { kinds, genesis, fed, link, rules, change: hash }))?;
+            let genesis = &tx.ledger.genesis;
+            let result = reply(execute(&mut journal, &change, &Context { kinds, genesis, link, rules, change: hash }))?;
             results = results.raw(&hash.0);
             match &result {
                 Ok(ids) => {

@@ -323,7 +323,8 @@ impl Register {
             let Some(mut record) = tx.record(tag)? else { continue };
             let salted = record.salted_contents(&tenant.secret).to_vec();
             let mut links: BTreeMap<Hash, Known> = BTreeMap::new();
-            for vote in record.votes.iter().filter_map(|vote| tx.ledger.vote_fact(vote)) {
+            for recorded in record.votes.iter().filter(|vote| tx.ledger.counts_for_block(vote, *number)) {
+                let Some(vote) = tx.ledger.vote_fact(recorded) else { continue };
                 let counts = !convicted.contains(vote.cloud) || !vote.audited_by.is_empty() || Some(vote.cloud) == me;
                 if vote.verdict != Verdict::Confirm || !counts {
                     continue;
@@ -336,7 +337,11 @@ impl Register {
                 // epoch will keep (PROTOCOL.md section 7). Those votes must not bring a block into force, so their
                 // audits are ignored until the recovery ends.
                 let is_sure = Some(vote.cloud) != me || !tx.ledger.is_recovering();
-                let audited_by = if is_sure { vote.audited_by } else { CloudSet::default() };
+                let audited_by = if is_sure {
+                    tx.ledger.auditors_for_block(&record, recorded, *number)
+                } else {
+                    CloudSet::default()
+                };
                 let audits = &mut link.votes[vote.cloud];
                 *audits = Some(audits.unwrap_or_default().union(audited_by));
             }
@@ -371,10 +376,26 @@ impl Register {
             return Ok(Vec::new());
         };
         let known = self.known(tx)?;
-        let next = order::votable(&tx.ledger.genesis, &known, self.head().place, me).into_iter();
-        let written =
-            next.map(|link| Ok(WRITTEN.get(tx.records, &key_of_link(&link.place))?.map(|it| (link.place, it))));
-        written.filter_map(Result::transpose).collect()
+        let mut votable = Vec::new();
+        for link in order::votable(&tx.ledger.genesis, &known, self.head().place, me) {
+            if self.is_open_to_me(tx, link.place.number)? {
+                votable.extend(WRITTEN.get(tx.records, &key_of_link(&link.place))?.map(|it| (link.place, it)));
+            }
+        }
+        Ok(votable)
+    }
+
+    /// Whether this cloud may vote on this block number at all. A successor votes only in its own range of numbers, and
+    /// never on one that its predecessor voted on ahead of time (ordering.md, "Replaced clouds").
+    pub(super) fn is_open_to_me(&self, tx: &Tx<'_>, number: u64) -> Result<bool, Broken> {
+        Ok(number >= tx.ledger.first_block_number() && !self.retired_voters(tx, number)?.contains(&tx.ledger.me))
+    }
+
+    /// The replaced clouds that voted on this block number.
+    pub(super) fn retired_voters(&self, tx: &Tx<'_>, number: u64) -> Result<Vec<CloudId>, Broken> {
+        let tag = self.index.heard.get(&number).filter(|_| tx.ledger.has_retired());
+        let votes = tag.map(|tag| tx.record(tag)).transpose()?.flatten().into_iter().flat_map(|record| record.votes);
+        Ok(votes.filter(|vote| tx.ledger.is_retired(&vote.epoch)).map(|vote| vote.cloud).collect())
     }
 
     /// Whether a block is valid (PROTOCOL.md section 18, "A block") and this cloud holds its parent, changes and

@@ -5,8 +5,9 @@ use super::{CHANGES, MAX_OPERATIONS, SECRETS, SYSTEM};
 use crate::base::canonical;
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
-use crate::base::ids::{CloudId, EventKey, FedId, Hash, RequestId, TenantId};
-use crate::base::signature::{PublicKey, Signature};
+use crate::base::ids::{EventKey, FedId, Hash, RequestId, TenantId};
+pub use crate::base::roots::RootSignature;
+use crate::base::signature::PublicKey;
 use crate::base::wire::{Writer, domain, sha256};
 use hex::FromHex;
 use serde::{Deserialize, Serialize};
@@ -48,16 +49,6 @@ pub struct Operation {
     /// The object's new spec as JSON, or `None` to delete the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<RawValue>>,
-}
-
-/// A signature by one cloud's root key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct RootSignature {
-    /// The cloud whose root key signed.
-    pub cloud: CloudId,
-    /// The root key's Ed25519 signature. For a change, it covers `Change::root_message`.
-    pub signature: Signature,
 }
 
 impl Operation {

@@ -53,9 +53,9 @@ impl DryRun {
         changes: &[Change],
     ) -> Result<(Vec<Option<Rejection>>, impl Records + use<'a>), Broken> {
         let mut scratch = Scratch { stored: records, written: MemoryRecords::default() };
-        let (rules, fed) = (rules::enter(&mut scratch, self.kinds, self.link.rules)?, self.genesis.fed_id());
+        let rules = rules::enter(&mut scratch, self.kinds, self.link.rules)?;
         let (kinds, genesis, link) = (self.kinds, &self.genesis, &self.link);
-        let at = Context { kinds, genesis, fed: &fed, link, rules, change: Hash([0; 32]) };
+        let at = Context { kinds, genesis, link, rules, change: Hash([0; 32]) };
         let refusal =
             |change: &Change| Ok(reply(execute(&mut scratch, &Listed::Change(change.clone().into()), &at))?.err());
         let refusals = changes.iter().map(refusal).collect::<Result<_, Broken>>()?;

@@ -10,7 +10,7 @@ use super::rights::Author;
 use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, tiers, values};
 use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, parse_spec, singleton};
 use crate::base::genesis::Genesis;
-use crate::base::ids::{CloudId, FedId, Hash};
+use crate::base::ids::{CloudId, Hash};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::time::WallMillis;
@@ -21,7 +21,6 @@ use std::collections::BTreeMap;
 pub(super) struct Context<'a> {
     pub kinds: &'a dyn Kinds,
     pub genesis: &'a Genesis,
-    pub fed: &'a FedId,
     pub link: &'a Link,
     /// The version of the register rules to execute the change under: its block's, unless an earlier block had a higher
     /// one.

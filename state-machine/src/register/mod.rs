@@ -52,7 +52,7 @@ pub use read::{
     written,
 };
 pub(crate) use read::{created_at, held_since, is_sealed, latest_rules, rules_of};
-pub use rights::{delegates, has_root_quorum};
+pub use rights::{delegates, is_signed_by_roots};
 pub(crate) use round::Round;
 pub(crate) use rules::unlearnt;
 pub(crate) use stateful::Stateful;

@@ -106,10 +106,11 @@ pub fn admits(
     let is_wanted = match content.key.source() {
         SECRETS => change::read_secret(content).map(|_| false),
         _ if super::values::is_value(&content.key) => super::values::read(content).map(|_| false),
-        _ => Change::read(content).and_then(|change| match change.key == *key {
-            true => Ok(rights::has_root_quorum(&change, genesis, &genesis.fed_id())),
-            false => Err("the change is not signed with the key that it names; sign it with that key".into()),
-        }),
+        _ => match Change::read(content) {
+            Ok(change) if change.key == *key => Ok(rights::is_signed_by_roots(records, &change, genesis)?),
+            Ok(_) => Err("the change is not signed with the key that it names; sign it with that key".into()),
+            Err(why) => Err(why),
+        },
     };
     match is_wanted {
         Err(why) => refuse(Code::InvalidRequest, why),

@@ -7,11 +7,10 @@ use super::accounts::{self, ACCOUNT, Account, AccountId, Right};
 use super::change::Change;
 use super::execute::Context;
 use super::objects::{OBJECTS, key};
-use super::roots::reach_quorum;
-use super::{motion, needing, rules};
+use super::{motion, needing, roots, rules};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Writers, parse_spec};
 use crate::base::genesis::{CLOUDS, Genesis};
-use crate::base::ids::{FedId, TenantId};
+use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::rules::BOUNDED_SINCE;
@@ -45,7 +44,7 @@ impl Author {
         let all = accounts::administrators(records)?;
         let is_among = |named: &BTreeSet<AccountId>| account.as_ref().is_some_and(|(id, _)| named.contains(id));
         let (counts, is_named) = (is_among(&all.at(at.link.sealed)), is_among(&all.at(u64::MAX)));
-        let administrates = counts || has_root_quorum(change, at.genesis, at.fed);
+        let administrates = counts || is_signed_by_roots(records, change, at.genesis)?;
         if account.is_none() && !administrates {
             let detail = format!("key {} belongs to no account, or was removed; sign with a current key", change.key);
             return refuse(Code::Forbidden, detail);
@@ -229,9 +228,13 @@ pub fn delegates(records: &dyn Records, by: &ObjectId, to: &AccountId) -> Result
     Ok(spec.is_some_and(|spec| spec["account"] == to.as_str()))
 }
 
-/// Whether the root keys of a quorum of clouds signed the change.
-pub fn has_root_quorum(change: &Change, genesis: &Genesis, fed: &FedId) -> bool {
-    !change.roots.is_empty() && reach_quorum(&change.roots, &change.root_message(fed), genesis)
+/// Whether a quorum of the root keys that are in force at the register's current height signed the change.
+pub fn is_signed_by_roots(records: &dyn Records, change: &Change, genesis: &Genesis) -> Result<bool, Broken> {
+    if change.roots.is_empty() {
+        return Ok(false);
+    }
+    let roots = roots::in_force(records, genesis)?;
+    Ok(roots.is_quorum(&change.roots, &change.root_message(roots.fed_id())))
 }
 
 /// The tenant that an object belongs to, derived from the object's name alone.

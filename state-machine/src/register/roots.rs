@@ -2,9 +2,11 @@
 //! short-lived pass that authenticates API requests.
 
 use super::change::RootSignature;
-use super::tokens::REPLACEMENTS;
+use crate::base::declared::{Declared, Needs, ObjectId, Writers, parse_spec};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId};
+use crate::base::records::{Broken, Records};
+use crate::base::roots::{RootUpdate, Roots};
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};
@@ -23,28 +25,44 @@ pub struct Pass {
     pub roots: Vec<RootSignature>,
 }
 
-/// Whether `roots` holds valid signatures of `message` by the root keys of a quorum of clouds.
-pub(super) fn reach_quorum(roots: &[RootSignature], message: &[u8], genesis: &Genesis) -> bool {
-    if roots.is_empty() || roots.len() > genesis.voters.len() {
-        return false;
+/// The object kind of a root update, named by its serial. The clouds propose it, so that a change is executed under the
+/// same root keys whenever it is replayed.
+pub const ROOT_UPDATE: &str = "root-update";
+
+impl Declared for RootUpdate {
+    const KIND: &'static str = ROOT_UPDATE;
+    const SINCE: u32 = crate::base::rules::ROOT_UPDATES_SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if id.name != self.serial.to_string() {
+            return Err("its name is its serial".into());
+        }
+        Ok(Needs { cloud: Some(self.cloud.clone()), writers: Writers::Clouds, ..Needs::default() })
     }
-    let valid = roots.iter().filter_map(|root| {
-        let voter = genesis.voter(&root.cloud)?;
-        voter.root_key.verify(message, &root.signature).ok()?;
-        genesis.position(&root.cloud)
-    });
-    genesis.is_quorum(valid.collect())
+
+    fn may_become(&self, _: Option<&Self>) -> Result<(), String> {
+        Err("a root update never changes".into())
+    }
+}
+
+/// The root keys in force at the register's current height.
+pub fn in_force(records: &dyn Records, genesis: &Genesis) -> Result<Roots, Broken> {
+    let (mut roots, objects) = (Roots::new(genesis), super::objects(records, Some(ROOT_UPDATE), None, usize::MAX)?);
+    roots.follow(objects.into_iter().filter_map(|(_, object)| parse_spec(&object.spec?).ok()));
+    Ok(roots)
 }
 
 impl Pass {
-    /// Creates a pass (a bearer token signed by root keys) that is valid only at `cloud`.
+    /// Creates a pass (a bearer token signed by root keys) that is valid only at `cloud`, after that cloud has been
+    /// replaced so many times.
     pub fn sign_for<'a>(
         fed: &FedId,
         cloud: &CloudId,
+        replacements: u32,
         at: WallMillis,
         keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>,
     ) -> Self {
-        Self::of_message(&Self::message_for(fed, cloud, at), at, keys)
+        Self::of_message(&Self::message_for(fed, cloud, replacements, at), at, keys)
     }
 
     /// Creates a pass (a bearer token signed by root keys) that is valid at every cloud, so a cloud that receives it
@@ -64,9 +82,9 @@ impl Pass {
     }
 
     /// The message that root keys sign for a pass (a short-lived bearer token) that is valid at one cloud only.
-    pub fn message_for(fed: &FedId, cloud: &CloudId, at: WallMillis) -> Vec<u8> {
+    pub fn message_for(fed: &FedId, cloud: &CloudId, replacements: u32, at: WallMillis) -> Vec<u8> {
         let name = if mutant!(PassNotBound) { "" } else { cloud.as_str() };
-        Writer::new(domain::BOUND_PASS).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).u64(at.0).finish()
+        Writer::new(domain::BOUND_PASS).raw(&fed.0).lp(name.as_bytes()).u32(replacements).u64(at.0).finish()
     }
 
     /// The message that root keys sign for a pass (a short-lived bearer token) that is valid at every cloud.
@@ -93,13 +111,20 @@ impl Pass {
     }
 
     /// Whether this bearer token was signed for `cloud` alone by a quorum of root keys, and is valid at `now`.
-    pub fn opens_at(&self, cloud: &CloudId, genesis: &Genesis, now: WallMillis) -> bool {
-        self.is_fresh(now) && reach_quorum(&self.roots, &Self::message_for(&genesis.fed_id(), cloud, self.at), genesis)
+    pub fn opens_at(&self, cloud: &CloudId, replacements: u32, roots: &Roots, now: WallMillis) -> bool {
+        self.is_fresh(now)
+            && roots.is_quorum(&self.roots, &Self::message_for(roots.fed_id(), cloud, replacements, self.at))
     }
 
-    /// Whether this bearer token was signed for use at every cloud by a quorum of root keys, and is valid at `now`.
+    /// Whether this bearer token was signed for use at every cloud by a quorum of the genesis's root keys, and is valid
+    /// at `now`. Those keys may have been replaced, so prefer [`Self::opens_under`].
     pub fn opens(&self, genesis: &Genesis, now: WallMillis) -> bool {
-        self.is_fresh(now) && reach_quorum(&self.roots, &Self::message(&genesis.fed_id(), self.at), genesis)
+        self.opens_under(&Roots::new(genesis), now)
+    }
+
+    /// Like [`Self::opens`], under the root keys in force.
+    pub fn opens_under(&self, roots: &Roots, now: WallMillis) -> bool {
+        self.is_fresh(now) && roots.is_quorum(&self.roots, &Self::message(roots.fed_id(), self.at))
     }
 
     fn is_fresh(&self, now: WallMillis) -> bool {

@@ -15,9 +15,6 @@ use serde::{Deserialize, Serialize};
 pub const PREFIX: &str = "tercet-token.";
 /// The prefix of a bound value's text. `CLOUD.KEY.SIGNATURE` follows.
 const BOUND_PREFIX: &str = "tercet-bound.";
-/// The number of times that a cloud was replaced by a successor with the same name. Always 0: clouds cannot be replaced
-/// yet.
-pub(super) const REPLACEMENTS: u32 = 0;
 /// The version of the register rules that introduced the kind [`AUTHENTICATION`], and let an account store a public key
 /// for each of its 64 tokens without counting those keys as tokens.
 pub(super) const SINCE: u32 = crate::base::rules::AUTHENTICATION_SINCE;
@@ -80,8 +77,10 @@ impl SecretToken {
         format!("{PREFIX}{}.{}", self.fed, hex::encode(self.key.seed()))
     }
 
-    pub fn bind(&self, cloud: &CloudId) -> BoundValue {
-        let signature = self.key.sign(&BoundValue::message(&self.fed, cloud));
+    /// The token's value for a cloud that has been replaced so many times. A successor thus refuses every value that its
+    /// predecessor received.
+    pub fn bind(&self, cloud: &CloudId, replacements: u32) -> BoundValue {
+        let signature = self.key.sign(&BoundValue::message(&self.fed, cloud, replacements));
         BoundValue { cloud: cloud.clone(), key: self.key.public().to_bytes(), signature }
     }
 }
@@ -101,9 +100,9 @@ impl PublicToken {
 
 impl BoundValue {
     /// The message that a token, which is a signing key, signs to produce its bound value for `cloud`.
-    pub fn message(fed: &FedId, cloud: &CloudId) -> Vec<u8> {
+    pub fn message(fed: &FedId, cloud: &CloudId, replacements: u32) -> Vec<u8> {
         let name = if mutant!(TokenNotBound) { "" } else { cloud.as_str() };
-        Writer::new(domain::BOUND_TOKEN).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).finish()
+        Writer::new(domain::BOUND_TOKEN).raw(&fed.0).lp(name.as_bytes()).u32(replacements).finish()
     }
 
     /// Parses a bound value, without verifying its signature. Returns `None` for any other text.
@@ -132,8 +131,8 @@ impl BoundValue {
     }
 
     /// Whether this bound value names `cloud` and has a valid signature by the token's key.
-    pub fn is_valid_at(&self, fed: &FedId, cloud: &CloudId) -> bool {
-        let verify = |key: PublicKey| key.verify(&Self::message(fed, cloud), &self.signature);
+    pub fn is_valid_at(&self, fed: &FedId, cloud: &CloudId, replacements: u32) -> bool {
+        let verify = |key: PublicKey| key.verify(&Self::message(fed, cloud, replacements), &self.signature);
         self.cloud == *cloud && PublicKey::from_bytes(&self.key).and_then(verify).is_ok()
     }
 }

@@ -89,8 +89,17 @@ impl Register {
         // A renewed cloud has forgotten its votes. Link numbers restart above all earlier ones after each renewal, so
         // that the cloud cannot vote twice on one number (ordering.md, rule 1).
         let floor = tx.ledger.cloud().renewals_floor();
-        let number = highest.max(floor) + 1;
-        let is_allowed = number <= tip.number.max(floor) + MAX_JUMP;
+        let (next, base) = (highest.max(floor) + 1, tip.number.max(floor));
+        // A successor cannot vote on a number that its predecessor voted on, so such numbers are skipped. Half of the
+        // allowed jump stays free for collisions.
+        let mut number = next;
+        for candidate in next..=base + MAX_JUMP / 2 {
+            if self.retired_voters(tx, candidate)?.is_empty() {
+                number = candidate;
+                break;
+            }
+        }
+        let is_allowed = number <= base + MAX_JUMP && self.is_open_to_me(tx, number)?;
         Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
     }
 

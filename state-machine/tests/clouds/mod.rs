@@ -4,6 +4,8 @@
 
 #![allow(dead_code)] // Each test uses its part.
 
+mod replacement;
+
 use std::collections::BTreeMap;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::command::{Command, Entry, Reply};
@@ -17,6 +19,7 @@ use tercet_core::ids::{CloudId, EventKey, FedId, NodeId, Tag, TenantId};
 use tercet_core::mirrors::{self, ChunkOutcome};
 use tercet_core::records::MemoryRecords;
 use tercet_core::rejection::Rejection;
+use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::state::State;
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
@@ -31,7 +34,14 @@ pub struct Cloud {
     pub key: SigningKey,
     pub records: MemoryRecords,
     pub index: u64,
-    hot: Vec<(Vec<u8>, Vec<u8>)>,
+    region: String,
+}
+
+impl Cloud {
+    fn empty(genesis: &Genesis, label: &str, key: SigningKey, region: String) -> (Self, State) {
+        let state = State::new(genesis.clone(), id(label), region.clone());
+        (Self { id: id(label), key, records: MemoryRecords::default(), index: 0, region }, state)
+    }
 }
 
 /// A cloud's rows, and the note that it signed for them.
@@ -45,7 +55,10 @@ pub struct Backup {
 pub struct Clouds {
     pub genesis: Genesis,
     pub fed: FedId,
+    /// The root keys in force.
     pub roots: BTreeMap<CloudId, SigningKey>,
+    /// The root updates that have been signed.
+    pub chain: Roots,
     pub tenant_key: SigningKey,
     pub openings: Vec<Opening>,
     pub signer_sets: Vec<SignerSet>,
@@ -55,6 +68,8 @@ pub struct Clouds {
     pub passed: u64,
     /// An event whose body no cloud gets from another.
     pub withheld: Option<Tag>,
+    /// Whether each cloud loads its state from its rows after every command.
+    pub restarts: bool,
     /// By label: the cloud's name, or the name of a twin.
     pub clouds: BTreeMap<String, (Cloud, State)>,
 }
@@ -98,21 +113,21 @@ impl Clouds {
         let mut this = Self {
             fed,
             roots,
+            chain: Roots::new(&genesis),
             tenant_key: key(99),
             openings: Vec::new(),
             signer_sets: Vec::new(),
             forgotten: 0,
             passed: 0,
             withheld: None,
+            restarts: false,
             clouds: BTreeMap::new(),
             genesis,
         };
         for (at, name) in NAMES.iter().enumerate() {
             let node = key(20 + at as u8);
             this.openings.push(opening(&fed, &this.roots[&id(name)], &id(name), 0, &node));
-            let state = State::new(this.genesis.clone(), id(name), format!("{name}-region"));
-            let cloud = Cloud { id: id(name), key: node, records: MemoryRecords::default(), index: 0, hot: Vec::new() };
-            this.clouds.insert((*name).to_string(), (cloud, state));
+            this.clouds.insert((*name).to_string(), Cloud::empty(&this.genesis, name, node, format!("{name}-region")));
         }
         for (at, name) in NAMES.iter().enumerate() {
             this.must(name, Command::Epochs(epochs::Command::Open(this.openings[at].clone())));
@@ -147,6 +162,10 @@ impl Clouds {
         cloud.index += 1;
         let entry = Entry { at: Millis(cloud.index + self.passed), request_id: None, command };
         let applied = state.apply(cloud.index, &entry, &mut cloud.records).expect("apply does not break");
+        if self.restarts {
+            cloud.records.0.extend(state.hot_rows());
+            *state = State::load(self.genesis.clone(), cloud.id.clone(), cloud.region.clone(), &cloud.records).unwrap();
+        }
         (applied.reply, applied.facts)
     }
 
@@ -157,15 +176,16 @@ impl Clouds {
     /// A second copy of a cloud with its keys, under the name and -twin.
     pub fn twin(&mut self, label: &str) {
         let (cloud, state) = &self.clouds[label];
-        let mut cloud = cloud.clone();
+        let mut cloud = Cloud { region: "twin".into(), ..cloud.clone() };
         cloud.records.0.extend(state.hot_rows());
-        let state = State::load(self.genesis.clone(), cloud.id.clone(), "twin".into(), &cloud.records).unwrap();
+        let state = State::load(self.genesis.clone(), cloud.id.clone(), cloud.region.clone(), &cloud.records).unwrap();
         self.clouds.insert(format!("{label}-twin"), (cloud, state));
     }
 
     /// Its next epoch, and the fresh key of that.
     fn renewal(&self, label: &str) -> (Opening, SigningKey) {
-        let number = self.openings.iter().filter(|opening| opening.cloud == id(label)).count() as u32;
+        let earlier = self.openings.iter().filter(|opening| opening.cloud == id(label));
+        let number = earlier.map(|opening| opening.number + 1).fold(self.chain.first_epoch(&id(label)), u32::max);
         let node = key(50 + number as u8 + 10 * self.forgotten);
         (opening(&self.fed, &self.roots[&id(label)], &id(label), number, &node), node)
     }
@@ -180,9 +200,8 @@ impl Clouds {
     /// The cloud loses everything, and comes back with a fresh key, its new epoch not open yet.
     pub fn lose(&mut self, label: &str) {
         let (renewed, node) = self.renewal(label);
-        let state = State::new(self.genesis.clone(), id(label), "restored".into());
-        let cloud = Cloud { id: id(label), key: node, records: MemoryRecords::default(), index: 0, hot: Vec::new() };
-        self.clouds.insert(label.to_string(), (cloud, state));
+        self.clouds.insert(label.to_string(), Cloud::empty(&self.genesis, label, node, "restored".into()));
+        self.commit_updates(label);
         self.introduce_all(label);
         for (name, confirm) in [("shop", Confirm::Auto), ("bank", Confirm::Manual)] {
             self.must(label, Command::Tenants(tenants::Command::Put(self.tenant(name, confirm))));
@@ -202,9 +221,11 @@ impl Clouds {
         let Backup { mut records, note, index } = backup.clone();
         let id = note.body.origin.cloud.clone();
         let (label, (renewed, key)) = (id.to_string(), self.renewal(id.as_str()));
-        let mut state = State::load(self.genesis.clone(), id.clone(), "restored".into(), &records).unwrap();
-        state.restore(&mut records, &note, &renewed).unwrap().expect("the note is of this state");
-        self.clouds.insert(label.clone(), (Cloud { id, key, records, index, hot: Vec::new() }, state));
+        let region = "restored".to_owned();
+        let mut state = State::load(self.genesis.clone(), id.clone(), region.clone(), &records).unwrap();
+        let restored = state.restore_under(&mut records, &note, self.chain.updates(), &renewed);
+        restored.unwrap().expect("the note is of this state");
+        self.clouds.insert(label.clone(), (Cloud { id, key, records, index, region }, state));
         self.openings.push(renewed);
         self.reopen(&label);
     }
@@ -325,13 +346,13 @@ impl Clouds {
 
     /// Sends bodies that the receiver misses, and evidence that it does not have.
     pub fn send_rest(&mut self, via: &str, to: &str) -> bool {
-        let missing = self.clouds[to].1.missing_bodies(1000);
+        let (missing, size) = (self.clouds[to].1.missing_bodies(1000), self.clouds[to].1.own_size());
         let (from, state) = &self.clouds[via];
         let sent = Vec::from_iter(missing.iter().copied().filter(|tag| Some(*tag) != self.withheld));
         let bodies = state.bodies(&from.records, &sent).unwrap();
         let proofs = state.evidence(&from.records).unwrap();
         self.must(to, Command::Mirrors(mirrors::Command::Ingest { chunks: Vec::new(), bodies }));
-        let mut news = self.clouds[to].1.missing_bodies(1000) != missing;
+        let mut news = self.clouds[to].1.missing_bodies(1000) != missing || self.clouds[to].1.own_size() != size;
         for proof in proofs {
             if !self.clouds[to].1.has_evidence(&proof.id()) {
                 news = true;
@@ -360,6 +381,7 @@ impl Clouds {
         }
         news |= self.investigate(from, to);
         news |= self.send_past(from, to);
+        news |= self.send_retired(from, to);
         for chunk in self.clouds[from].1.stray_notes() {
             let before = self.clouds[to].1.stray_notes();
             self.ingest(to, chunk);
@@ -375,7 +397,8 @@ impl Clouds {
         for log in NAMES.map(id) {
             let [Some(a), Some(b)] = [from, to].map(|label| self.clouds[label].1.note(&log)) else { continue };
             // Equal roots mean equal leaves.
-            let common = if a.body.root == b.body.root { 0 } else { a.body.size.min(b.body.size) };
+            let is_comparable = a.body.origin == b.body.origin && a.body.root != b.body.root;
+            let common = if is_comparable { a.body.size.min(b.body.size) } else { 0 };
             let leaf = |label: &str, index| self.leaf(label, &log, index);
             let fork = (0..common).find(|index| leaf(from, *index) != leaf(to, *index));
             let statement = |label: &str, note: &SignedNote, index| {
@@ -392,7 +415,7 @@ impl Clouds {
         !proofs.is_empty()
     }
 
-    fn leaf(&self, label: &str, log: &CloudId, index: u64) -> Leaf {
+    pub fn leaf(&self, label: &str, log: &CloudId, index: u64) -> Leaf {
         let (cloud, state) = &self.clouds[label];
         state.leaf(&cloud.records, log, index).unwrap().expect("below the note")
     }
@@ -450,7 +473,10 @@ impl Clouds {
 
     pub fn trust(&self) -> TrustBundle {
         let sets = self.signer_sets.iter().cloned().map(Opening::from);
-        TrustBundle::new(self.genesis.clone(), self.openings.iter().cloned().chain(sets).collect())
+        TrustBundle::new(
+            self.genesis.clone(),
+            self.openings.iter().cloned().chain(sets).chain(self.chain.openings()).collect(),
+        )
     }
 
     /// Level, marks and votes of an event as one cloud sees it.

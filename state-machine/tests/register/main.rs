@@ -18,6 +18,7 @@ mod measured;
 mod motions;
 mod pricing;
 mod queues;
+mod replacement;
 mod replay;
 mod restored;
 mod rights;

@@ -13,8 +13,8 @@ use tercet_core::records::Broken;
 use tercet_core::signature::{PublicKey, Signature, SigningKey};
 use tercet_core::time::WallMillis;
 use tercet_core::transparency::{
-    Audit, Frontier, Leaf, Nodes, NoteBody, Open, Origin, SignedNote, Verdict, Vote, inclusion_proof, leaf_hash,
-    root_at,
+    Audit, Frontier, Leaf, Nodes, NoteBody, Open, Origin, Predecessor, SignedNote, Verdict, Vote, inclusion_proof,
+    leaf_hash, root_at,
 };
 use tercet_core::wire::sha256;
 
@@ -67,15 +67,17 @@ impl Federation {
     pub fn sign(&self, body: NoteBody) -> SignedNote {
         let opening = self.openings.iter().find(|opening| Origin::of(&self.fed(), opening) == body.origin);
         let opening = opening.expect("an epoch of this federation");
-        self.sign_by(body, opening.keys.iter().take(opening.threshold as usize).map(|(node, _)| node))
+        let sign = |(node, _): &(NodeId, PublicKey)| body.sign(node, &seeded(&format!("{node} {}", opening.number)));
+        SignedNote { signatures: opening.keys.iter().take(opening.threshold as usize).map(sign).collect(), body }
     }
 
     /// A cloud's vote for this claim.
     pub fn lease_vote(&self, name: &str, claim: &Claim, scope: &Scope, voted_at: WallMillis) -> SignedVote {
         let (fed, opening) = (self.fed(), self.opening(name));
+        let key = |node: &NodeId| seeded(&format!("{node} {}", opening.number));
         let (cloud, epoch) = (opening.cloud.clone(), opening.id(&fed));
         let vote = leases::Vote { cloud, epoch, claim: claim.clone(), scope: scope.clone(), voted_at };
-        let sign = |(node, _): &(NodeId, PublicKey)| (node.clone(), vote.sign(&fed, &seeded(&format!("{node} 0"))));
+        let sign = |(node, _): &(NodeId, PublicKey)| (node.clone(), vote.sign(&fed, &key(node)));
         SignedVote { signatures: opening.keys.iter().take(opening.threshold as usize).map(sign).collect(), vote }
     }
 
@@ -114,16 +116,17 @@ impl Nodes for Log {
 impl Log {
     /// A log with its leaf 0.
     pub fn new(federation: &Federation, name: &str) -> Self {
-        let opening = federation.opening(name);
-        let fed = federation.fed();
-        let origin = Origin::of(&fed, opening);
+        Self::starting(federation, name, &[(0, None)])
+    }
+
+    /// A log that begins with one `open` leaf for each of these values of `config` and heads.
+    pub fn starting(federation: &Federation, name: &str, opens: &[(u32, Option<Predecessor>)]) -> Self {
+        let (fed, opening) = (federation.fed(), federation.opening(name));
+        let (origin, opening) = (Origin::of(&fed, opening), sha256(&opening.bytes(&fed)));
         let mut log = Self { origin, leaves: Vec::new(), frontier: Frontier::default(), nodes: BTreeMap::new() };
-        log.push(Leaf::Open(Open {
-            opening: sha256(&opening.bytes(&fed)),
-            config: 0,
-            config_hash: Hash(fed.0),
-            predecessor: None,
-        }));
+        for &(config, predecessor) in opens {
+            log.push(Leaf::Open(Open { opening, config, config_hash: Hash(fed.0), predecessor }));
+        }
         log
     }
 

@@ -1,8 +1,8 @@
-//! `tercet demo`, as a visitor uses it.
+//! `tercet demo`, as a visitor uses it, and `tercet drill cloud-fork`, which runs the same cluster without the shop.
 
 use nix::sys::signal::Signal;
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -11,11 +11,12 @@ use tercet_tests::wait::check;
 use tercet_tests::{Cli, eventually, programs, slots};
 
 const LIMIT: Duration = Duration::from_secs(120);
+const DEMO: [&str; 2] = ["demo", "--no-open"];
 
 /// It runs in `home`, which is also its temporary folder, and its environment names a cluster there.
-fn start(home: &Path) -> Process {
+fn start(home: &Path, arguments: &[&str]) -> Process {
     let mut command = Command::new(programs::tercet());
-    command.args(["demo", "--no-open", "-o", "json"]).current_dir(home).env("TMPDIR", home).env("HOME", home);
+    command.args(arguments).args(["-o", "json"]).current_dir(home).env("TMPDIR", home).env("HOME", home);
     command.env("TERCET_CONTEXT", home.join("real.toml")).env("TERCET_ACCOUNT_KEY", home.join("real.toml"));
     Process::start(command)
 }
@@ -67,28 +68,42 @@ impl Dashboard {
         self.runtime.block_on(async { request.send().await?.text().await }).unwrap()
     }
 
-    fn press(&self, button: &str, cloud: &str) {
+    /// Returns the page that shows the result.
+    fn press(&self, button: &str, cloud: &str) -> String {
         let plan = self.page(&format!("plan?action=control&cloud={cloud}&id={button}"));
         let token = plan.split("name=\"plan\" value=\"").nth(1).unwrap_or_else(|| panic!("{plan}")).split('"').next();
         let request = self.http.post(self.home.join("confirm").unwrap()).body(format!("plan={}", token.unwrap()));
         let request = request.header(COOKIE, &self.cookie).header(ORIGIN, self.home.origin().ascii_serialization());
-        assert!(self.runtime.block_on(async { request.send().await }).unwrap().status().is_redirection());
+        let answer = self.runtime.block_on(async { request.send().await }).unwrap();
+        self.page(answer.headers()[LOCATION].to_str().unwrap())
+    }
+
+    fn expect(&self, button: &str, cloud: &str, result: &str) {
+        let page = self.press(button, cloud);
+        assert!(page.contains(result), "{button} {cloud}: {page}");
+    }
+
+    fn until_shown(&self, path: &str, words: &str) {
+        eventually(words, LIMIT, || {
+            let page = self.page(path);
+            check(page.contains(words), || page.clone())
+        });
     }
 }
 
 #[test]
-fn the_demo_fills_its_own_cluster_survives_the_loss_of_a_cloud_and_leaves_nothing_behind() {
+fn the_demo_fills_its_own_cluster_survives_the_loss_and_the_fork_of_a_cloud_and_leaves_nothing_behind() {
     let (_slot, folder) = (slots::small(), tempfile::tempdir().unwrap());
     let home = folder.path().canonicalize().unwrap();
     std::fs::write(home.join("real.toml"), "the user's own").unwrap();
 
     // One that is killed while it starts leaves its folder, but no process.
-    let killed = start(&home);
+    let killed = start(&home, &DEMO);
     eventually("the first demo runs its nodes", LIMIT, || check(processes(&home).len() >= 3, || killed.output()));
     signal(killed.pid(), Signal::SIGKILL);
     eventually("its processes end", LIMIT, || check(processes(&home).is_empty(), || format!("{:?}", processes(&home))));
 
-    let mut demo = start(&home);
+    let mut demo = start(&home, &DEMO);
     let cli = Cli::with_context(printed(&demo, "context").into());
     let dashboard = Dashboard::open(&printed(&demo, "url"));
     assert!(dashboard.page("").contains("Sample data"));
@@ -104,11 +119,13 @@ fn the_demo_fills_its_own_cluster_survives_the_loss_of_a_cloud_and_leaves_nothin
     dashboard.press("kill", "aws");
     // The node, two devices, the role's agent and at least one replica. The agent's watchdog ends by itself.
     assert!(processes(&home).len() <= before - 5, "{before} before");
+    dashboard.expect("fork", "azure", "aws is down; start it first");
     until_shown(&cli, "alert list", |text| text.contains("aws.down"));
     until_shown(&cli, "role list", |text| text.contains("scheduler-gcp"));
     until_shown(&cli, "service compliance shop/web", |text| text.contains("REPORTED"));
     dashboard.press("start", "aws");
     until_shown(&cli, "event get order-3 --cloud aws", |text| text.contains("SEALED"));
+    a_cloud_is_forked_and_replaced(&dashboard, &cli);
 
     signal(demo.pid(), Signal::SIGINT);
     assert!(demo.wait(LIMIT).success(), "{}", demo.output());
@@ -116,4 +133,51 @@ fn the_demo_fills_its_own_cluster_survives_the_loss_of_a_cloud_and_leaves_nothin
     let left: Vec<_> = std::fs::read_dir(&home).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left, ["real.toml"]);
     assert_eq!(std::fs::read_to_string(home.join("real.toml")).unwrap(), "the user's own");
+}
+
+fn a_cloud_is_forked_and_replaced(dashboard: &Dashboard, cli: &Cli) {
+    dashboard.expect("fork", "azure", "aws and gcp convicted azure");
+    dashboard.until_shown("", "azure is convicted of lying");
+    dashboard.until_shown("events?tab=evidence", "Download");
+    dashboard.expect("fork", "gcp", "azure is forked already; replace it first");
+    dashboard.expect("replace", "azure", "a new event is SEALED");
+    dashboard.until_shown("", "azure-2");
+    dashboard.until_shown("", "Events become FINAL and SEALED.");
+
+    dashboard.press("kill", "azure");
+    dashboard.until_shown("", "azure is down");
+    dashboard.press("start", "azure");
+    dashboard.until_shown("", "Events become FINAL and SEALED.");
+    // The devices have run since before the fork. They find this request only by polling the successor.
+    until_shown(cli, "service logs shop/web --cloud azure", |text| text.contains("GET /products"));
+}
+
+#[test]
+fn the_drill_convicts_and_replaces_a_cloud_of_its_own_cluster_and_cleans_up_when_interrupted() {
+    let (_slot, folder) = (slots::small(), tempfile::tempdir().unwrap());
+    let (home, cli) = (folder.path().canonicalize().unwrap(), Cli::offline());
+    let path = |name: &str| home.join(name).to_str().unwrap().to_owned();
+    let history = path("reports");
+    cli.run(&["drill", "cloud-fork", "ibm"]).expect(2);
+    cli.run(&["drill", "cloud-fork", "--cloud", "aws"]).expect(2);
+
+    let mut interrupted = start(&home, &["drill", "cloud-fork", "--history", &history]);
+    eventually("the copy runs", LIMIT, || {
+        check(interrupted.output().contains("running a copy"), || interrupted.output())
+    });
+    signal(interrupted.pid(), Signal::SIGINT);
+    assert_eq!(interrupted.wait(LIMIT).code(), Some(1), "{}", interrupted.output());
+    assert_eq!((processes(&home), std::fs::read_dir(&home).unwrap().count()), (vec![], 0));
+
+    let report = cli.json(&["drill", "cloud-fork", "aws", "--history", &history, "--data-dir", &path("kept")]);
+    let steps = Vec::from_iter(report["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap()));
+    assert_eq!(steps, ["seal", "fork", "convict", "replace", "reshare", "seal again"]);
+    assert_eq!((&report["verdict"]["passed"], processes(&home)), (&json!(true), vec![]));
+    assert_eq!(cli.json(&["drill", "list", "--history", &history])["cloudForks"], json!([report]));
+    let verify =
+        |name: &str| cli.json(&["verify", &path(&format!("kept/{name}")), "--trust", &path("kept/trust.json")]);
+    assert_eq!(verify("fork.evidence")["cloud"], "aws");
+    for certificate in ["before.cert", "after.cert"] {
+        assert_eq!(verify(certificate)["level"], "SEALED");
+    }
 }

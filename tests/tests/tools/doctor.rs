@@ -55,6 +55,7 @@ fn the_doctor_finds_faults_during_an_outage_and_its_commands_fix_them() {
         assert_eq!(findings(&report, name).next().unwrap()["status"], "ok", "{report:#}");
     }
     assert_eq!(findings(&report, "disk growth").next().unwrap()["status"], "unknown", "a new node has no history");
+    assert_eq!(findings(&report, "replacement").chain(findings(&report, "events")).count(), 0, "{report:#}");
     let of_aws = effects(&report, "cloud aws");
     for effect in ["holder: default/strict", "home: default/jobs", "every replica: default/web"] {
         assert!(of_aws.contains(effect), "{of_aws}");

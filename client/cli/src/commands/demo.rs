@@ -13,12 +13,15 @@ use std::sync::Arc;
 use tercet::loopback::parse_listen;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_demo::Steps;
 use tercet_ui::{Control, Controls, Options, Server};
 
 const BANNER: &str = "Sample data. This shop, its customers and its past usage are invented. The cluster is real, and runs on this \
-                      machine: kill a cloud on the Overview and watch.";
+                      machine: kill or fork a cloud on the Overview and watch.";
 const KILL: &str = "kill";
 const START: &str = "start";
+const FORK: &str = "fork";
+const REPLACE: &str = "replace";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -26,7 +29,7 @@ const START: &str = "start";
   tercet demo --no-open --listen 8080 --data-dir /tmp/shop
 
 Starts three clouds on this machine, fills them with a sample shop, sends live traffic, and opens the dashboard. There you can kill a \
-cloud and start it again. The demo needs no Docker, and does not use or change any other cluster. Ctrl-C stops it.")]
+cloud and start it again, or fork one and replace it. The demo needs no Docker, and does not use or change any other cluster. Ctrl-C stops it.")]
 pub struct Demo {
     /// Print the dashboard's link without opening a browser
     #[arg(long)]
@@ -53,7 +56,7 @@ pub struct Replica {
     tag: String,
 }
 
-/// The dashboard's buttons that kill and start a cloud.
+/// The dashboard's buttons that kill, start, fork and replace a cloud.
 struct Switches(Arc<tercet_demo::Demo>);
 
 pub async fn run(globals: &Globals, command: &Demo) -> Result<(), Failure> {
@@ -100,7 +103,8 @@ async fn show(globals: &Globals, command: &Demo, demo: &Arc<tercet_demo::Demo>) 
 
 impl Controls for Switches {
     fn offers(&self, cloud: &CloudId) -> Vec<Control> {
-        vec![if self.0.is_running(cloud) {
+        let is_running = self.0.is_running(cloud);
+        let mut offers = vec![if is_running {
             let plan = format!(
                 "The demo sends SIGKILL to the node of {cloud}, and to the agents and replicas on its devices. Its data is kept, \
                  and you can start it again."
@@ -109,21 +113,49 @@ impl Controls for Switches {
         } else {
             let plan = format!("The demo starts the node and the agents of {cloud}, which then catch up.");
             Control::new(START, "Start this cloud", plan)
-        }]
+        }];
+        if self.0.is_forked(cloud) {
+            let plan = format!(
+                "The demo stops the node of {cloud}, and runs `tercetd renew --cloud {cloud} --replace` with the root keys of the \
+                 other two clouds. It starts the successor, runs `tercet secret reshare`, and waits until an event is SEALED. This \
+                 takes a few seconds."
+            );
+            offers.push(Control::new(REPLACE, "Replace this cloud", plan));
+        } else if is_running {
+            let plan = format!(
+                "The demo runs a copy of the disks of {cloud} beside the original, so that {cloud} signs two versions of its log. \
+                 The other two clouds convict it, and you can then replace it. All three clouds must run. This takes a few seconds."
+            );
+            offers.push(Control::new(FORK, "Fork this cloud", plan));
+        }
+        offers
     }
 
     fn run(&self, cloud: &CloudId, id: &str) -> BoxFuture<'static, Result<String, String>> {
-        let (demo, cloud, kills) = (self.0.clone(), cloud.clone(), id == KILL);
+        let (demo, cloud, id) = (self.0.clone(), cloud.clone(), id.to_owned());
         Box::pin(async move {
-            if kills {
-                demo.kill(&cloud)
-                    .await
-                    .map(|()| format!("Killed {cloud}. Watch Events, Leaders, Services and Traffic."))
-            } else {
-                demo.start(&cloud).await.map(|()| format!("Started {cloud}."))
+            let mut steps = Steps::new(|step| tercet::tell!("{step}"));
+            match id.as_str() {
+                KILL => {
+                    demo.kill(&cloud).await?;
+                    Ok(format!("Killed {cloud}. Watch Events, Leaders, Services and Traffic."))
+                }
+                FORK => {
+                    demo.fork(&cloud, &mut steps).await?;
+                    Ok(format!("Forked {cloud}: {}. See the evidence on Events, and then replace it.", outcome(&steps)))
+                }
+                REPLACE => {
+                    demo.replace(&cloud, &mut steps).await?;
+                    Ok(format!("Replaced {cloud}: {}.", outcome(&steps)))
+                }
+                _ => demo.start(&cloud).await.map(|()| format!("Started {cloud}.")),
             }
         })
     }
+}
+
+fn outcome(steps: &Steps) -> &str {
+    steps.done.last().map_or("", |step| step.observed.as_str())
 }
 
 fn failed(why: String) -> Failure {

@@ -20,7 +20,7 @@ use tercet_core::quote::escape;
   tercet doctor --bundle case-17.json
 
 Checks nodes, clocks, disks and their growth, certificates, versions, lag, backups, DNS, anchors, old credentials and alerts, and says what is lost if one \
-node or cloud fails. It changes nothing, and works during an outage. Most checks need an administrator's token.
+node or cloud fails. After a cloud was convicted or replaced, it lists what is left to do. It changes nothing, and works during an outage. Most checks need an administrator's token.
 
 The exit code is 0 if every check passed, 1 if there is a warning or a check could not be made, 3 if there is a problem, and 4 if no node \
 reports its status.")]

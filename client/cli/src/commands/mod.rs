@@ -42,7 +42,7 @@ mod route;
 mod schema;
 pub mod secret;
 mod service;
-mod status;
+pub mod status;
 mod tenant;
 mod tier;
 mod token;

@@ -10,7 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
+use tercet::{Client, Context};
 use tercet_api::alerts::Alert;
+use tercet_api::health::{AWAIT_ADVICE, replace_advice};
+use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
 
 #[derive(Debug, Args)]
@@ -25,8 +28,9 @@ pub struct Status {}
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let context = globals.context()?;
     let client = globals.client(&context, Patience::interactive(NODE_TIMEOUT))?;
-    let (status, down, alerts, backups) =
+    let (mut status, down, alerts, backups) =
         tokio::join!(client.cluster_status(), client.down(), client.cluster_alerts(), client.cluster_backups());
+    let unproven = confirm_convictions(&client, &context, &mut status).await;
     let alerts = alerts.alerts;
     let verdict = client.verdict(&status, &alerts).await;
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
@@ -44,6 +48,9 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
                 "DEGRADED MODE: two clouds see {down} as down. Events do not become SEALED, and strict roles are not granted"
             );
             heading += &format!("\n\n{}", paint(Colour::Red, &text));
+        }
+        for cloud in unproven {
+            heading += &format!("\n\n{}", paint(Colour::Yellow, &unproven_text(&cloud)));
         }
         let details = draw(&status, &context.token_file) + &alert_lines(&alerts);
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
@@ -64,13 +71,28 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     ))
 }
 
+/// Withdraws each conviction that rests on one cloud's word, and returns those clouds. Otherwise a liar could have an
+/// honest cloud replaced.
+pub async fn confirm_convictions(client: &Client, context: &Context, status: &mut ClusterStatus) -> Vec<CloudId> {
+    let accused = Vec::from_iter(status.clouds.iter().map(|cloud| cloud.flagged && !cloud.awaits_successor()));
+    tercet_ui::Convictions::default().review(client, context, status).await;
+    let withdrawn = status.clouds.iter().zip(accused).filter(|(cloud, is_accused)| *is_accused && !cloud.flagged);
+    withdrawn.map(|(cloud, _)| cloud.cloud.clone()).collect()
+}
+
+pub fn unproven_text(cloud: &CloudId) -> String {
+    format!(
+        "one cloud reports {cloud} as convicted, but has shown no evidence against the present {cloud} that verifies"
+    )
+}
+
 /// The JSON output. It names the context file, which identifies the cluster even if no node answers.
 #[derive(Serialize)]
 struct Shown<'a> {
     context: String,
     verdict: Option<tercet_api::dashboard::SystemHealth>,
     /// The cloud that the other two see as down.
-    down: Option<tercet_core::ids::CloudId>,
+    down: Option<CloudId>,
     alerts: Vec<Alert>,
     /// The backup records of each cloud that answered.
     backups: Vec<tercet_api::backups::Backups>,
@@ -115,7 +137,16 @@ fn draw(status: &ClusterStatus, token_file: &Path) -> String {
         out.push('\n');
     }
     out.push_str(&format!("\n{}\n", meaning(status)));
-    for cloud in status.clouds.iter().filter(|cloud| cloud.lacks_tenants(&status.clouds)) {
+    for cloud in &status.clouds {
+        let text = match (&cloud.cloud, cloud.awaits_successor()) {
+            (name, true) => format!("{name} was replaced, and waits for its successor: {AWAIT_ADVICE}"),
+            (name, false) if cloud.flagged => format!("{name} is convicted: {}", replace_advice(name)),
+            _ => continue,
+        };
+        out.push_str(&format!("{}\n", paint(Colour::Red, &text)));
+    }
+    let is_lacking = |cloud: &&CloudStatus| cloud.lacks_tenants(&status.clouds) && !cloud.awaits_successor();
+    for cloud in status.clouds.iter().filter(is_lacking) {
         let text = format!(
             "{} lacks tenants and refuses their events: declared tenants arrive automatically; for others, run `tercet tenant create \
              NAME` again",
@@ -163,6 +194,7 @@ fn draw(status: &ClusterStatus, token_file: &Path) -> String {
 fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
     let up = cloud.nodes.iter().filter(|node| node.reachable).count();
     let (colour, sign, word) = match CloudState::of(cloud, clouds) {
+        _ if cloud.awaits_successor() => (Colour::Red, "○", "REPLACED"),
         CloudState::Healthy => (Colour::Green, "●", "READY"),
         CloudState::Degraded | CloudState::CutOff => (Colour::Yellow, "◐", "DEGRADED"),
         CloudState::Unknown => (Colour::Yellow, "?", "UNKNOWN"),
@@ -185,7 +217,7 @@ fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
     if !audits.is_empty() {
         text.push_str(&format!("  audited by {}", audits.join(", ")));
     }
-    if cloud.flagged {
+    if cloud.flagged && !cloud.awaits_successor() {
         text.push_str(&format!("  {}", paint(Colour::Red, "CONVICTED: see `tercet evidence list`")));
     }
     text.trim_end().to_owned()
@@ -320,7 +352,7 @@ mod tests {
     use std::collections::BTreeMap;
     use tercet::status::MirrorStatus;
     use tercet::status::{CertificateEnd, Disk, Finality};
-    use tercet_core::ids::{CloudId, NodeId};
+    use tercet_core::ids::NodeId;
 
     fn mirror(by: &str) -> MirrorStatus {
         MirrorStatus { by: CloudId::new(by).unwrap(), size: 0, root: None, audited: None, connected: true }
@@ -428,6 +460,19 @@ mod tests {
         assert!(text.contains("○ azure    DOWN"), "{text}");
         assert!(text.contains("UNREACHABLE  connection refused"), "{text}");
     }
+
+    #[test]
+    fn a_convicted_cloud_is_to_be_replaced_and_a_replaced_one_to_be_started() {
+        let mut gcp = CloudStatus { flagged: true, ..cloud("gcp", false) };
+        let with = |gcp: &CloudStatus| drawn_of(vec![cloud("aws", true), cloud("azure", true), gcp.clone()]);
+        let text = with(&gcp);
+        assert!(text.contains("`tercetd renew --cloud gcp --replace`; see docs/replacing.md"), "{text}");
+        gcp.nodes[0].why = Some(tercet::status::AWAITS_SUCCESSOR.into());
+        let text = with(&gcp);
+        assert!(text.contains("○ gcp      REPLACED") && text.contains("start the successor's nodes"), "{text}");
+        assert!(!text.contains("CONVICTED") && !text.contains("--replace"), "{text}");
+    }
+
     /// Three clouds whose nodes are changed.
     fn changed(change: impl Fn(&mut NodeLine)) -> Vec<CloudStatus> {
         let mut clouds = ["aws", "azure", "gcp"].map(|name| cloud(name, true)).to_vec();

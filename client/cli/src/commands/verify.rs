@@ -14,7 +14,7 @@ use tercet::client::Route;
 use tercet::context::ContextError;
 use tercet::events::level_name;
 use tercet::exports::Proof;
-use tercet::verify::{Checked, CheckedEvidence, VerifyError, is_proof, read_trust, to_text};
+use tercet::verify::{Checked, CheckedEvidence, VerifyError, is_against_predecessor, is_proof, read_trust, to_text};
 use tercet::{Client, Context};
 use tercet_backup::{is_age, is_backup};
 use tercet_core::audit::bundle::Bundle;
@@ -74,12 +74,20 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     rest.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| unreadable(path, &error))?;
     let input = head.as_slice().chain(rest);
     if !is_for_attestation && (is_backup(&head[..]).unwrap_or(false) || is_age(&head[..]).unwrap_or(false)) {
-        // A backup carries its own keys, so only its federation id ties it to the trust bundle.
-        let federation = trust.ok().map(|trust| trust.genesis.fed_id()).or(command.fed_id);
+        // A backup carries its own keys, so its federation id and the root updates tie it to the trust bundle.
+        let trust = trust.ok();
+        let federation = trust.as_ref().map(|trust| trust.genesis.fed_id()).or(command.fed_id);
         if federation.is_none() {
             globals.warn("this may be any cluster's backup; pass --trust or --fed-id to check that".into());
         }
-        return backup::verify::check(globals, input, path, command.passphrase_file.as_deref(), federation);
+        return backup::verify::check(
+            globals,
+            input,
+            path,
+            command.passphrase_file.as_deref(),
+            federation,
+            trust.as_ref(),
+        );
     }
     let bytes = read_from(input, path, MAX_FILE_BYTES, |_| Ok(()))?;
     let text = tercet_core::text::decode(&bytes).unwrap_or_default();
@@ -96,7 +104,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
 fn proof(globals: &Globals, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {
     match tercet::verify::verify(bytes, trust).map_err(refuse)? {
         Checked::Certificate(verified) => show_certificate(globals, &verified, trust),
-        Checked::Evidence(evidence) => show_evidence(globals, &evidence, trust),
+        Checked::Evidence(evidence) => show_evidence(globals, &evidence, is_against_predecessor(bytes, trust), trust),
     }
 }
 
@@ -140,14 +148,17 @@ fn named_trust_bundle(
     file: Option<&Path>,
     pinned: Option<&FedId>,
 ) -> Result<Option<TrustBundle>, Failure> {
-    let bundle = match file {
-        Some(path) => Some(path.to_owned()),
-        None => match Context::find(globals.context.as_deref(), &std::env::current_dir().unwrap_or_default()) {
-            Err(ContextError::NotFound(_)) => None,
-            context => context?.trust,
-        },
+    let read = |path: &Path| read_trust(&read_file(path)?, pinned).map_err(refuse);
+    if let Some(path) = file {
+        return read(path).map(Some);
+    }
+    let context = match Context::find(globals.context.as_deref(), &std::env::current_dir().unwrap_or_default()) {
+        Err(ContextError::NotFound(_)) => return Ok(None),
+        context => context?,
     };
-    bundle.map(|bundle| read_trust(&read_file(&bundle)?, pinned).map_err(refuse)).transpose()
+    let Some(mut trust) = context.trust.as_deref().map(read).transpose()? else { return Ok(None) };
+    context.add_root_updates(&mut trust);
+    Ok(Some(trust))
 }
 
 fn no_trust() -> Failure {
@@ -244,13 +255,19 @@ fn show_certificate(globals: &Globals, verified: &Verified, trust: &TrustBundle)
     change.map_or(Ok(()), |change| output::print(&format!("\n{change:#}")))
 }
 
-fn show_evidence(globals: &Globals, evidence: &CheckedEvidence, trust: &TrustBundle) -> Result<(), Failure> {
+fn show_evidence(
+    globals: &Globals,
+    evidence: &CheckedEvidence,
+    is_replaced: bool,
+    trust: &TrustBundle,
+) -> Result<(), Failure> {
     let fed_id = trust.genesis.fed_id();
     if globals.is_json() {
         return output::json(&json!({
             "kind": "evidence",
             "lie": evidence.kind,
             "cloud": evidence.cloud,
+            "replaced": is_replaced,
             "id": evidence.id,
             "trustVersion": trust.version,
             "fedId": fed_id,
@@ -263,8 +280,15 @@ fn show_evidence(globals: &Globals, evidence: &CheckedEvidence, trust: &TrustBun
         "double-lease-vote" => "it signed two different votes for one token of a role",
         _ => "it signed two different votes at one position in its log",
     };
+    let cloud = &evidence.cloud;
+    let verdict = match is_replaced {
+        true => format!(
+            "a predecessor of cloud {cloud} lied, {what}; it has been replaced, and this does not accuse its successor"
+        ),
+        false => format!("cloud {cloud} lied, {what}"),
+    };
     output::print(&output::fields(&[
-        ("VERIFIED", format!("evidence: cloud {} lied, {what}", evidence.cloud)),
+        ("VERIFIED", format!("evidence: {verdict}")),
         ("lie", evidence.kind.to_owned()),
         ("evidence id", evidence.id.to_string()),
         ("trust bundle", format!("version {}, federation {fed_id}", trust.version)),

@@ -6,6 +6,7 @@ use super::{Check, Finding, Fix, Observed, Status, count, named, span};
 use std::collections::BTreeSet;
 use tercet_api::alerts::Alert;
 use tercet_core::alerts::Severity;
+use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
 
 /// A backup older than this causes a warning.
@@ -15,12 +16,19 @@ const MAX_ALERTS: usize = 10;
 
 pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("backups");
-    // One backup of any cloud restores the cluster, so a recent one passes whatever the other clouds have.
-    let ages = seen.backups.iter().filter_map(|(cloud, answer)| Some((answer.as_ref().ok()?.age_ms?, cloud)));
+    // One backup of any cloud restores the cluster, so a recent one passes whatever the other clouds have. A
+    // convicted cloud's does not count.
+    let is_credible = |cloud: &CloudId| !seen.status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
+    let credible = seen.backups.iter().filter(|(cloud, _)| is_credible(cloud));
+    let ages = credible.filter_map(|(cloud, answer)| Some((answer.as_ref().ok()?.age_ms?, cloud)));
     let latest =
         ages.min().map(|(age, cloud)| (age, format!("the latest backup is of {cloud}, and {} old", span(age))));
     if latest.as_ref().is_none_or(|(age, _)| *age > MAX_BACKUP_AGE_MS) {
-        let asked: Vec<_> = answered(&mut check, seen, &seen.backups).into_iter().map(|(cloud, _)| cloud).collect();
+        let asked: Vec<_> = answered(&mut check, seen, &seen.backups)
+            .into_iter()
+            .map(|(cloud, _)| cloud)
+            .filter(|cloud| is_credible(cloud))
+            .collect();
         let none = || {
             format!("no backup was taken of {}; nothing can be restored if all clouds lose their disks", named(&asked))
         };
@@ -101,7 +109,8 @@ pub(super) fn alerts(seen: &Observed) -> Vec<Finding> {
     told.extend(seen.status.clouds.iter().filter(|cloud| !cloud.ready).map(|cloud| cloud.cloud.to_string()));
     let is_told = |alert: &Alert| {
         let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
-        let is_gone = matches!(what, "unreachable" | "down" | "convicted") && told.iter().any(|it| it == subject);
+        let is_gone =
+            matches!(what, "unreachable" | "down" | "convicted" | "replaced") && told.iter().any(|it| it == subject);
         let is_of_node =
             ["signing.refused", "node.signing-key.missing", "node.disk.low"].contains(&alert.name.as_str());
         is_gone || is_of_node || subject.ends_with("-certificate") || is_of_dns(alert) || is_of_anchors(alert)
@@ -169,6 +178,8 @@ fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
         "overdue" if subject == "backup" => {
             ("repair its timer, and take one now", "backup create tercet.backup".into())
         }
+        "replaced" => ("start its successor's nodes, and watch", "status".into()),
+        "missing-log" => ("start both other clouds, and watch", "status".into()),
         "held-twice" | "convicted" => ("to read the proof", "evidence list".into()),
         _ => ("do what the alert says, then", "doctor".into()),
     };

@@ -47,22 +47,42 @@ impl Declared {
     }
 }
 
+/// A credential to replace.
+pub(super) struct Old {
+    pub status: Status,
+    pub summary: String,
+    pub fix: Fix,
+}
+
+/// After a cloud was replaced, the `replacement` check lists these instead.
 pub(super) fn credentials(seen: &Observed) -> Vec<Finding> {
+    if matches!(&seen.replacements, Some(Ok(known)) if !known.heights.is_empty()) {
+        return Vec::new();
+    }
     let mut check = Check::new("credentials");
-    let mut old = Vec::from_iter(cluster_token(&mut check, seen));
+    let old = old(&mut check, seen);
+    list(&mut check, seen, old);
+    check.or_passed("no old token, agent without a signing key or whole secret is declared")
+}
+
+pub(super) fn old(check: &mut Check, seen: &Observed) -> Vec<Old> {
+    let mut old = Vec::from_iter(cluster_token(check, seen));
     match &seen.credentials {
         Ok(declared) => old.extend(tokens(seen, declared).into_iter().chain(keys_and_secrets(seen, declared))),
         Err(why) => check.unknown(seen, [("the accounts".to_owned(), why.clone())]),
     }
+    old.into_iter().map(|(summary, fix)| Old { status: Status::Warning, summary, fix }).collect()
+}
+
+pub(super) fn list(check: &mut Check, seen: &Observed, old: Vec<Old>) {
     let more = old.len().saturating_sub(MAX_LISTED);
-    for (summary, fix) in old.into_iter().take(MAX_LISTED) {
-        check.add(Status::Warning, summary, fix);
+    for Old { status, summary, fix } in old.into_iter().take(MAX_LISTED) {
+        check.add(status, summary, fix);
     }
     if more > 0 {
         let fix = Fix::new("replace those above, then", seen.tercet("doctor"));
         check.add(Status::Warning, count(more as u64, "more old credential"), fix);
     }
-    check.or_passed("no old token, agent without a signing key or whole secret is declared")
 }
 
 fn cluster_token(check: &mut Check, seen: &Observed) -> Option<(String, Fix)> {
@@ -142,10 +162,14 @@ fn keys_and_secrets(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> 
         let fix = Fix::new("with all three root keys", seen.tercet("secret reshare"));
         ("the clouds have no sealing keys, so each can read every new secret".to_owned(), fix)
     });
-    let secrets = declared.whole_secrets.iter().map(|secret| {
-        let set = seen.tercet(&format!("secret set {} --file FILE", word(secret)));
-        let fix = Fix::new("after the steps above, give it a new value", set);
-        (format!("secret {secret} is stored whole, so every cloud knows it"), fix)
-    });
+    let secrets = declared
+        .whole_secrets
+        .iter()
+        .map(|secret| (format!("secret {secret} is stored whole, so every cloud knows it"), new_value(seen, secret)));
     agents.chain(sealing).chain(secrets).collect()
+}
+
+pub(super) fn new_value(seen: &Observed, secret: &str) -> Fix {
+    let set = seen.tercet(&format!("secret set {} --file FILE", word(secret)));
+    Fix::new("after the steps above, give it a new value", set)
 }

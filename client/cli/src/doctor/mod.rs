@@ -7,8 +7,10 @@ mod credentials;
 mod failures;
 mod nodes;
 mod observe;
+mod replacement;
 #[cfg(test)]
 mod tests;
+mod undecided;
 
 pub use bundle::bundle;
 pub use observe::Observed;
@@ -80,6 +82,8 @@ impl Report {
             cluster::dns(seen),
             cluster::anchors(seen),
             credentials::credentials(seen),
+            replacement::replacement(seen),
+            undecided::events(seen),
             cluster::alerts(seen),
             failures::redundancy(seen),
         ];

@@ -75,8 +75,17 @@ fn renew_certificates(seen: &Observed) -> Fix {
     Fix::new("in the cluster folder", seen.tercetd("certificates renew"))
 }
 
-fn read_the_proof(seen: &Observed) -> Fix {
-    Fix::new("stop its nodes, and read the proof", seen.tercet("evidence list"))
+/// The remedy for a cloud that is convicted, or waits for its successor.
+fn replace(seen: &Observed, cloud: &CloudStatus) -> Fix {
+    let name = &cloud.cloud;
+    if !cloud.awaits_successor() {
+        let how = "read the proof (`tercet evidence list`), stop its nodes, and follow docs/replacing.md";
+        return Fix::new(how, seen.tercetd(&format!("renew --cloud {name} --replace")));
+    }
+    match cloud.nodes.iter().find(|node| !node.listens) {
+        Some(node) => start(seen, node),
+        None => Fix::new("keep both other clouds running, and watch", seen.tercet("status")),
+    }
 }
 
 /// The state of a node that is not ready, and its remedy.
@@ -84,8 +93,10 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
     let why = node.why.as_deref().unwrap_or_default();
     let cloud = seen.status.clouds.iter().find(|cloud| cloud.nodes.iter().any(|it| it.id == node.id));
     let of_cloud = |words: &str| format!("{words} --cloud {}", cloud.map_or("NAME", |cloud| cloud.cloud.as_str()));
+    if let Some(cloud) = cloud.filter(|cloud| cloud.flagged || cloud.awaits_successor()) {
+        return ("is not ready", replace(seen, cloud));
+    }
     match (node.listens, node.reachable) {
-        _ if cloud.is_some_and(|cloud| cloud.flagged) => ("is not ready", read_the_proof(seen)),
         _ if why.contains(tercet::certificates::OTHER_AUTHORITY) => {
             let how = "copy the current ca/client.pem here; to see what the nodes have, run in the cluster folder";
             ("cannot be trusted", Fix::new(how, seen.tercetd("rotate tls")))
@@ -107,7 +118,10 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
             let how = "start the other clouds; or, if these are its original disks";
             ("is not ready", Fix::new(how, seen.tercet(&of_cloud("backup not-a-copy"))))
         }
-        _ if why.starts_with("this cloud was renewed:") || why.starts_with("this node's log is empty") => {
+        _ if ["this cloud was renewed:", "this cloud is a successor:", "this node's log is empty"]
+            .iter()
+            .any(|it| why.starts_with(it)) =>
+        {
             ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
         }
         // No restart brings back a lost or forked log.
@@ -137,6 +151,18 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
     );
     for cloud in &seen.status.clouds {
         let name = &cloud.cloud;
+        if cloud.flagged || cloud.awaits_successor() {
+            let state = match cloud.awaits_successor() {
+                true => "was replaced, and waits for its successor",
+                false => "signed conflicting statements, so its votes no longer count",
+            };
+            check.add(Status::Problem, format!("cloud {name} {state}"), replace(seen, cloud));
+            continue;
+        }
+        if seen.unproven.contains(name) {
+            let fix = Fix::new("if it lasts, compare the clouds' lists", seen.tercet("evidence list --cloud CLOUD"));
+            check.add(Status::Warning, crate::commands::status::unproven_text(name), fix);
+        }
         let status = if cloud.ready { Status::Warning } else { Status::Problem };
         let failing = cloud
             .nodes
@@ -145,20 +171,13 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
         // Without a majority, the nodes that run are not ready either, and there is nothing to fix on them.
         let has_majority = 2 * cloud.nodes.iter().filter(|node| node.reachable).count() > cloud.nodes.len();
         let before = check.findings.len();
-        for node in failing.filter(|node| !cloud.flagged && (has_majority || !node.reachable)) {
+        for node in failing.filter(|node| has_majority || !node.reachable) {
             let why = node.why.as_deref().unwrap_or("no reason given");
             let (state, fix) = diagnose(seen, node);
             let effect = if cloud.ready { String::new() } else { format!(", and cloud {name} does not work") };
             check.add(status, format!("{} {state}{effect}: {why}", node.id), fix);
         }
-        if cloud.flagged {
-            let fix = read_the_proof(seen);
-            check.add(
-                Status::Problem,
-                format!("cloud {name} signed conflicting statements, so its votes no longer count"),
-                fix,
-            );
-        } else if cloud.is_cut_off(&seen.status.clouds) {
+        if cloud.is_cut_off(&seen.status.clouds) {
             let fix =
                 Fix::new("open the `peer_addr` of its nodes; the alerts name the error", seen.tercet("alert list"));
             check.add(Status::Problem, format!("cloud {name} is up, but cut off from the other clouds"), fix);

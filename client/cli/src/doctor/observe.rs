@@ -2,6 +2,9 @@
 
 use super::Fix;
 use super::credentials::Declared;
+use super::replacement::Replacements;
+use super::undecided::{self, Searches};
+use crate::commands::status::confirm_convictions;
 use crate::session::{Globals, TenantArgs};
 use futures::future::join_all;
 use serde::Serialize;
@@ -36,6 +39,8 @@ pub enum Missing {
     NoAnswer,
     Forbidden,
     TooOld,
+    /// A search took too long, or found too much.
+    Unfinished,
     Other(String),
 }
 
@@ -44,11 +49,19 @@ pub enum Missing {
 #[serde(rename_all = "camelCase")]
 pub struct Observed {
     pub status: ClusterStatus,
+    /// The clouds that one other cloud reports as convicted, without proof.
+    pub unproven: Vec<CloudId>,
     pub versions: BTreeMap<NodeId, Seen<String>>,
     pub diagnostics: BTreeMap<NodeId, Seen<Diagnostics>>,
     pub tokens: BTreeMap<NodeId, Seen<TokenStatus>>,
     #[serde(skip)]
     pub credentials: Seen<Declared>,
+    /// `None` in a cluster without a root update.
+    #[serde(skip)]
+    pub replacements: Option<Seen<Replacements>>,
+    /// `None` unless a cloud has been convicted or replaced.
+    #[serde(skip)]
+    pub undecided: Option<Seen<Searches>>,
     pub backups: BTreeMap<CloudId, Seen<Backups>>,
     pub anchors: BTreeMap<CloudId, Seen<Anchors>>,
     pub alerts: BTreeMap<CloudId, Seen<Vec<Alert>>>,
@@ -77,7 +90,8 @@ pub struct Workloads {
 
 impl Observed {
     pub async fn of(globals: &Globals, context: &Context, client: &Client) -> Self {
-        let status = client.cluster_status().await;
+        let mut status = client.cluster_status().await;
+        let unproven = confirm_convictions(client, context, &mut status).await;
         let of_nodes = join_all(status.clouds.iter().flat_map(|cloud| &cloud.nodes).map(async |node| {
             let (version, diagnostics) = tokio::join!(
                 from_node::<Version>(client, node, &["v1", "version"]),
@@ -97,6 +111,9 @@ impl Observed {
             diagnostics,
             tokens: tokens.into_iter().collect(),
             credentials,
+            unproven,
+            replacements: None,
+            undecided: None,
             backups: BTreeMap::new(),
             anchors: BTreeMap::new(),
             alerts: BTreeMap::new(),
@@ -120,7 +137,39 @@ impl Observed {
             seen.backups.insert(cloud.cloud.clone(), backups);
             seen.anchors.insert(cloud.cloud.clone(), anchors);
         }
+        seen.read_what_is_left(context, client).await;
         seen
+    }
+
+    /// Reads what a conviction or a root update has left to do. It asks nothing in a cluster that has had neither.
+    async fn read_what_is_left(&mut self, context: &Context, client: &Client) {
+        let mut may_be_marked = self.status.clouds.iter().any(|cloud| cloud.flagged);
+        // Like the credentials, both need an administrator's token and a quorum of clouds.
+        let readable = self.credentials.as_ref().map(|_| ()).map_err(Missing::clone);
+        if client.root_updates() > 0 {
+            let roots = context.trust_bundle().map_err(|error| Missing::Other(error.to_string())).map(|mut trust| {
+                client.add_root_updates(&mut trust);
+                trust.roots()
+            });
+            may_be_marked |= !roots.as_ref().is_ok_and(|it| it.updates().iter().all(|it| it.successor.is_none()));
+            self.replacements = Some(match readable.clone().and(roots) {
+                Ok(roots) => Replacements::read(client, roots).await.map_err(Missing::from),
+                Err(why) => Err(why),
+            });
+        }
+        if may_be_marked {
+            self.undecided = Some(match readable {
+                Ok(()) => Ok(undecided::search(client, &self.status).await),
+                Err(why) => Err(why),
+            });
+        }
+    }
+
+    pub fn is_quorum<'a>(&self, clouds: impl IntoIterator<Item = &'a CloudId>) -> bool {
+        match &self.genesis {
+            Ok(genesis) => genesis.is_quorum(genesis.set(clouds)),
+            Err(_) => clouds.into_iter().count() >= 2,
+        }
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &NodeLine> {
@@ -155,7 +204,7 @@ async fn of_cloud(client: &Client, cloud: &CloudStatus) -> (Seen<Backups>, Seen<
     (backups, anchors, alerts.map_err(Missing::from))
 }
 
-fn best_node(cloud: &CloudStatus) -> Option<&NodeLine> {
+pub(super) fn best_node(cloud: &CloudStatus) -> Option<&NodeLine> {
     cloud
         .nodes
         .iter()
@@ -233,6 +282,7 @@ impl fmt::Display for Missing {
             Self::NoAnswer => "no answer",
             Self::Forbidden => "it needs an administrator's token",
             Self::TooOld => "the node's version is too old",
+            Self::Unfinished => "there are too many events for one run",
             Self::Other(why) => why,
         })
     }
@@ -244,6 +294,7 @@ impl Missing {
             Self::NoAnswer => super::nodes::bring_back(seen),
             Self::Forbidden => Fix::new("with an administrator's context", "tercet doctor --context ADMIN_CONTEXT"),
             Self::TooOld => upgrade("each such machine"),
+            Self::Unfinished => Fix::new("the nodes remember how far they got, so repeat", seen.tercet("doctor")),
             Self::Other(_) => Fix::new("after you have corrected that", seen.tercet("doctor")),
         }
     }

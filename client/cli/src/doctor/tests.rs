@@ -1,3 +1,5 @@
+mod replacement;
+
 use super::observe::{Missing, Workloads};
 use super::*;
 use crate::commands::Cli;
@@ -82,6 +84,9 @@ fn healthy() -> Observed {
         diagnostics: nodes.iter().map(|node| (node.clone(), diagnostics(Growth::new(HOUR_MS, 1 << 20, 0)))).collect(),
         tokens: nodes.iter().map(|node| (node.clone(), Ok(Default::default()))).collect(),
         credentials: Ok(Default::default()),
+        unproven: Vec::new(),
+        replacements: None,
+        undecided: None,
         backups: CLOUDS.map(|name| (cloud(name), Ok(from(backup((name == "aws").then_some(HOUR_MS)))))).into(),
         anchors: CLOUDS.map(|name| (cloud(name), Ok(Default::default()))).into(),
         alerts: CLOUDS.map(|name| (cloud(name), Ok(Vec::new()))).into(),
@@ -146,6 +151,15 @@ const FAULTS: &[Fault] = &[
     (|seen| raise(seen, "events.quarantined"), "alerts", Status::Problem, "event list"),
     (|seen| raise(seen, "backup.overdue"), "alerts", Status::Problem, "backup create"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "evidence list"),
+    (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "tercetd renew --cloud aws --replace"),
+    (|seen| seen.status.clouds[0].flagged = true, "backups", Status::Warning, "no backup was taken of azure, gcp"),
+    (|seen| seen.unproven = vec![cloud("aws")], "nodes", Status::Warning, "no evidence against the present aws"),
+    (await_successor, "nodes", Status::Problem, "cloud aws was replaced, and waits for its successor"),
+    (await_successor, "nodes", Status::Problem, "systemctl start tercetd@aws-1"),
+    (|seen| seen.replacements = Some(Err(Missing::Forbidden)), "replacement", Status::Unknown, "administrator"),
+    (|seen| seen.undecided = Some(Err(Missing::Forbidden)), "events", Status::Unknown, "administrator"),
+    (|seen| replacement::find(seen, [&["-a"], &["-a"], &[]]), "events", Status::Problem, "--cloud aws"),
+    (replacement::leave_everything, "replacement", Status::Problem, "secret reshare"),
     (
         |seen| second(seen).clock = Some(Clock { ahead_ms: -90_000, error_ms: 5 }),
         "clocks",
@@ -221,6 +235,12 @@ const FAULTS: &[Fault] = &[
 fn cluster_token(seen: &mut Observed, unbound: bool) {
     let status = json!({ "refusesUnbound": false, "clusterToken": { "unbound": unbound, "onDisk": true } });
     seen.tokens.insert(node("aws-2"), Ok(from(status)));
+}
+
+fn await_successor(seen: &mut Observed) {
+    kill(seen, 0, 0..3);
+    seen.status.clouds[0].flagged = true;
+    seen.status.clouds[0].nodes.iter_mut().for_each(|node| node.why = Some(tercet::status::AWAITS_SUCCESSOR.into()));
 }
 
 fn grow(seen: &mut Observed, growth: Growth) {

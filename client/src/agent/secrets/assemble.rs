@@ -59,6 +59,7 @@ fn open(name: &str, value: &SaltedValue, answers: &[(&CloudId, SecretValues)]) -
 mod tests {
     use super::*;
     use tercet_core::genesis::{Genesis, Voter};
+    use tercet_core::roots::Roots;
     use tercet_core::signature::SigningKey;
     use tercet_sealing::{PrivateKey, Subject, certify, encrypt};
 
@@ -84,7 +85,7 @@ mod tests {
         let answer = SecretValues::new([("db".into(), value)].into());
         let subject = Subject { fed: &fed, secret: "shop/db", value_id: &id(&answer) };
         let keys = clouds.each_ref().map(|(cloud, root)| certify(&fed, cloud, root, 0..=0));
-        let shares = key.split(&genesis, &keys, subject).unwrap();
+        let shares = key.split(&Roots::new(&genesis), &keys, subject).unwrap();
         clouds.map(|(cloud, root)| {
             let (mut answer, key) = (answer.clone(), PrivateKey::derive(&fed, &root, 0));
             answer.shares.insert("db".into(), key.open(&cloud, subject, &shares[&cloud]).unwrap());

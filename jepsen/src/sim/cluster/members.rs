@@ -1,13 +1,13 @@
 //! Places that join a cloud or leave it, and the member lists on their disks.
 
-use super::{Cluster, Place, key_of, lock, place};
+use super::{Cluster, Place, lock, place};
 use crate::sim::disk::Disk;
 use crate::sim::lane::Seat;
 use futures::future::BoxFuture;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tercet_api::members::MemberLists;
-use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList};
 use tercetd::config::{CloudEntry, Directory, NodeEntry};
@@ -22,6 +22,15 @@ pub(super) struct Membership {
     has_left: bool,
     /// It never runs again: its machine died, or it learned that it was removed.
     is_discarded: bool,
+    /// It belongs to a lying cloud that was replaced. It stores no root update, because it would then stop.
+    is_predecessor: Arc<AtomicBool>,
+}
+
+impl Membership {
+    /// The member lists of a twin.
+    pub fn copy(&self) -> Self {
+        Self { lists: Arc::new(Mutex::new(lock(&self.lists).clone())), ..Self::default() }
+    }
 }
 
 impl Cluster {
@@ -63,6 +72,22 @@ impl Cluster {
         self.with(seat, |place| place.membership.is_discarded)
     }
 
+    /// Lets the present nodes of a lying cloud, and their twins, go on as if the cloud were never replaced.
+    pub fn ignore_root_updates(&self, cloud: &str) {
+        for place in lock(&self.places).values().filter(|place| place.cloud.as_str() == cloud) {
+            place.membership.is_predecessor.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether this seat belongs to a lying cloud that was replaced.
+    pub fn is_predecessor(&self, seat: &str) -> bool {
+        self.with(seat, |place| place.membership.is_predecessor.load(Ordering::Relaxed))
+    }
+
+    pub fn discard_predecessors(&self) {
+        self.seats().iter().filter(|seat| self.is_predecessor(seat)).for_each(|seat| self.discard(seat));
+    }
+
     /// A cloud with its current nodes, sorted.
     pub(super) fn current_entry(&self, cloud: &str, directory: &Directory) -> CloudEntry {
         let entry = directory.clouds.iter().find(|entry| entry.cloud.as_str() == cloud).expect("a cloud of this run");
@@ -70,21 +95,27 @@ impl Cluster {
         CloudEntry { nodes: self.seats_of(cloud).iter().filter_map(own).collect(), ..entry.clone() }
     }
 
-    /// As `tercetd renew` does: a cloud whose members have changed gets a list for its new epoch.
-    pub(super) fn renew_members(&self, entry: &CloudEntry, epoch: u32, genesis: &Genesis) {
+    /// As `tercetd renew` does: a cloud whose members have changed gets a list for its new epoch. A successor's list removes its predecessor's nodes.
+    pub(super) fn renew_members(&self, entry: &CloudEntry, epoch: u32, directory: &Directory) {
         let mut lists = self.latest_lists();
-        if let Some(before) = lists.of(&entry.cloud) {
-            let nodes = entry.nodes.iter().map(listed).chain(before.nodes.iter().filter(|it| it.removed).cloned());
+        let first = directory.clouds.iter().filter(|it| it.cloud == entry.cloud).flat_map(|it| &it.nodes);
+        let mut removed = lists.of(&entry.cloud).map_or_else(|| first.map(listed).collect(), |it| it.nodes.clone());
+        removed.retain(|it| entry.nodes.iter().all(|member| member.node != it.node));
+        removed.iter_mut().for_each(|it| it.removed = true);
+        if lists.of(&entry.cloud).is_some() || !removed.is_empty() {
+            let nodes = entry.nodes.iter().map(listed).chain(removed);
             let list = MemberList::unsigned(entry.cloud.clone(), epoch, 0, nodes.collect());
-            lists.insert(list.signed_by(&genesis.fed_id(), &key_of(&format!("root {}", entry.cloud))));
+            lists.insert(list.signed_by(&directory.genesis.fed_id(), &self.root_key(entry.cloud.as_str())));
         }
         for seat in self.seats_of(entry.cloud.as_str()) {
             self.with(&seat, |place| *lock(&place.membership.lists) = lists.clone());
         }
     }
 
-    fn latest_lists(&self) -> MemberLists {
+    /// The operator's members.json.
+    pub fn latest_lists(&self) -> MemberLists {
         let mut latest = MemberLists::default();
+        latest.root_updates = self.roots().updates().to_vec();
         for list in lock(&self.places).values().flat_map(|place| lock(&place.membership.lists).lists.clone()) {
             latest.insert(list);
         }
@@ -111,9 +142,12 @@ fn listed(entry: &NodeEntry) -> ListedNode {
 
 /// The network of a starting process, with the member lists that its disk holds.
 pub(super) fn network(place: &Place, network: Arc<dyn PeerNetwork>) -> Arc<dyn PeerNetwork> {
-    let file = place.membership.lists.clone();
+    let (file, is_predecessor) = (place.membership.lists.clone(), place.membership.is_predecessor.clone());
     let saved = lock(&file).clone();
     let save = move |lists: &MemberLists| {
+        if is_predecessor.load(Ordering::Relaxed) && !lists.root_updates.is_empty() {
+            return Err(io::Error::other("this node ignores its replacement"));
+        }
         *lock(&file) = lists.clone();
         Ok(())
     };

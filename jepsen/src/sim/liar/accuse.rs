@@ -134,7 +134,7 @@ const KINDS: [&str; 8] = [
 ];
 
 /// A leaf of the accused, drawn from all, with its proof.
-fn statement(hands: &mut Hands, seat: &str, note: &SignedNote) -> Option<Statement> {
+pub(super) fn statement(hands: &mut Hands, seat: &str, note: &SignedNote) -> Option<Statement> {
     let (cloud, size) = (&note.body.origin.cloud, note.body.size);
     let index = hands.random.below(usize::try_from(size).ok()?) as u64;
     let running = hands.cluster.running(seat)?;

@@ -22,7 +22,7 @@ impl Liar {
         let own = self.cluster.seats_of(&self.cloud);
         let mut number = 0;
         while self.pause(random, until).await {
-            let (id, victim) = (format!("t{number}"), random.choose(victims).clone());
+            let (id, victim) = (format!("{}{number}", self.prefix), random.choose(victims).clone());
             number += 1;
             let event = Self::event(&id, 1);
             let tenant = SimPort::tenant(Confirm::Auto);
@@ -41,7 +41,7 @@ impl Liar {
         let own = self.cluster.seats_of(&self.cloud);
         let mut number = 0;
         while self.pause(random, until).await {
-            self.submit(&own, &format!("t{number}"), 0).await;
+            self.submit(&own, &format!("{}{number}", self.prefix), 0).await;
             number += 1;
         }
     }

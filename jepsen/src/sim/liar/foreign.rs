@@ -1,7 +1,6 @@
 //! Valid signatures for the wrong context: notes of another epoch or cluster, and signatures over another kind of
 //! object.
 
-use super::super::cluster::{key_of, node_key};
 use super::super::port::SimPort;
 use super::tamper::{Hands, Lying, Message, now};
 use crate::sim::lane::Lane;
@@ -86,9 +85,9 @@ fn invent(hands: &Hands) -> Vec<Opening> {
     let own = hands.signers();
     let directory = hands.cluster.directory();
     let invented = directory.openings.iter().map(|known| {
-        let keys = known.keys.iter().map(|(node, _)| (node.clone(), node_key(&own[0], 0).public())).collect();
+        let keys = known.keys.iter().map(|(node, _)| (node.clone(), hands.key(&own[0]).public())).collect();
         let mut opening = Opening { number: known.number + 1, keys, ..known.clone() };
-        opening.root_signature = node_key(&own[0], 0).sign(&opening.bytes(&hands.fed));
+        opening.root_signature = hands.key(&own[0]).sign(&opening.bytes(&hands.fed));
         opening
     });
     invented.collect()
@@ -114,7 +113,7 @@ impl Lying for WrongDomain {
             Message::Reply(Reply::Answer { answer: Answer::Openings(openings), .. }) => {
                 for opening in openings.iter_mut().filter(|opening| opening.cloud == hands.cloud) {
                     opening.number += 1;
-                    let root = key_of(&format!("root {}", hands.cloud));
+                    let root = hands.cluster.root_key(hands.cloud.as_str());
                     let bytes = Writer::new(domain::CERTIFICATE).lp(&opening.bytes(&hands.fed)).finish();
                     opening.root_signature = root.sign(&bytes);
                     hands.did("epochs certified over another object");
@@ -138,7 +137,7 @@ fn sign_elsewhere(hands: &mut Hands, chunk: &mut LogChunk) {
     let bytes = Writer::new(domain).lp(text.as_bytes()).finish();
     let sign = |key: &SigningKey| -> Signature { key.sign(&bytes) };
     for signed in &mut chunk.note.signatures {
-        signed.signature = sign(&node_key(&signed.node, 0));
+        signed.signature = sign(&hands.key(&signed.node));
     }
     hands.did("notes signed as another object");
 }

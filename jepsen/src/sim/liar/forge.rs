@@ -1,7 +1,6 @@
 //! Forged messages: invalid, missing or duplicate signatures, other clouds' notes under the wrong keys, and mismatched
 //! leaves, roots, proofs and bodies. All must be dropped without blaming an honest cloud.
 
-use super::super::cluster::node_key;
 use super::tamper::{Hands, Lying, Message, now};
 use crate::sim::lane::Lane;
 use std::time::Duration;
@@ -49,7 +48,7 @@ pub fn impersonate(hands: &Hands, note: &SignedNote, ahead: u64) -> SignedNote {
     let mut body = note.body.clone();
     (body.size, body.root) = (body.size + ahead, flip(&body.root));
     let named = note.signatures.iter().zip(hands.signers());
-    let signatures = named.map(|(signed, own)| body.sign(&signed.node, &node_key(&own, 0))).collect();
+    let signatures = named.map(|(signed, own)| body.sign(&signed.node, &hands.key(&own))).collect();
     SignedNote { body, signatures }
 }
 

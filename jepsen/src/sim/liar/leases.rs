@@ -1,7 +1,6 @@
 //! A Byzantine cloud that votes for every lease candidate. A `global` lease can then have two holders, whose grants
 //! together convict the cloud. A `strict` lease still has at most one.
 
-use super::super::cluster::node_key;
 use super::tamper::{Done, Hands};
 use super::{Liar, PAUSE};
 use crate::history::What;
@@ -19,7 +18,7 @@ const LASTS_MS: u32 = 2_000;
 const ROUND: Duration = Duration::from_secs(1);
 
 /// Nobody else wants these.
-fn spec(name: &str, scope: Scope) -> Spec {
+pub(super) fn spec(name: &str, scope: Scope) -> Spec {
     let template = specs().swap_remove(0);
     Spec { lease: LeaseId::new(name).expect("letters"), scope, duration_ms: LASTS_MS, ..template }
 }
@@ -75,12 +74,12 @@ impl Liar {
         told
     }
 
-    fn port(&self) -> &dyn crate::port::Port {
+    pub(super) fn port(&self) -> &dyn crate::port::Port {
         &*self.port
     }
 
     /// Two processes that want the lease, and know which token may be asked for.
-    async fn candidates(&self, random: &mut Random, spec: &Spec) -> Vec<Campaign> {
+    pub(super) async fn candidates(&self, random: &mut Random, spec: &Spec) -> Vec<Campaign> {
         // Honest clouds may have replaced their keys, and a vote under unknown keys does not count.
         let mut trust = self.cluster.trust();
         for (_, running) in self.cluster.all_running() {
@@ -110,7 +109,8 @@ impl Liar {
             let _ = campaign.hear(vote);
         }
         let scope = campaign.spec().scope.clone();
-        campaign.hear(hands.lease_vote(signed, scope)).expect("the liar signs with its own keys");
+        let heard = campaign.hear(hands.lease_vote(signed, scope));
+        assert!(heard.is_ok() || self.cluster.roots().is_retired(hands.opening()), "the liar's keys verify: {heard:?}");
     }
 
     async fn give_back(&self, campaigns: &mut [Campaign], clouds: &[String]) {
@@ -124,11 +124,11 @@ impl Liar {
 }
 
 impl Hands {
-    fn lease_vote(&self, signed: &SignedClaim, scope: Scope) -> SignedVote {
+    pub(super) fn lease_vote(&self, signed: &SignedClaim, scope: Scope) -> SignedVote {
         let (cloud, epoch, claim) = (self.cloud.clone(), self.opening().id(&self.fed), signed.claim.clone());
         let vote = Vote { cloud, epoch, claim, scope, voted_at: WallMillis(0) };
         let sign = |node| {
-            let signature = vote.sign(&self.fed, &node_key(&node, super::tamper::EPOCH));
+            let signature = vote.sign(&self.fed, &self.key(&node));
             (node, signature)
         };
         let mut signatures: Vec<_> = self.signers().into_iter().map(sign).collect();

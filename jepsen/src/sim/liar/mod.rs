@@ -9,6 +9,7 @@ mod foreign;
 mod forge;
 mod leases;
 mod replay;
+mod retired;
 mod tamper;
 mod twins;
 mod withhold;
@@ -16,6 +17,7 @@ mod withhold;
 use super::cluster::{CLOUDS, Cluster};
 use super::lane::Seat;
 use super::monitor::Monitor;
+use super::nemesis::Nemesis;
 use super::port::SimPort;
 use super::swarm::Lie;
 use crate::history::{Recorder, What};
@@ -39,14 +41,21 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(50);
 
 pub struct Liar {
-    pub cluster: Cluster,
-    pub port: Arc<SimPort>,
-    pub monitor: Arc<Monitor>,
-    pub recorder: Arc<Recorder>,
-    pub cloud: String,
+    cluster: Cluster,
+    port: Arc<SimPort>,
+    monitor: Arc<Monitor>,
+    recorder: Arc<Recorder>,
+    cloud: String,
+    /// The ids of its events begin with this.
+    prefix: &'static str,
 }
 
 impl Liar {
+    pub fn new(nemesis: &Nemesis, cloud: &str, prefix: &'static str) -> Self {
+        let Nemesis { cluster, port, monitor, recorder, .. } = nemesis.clone();
+        Self { cluster, port, monitor, recorder, cloud: cloud.to_owned(), prefix }
+    }
+
     fn others(&self) -> Vec<String> {
         CLOUDS.iter().filter(|cloud| **cloud != self.cloud).map(|cloud| (*cloud).to_owned()).collect()
     }

@@ -12,11 +12,9 @@ use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, FedId, NodeId};
+use tercet_core::signature::SigningKey;
 use tercet_core::transparency::{NoteBody, SignedNote};
 use tercetd::federation::frames::{Extension, Reply, Request};
-
-/// The epoch of every cloud in a run with a liar: nobody loses state beside one.
-pub(super) const EPOCH: u32 = 0;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
@@ -64,13 +62,21 @@ pub struct Hands {
     pub fed: FedId,
     pub random: Random,
     done: Done,
+    opening: Opening,
 }
 
 impl Hands {
+    /// With the keys of the cloud's current epoch.
     pub fn new(cluster: &Cluster, cloud: &str, done: &Done) -> Self {
+        let latest = cluster.directory().openings.iter().rfind(|it| it.cloud.as_str() == cloud).cloned();
+        Self { opening: latest.expect("each has one"), ..Self::of_first_epoch(cluster, cloud, done) }
+    }
+
+    pub fn of_first_epoch(cluster: &Cluster, cloud: &str, done: &Done) -> Self {
         let (fed, random) = (cluster.fed(), Random::new(cluster.seed, 4));
         let cloud = CloudId::new(cloud).expect("a cloud's name");
-        Self { cluster: cluster.clone(), cloud, fed, random, done: done.clone() }
+        let opening = cluster.directory().openings.iter().find(|it| it.cloud == cloud).expect("each has one").clone();
+        Self { cluster: cluster.clone(), cloud, fed, random, done: done.clone(), opening }
     }
 
     pub fn did(&self, what: &'static str) {
@@ -82,9 +88,13 @@ impl Hands {
     }
 
     /// The liar's epoch.
-    pub fn opening(&self) -> Opening {
-        let directory = self.cluster.directory();
-        directory.openings.iter().find(|opening| opening.cloud == self.cloud).expect("each has one").clone()
+    pub fn opening(&self) -> &Opening {
+        &self.opening
+    }
+
+    /// The key with which one of its nodes began that epoch.
+    pub fn key(&self, node: &NodeId) -> SigningKey {
+        node_key(node, self.opening.number)
     }
 
     /// The liar's nodes that sign its notes: as many as the threshold asks for.
@@ -95,7 +105,7 @@ impl Hands {
 
     /// Signs whatever the liar wants to have said, with its own nodes' keys.
     pub fn sign(&self, body: NoteBody) -> SignedNote {
-        let signatures = self.signers().iter().map(|node| body.sign(node, &node_key(node, EPOCH))).collect();
+        let signatures = self.signers().iter().map(|node| body.sign(node, &self.key(node))).collect();
         SignedNote { body, signatures }
     }
 }

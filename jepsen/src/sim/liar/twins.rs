@@ -38,7 +38,7 @@ impl Liar {
         let mut number = 0;
         while Instant::now() < until {
             tokio::time::sleep(random.between(PAUSE.0, PAUSE.1)).await;
-            let id = format!("t{number}");
+            let id = format!("{}{number}", self.prefix);
             number += 1;
             for (side, seats) in [&originals, &twins].into_iter().enumerate() {
                 // Now and then both copies are told the same, or only one of them anything.

@@ -126,6 +126,7 @@ impl Nemesis {
             let keys = Call::new(Method::POST, &["v1", "signers", "keys"]).json(&json!({ "nodes": plan.voters_after }));
             signers = Some(self.ask::<SignerSet>(cloud, keys).await?.signed_by(&fed, &root));
         }
+        signers.iter().for_each(|set| self.cluster.keep_signer_set(set));
         let step = SignedMemberStep::new(change.clone(), list.signed_by(&fed, &root), signers);
         self.ask::<()>(cloud, Call::new(Method::PUT, &["v1", "members"]).json(&step)).await?;
         Some(step.signers.is_some())

@@ -20,7 +20,7 @@ impl Nemesis {
 
     /// As [`Self::is_mirrored`], except for links that a cloud refuses until its clock reaches them. After clock steps, that can take
     /// longer than any recovery.
-    pub(super) fn has_recovered(&self, cloud: &str) -> bool {
+    pub fn has_recovered(&self, cloud: &str) -> bool {
         self.all_hold(cloud, |tag, now| self.link_time(tag).is_some_and(|time| time.0 > now.0 + MAX_AHEAD_MS))
     }
 
@@ -49,7 +49,7 @@ impl Nemesis {
         bodies.filter_map(|body| register::link_time(&body.unpack().ok()?.content)).max()
     }
 
-    fn leader_of(&self, cloud: &str) -> Option<(Seat, Arc<Running>)> {
+    pub(super) fn leader_of(&self, cloud: &str) -> Option<(Seat, Arc<Running>)> {
         let seat = self.cluster.leader(&self.cluster.seats_of(cloud))?;
         self.cluster.running(&seat).map(|running| (seat, running))
     }

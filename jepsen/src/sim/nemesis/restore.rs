@@ -41,7 +41,7 @@ impl Nemesis {
         lock(&self.damaged).retain(|cloud| !taken.contains(&cloud.as_str()));
     }
 
-    async fn back_up(&self, cloud: &str) -> Option<Arc<Taken>> {
+    pub(super) async fn back_up(&self, cloud: &str) -> Option<Arc<Taken>> {
         let taken = backups::take(&self.cluster, cloud).await;
         taken.inspect_err(|why| self.monitor.violated(RESTORABLE, why.clone())).ok()?.map(Arc::new)
     }

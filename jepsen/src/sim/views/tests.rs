@@ -35,7 +35,13 @@ fn key() -> (TenantId, EventKey) {
 
 fn event(level: Level, voters: &[&str]) -> EventView {
     let content = Hash([1; 32]);
-    let vote = |name: &&str| VoteView { cloud: cloud(name), verdict: Verdict::Confirm, content };
+    let vote = |name: &&str| VoteView {
+        cloud: cloud(name),
+        epoch: epoch(name),
+        verdict: Verdict::Confirm,
+        content,
+        is_inherited: false,
+    };
     let settled = (level >= Level::Final).then_some(content);
     EventView { level, marks: Marks::default(), settled, votes: voters.iter().map(vote).collect(), by_hand: false }
 }
@@ -48,12 +54,13 @@ fn view(name: &str, size: u64) -> CloudView {
         events: [(key(), event(Level::Sealed, &CLOUDS))].into(),
         logs: CLOUDS.iter().map(|of| ((cloud(of), epoch(of)), log.clone())).collect(),
         flagged: BTreeSet::new(),
+        admitted: BTreeSet::new(),
         evidence: BTreeMap::new(),
     }
 }
 
 fn proof(against: &str, verified: Result<(), String>) -> BTreeMap<Hash, Proof> {
-    [(Hash([9; 32]), Proof { cloud: cloud(against), verified })].into()
+    [(Hash([9; 32]), Proof { cloud: cloud(against), epochs: [epoch(against); 2], verified })].into()
 }
 
 fn names(broken: Vec<Broken>) -> Vec<&'static str> {
@@ -141,6 +148,37 @@ fn accused_honest_clouds_and_proofs_that_do_not_verify_are_violations() {
     assert_eq!(names(views.judge(&BTreeSet::new())), ["no honest cloud is ever accused"]);
     views.take(6, CloudView { evidence: proof("gcp", Err("a bad signature".into())), ..view("aws", 3) });
     assert_eq!(names(views.judge(&BTreeSet::new())), ["all evidence verifies offline"]);
+}
+
+#[test]
+fn a_conviction_ends_when_the_successor_is_admitted_and_no_proof_may_name_the_successor() {
+    let mut views = views(&["gcp"]);
+    let convicted = CloudView { evidence: proof("gcp", Ok(())), flagged: clouds(&["gcp"]), ..view("aws", 3) };
+    views.take(5, convicted.clone());
+    views.retire(&cloud("gcp"), [epoch("gcp")]);
+    assert_eq!(views.judge(&BTreeSet::new()), []);
+    let mut admitted = CloudView { flagged: BTreeSet::new(), admitted: clouds(&["gcp"]), ..convicted };
+    assert_eq!(views.take(6, admitted.clone()), []);
+    assert_eq!(views.judge(&BTreeSet::new()), []);
+    let flagged = CloudView { flagged: clouds(&["gcp"]), ..admitted.clone() };
+    admitted.evidence.values_mut().for_each(|proof| proof.epochs[1] = epoch("successor"));
+    for accusing in [flagged, admitted] {
+        views.take(7, accusing);
+        assert_eq!(names(views.judge(&BTreeSet::new())), ["no honest cloud is ever accused"]);
+    }
+}
+
+#[test]
+fn a_successor_that_votes_where_its_predecessor_did_is_a_violation() {
+    let mut views = views(&["gcp"]);
+    views.retire(&cloud("gcp"), [epoch("gcp")]);
+    let (mut peer, mut successor) = (view("aws", 3), view("gcp", 3));
+    peer.events.get_mut(&key()).unwrap().votes[2].is_inherited = true;
+    views.take(5, peer);
+    assert_eq!(views.judge(&BTreeSet::new()), []);
+    successor.events.get_mut(&key()).unwrap().votes[2].epoch = epoch("successor");
+    views.take(5, successor);
+    assert_eq!(names(views.judge(&BTreeSet::new())), ["a successor never votes where its predecessor did"]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ const DRIFT_PPM: i64 = 10_000;
 /// How long a look at a cloud may take.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long a write may be on its way.
-const SLOWEST_WRITE: Duration = Duration::from_secs(12);
+pub const SLOWEST_WRITE: Duration = Duration::from_secs(12);
 /// Between two attempts of a candidate.
 const PAUSE: Duration = Duration::from_millis(400);
 

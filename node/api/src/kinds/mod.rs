@@ -16,6 +16,7 @@ mod erasure;
 mod field;
 mod pricing;
 mod queues;
+mod roots;
 mod schema;
 mod sealing;
 mod services;
@@ -50,6 +51,7 @@ pub type Spec = Map<String, Value>;
 pub fn all() -> impl Iterator<Item = &'static Kind> {
     let domains: &[&[Kind]] = &[
         tenants::KINDS,
+        roots::KINDS,
         sealing::KINDS,
         devices::KINDS,
         services::KINDS,

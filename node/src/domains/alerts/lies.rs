@@ -1,8 +1,13 @@
-//! Alerts for conditions that only a Byzantine cloud can cause.
+//! Alerts for conditions that only a Byzantine cloud can cause, and for a replacement that is not finished.
 
 use crate::controllers::{Controller, Raised, Reconciling, Round};
-use tercet_core::alerts::Severity::Critical;
+use std::time::Duration;
+use tercet_api::health::{AWAIT_ADVICE, replace_advice};
+use tercet_core::alerts::Severity::{self, Critical};
 use tercet_core::records::Broken;
+
+/// The time that an operator has to start a successor before that raises an alert.
+const SUCCESSOR_DUE: Duration = Duration::from_secs(120);
 
 pub struct Lies;
 
@@ -16,8 +21,17 @@ fn raise(round: &mut Round<'_>) -> Result<(), Broken> {
     let tenants = round.replica.read(|view| {
         let convicted: Vec<_> = view.state.genesis().clouds().filter(|cloud| view.state.is_flagged(cloud)).collect();
         for cloud in &convicted {
-            let says = format!("cloud {cloud} signed contradictory statements; see `tercet evidence list`");
+            let advice = match view.state.awaits_successor(cloud) {
+                true => format!("it has been replaced, so {AWAIT_ADVICE}"),
+                false => replace_advice(cloud),
+            };
+            let says =
+                format!("cloud {cloud} signed contradictory statements, as `tercet evidence list` shows; {advice}");
             round.alerts.push(Raised::new(cloud.as_str(), "convicted", Critical, says));
+        }
+        for cloud in view.state.genesis().clouds().filter(|cloud| view.state.awaits_successor(cloud)) {
+            let says = format!("cloud {cloud} was replaced, and has no successor yet; {AWAIT_ADVICE}");
+            round.alerts.push(Raised::new(cloud.as_str(), "replaced", Severity::High, says).after(SUCCESSOR_DUE));
         }
         // Two grants of one token convict the cloud that voted for both.
         let tenants = if convicted.is_empty() { Vec::new() } else { view.state.tenants() };

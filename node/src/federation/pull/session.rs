@@ -12,7 +12,7 @@ use crate::federation::peer_status::{Link, Stats, Wish};
 use crate::federation::requests::MAX_REQUESTS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
 use crate::federation::versions::UNANNOUNCED;
-use crate::federation::{LOG_REJECTED, Shared, epochs, investigate, rotation, testimony};
+use crate::federation::{LOG_REJECTED, Shared, epochs, investigate, replacement, rotation, testimony};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::mem::discriminant;
@@ -219,7 +219,7 @@ impl Session<'_> {
         let current = |opening: &Opening| opening.id(&self.shared.fed);
         let epoch = self.shared.replica.read(|view| {
             let past = if *cloud == self.cloud { None } else { view.state.unfinished_past(view.records, cloud)? };
-            Ok(past.or_else(|| view.state.opening(cloud).map(current)))
+            Ok(past.or_else(|| view.state.opening(cloud).map(current).filter(|epoch| !view.state.is_retired(epoch))))
         });
         epoch.map_err(io::Error::other)
     }
@@ -357,6 +357,10 @@ impl Session<'_> {
                 self.sender.send(Request::Unsubscribe { cloud }).await
             }
             Wish::FollowEpochs => self.follow_epochs().await,
+            Wish::Resume => {
+                self.end_pauses();
+                Ok(())
+            }
             Wish::Relay(_) | Wish::StopRelay(_) | Wish::Restart => Ok(()),
         }
     }
@@ -387,8 +391,11 @@ impl Session<'_> {
                 self.fetch_evidence().await?;
             }
             (Some(Waiter::Openings), Answer::Openings(found)) => {
-                let (found, sets): (Vec<_>, Vec<_>) =
-                    found.into_iter().take(MAX_TRUSTED_KEYS).partition(Opening::is_epoch);
+                let (updates, keys): (Vec<_>, Vec<_>) =
+                    found.into_iter().take(MAX_TRUSTED_KEYS).partition(Opening::is_root_update);
+                replacement::learn_updates(self.shared, updates.iter().filter_map(Opening::root_update).collect())
+                    .await;
+                let (found, sets): (Vec<_>, Vec<_>) = keys.into_iter().partition(Opening::is_epoch);
                 if let Some(rival) = epochs::rival(self.shared, &found) {
                     tracing::error!(cloud = %self.cloud, "{}", rival.why);
                     let replaced = rival.replaced;
@@ -446,10 +453,14 @@ impl Session<'_> {
     async fn follow_signers(&mut self) -> io::Result<()> {
         let known = self.shared.replica.read(|view| Ok(view.state.signer_sets().len())).map_err(io::Error::other)?;
         if std::mem::replace(&mut self.signer_sets, known) != known {
-            let paused = self.subscriptions.values_mut().filter_map(|subscription| subscription.paused_until.as_mut());
-            paused.for_each(|until| *until = Instant::now());
+            self.end_pauses();
         }
         Ok(())
+    }
+
+    fn end_pauses(&mut self) {
+        let paused = self.subscriptions.values_mut().filter_map(|subscription| subscription.paused_until.as_mut());
+        paused.for_each(|until| *until = Instant::now());
     }
 
     /// Checks a note of the server's greeting against the mirror. A contradiction starts a fork investigation.

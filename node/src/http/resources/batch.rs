@@ -97,6 +97,10 @@ pub async fn submit_batch(
         let request_id = context.request_id(&headers, ("events", &tenant), said)?.filter(|_| all_are_sent);
         let submitted = context.submits.submit_alone(request_id, items).await;
         receipts = submitted.map_err(|error| context.refused(error))?.into_iter();
+        // A cloud that may not vote refuses the whole request, so that clients try another one.
+        if receipts.as_slice().iter().all(|receipt| matches!(receipt, Err(Rejection::EpochNotOpen))) {
+            return Err(Rejection::EpochNotOpen.into());
+        }
         pass.committed(&context.api.replica)?;
     }
     drop(room);

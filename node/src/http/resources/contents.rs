@@ -92,7 +92,7 @@ fn show(
 }
 
 /// Returns the decision on an event: the one that the clouds settled on, or else the first one received.
-fn decision(
+pub(super) fn decision(
     state: &state::State,
     records: &dyn Records,
     tenant: &TenantId,
@@ -120,6 +120,6 @@ fn content_vote(state: &state::State, vote: &RecordedVote) -> ContentVote {
         epoch_number: state.opening_of(&vote.epoch).map(|opening| opening.number),
         index: vote.index,
         audited_by: state.genesis().names(state.audited_by(vote)).cloned().collect(),
-        convicted: state.is_flagged(&vote.cloud),
+        convicted: state.is_convicted_in(&vote.cloud, &vote.epoch),
     }
 }

@@ -86,8 +86,7 @@ pub async fn update(
     let signed = read_json::<SignedUpdate>(&headers, body, MAX_UPDATE_BYTES).await;
     let (credentials, signed) = (files(&context, &caller)?, signed?);
     let message = SignedUpdate::message(&signed.update, &context.fed, &context.api.node, &credentials.digest());
-    let voter = context.api.directory.genesis.voter(&context.cloud);
-    if voter.is_none_or(|voter| voter.root_key.verify(&message, &signed.signature).is_err()) {
+    if !context.api.federation.members().roots().is_signed(&context.cloud, &message, &signed.signature) {
         let detail =
             "the update is not signed by this cloud's root key for this node's current credentials; repeat the command";
         return Err(Problem::new(Code::BadSignature, detail));

@@ -104,7 +104,7 @@ pub async fn accuse(
     let refused = |reason: String| Problem::from(Rejection::BadEvidence(reason));
     let accusation = Evidence::decode(&bytes).map_err(|error| refused(error.to_string()))?;
     let openings = context.api.replica.read(|view| Ok(view.state.trusted_keys()))?;
-    let verified = accusation.verify(&context.api.directory.genesis, &openings);
+    let verified = accusation.verify_parts(&context.api.directory.genesis, &openings);
     verified.map_err(|error| refused(error.to_string()))?;
     let accused = view(&accusation);
     let command = Command::Evidence(evidence::Command::Accuse(Box::new(accusation)));

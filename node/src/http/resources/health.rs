@@ -11,7 +11,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::health::{Check, Health, HealthWithVerdict, Live, Ready, Stale};
+use tercet_api::health::{Check, Health, HealthWithVerdict, Live, Ready, Stale, replace_advice};
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::records::Broken;
 use tokio::time::timeout;
@@ -57,6 +57,8 @@ pub async fn readyz(
 }
 
 const CLOUD_WAITS: &str = "this cloud was renewed: it is waiting for all other clouds to close its old epoch and return their copies of its log";
+const SUCCESSOR_WAITS: &str =
+    "this cloud is a successor: it is waiting for both other clouds to close and return its predecessor's log";
 const HISTORY_WAITS: &str = "this cloud was renewed: it is fetching accounts and tenants from the other clouds";
 const LEADER_WAITS: &str = "no leader: a majority of this cloud's nodes is needed";
 
@@ -74,7 +76,7 @@ pub fn waits_for(replica: &Replica) -> Option<String> {
 /// Returns the reason why a renewed cloud cannot serve yet. Without the register it would refuse every account.
 fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
     if view.state.is_recovering() {
-        return Ok(Some(CLOUD_WAITS));
+        return Ok(Some(if view.state.awaits_successor(view.state.me()) { SUCCESSOR_WAITS } else { CLOUD_WAITS }));
     }
     let has_no_register = view.state.register().head().results.height == 0;
     Ok((has_no_register && view.state.lacks_history(view.records)?).then_some(HISTORY_WAITS))
@@ -128,10 +130,15 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         (true, None) => "open",
     };
     let refusal = context.api.federation.peers().into_iter().find_map(|peer| peer.refusal);
-    let flagged = replica.read(|view| Ok(view.state.is_flagged(&context.cloud)))?;
+    // Until it is admitted, a successor may hold evidence against its predecessor.
+    let flagged = replica
+        .read(|view| Ok(view.state.is_flagged(&context.cloud) && !view.state.awaits_successor(&context.cloud)))?;
     let signing_detail = match (&refusal, flagged) {
         (Some(refusal), _) => format!("{REFUSING}: {refusal}"),
-        (None, true) => "this cloud is convicted: the other clouds no longer count its votes".to_owned(),
+        (None, true) => format!(
+            "this cloud is convicted: the other clouds no longer count its votes; {}",
+            replace_advice(&context.cloud)
+        ),
         (None, false) => "allowed".to_owned(),
     };
     let missing_key = missing_key(&context.api.federation.shared);

@@ -1,6 +1,8 @@
 //! Pagination of a tenant's events in this cloud's order of acceptance. A list filtered by level may scan far, so scans take turns,
 //! read little under each lock, and pause while there is other work.
 
+mod undecided;
+
 use super::forms::{self, BATCH, Form, JSON};
 use super::view::summary;
 use crate::http::Context;
@@ -41,7 +43,7 @@ const REST_AFTER: Duration = Duration::from_millis(4);
 /// The maximum number of SEALED ranges that are cached for one tenant.
 const MAX_STRETCHES: usize = 1024;
 
-/// `?after=&limit=&level=`.
+/// `?after=&limit=&level=&undecided=`.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -55,6 +57,9 @@ pub struct ListSearch {
     /// Only events at this level.
     #[param(inline, value_type = Option<LevelName>)]
     level: Option<Level>,
+    /// Only events that are marked REVIEW or CONFLICT, and have no FINAL decision. It excludes `level`.
+    #[serde(default)]
+    undecided: bool,
 }
 
 pub fn routes() -> Routes {
@@ -79,15 +84,20 @@ pub async fn list(
     if limit == 0 || limit > MAX_PAGE {
         return Err(Problem::invalid(format!("limit must be 1 to {MAX_PAGE}")));
     }
+    if search.undecided && search.level.is_some() {
+        return Err(Problem::invalid("pass level or undecided, not both"));
+    }
     let tenant = context.tenant(&tenant).await?;
     let page = match search.level {
+        None if search.undecided => undecided::find(&context, &tenant, search.after, limit).await?,
         Some(level) => find(&context, &tenant, level, search.after, limit).await?,
         None => read(&context, &tenant, search.after, limit).await?,
     };
     match forms::choose_among(&headers, &[(Form::Whole, JSON), (Form::Batch, BATCH)])? {
         Form::Batch => {
             let level = search.level.map_or_else(String::new, |level| format!("&level={}", level_name(level)));
-            forms::show_page(&context, &tenant, page, &format!("&limit={limit}{level}")).await
+            let undecided = if search.undecided { "&undecided=true" } else { "" };
+            forms::show_page(&context, &tenant, page, &format!("&limit={limit}{level}{undecided}")).await
         }
         _ => Ok(Json(page).into_response()),
     }
@@ -161,11 +171,12 @@ async fn find(
     Ok(EventPage { next: Some(after), ..page(found, tenant, limit) })
 }
 
-/// The state that all scans of event lists share: the lock by which they take turns, and the cached SEALED ranges.
+/// The state that all scans of event lists share: the lock by which they take turns, and the cached ranges that they skip.
 #[derive(Default)]
 pub struct Walks {
     turn: tokio::sync::Mutex<Effort>,
     sealed: Mutex<BTreeMap<TenantId, Stretches>>,
+    cleared: Mutex<undecided::Cleared>,
 }
 
 /// The time that scans have spent reading since their last pause, and the applied index at that pause.
@@ -225,13 +236,13 @@ impl Walks {
     }
 }
 
-/// The ranges of one tenant's event list in which every event is SEALED, which is permanent. Each entry maps the
-/// position before a range to its last position. Ranges neither overlap nor touch.
+/// The ranges of one tenant's event list that a scan can skip, for example because all events are SEALED. Each entry
+/// maps the position before a range to its last position. Ranges neither overlap nor touch.
 #[derive(Default)]
 struct Stretches(BTreeMap<u64, u64>);
 
 impl Stretches {
-    /// Returns the end of the SEALED range that follows `after`, or `after` itself if none is known.
+    /// Returns the end of the range that follows `after`, or `after` itself if none is known.
     fn skip(&self, after: u64) -> u64 {
         self.0.range(..=after).next_back().map_or(after, |(_, upto)| after.max(*upto))
     }

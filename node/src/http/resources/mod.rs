@@ -40,6 +40,7 @@ pub mod pricing;
 pub mod queues;
 pub mod respelled;
 pub mod rollouts;
+pub mod roots;
 pub mod sealing;
 pub mod secrets;
 pub mod services;
@@ -94,6 +95,7 @@ pub fn routes() -> Routes {
         .and(pricing::routes())
         .and(queues::routes())
         .and(rollouts::routes())
+        .and(roots::routes())
         .and(sealing::routes())
         .and(secrets::routes())
         .and(services::routes())

@@ -38,10 +38,11 @@ pub fn routes() -> Routes {
 /// Returns the clouds' public keys for secrets, and whether a device needs whole values.
 #[utoipa::path(get, path = "/v1/sealing", tag = "secrets", responses((status = 200, body = Sealing)))]
 pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Sealing>, Problem> {
-    let mut sealing = Sealing::default();
-    sealing.keys = certificates(&context)?;
+    let (mut sealing, certificates) = (Sealing::default(), certificates(&context)?);
+    check_own_key(&context, &certificates);
+    let roots = context.api.federation.members().roots();
+    (sealing.keys, sealing.retired) = certificates.into_iter().partition(|key| key.verifies(&roots));
     sealing.has_keyless_device = has_keyless_device(&context)?;
-    check_own_key(&context, &sealing.keys);
     Ok(Json(sealing))
 }
 
@@ -59,8 +60,7 @@ pub async fn install(
     caller.expect_administrator("install sealing keys")?;
     let InstallSealingKeys { certificate, private_keys, .. } = read_json(&headers, body, MAX_INSTALL_BYTES).await?;
     let keys: Vec<_> = private_keys.into_iter().map(|key| PrivateKey(key.0)).collect();
-    let is_certified = certificate.cloud == context.cloud && certificate.verifies(&context.api.directory.genesis);
-    if !is_certified || !keys.iter().map(PrivateKey::public).eq(certificate.keys) {
+    if !is_own(&context, &certificate) || !keys.iter().map(PrivateKey::public).eq(certificate.keys) {
         let detail =
             format!("the root key of {} did not certify these keys; use `tercet secret reshare`", context.cloud);
         return Err(Problem::new(Code::BadSignature, detail));
@@ -94,16 +94,18 @@ pub fn open_share(context: &Context, secret: &str, version: u64) -> Result<Share
     Ok(share)
 }
 
-/// The newest certificate of each cloud, from the register or from this node's file.
+/// The newest certificate of each cloud, from the register or from this node's file. It is one by a replaced root key
+/// only if the root key in force has certified none.
 fn certificates(context: &Context) -> Result<Vec<SealingKey>, Problem> {
     let (genesis, mut known) = (&context.api.directory.genesis, context.sealing.certificates());
     for cloud in genesis.clouds() {
         let id = ObjectId::new(SEALING_KEY, cloud.as_str());
         known.extend(context.api.replica.read(|view| spec::<SealingKey>(view.records, &id))?);
     }
-    known.retain(|key| key.verifies(genesis));
-    let newest =
-        |cloud: &CloudId| known.iter().filter(|key| key.cloud == *cloud).max_by_key(|key| key.order()).cloned();
+    let roots = context.api.federation.members().roots();
+    known.retain(|key| key.was_signed(&roots));
+    let rank = |key: &&SealingKey| (key.verifies(&roots), key.order());
+    let newest = |cloud: &CloudId| known.iter().filter(|key| key.cloud == *cloud).max_by_key(rank).cloned();
     Ok(genesis.clouds().filter_map(newest).collect())
 }
 
@@ -128,14 +130,21 @@ pub async fn watch_own_key(context: Weak<Context>) {
 fn declared_key(context: &Context) -> Option<SealingKey> {
     let id = ObjectId::new(SEALING_KEY, context.cloud.as_str());
     let declared = context.api.replica.read(|view| spec::<SealingKey>(view.records, &id)).ok()?;
-    declared.filter(|key| key.cloud == context.cloud && key.verifies(&context.api.directory.genesis))
+    declared.filter(|key| is_own(context, key))
+}
+
+/// Whether this cloud's root key in force has certified the key.
+fn is_own(context: &Context, key: &SealingKey) -> bool {
+    key.cloud == context.cloud && key.verifies(&context.api.federation.members().roots())
 }
 
 /// Raises an alert if this node lacks its cloud's sealing key. Secrets keep working while one cloud lacks its key, so
 /// nothing else shows that they would not survive the loss of a second cloud.
 fn check_own_key(context: &Context, certificates: &[SealingKey]) {
     let own = certificates.iter().find(|key| key.cloud == context.cloud);
-    let lacks = own.is_some_and(|key| context.sealing.private_key(key.serial()).is_none());
+    // After a root update, a node may hold another key under the same serial.
+    let held = |key: &SealingKey| context.sealing.private_key(key.serial()).as_ref().map(PrivateKey::public);
+    let lacks = own.is_some_and(|key| held(key).as_ref() != key.keys.last());
     let message = "this node lacks its cloud's key for the shares of secrets; run `tercet secret reshare`";
     context.api.replica.local_alerts().set("node.sealing-key", "missing", Severity::High, lacks.then_some(message));
 }

@@ -18,7 +18,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::status::{CertificateEnd, CloudStatus, Counts, Disk, Finality, Member, Status, Version};
+use tercet_api::status::{
+    CertificateEnd, CloudStatus, Counts, Disk, Finality, Member, Status, StatusWithReplaced, Version,
+};
 use tercet_core::events;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::time::WallMillis;
@@ -69,10 +71,10 @@ fn measure(registry: &mut Registry) -> Measure {
 #[utoipa::path(
     get, path = "/v1/status", tag = "status",
     responses(
-        (status = 200, body = Status),
+        (status = 200, body = StatusWithReplaced),
     ),
 )]
-pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Status>, Problem> {
+pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithReplaced>, Problem> {
     let api = &context.api;
     let leadership = api.replica.leadership().borrow().clone();
     let peers = api.federation.peers();
@@ -102,7 +104,10 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Status>, Pr
     let (latest_ms, oldest_ms) = (latest.as_millis() as u64, oldest.as_millis() as u64);
     let signed_size = api.federation.signed_note().borrow().as_ref().map(|note| note.body.size);
     let (now, certificates) = (api.env.wall.now(), api.env.network.certificates().into_iter());
-    Ok(Json(Status {
+    let replaced = api.replica.read(|view| {
+        Ok(view.state.genesis().clouds().filter(|cloud| view.state.awaits_successor(cloud)).cloned().collect())
+    })?;
+    let status = Status {
         fed_id: context.fed,
         cloud: context.cloud.clone(),
         node: api.node.clone(),
@@ -124,7 +129,8 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Status>, Pr
         disk: api.replica.disk().map(|disk| Disk { free_bytes: disk.free, total_bytes: disk.total }),
         certificates: certificates.map(|end| certificate(end, now)).collect(),
         version: VERSION.to_owned(),
-    }))
+    };
+    Ok(Json(StatusWithReplaced::new(status, replaced)))
 }
 
 /// Returns the version of this node's program.

@@ -1,14 +1,16 @@
 //! Tokens and passes that work at one cloud, and the routes that write to one cloud.
 
-use super::fixture::{CLOUDS, Clouds, json_request};
+use super::fixture::{CLOUDS, Clouds, json_request, key_of};
 use super::rights::{make, put};
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::accounts::Account;
 use tercet_core::ids::CloudId;
 use tercet_core::register::change::secret_content;
 use tercet_core::register::roots::Pass;
 use tercet_core::register::tokens::{PublicToken, SecretToken};
+use tercet_core::roots::{RootUpdate, Roots};
 use tercet_core::signature::SigningKey;
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
@@ -51,7 +53,7 @@ fn roots() -> [(CloudId, SigningKey); 2] {
 async fn a_bound_value_opens_one_cloud_until_its_token_is_revoked() {
     let clouds = Clouds::administered().await;
     let (token, mut account) = ann(&clouds, WallMillis(0)).await;
-    let value = token.bind(&cloud("aws")).to_text();
+    let value = token.bind(&cloud("aws"), 0).to_text();
     assert_eq!(opened(&clouds, &value).await, ["aws"]);
     assert!(opened(&clouds, &value.replace(".aws.", ".gcp.")).await.is_empty());
     let (_, refusal) = get_as(&clouds, "gcp", &value, "/v1/tenants").await;
@@ -72,7 +74,7 @@ async fn a_bound_value_opens_one_cloud_until_its_token_is_revoked() {
 async fn a_bound_value_expires_with_its_token() {
     let clouds = Clouds::administered().await;
     let (token, _) = ann(&clouds, WallMillis(clouds.now().0 + 60_000)).await;
-    let value = token.bind(&cloud("gcp")).to_text();
+    let value = token.bind(&cloud("gcp"), 0).to_text();
     assert_eq!(opened(&clouds, &value).await, ["gcp"]);
     clouds.nodes["gcp-1"].wall.set_off(60_000);
     assert!(opened(&clouds, &value).await.is_empty());
@@ -86,7 +88,7 @@ async fn an_account_gains_nothing_by_pairing_its_key_with_the_cluster_tokens_has
     public.hash = sha256(super::fixture::TOKEN.as_bytes());
     account.add_token("stolen", &public, WallMillis(0));
     clouds.declare("account", "eve", json!(account)).await;
-    assert_eq!(get_as(&clouds, "aws", &token.bind(&cloud("aws")).to_text(), "/v1/diagnostics").await.0, 403);
+    assert_eq!(get_as(&clouds, "aws", &token.bind(&cloud("aws"), 0).to_text(), "/v1/diagnostics").await.0, 403);
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,8 +105,72 @@ async fn a_token_that_is_sent_itself_works_and_raises_an_alert_until_it_is_revok
 #[tokio::test(start_paused = true)]
 async fn a_root_pass_opens_only_the_cloud_that_it_names() {
     let clouds = Clouds::three(1).await;
-    let pass = Pass::sign_for(&clouds.directory.genesis.fed_id(), &cloud("azure"), clouds.now(), &roots());
+    let pass = Pass::sign_for(&clouds.directory.genesis.fed_id(), &cloud("azure"), 0, clouds.now(), &roots());
     assert_eq!(opened(&clouds, &pass.to_text()).await, ["azure"]);
+}
+
+/// Gives gcp the root key `root new`, and keeps its epoch.
+fn root_update(clouds: &Clouds, successor: Option<u32>) -> RootUpdate {
+    let roots = Roots::new(&clouds.directory.genesis);
+    let kept = clouds.directory.openings[2].bytes(roots.fed_id());
+    let mut update = roots.draft(&cloud("gcp"), key_of("root new").public(), [kept], successor);
+    for by in ["aws", "azure"] {
+        update.sign(roots.fed_id(), &cloud(by), &key_of(&format!("root {by}")));
+    }
+    update
+}
+
+fn new_roots() -> [(CloudId, SigningKey); 2] {
+    [(cloud("aws"), key_of("root aws")), (cloud("gcp"), key_of("root new"))]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_root_key_signs_no_pass_and_bound_values_stay() {
+    let clouds = Clouds::administered().await;
+    let (fed, (token, _)) = (clouds.directory.genesis.fed_id(), ann(&clouds, WallMillis(0)).await);
+    for node in clouds.nodes.values() {
+        node.api.federation.members().adopt(vec![root_update(&clouds, None)], Vec::new()).unwrap();
+    }
+    for (keys, is_valid) in [(roots(), false), (new_roots(), true)] {
+        for pass in [Pass::sign_for(&fed, &cloud("gcp"), 0, clouds.now(), &keys), Pass::sign(&fed, clouds.now(), &keys)]
+        {
+            assert_eq!(opened(&clouds, &pass.to_text()).await.contains(&"gcp"), is_valid);
+        }
+    }
+    assert_eq!(opened(&clouds, &token.bind(&cloud("gcp"), 0).to_text()).await, ["gcp"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_shows_its_predecessors_values_only_how_it_was_replaced() {
+    let mut clouds = Clouds::administered().await;
+    let (fed, (token, _)) = (clouds.directory.genesis.fed_id(), ann(&clouds, WallMillis(0)).await);
+    // The node starts again with the files of the successor's epoch. It keeps its log, and so knows the account.
+    let (gcp, mut opening) = (cloud("gcp"), clouds.directory.openings[2].clone());
+    opening.number = 1;
+    opening.root_signature = key_of("root new").sign(&opening.bytes(&fed));
+    Arc::make_mut(&mut clouds.directory).openings.push(opening);
+    clouds.restore("gcp-1", clouds.nodes["gcp-1"].log.clone()).await;
+    clouds.until("gcp-1", "GET", "/v1/objects/account/ann", |answer| answer.status == 200).await;
+    // The epoch is not opened, because a cloud that fetches its history asks clients with unknown tokens to retry.
+    let federation = &clouds.nodes["gcp-1"].api.federation;
+    federation.stop().await;
+    federation.members().adopt(vec![root_update(&clouds, Some(1))], Vec::new()).unwrap();
+
+    let pass = |replacements, keys: &[_; 2]| Pass::sign_for(&fed, &gcp, replacements, clouds.now(), keys).to_text();
+    for (bearer, expected) in [
+        (token.bind(&gcp, 1).to_text(), [200, 200, 200]),
+        (pass(1, &new_roots()), [200, 200, 200]),
+        (token.bind(&gcp, 0).to_text(), [401, 200, 200]),
+        (pass(0, &new_roots()), [401, 200, 200]),
+        (token.bind(&gcp, 2).to_text(), [401, 401, 401]),
+        (pass(1, &roots()), [401, 401, 401]),
+    ] {
+        for (path, status) in ["/v1/tenants", "/v1/members/lists", "/v1/trust"].into_iter().zip(expected) {
+            let (found, answer) = get_as(&clouds, "gcp", &bearer, path).await;
+            assert_eq!(found, status, "{bearer} {path}: {answer}");
+            assert_eq!(answer["replaced"] == "gcp", status == 401 && expected[1] == 200, "{answer}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,7 +193,7 @@ async fn a_setting_refuses_every_unbound_token_and_pass() {
         assert!(opened(&clouds, bearer).await.is_empty(), "{bearer}");
     }
     let aws = cloud("aws");
-    for bearer in [token.bind(&aws).to_text(), Pass::sign_for(&fed, &aws, clouds.now(), &roots()).to_text()] {
+    for bearer in [token.bind(&aws, 0).to_text(), Pass::sign_for(&fed, &aws, 0, clouds.now(), &roots()).to_text()] {
         assert_eq!(opened(&clouds, &bearer).await, ["aws"]);
     }
 }

@@ -3,9 +3,9 @@
 use super::{Answer, Rotate, Rotation, Step, Subject, ask};
 use crate::config::{ClusterFile, NodeSection};
 use crate::env::Entropy;
-use crate::keys::{files, load_signing_key, write_private};
-use crate::up::create::ROOTS;
-use crate::up::hello::https_client;
+use crate::keys::{files, write_private};
+use crate::up::access::Access;
+use crate::up::root_keys;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use reqwest::RequestBuilder;
 use serde::de::DeserializeOwned;
@@ -70,12 +70,10 @@ impl Run<'_> {
     }
 
     fn root_keys(&self) -> Result<BTreeMap<&CloudId, SigningKey>> {
+        let roots = self.file.roots()?;
         let read = |cloud: &CloudId| {
-            let path = self.file.root().join(ROOTS).join(format!("{cloud}.key"));
-            let key = load_signing_key(&path)
-                .context("--all needs the root keys; without them, take the steps one by one")?;
-            let is_root = self.genesis.voter(cloud).is_some_and(|voter| voter.root_key == key.public());
-            is_root.then_some(key).with_context(|| format!("{} is not the root key of {cloud}", path.display()))
+            root_keys::load(self.file.root(), &roots, cloud)
+                .context("--all needs the root keys; without them, take the steps one by one")
         };
         self.nodes.iter().map(|(cloud, _)| Ok((*cloud, read(cloud)?))).collect()
     }
@@ -117,25 +115,25 @@ impl Run<'_> {
     }
 
     async fn deliver_to(&self, step: Step, cloud: &CloudId, node: &NodeSection, root_key: &SigningKey) -> Result<bool> {
-        let (client, tokens) = (https_client(self.file.root())?, self.args.tokens(self.file.root())?);
+        let (access, tokens) = (Access::open(self.file)?, self.args.tokens(self.file.root())?);
         let lacks = |answer: &Answer| -> Result<Option<String>> {
             Ok(self.rotation.lacks(step, answer)?.or(answer.loaded.error.clone()))
         };
-        let answer = ask(&client, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
+        let answer = ask(&access, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
         let digest = answer.loaded.digest.context("runs a version that takes no files through the API; upgrade it")?;
         let Some(why) = lacks(&answer)? else { return Ok(false) };
         // No file of the node changes that.
         ensure!(answer.previous_account.is_none() || !answer.accepts.contains(&crate::keys::ADMIN_TOKEN), "{why}");
         let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
         let keys = match self.args.subject == Subject::Tls && step == Step::Switch {
-            true => Some(send(client.post(format!("{url}/keys")).bearer_auth(&answer.bearer)).await?),
+            true => Some(send(access.client.post(format!("{url}/keys")).bearer_auth(&answer.bearer)).await?),
             false => None,
         };
         let update = self.rotation.update(node, keys)?;
         let signed = SignedUpdate::new(&update, &self.genesis.fed_id(), node.id.get_ref(), &digest, root_key);
-        send::<LoadedCredentials>(client.put(url).bearer_auth(&answer.bearer).json(&signed)).await?;
+        send::<LoadedCredentials>(access.client.put(url).bearer_auth(&answer.bearer).json(&signed)).await?;
         // Over a new connection, which shows the new certificate.
-        let answer = ask(&https_client(self.file.root())?, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
+        let answer = ask(&Access::open(self.file)?, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
         lacks(&answer)?.map_or(Ok(true), |why| Err(anyhow!(why)))
     }
 }

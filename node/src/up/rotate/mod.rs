@@ -1,4 +1,5 @@
-//! `tercetd rotate`: replaces the TLS authorities or the cluster token in three steps, so that old and new overlap.
+//! `tercetd rotate`: replaces the TLS authorities or the cluster token in three steps, so that old and new overlap. Root keys
+//! are replaced by `root_update/`.
 //!
 //! Each step changes files next to `cluster.toml`. Before it does, every node must show that it has loaded the step before. The files
 //! alone say how far a rotation is, so an interrupted step can be repeated.
@@ -7,14 +8,15 @@ mod all;
 mod tls;
 mod token;
 
-use super::hello::{bearer, https_client};
+use super::access::Access;
 use super::machines::is_local;
+use super::root_update::{self, Request};
 use crate::config::{ClusterFile, NodeSection, read_json};
 use crate::env::Entropy;
 use crate::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, admin_tokens, load_token};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures::future::join_all;
-use reqwest::{Client, StatusCode};
+use reqwest::StatusCode;
 use std::path::{Path, PathBuf};
 use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
 use tercet_core::genesis::Genesis;
@@ -29,6 +31,8 @@ pub enum Subject {
     Tls,
     /// The cluster token, admin.token
     Token,
+    /// One cloud's root key, by a quorum of the root keys
+    Root,
 }
 
 /// The steps of a rotation, in order.
@@ -71,8 +75,8 @@ pub struct Rotate {
     /// Take all remaining steps, and send the nodes their files through the API
     #[arg(long, conflicts_with = "step")]
     all: bool,
-    /// With --all: do not wait for clients to get the new ca/client.pem or admin.token
-    #[arg(long, requires = "all")]
+    /// With --all: do not wait for clients to get the new ca/client.pem or admin.token. For a root key: do not ask for confirmation
+    #[arg(long)]
     yes: bool,
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
@@ -80,12 +84,38 @@ pub struct Rotate {
     /// Go on without this node, which is down (repeatable); it needs the new files before it starts again
     #[arg(long, value_name = "NODE")]
     skip: Vec<NodeId>,
-    /// For a token: it is this cloud's alone, because each cloud has its own
+    /// For a token: it is this cloud's alone, because each cloud has its own. For a root key: its cloud
     #[arg(long, value_name = "NAME")]
     cloud: Option<CloudId>,
     /// An administrator's token, for nodes that do not accept the admin.token next to cluster.toml
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    root: RootOptions,
+}
+
+/// The options of `tercetd rotate root` alone.
+#[derive(Debug, Default, PartialEq, clap::Args)]
+#[command(next_help_heading = "Options for a root key")]
+struct RootOptions {
+    /// A root key that is not in roots/ (repeatable)
+    #[arg(long, value_name = "FILE")]
+    root_key: Vec<PathBuf>,
+    /// Show what this root-update.json does, and add the signature of --root-key to it; needs no cluster folder
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["cloud", "signed", "cancel"])]
+    sign: Option<PathBuf>,
+    /// root-update.json, after the holders of the root keys have signed it
+    #[arg(long, value_name = "FILE")]
+    signed: Option<PathBuf>,
+    /// Show the plan, or why it is refused, and sign nothing
+    #[arg(long, visible_alias = "dry-run")]
+    plan: bool,
+    /// Abandon a draft that lacks signatures
+    #[arg(long, conflicts_with_all = ["plan", "signed"])]
+    cancel: bool,
+    /// Go on although the nodes' answers speak against it
+    #[arg(long)]
+    force: bool,
 }
 
 /// The files of one kind of credential.
@@ -127,6 +157,14 @@ struct Answer {
 
 /// Takes one step, or shows the state, and returns what to tell the operator.
 pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
+    if args.subject == Subject::Root {
+        return args.rotate_root(entropy).await;
+    }
+    ensure!(
+        args.root == RootOptions::default(),
+        "--root-key, --sign, --signed, --plan, --cancel and --force are only for `tercetd rotate root`"
+    );
+    ensure!(args.all || !args.yes, "--yes needs --all");
     if args.all {
         // A node that the folder does not know of would be left behind.
         super::refresh_folder(&args.config).await?;
@@ -136,6 +174,7 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
     let genesis: Genesis = read_json(&file.root().join(&file.federation.genesis), "the genesis")?;
     let rotation: Box<dyn Rotation> = match args.subject {
         Subject::Tls => Box::new(tls::Tls::open(&file)?),
+        Subject::Root => unreachable!("it has returned above"),
         Subject::Token => {
             // The printed commands copy these files, and an older program wrote none.
             admin_tokens::publish(file.root())?;
@@ -151,7 +190,7 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
             Step::Finish => "No rotation is in progress.".to_owned(),
             _ => format!("A rotation is in progress; its last step was `{}`.", done.name()),
         };
-        let (report, _) = args.check(file.root(), &nodes, rotation, done).await?;
+        let (report, _) = args.check(&file, &nodes, rotation, done).await?;
         return Ok(format!("{state}\n\n{report}\n{}", args.next(rotation, done.next())));
     };
     if step != done {
@@ -162,7 +201,7 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
                 args.next(rotation, done.next())
             );
         }
-        let (report, is_loaded) = args.check(file.root(), &nodes, rotation, done).await?;
+        let (report, is_loaded) = args.check(&file, &nodes, rotation, done).await?;
         if !is_loaded {
             bail!(
                 "not every node is ready for `{}`, so nothing was changed. Correct these nodes, or pass --skip NODE for one \
@@ -173,7 +212,7 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
         }
     }
     rotation.take(step, entropy)?;
-    let (report, _) = args.check(file.root(), &nodes, rotation, step).await?;
+    let (report, _) = args.check(&file, &nodes, rotation, step).await?;
     if (step, done) == (Step::Finish, Step::Finish) {
         return Ok(format!("No rotation is in progress.\n\n{}", report.trim_end()));
     }
@@ -182,6 +221,23 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
 }
 
 impl Rotate {
+    async fn rotate_root(&self, entropy: &dyn Entropy) -> Result<String> {
+        ensure!(
+            self.step.is_none() && !self.all && self.skip.is_empty() && self.token_file.is_none(),
+            "a root key is replaced in one step; leave out the step, --all, --skip and --token-file"
+        );
+        let RootOptions { root_key: root_keys, sign, signed, plan, cancel, force } = &self.root;
+        if let Some(file) = sign {
+            return root_update::sign_file(file, root_keys, *plan);
+        }
+        let (config, cloud) = (&self.config, self.cloud.as_ref().context("name the key's cloud with --cloud")?);
+        if *cancel {
+            return root_update::cancel(config, cloud).await;
+        }
+        let (signed, plan, yes, force) = (signed.as_deref(), *plan, self.yes, *force);
+        Request { config, cloud, replace: false, nodes: &[], root_keys, signed, plan, yes, force }.run(entropy).await
+    }
+
     fn nodes<'a>(&self, file: &'a ClusterFile) -> Result<Vec<(&'a CloudId, &'a NodeSection)>> {
         if self.cloud.is_some() && self.subject == Subject::Tls {
             bail!("all clouds share the certificate authorities; leave out --cloud");
@@ -224,13 +280,13 @@ impl Rotate {
     /// Makes each node reload its files. Returns a line for each, and whether all that are not skipped have loaded those of `step`.
     async fn check(
         &self,
-        root: &Path,
+        file: &ClusterFile,
         nodes: &[(&CloudId, &NodeSection)],
         rotation: &dyn Rotation,
         step: Step,
     ) -> Result<(String, bool)> {
-        let (client, tokens) = (https_client(root)?, self.tokens(root)?);
-        let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&client, cloud, node, &tokens))).await;
+        let (access, tokens) = (Access::open(file)?, self.tokens(file.root())?);
+        let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&access, cloud, node, &tokens))).await;
         let width = nodes.iter().map(|(_, node)| node.id.get_ref().as_str().len()).max().unwrap_or(0);
         let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
         for ((_, node), answer) in nodes.iter().zip(answers) {
@@ -255,7 +311,7 @@ impl Rotate {
 
 /// Asks a node to reload, once with each token.
 async fn ask(
-    client: &Client,
+    access: &Access,
     cloud: &CloudId,
     node: &NodeSection,
     tokens: &[(&'static str, String)],
@@ -265,14 +321,14 @@ async fn ask(
     let mut accepted = String::new();
     let (mut loaded, mut accepts, mut previous_account) = (None::<LoadedCredentials>, Vec::new(), None);
     for (file, token) in tokens {
-        let answer = client.post(format!("{url}/reload")).bearer_auth(bearer(token, cloud)).send().await;
+        let answer = access.client.post(format!("{url}/reload")).bearer_auth(access.bearer(token, cloud)).send().await;
         let answer = answer.map_err(|error| format!("does not answer: {}", anyhow::Error::new(error).root_cause()))?;
         match answer.status() {
             StatusCode::OK => {
                 loaded = Some(answer.json().await.map_err(|error| format!("its answer cannot be read: {error}"))?);
                 accepts.push(*file);
-                accepted = bearer(token, cloud);
-                let status = client.get(&url).bearer_auth(bearer(token, cloud)).send().await;
+                accepted = access.bearer(token, cloud);
+                let status = access.client.get(&url).bearer_auth(access.bearer(token, cloud)).send().await;
                 accepts_bound &= !status.is_ok_and(|status| status.status() == StatusCode::NOT_FOUND);
                 if *file == PREVIOUS_ADMIN_TOKEN {
                     previous_account = loaded.as_ref().and_then(|loaded| loaded.account.clone());

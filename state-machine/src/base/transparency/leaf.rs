@@ -4,7 +4,7 @@ use crate::base::ids::{EpochId, Hash, Tag};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use serde::{Deserialize, Serialize};
 
-/// One entry of a cloud's log: the opening of an epoch (always and only the first leaf), a vote, or a notice that the
+/// One entry of a cloud's log: the opening of an epoch (always and only at the start), a vote, or a notice that the
 /// cloud holds an event without having voted on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Leaf {
@@ -28,11 +28,13 @@ pub enum Leaf {
 pub struct Open {
     /// The hash of the epoch certificate, which covers the epoch's node keys, signing threshold and number.
     pub opening: Hash,
-    /// The number of the cluster's configuration of voting clouds. The genesis, number 0, is the only one.
+    /// 0, which stands for the genesis. A successor's log begins with several such leaves, in which this is a range of
+    /// block numbers (PROTOCOL.md section 24).
     pub config: u32,
     /// Hash of the genesis (weights, quorum, root keys).
     pub config_hash: Hash,
-    /// The size and root at which the cloud's previous log was closed. It is absent only in epoch 0.
+    /// The size and root at which the cloud's previous log was closed. It is absent in epoch 0, and in the
+    /// last of a successor's first leaves.
     pub predecessor: Option<Predecessor>,
 }
 

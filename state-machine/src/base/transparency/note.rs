@@ -4,6 +4,7 @@ use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, EpochId, FedId, Hash, NodeId};
 use crate::base::opening::{Closing, Opening, OpeningError};
 use crate::base::quote::shorten;
+use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::wire::{Reader, WireError, sha256};
 use base64::Engine as _;
@@ -346,10 +347,11 @@ impl SignedNote {
         }
         let opening = openings.iter().find(|opening| opening.is_epoch() && Origin::of(&fed, opening) == *origin);
         let opening = opening.ok_or_else(|| NoteError::UnknownEpoch(origin.to_string()))?;
-        opening.check(genesis)?;
+        let roots = Roots::among(genesis, openings);
+        opening.check_under(&roots)?;
         let set = opening.with_signer_sets(openings).find(|set| self.names_keys_of(set)).unwrap_or(opening);
         if !set.is_epoch() && !mutant!(SignerSetNotChecked) {
-            set.check(genesis)?;
+            set.check_under(&roots)?;
         }
         self.verify(&fed, set)
     }

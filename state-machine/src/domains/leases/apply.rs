@@ -165,7 +165,8 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     if known.as_ref().is_some_and(|known| known.token > claim.token || known.is_of(claim)) {
         return Ok(());
     }
-    let granted = grant.verify(scope.cloud.genesis, &[scope.cloud.openings, scope.cloud.signer_sets].concat());
+    let keys = scope.cloud.openings.iter().chain(scope.cloud.signer_sets).cloned().chain(scope.cloud.roots.openings());
+    let granted = grant.verify(scope.cloud.genesis, &Vec::from_iter(keys));
     let granted = granted.map_err(|error| Rejection::BadGrant(error.to_string()))?;
     // The grant must have the lease's scope. Otherwise one Byzantine cloud could name any holder with a grant of scope
     // `cloud` (PROTOCOL.md section 14, "Fencing").

@@ -9,6 +9,7 @@ use super::{
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, HolderId};
 use crate::base::opening::Opening;
+use crate::base::roots::Roots;
 use crate::base::signature::SigningKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +146,7 @@ impl Campaign {
     /// new epoch of a cloud raises that bound.
     fn may_be_granted(&self, token: u64) -> bool {
         let newest = |cloud: &CloudId| {
-            let epochs = self.openings.iter().filter(|opening| opening.cloud == *cloud);
+            let epochs = self.openings.iter().filter(|opening| opening.cloud == *cloud && !opening.is_root_update());
             epochs.map(Opening::epoch_number).max()
         };
         let floor = token_floor(self.genesis.clouds().filter_map(newest));
@@ -195,7 +196,11 @@ impl Campaign {
         if (&vote.vote.claim, &vote.vote.scope) != (&round.claim, &self.spec.scope) {
             return Err(Unusable::OtherClaim(cloud));
         }
-        vote.verify(&self.genesis, &self.openings)?;
+        let roots = Roots::among(&self.genesis, &self.openings);
+        if roots.is_retired(vote.epoch_among(&roots, &self.openings)?) {
+            // No grant verifies with the vote of a replaced cloud.
+            return Err(NotVoted::UnknownEpoch { cloud, epoch: vote.vote.epoch.to_string() }.into());
+        }
         round.votes.insert(cloud, vote);
         if self.spec.scope.is_met(&self.genesis, &round.votes.keys().collect()) {
             let votes = round.votes.values().cloned().collect();

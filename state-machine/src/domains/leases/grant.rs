@@ -5,6 +5,7 @@ use super::{Claim, Scope, Vote};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, HolderId, LeaseId, NodeId, TenantId};
 use crate::base::opening::Opening;
+use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::time::WallMillis;
 use base64::Engine as _;
@@ -103,18 +104,23 @@ impl SignedVote {
     /// Verifies the vote against the known epochs and signer sets (PROTOCOL.md section 14, "To verify a grant", steps 1
     /// and 2). Those must be signed by the cloud's root key; otherwise anyone could supply keys and forge a vote.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotVoted> {
-        let (fed, vote) = (genesis.fed_id(), &self.vote);
+        self.epoch_among(&Roots::among(genesis, openings), openings).map(drop)
+    }
+
+    /// Verifies the vote, and returns the certificate of its epoch.
+    pub(super) fn epoch_among<'a>(&self, roots: &Roots, openings: &'a [Opening]) -> Result<&'a Opening, NotVoted> {
+        let (fed, vote) = (*roots.fed_id(), &self.vote);
         let is_epoch =
             |opening: &&Opening| opening.is_epoch() && opening.cloud == vote.cloud && opening.id(&fed) == vote.epoch;
-        let known = openings.iter().find(is_epoch).filter(|opening| opening.check(genesis).is_ok());
+        let known = openings.iter().find(is_epoch).filter(|opening| opening.check_under(roots).is_ok());
         let unknown = || NotVoted::UnknownEpoch { cloud: vote.cloud.clone(), epoch: vote.epoch.to_string() };
         let opening = known.ok_or_else(unknown)?;
         // A vote does not say which keys signed it, so each signer set of its epoch is tried.
         let mut sets = opening.with_signer_sets(openings).filter(|set| !set.is_epoch());
-        if sets.any(|set| self.verify_in(&fed, set).is_ok() && set.check(genesis).is_ok()) {
-            return Ok(());
+        if sets.any(|set| self.verify_in(&fed, set).is_ok() && set.check_under(roots).is_ok()) {
+            return Ok(opening);
         }
-        self.verify_in(&fed, opening)
+        self.verify_in(&fed, opening).map(|()| opening)
     }
 
     /// Verifies the vote against one epoch certificate or signer set that the caller already trusts. Exactly the
@@ -157,10 +163,13 @@ impl Grant {
         if !sorted || !self.votes.iter().all(alike) {
             return Err(NotGranted::Form);
         }
-        for vote in &self.votes {
-            vote.verify(genesis, openings)?;
+        let (roots, mut clouds) = (Roots::among(genesis, openings), Vec::new());
+        for signed in &self.votes {
+            // The keys of a replaced cloud can still sign, so its votes no longer count (PROTOCOL.md section 24).
+            if !roots.is_retired(signed.epoch_among(&roots, openings)?) {
+                clouds.push(signed.vote.cloud.clone());
+            }
         }
-        let clouds: Vec<CloudId> = self.votes.iter().map(|signed| signed.vote.cloud.clone()).collect();
         if !self.scope.is_met(genesis, &clouds.iter().collect()) {
             let names: Vec<String> = clouds.iter().map(ToString::to_string).collect();
             let voters = if names.is_empty() { "nobody".to_owned() } else { names.join(" and ") };

@@ -5,9 +5,10 @@
 
 use super::SecretSpec;
 use crate::base::declared::{Declared, Needs, ObjectId, Objects, other_spec};
-use crate::base::genesis::{CLOUDS, Genesis};
+use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::rejection::{Answer, Code, refuse};
+use crate::base::roots::Roots;
 pub use crate::base::rules::SHARED_SINCE;
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::wire::{Writer, domain};
@@ -75,10 +76,15 @@ impl SealingKey {
         Self { signature: root.sign(&unsigned.message(fed)), ..unsigned }
     }
 
-    /// Whether this list of a cloud's public keys for secrets is well-formed and signed by the cloud's root key.
-    pub fn verifies(&self, genesis: &Genesis) -> bool {
-        let Some(voter) = genesis.voter(&self.cloud).filter(|_| self.is_well_formed()) else { return false };
-        voter.root_key.verify(&self.message(&genesis.fed_id()), &self.signature).is_ok()
+    /// Whether this list of a cloud's public keys for secrets is well-formed and signed by the cloud's root key in
+    /// force. No root update keeps such a list, because the old root key derives its private keys.
+    pub fn verifies(&self, roots: &Roots) -> bool {
+        self.is_well_formed() && roots.is_signed(&self.cloud, &self.message(roots.fed_id()), &self.signature)
+    }
+
+    /// Whether any of the cloud's root keys signed this list. Shares may exist for its keys, but no new one may be made.
+    pub fn was_signed(&self, roots: &Roots) -> bool {
+        self.is_well_formed() && roots.was_signed(&self.cloud, &self.message(roots.fed_id()), &self.signature)
     }
 
     /// The serial number of the cloud's newest public key for secrets.

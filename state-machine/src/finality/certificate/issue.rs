@@ -79,7 +79,7 @@ impl Ledger {
         shown
             .retain(|statement| statement.vote().is_some_and(|vote| vote.tag == record.tag && confirms(vote, settled)));
         let notes = self.notes_about(own, confirmations(record), &shown);
-        let mirrored = confirmations(record).filter(|vote| vote.branch.is_none());
+        let mirrored = confirmations(record).filter(|vote| vote.branch.is_none() || self.is_retired(&vote.epoch));
         let mut votes = mirrored.map(|vote| self.proven(records, vote, &notes)).collect::<Result<Vec<_>, _>>()?;
         shown.into_iter().for_each(|statement| add(&mut votes, statement));
         let disclosed = Disclosed::new(body.content.clone(), body.envelope.clone(), &tenant.secret);
@@ -137,11 +137,14 @@ impl Ledger {
             let audits = body.audits.iter().filter(|audit| (&audit.cloud, audit.epoch) == (&vote.cloud, vote.epoch));
             sizes.extend(audits.map(|audit| audit.size));
         }
-        let held = self.memory.logs.get(&(vote.cloud.clone(), vote.epoch)).map_or(0, Log::size);
-        let nodes = StoredNodes { records, cloud: &vote.cloud, epoch: &vote.epoch };
         let mut proofs = Vec::new();
-        for size in sizes.into_iter().filter(|size| *size > vote.index && *size <= held) {
-            proofs.push(InclusionProof { size, path: inclusion_proof(&nodes, vote.index, size)? });
+        for store in self.stores_of(vote.epoch) {
+            let held = self.memory.logs.get(&(vote.cloud.clone(), store)).map_or(0, Log::size);
+            let nodes = StoredNodes { records, cloud: &vote.cloud, epoch: &store };
+            // A proof from a branch without this vote leads to no root, and is not used.
+            for &size in sizes.iter().filter(|size| **size > vote.index && **size <= held) {
+                proofs.push(InclusionProof { size, path: inclusion_proof(&nodes, vote.index, size)? });
+            }
         }
         let (cloud, epoch, index, vote) = (vote.cloud.clone(), vote.epoch, vote.index, vote.vote.clone());
         Ok(ProvenVote { cloud, epoch, index, vote, proofs })

@@ -8,7 +8,7 @@ mod proof;
 mod trust;
 
 pub use build::Disclosed;
-pub use trust::{TRUST_VERSION, TRUST_VERSION_WITH_SIGNER_SETS, TrustBundle};
+pub use trust::{TRUST_VERSION, TRUST_VERSION_WITH_ROOT_UPDATES, TRUST_VERSION_WITH_SIGNER_SETS, TrustBundle};
 
 use crate::base::content::{Content, Envelope};
 use crate::base::ids::{CloudId, EpochId, Hash};

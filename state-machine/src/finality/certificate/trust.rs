@@ -3,6 +3,7 @@
 use super::Refused;
 use crate::base::genesis::CLOUDS;
 use crate::base::genesis::Genesis;
+use crate::base::roots::{RootUpdate, Roots};
 use crate::finality::epochs::{MAX_SIGNER_SETS, Opening, SignerSet};
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const TRUST_VERSION: u32 = 1;
 /// The version of a trust bundle with at least one signer set.
 pub const TRUST_VERSION_WITH_SIGNER_SETS: u32 = 2;
+/// The version of a trust bundle with at least one root update.
+pub const TRUST_VERSION_WITH_ROOT_UPDATES: u32 = 3;
 
 /// The maximum number of epoch certificates in a trust bundle.
 pub const MAX_OPENINGS: usize = 1024;
@@ -19,59 +22,78 @@ pub const MAX_OPENINGS: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "Written")]
 pub struct TrustBundle {
-    /// The trust bundle's format version: 2 if it has signer sets in addition to the epoch certificates, otherwise 1.
+    /// The trust bundle's format version: 3 if it has root updates, 2 if it has signer sets, and otherwise 1.
     pub version: u32,
-    /// The clouds, their weights and their root keys.
+    /// The clouds, their weights and their first root keys. [`Self::roots`] has the root keys in force.
     pub genesis: Genesis,
-    /// The clouds' epoch certificates, followed by the signer sets that were added during those epochs, which use the
-    /// same type; see [`Opening::is_epoch`].
+    /// The clouds' epoch certificates, followed by the signer sets that were added during those epochs and by the
+    /// root updates, which use the same type; see [`Opening::is_epoch`] and [`Opening::is_root_update`].
     pub openings: Vec<Opening>,
 }
 
 impl TrustBundle {
     /// Builds a trust bundle without verifying it; [`Self::check`] does that.
     pub fn new(genesis: Genesis, mut openings: Vec<Opening>) -> Self {
-        openings.sort_by_key(|opening| !opening.is_epoch());
-        let version =
-            if openings.iter().all(Opening::is_epoch) { TRUST_VERSION } else { TRUST_VERSION_WITH_SIGNER_SETS };
-        Self { version, genesis, openings }
+        openings.sort_by_key(|opening| (opening.is_root_update(), !opening.is_epoch()));
+        Self { version: version_of(&openings), genesis, openings }
     }
 
-    /// Adds to the trust bundle the epoch certificates and signer sets that the cluster's root keys have signed, and
-    /// ignores all others. Returns whether any was new.
+    /// The root keys in force, after the trust bundle's valid root updates.
+    pub fn roots(&self) -> Roots {
+        Roots::among(&self.genesis, &self.openings)
+    }
+
+    /// Adds to the trust bundle the root updates that extend its own, and the epoch certificates and signer sets that
+    /// the root keys have signed. Ignores all others, and drops what a new update does not keep. Returns whether the
+    /// bundle changed.
     pub fn merge(&mut self, openings: impl IntoIterator<Item = Opening>) -> bool {
-        let before = self.openings.len();
-        for opening in openings {
-            if !self.openings.contains(&opening) && opening.check(&self.genesis).is_ok() {
-                self.openings.push(opening);
+        let offered = Vec::from_iter(openings.into_iter().filter(|opening| !self.openings.contains(opening)));
+        if offered.is_empty() {
+            return false;
+        }
+        let (mut roots, mut all) = (self.roots(), self.openings.clone());
+        let has_new_roots = roots.follow(offered.iter().filter_map(Opening::root_update));
+        if has_new_roots {
+            all.retain(|opening| opening.check_under(&roots).is_ok());
+            all.extend(roots.openings());
+        }
+        for opening in offered {
+            if !all.contains(&opening) && opening.check_under(&roots).is_ok() {
+                all.push(opening);
             }
         }
-        let has_grown = self.openings.len() > before;
-        if has_grown {
-            *self = Self::new(self.genesis.clone(), std::mem::take(&mut self.openings));
+        let has_changed = has_new_roots || all.len() > self.openings.len();
+        if has_changed {
+            *self = Self::new(self.genesis.clone(), all);
         }
-        has_grown
+        has_changed
     }
 
-    /// Checks that the genesis is valid, and that each epoch and signer set is signed by its cloud's root key
-    /// (PROTOCOL.md section 10). Otherwise anyone could add node keys and forge certificates.
+    /// Checks that the genesis and the root updates are valid, and that each epoch and signer set is signed by its
+    /// cloud's root key (PROTOCOL.md section 10). Otherwise anyone could add node keys and forge certificates.
     pub fn check(&self) -> Result<(), Refused> {
-        if !(TRUST_VERSION..=TRUST_VERSION_WITH_SIGNER_SETS).contains(&self.version) {
+        if !(TRUST_VERSION..=TRUST_VERSION_WITH_ROOT_UPDATES).contains(&self.version) {
             return Err(Refused(format!(
-                "the trust bundle has version {}, this build reads {TRUST_VERSION} and {TRUST_VERSION_WITH_SIGNER_SETS}",
+                "the trust bundle has version {}, this build reads {TRUST_VERSION} to {TRUST_VERSION_WITH_ROOT_UPDATES}",
                 self.version
             )));
         }
         self.genesis.check().map_err(|error| Refused(format!("the trust bundle's genesis: {error}")))?;
-        let epochs = self.openings.iter().filter(|opening| opening.is_epoch()).count();
+        let (updates, keys): (Vec<_>, Vec<_>) = self.openings.iter().partition(|opening| opening.is_root_update());
+        let mut roots = Roots::new(&self.genesis);
+        for update in updates {
+            let update = update.root_update().ok_or_else(|| Refused("a root update is malformed".into()))?;
+            roots.push(update).map_err(|error| Refused(format!("the trust bundle: {error}")))?;
+        }
+        let epochs = keys.iter().filter(|opening| opening.is_epoch()).count();
         if epochs > MAX_OPENINGS {
             return Err(Refused(format!("the trust bundle has more than {MAX_OPENINGS} epochs")));
         }
-        if self.openings.len() - epochs > CLOUDS * MAX_SIGNER_SETS as usize {
+        if keys.len() - epochs > CLOUDS * MAX_SIGNER_SETS as usize {
             return Err(Refused(format!("the trust bundle has more than {MAX_SIGNER_SETS} signer sets per cloud")));
         }
-        for opening in &self.openings {
-            opening.check(&self.genesis).map_err(|error| {
+        for opening in keys {
+            opening.check_under(&roots).map_err(|error| {
                 let set =
                     if opening.is_epoch() { String::new() } else { format!("signer set {} of ", opening.serial()) };
                 Refused(format!("{set}epoch {} of the trust bundle: {error}", opening.epoch_number()))
@@ -81,7 +103,17 @@ impl TrustBundle {
     }
 }
 
-/// The JSON form of a trust bundle, which has separate lists of epochs and signer sets.
+/// The lowest version of a trust bundle that can hold these keys.
+fn version_of(openings: &[Opening]) -> u32 {
+    let version = |opening: &Opening| match opening.is_epoch() {
+        true => TRUST_VERSION,
+        false if opening.is_root_update() => TRUST_VERSION_WITH_ROOT_UPDATES,
+        false => TRUST_VERSION_WITH_SIGNER_SETS,
+    };
+    openings.iter().map(version).max().unwrap_or(TRUST_VERSION)
+}
+
+/// The JSON form of a trust bundle, which has separate lists of epochs, signer sets and root updates.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename = "TrustBundle")]
 struct Written {
@@ -90,20 +122,25 @@ struct Written {
     openings: Vec<Opening>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     signer_sets: Vec<SignerSet>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    root_updates: Vec<RootUpdate>,
 }
 
 impl From<TrustBundle> for Written {
     fn from(TrustBundle { version, genesis, openings }: TrustBundle) -> Self {
-        let (openings, sets): (Vec<_>, Vec<_>) = openings.into_iter().partition(Opening::is_epoch);
-        let version = if sets.is_empty() { version } else { version.max(TRUST_VERSION_WITH_SIGNER_SETS) };
-        Self { version, genesis, openings, signer_sets: sets.iter().map(SignerSet::from).collect() }
+        let (openings, others): (Vec<_>, Vec<_>) = openings.into_iter().partition(Opening::is_epoch);
+        let version = if others.is_empty() { version } else { version.max(version_of(&others)) };
+        let signer_sets = others.iter().filter(|it| !it.is_root_update()).map(SignerSet::from).collect();
+        let root_updates = others.iter().filter_map(Opening::root_update).collect();
+        Self { version, genesis, openings, signer_sets, root_updates }
     }
 }
 
 impl TryFrom<Written> for TrustBundle {
     type Error = &'static str;
 
-    fn try_from(Written { version, genesis, mut openings, signer_sets }: Written) -> Result<Self, Self::Error> {
+    fn try_from(written: Written) -> Result<Self, Self::Error> {
+        let Written { version, genesis, mut openings, signer_sets, root_updates } = written;
         if !openings.iter().all(Opening::is_epoch) || signer_sets.iter().any(|set| set.serial == 0) {
             return Err("the number of an epoch or the serial of a signer set is out of range");
         }
@@ -113,7 +150,13 @@ impl TryFrom<Written> for TrustBundle {
         if version == TRUST_VERSION_WITH_SIGNER_SETS && signer_sets.is_empty() {
             return Err("a trust bundle of version 2 must have a signer set");
         }
-        openings.extend(signer_sets.into_iter().map(Opening::from));
+        if version < TRUST_VERSION_WITH_ROOT_UPDATES && !root_updates.is_empty() {
+            return Err("a trust bundle with root updates must have version 3");
+        }
+        if version == TRUST_VERSION_WITH_ROOT_UPDATES && root_updates.is_empty() {
+            return Err("a trust bundle of version 3 must have a root update");
+        }
+        openings.extend(signer_sets.into_iter().map(Opening::from).chain(root_updates.iter().map(Opening::from)));
         Ok(Self { version, genesis, openings })
     }
 }

@@ -6,10 +6,11 @@ use super::{Closing, Command, Opening, OpeningError, signers};
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
-use crate::base::transparency::{Leaf, NoteBody, Open, Predecessor};
+use crate::base::transparency::{Leaf, NoteBody, Open, Predecessor, empty_root};
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{self, Log, StoredNodes};
+use crate::finality::replacement;
 use std::collections::BTreeMap;
 
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
@@ -17,14 +18,19 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
         Command::Open(opening) => open_own(tx, opening),
         Command::CommitSigners(set) => signers::commit(tx, set),
         Command::LearnSigners(set) => signers::learn(tx, set),
+        Command::UpdateRoots(update) => replacement::update_roots(tx, update),
+        Command::StoreRetired(chunk) => replacement::take_retired_chunk(tx, chunk),
     }
 }
 
 /// Refuses an invalid epoch certificate (PROTOCOL.md section 3). Also refuses a signer set in its place, since both use
 /// the type `Opening`.
 fn check(ledger: &Ledger, opening: &Opening) -> Answer {
-    let checked =
-        if opening.is_epoch() { opening.check(&ledger.genesis) } else { Err(OpeningError::TooMany(opening.number)) };
+    let checked = if opening.is_epoch() {
+        opening.check_under(&ledger.roots)
+    } else {
+        Err(OpeningError::TooMany(opening.number))
+    };
     checked.map_err(|error| Rejection::BadEpoch(error.to_string()).into())
 }
 
@@ -37,6 +43,9 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     let current = tx.ledger.memory.current.get(&opening.cloud).copied();
     if current == Some(id) {
         return Ok(());
+    }
+    if tx.ledger.roots.is_retired(opening) {
+        return Err(Rejection::BadEpoch("this cloud has been replaced since that epoch".into()).into());
     }
     // An epoch number must not be reused, even one known only from other clouds, because the votes cast in that epoch
     // are still valid.
@@ -51,8 +60,8 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         tx.ledger.memory.recovery = Some(Recovery { opening: opening.clone(), closings: BTreeMap::new() });
         // This cloud's recovery from lost data needs the other clouds' closings of its old epoch. Take those from the
         // checkpoints that arrived before the recovery began.
-        let heard =
-            tx.ledger.memory.logs.iter().filter_map(|((cloud, _), log)| Some((cloud.clone(), log.note.clone()?)));
+        let living = tx.ledger.memory.logs.iter().filter(|((_, epoch), _)| !tx.ledger.is_retired(epoch));
+        let heard = living.filter_map(|((cloud, _), log)| Some((cloud.clone(), log.note.clone()?)));
         for (cloud, note) in heard.collect::<Vec<_>>() {
             recovery::take_closings(tx, &cloud, &note.body.closings);
         }
@@ -109,6 +118,12 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if tx.ledger.opening_of(&id).is_some() {
         return Ok(());
     }
+    // A root update has named each retired epoch, so neither their order nor their numbers matter.
+    if tx.ledger.roots.is_retired(opening) {
+        learn(tx, opening, id);
+        replacement::retire(tx, &cloud, id);
+        return Ok(());
+    }
     let current = tx.ledger.opening(&cloud).map(|known| known.number);
     let is_own = cloud == tx.ledger.me;
     if is_own && tx.ledger.memory.recovery.is_none() && current.is_some() {
@@ -132,12 +147,12 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         return Ok(());
     }
     // Epochs are learned in order, so a cloud that closes one has closed all earlier ones.
-    let next = current.map_or(0, |current| current + 1);
+    let next = current.map_or(0, |current| current + 1).max(tx.ledger.roots.first_epoch(&cloud));
     if opening.number != next {
         let why = format!("it is epoch number {} of cloud {cloud}, but number {next} must come first", opening.number);
         return Err(Rejection::BadEpoch(why).into());
     }
-    if let Some(old) = tx.ledger.memory.current.get(&cloud).copied() {
+    if let Some(old) = tx.ledger.memory.current.get(&cloud).copied().filter(|old| !tx.ledger.is_retired(old)) {
         let is_restoring = tx.ledger.is_restoring();
         let log = tx.ledger.memory.logs.get_mut(&(cloud.clone(), old)).expect("every current epoch has a log");
         log.closed = true;
@@ -172,6 +187,10 @@ pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, 
 /// this cloud held no leaf of it.
 fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>) -> bool {
     let Some(head) = predecessor else { return opening.number == 0 };
+    // After a replacement, a log must go back to the leaves in which a successor named the retired logs' heads.
+    if ledger.roots.first_epoch(&opening.cloud) > 0 && (head.size == 0 || ledger.is_retired(&head.epoch)) {
+        return false;
+    }
     let earlier = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud);
     let earlier: Vec<_> = earlier.filter(|known| known.number < opening.number).collect();
     let Some(of) = earlier.iter().find(|known| known.id(&ledger.fed) == head.epoch) else { return false };
@@ -192,14 +211,14 @@ pub(crate) fn admits(tx: &Tx<'_>, note: &NoteBody) -> Result<bool, Broken> {
 }
 
 /// The size and root of the part of a closed epoch's log that stays valid. The first leaf of a later epoch of the same
-/// cloud states them. Returns `None` if this cloud stores no such leaf.
+/// cloud states them. Returns `None` if this cloud stores no such leaf, and for a retired epoch.
 pub(crate) fn adopted(
     ledger: &Ledger,
     records: &dyn Records,
     cloud: &CloudId,
     epoch: &EpochId,
 ) -> Result<Option<Predecessor>, Broken> {
-    let Some(closed) = ledger.opening_of(epoch) else { return Ok(None) };
+    let Some(closed) = ledger.opening_of(epoch).filter(|_| !ledger.is_retired(epoch)) else { return Ok(None) };
     for later in ledger.memory.openings.iter().filter(|later| later.cloud == *cloud && later.number > closed.number) {
         let head = predecessor(records, cloud, &later.id(&ledger.fed))?;
         if let Some(head) = head.filter(|head| head.epoch == *epoch) {
@@ -219,10 +238,13 @@ pub(crate) fn stands(
     index: u64,
 ) -> Result<Option<bool>, Broken> {
     let Some(of) = ledger.opening_of(epoch) else { return Ok(None) };
-    if ledger.memory.current.get(cloud) == Some(epoch) {
+    let replacements = |opening: &Opening| ledger.roots.replacements(cloud, opening.number);
+    let is_later = |it: &&Opening| it.cloud == *cloud && it.number > of.number && replacements(it) == replacements(of);
+    let mut later = ledger.memory.openings.iter().filter(is_later).peekable();
+    if ledger.memory.current.get(cloud) == Some(epoch) || (ledger.is_retired(epoch) && later.peek().is_none()) {
         return Ok(Some(true));
     }
-    for later in ledger.memory.openings.iter().filter(|later| later.cloud == *cloud && later.number > of.number) {
+    for later in later {
         let Some(head) = predecessor(records, cloud, &later.id(&ledger.fed))? else { continue };
         if head.epoch == *epoch {
             return Ok(Some(index < head.size));
@@ -236,13 +258,17 @@ pub(crate) fn stands(
 }
 
 /// The earlier epoch, log size and root from which an epoch continues, as its first leaf states them. Returns `None` if
-/// this cloud lacks that leaf, or the epoch is the first.
+/// this cloud lacks that leaf, or the epoch is the first. A successor's log continues no other, and gets its own epoch
+/// with size 0.
 pub(super) fn predecessor(
     records: &dyn Records,
     cloud: &CloudId,
     epoch: &EpochId,
 ) -> Result<Option<Predecessor>, Broken> {
     match (StoredNodes { records, cloud, epoch }).leaf(0)? {
+        Some(Leaf::Open(open)) if open.config > 0 => {
+            Ok(Some(Predecessor { epoch: *epoch, size: 0, root: empty_root() }))
+        }
         Some(Leaf::Open(open)) => Ok(open.predecessor),
         Some(Leaf::Vote(_) | Leaf::Held { .. }) | None => Ok(None),
     }

@@ -9,6 +9,8 @@ mod signers;
 pub use crate::base::opening::{Closing, MAX_EPOCHS, MAX_NODES_PER_CLOUD, Opening, OpeningError};
 pub use crate::base::rules::SIGNER_SETS_SINCE;
 pub use crate::base::signer_set::{MAX_SIGNER_SETS, SignerSet};
+#[doc(hidden)]
+pub use crate::finality::replacement::RetiredChunk;
 pub(crate) use apply::{admits, adopted, apply, introduce, open_leaf_fits, stands};
 pub use recovery::Recovery;
 pub(crate) use recovery::{finish_recovery, take_closings};
@@ -16,6 +18,7 @@ pub use restore::Continuation;
 pub(crate) use restore::restore;
 pub(crate) use signers::load_signer_sets;
 
+use crate::base::roots::RootUpdate;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,4 +30,8 @@ pub enum Command {
     CommitSigners(SignerSet),
     /// Stores a signer set of another cloud, or of an earlier epoch of this cloud.
     LearnSigners(SignerSet),
+    /// Applies the next root update. Every replica verifies its signatures.
+    UpdateRoots(Box<RootUpdate>),
+    /// Stores leaves of a replaced cloud's log. Every replica proves them against a head that it needs.
+    StoreRetired(Box<RetiredChunk>),
 }

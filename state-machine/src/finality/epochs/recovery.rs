@@ -9,7 +9,7 @@ use crate::base::records::{Broken, Records};
 use crate::base::transparency::{Predecessor, empty_root};
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, StoredNodes};
-use crate::finality::{events, mirrors};
+use crate::finality::{events, mirrors, replacement};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -62,14 +62,17 @@ pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing])
 pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let Some(recovery) = tx.ledger.memory.recovery.clone() else { return Ok(()) };
     let Past::Whole(heads) = past(tx.ledger, tx.records, &recovery)? else { return Ok(()) };
+    let (opening, last) = (&recovery.opening, heads.iter().find(|head| head.size > 0).copied());
+    if last.is_some() || tx.ledger.roots.first_epoch(&opening.cloud) == 0 {
+        open(tx, opening, opening.id(&tx.ledger.fed), last.or(heads.first().copied()))?;
+    } else if !replacement::open_as_successor(tx, opening)? {
+        return Ok(());
+    }
     for head in &heads {
         let log = tx.ledger.memory.logs.get_mut(&(tx.ledger.me.clone(), head.epoch));
         log.expect("the past is whole").closed = true;
     }
     tx.ledger.memory.recovery = None;
-    let opening = &recovery.opening;
-    let last = heads.iter().find(|head| head.size > 0).or(heads.first()).copied();
-    open(tx, opening, opening.id(&tx.ledger.fed), last)?;
     mirrors::drop_void_claims(tx, &opening.cloud)?;
     events::rewrite_void_leaves(tx, &heads)?;
     let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
@@ -89,7 +92,8 @@ impl Ledger {
 
 fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<Past, Broken> {
     let me = &ledger.me;
-    let notes = ledger.memory.logs.values().filter_map(|log| log.note.as_ref());
+    let notes = ledger.memory.logs.iter().filter(|((_, epoch), _)| !ledger.is_retired(epoch));
+    let notes = notes.filter_map(|(_, log)| log.note.as_ref());
     let mut audited = notes.flat_map(|note| &note.body.audits).filter(|audit| audit.cloud == *me);
     if audited.any(|audit| !ledger.epochs.iter().any(|(_, known)| *known == audit.epoch)) {
         return Ok(Past::Unclear);
@@ -101,7 +105,7 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     }
     let mut heads = Vec::new();
     let mut named: Option<Predecessor> = None;
-    for number in (0..recovery.opening.number).rev() {
+    for number in (ledger.roots.first_epoch(me)..recovery.opening.number).rev() {
         let numbered = |opening: &&Opening| opening.cloud == *me && opening.number == number;
         let Some(opening) = ledger.memory.openings.iter().find(numbered) else { return Ok(Past::Unclear) };
         let epoch = opening.id(&ledger.fed);

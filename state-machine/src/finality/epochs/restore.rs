@@ -11,9 +11,11 @@ use super::{Closing, Command, Opening};
 use crate::base::ids::{CloudId, EpochId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
+use crate::base::roots::RootUpdate;
 use crate::base::transparency::{SignedNote, empty_root};
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::Log;
+use crate::finality::replacement;
 use serde::{Deserialize, Serialize};
 
 /// The point in a cloud's earlier logs from which an epoch continues, as stated in the epoch's first leaf. Epochs are
@@ -33,8 +35,8 @@ pub struct Continuation {
 }
 
 /// Starts the recovery into the new epoch `opening`, from state that was loaded from a backup. `note` is the backup's
-/// signed checkpoint.
-pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> Answer {
+/// signed checkpoint, and `updates` are the cluster's root updates.
+pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, updates: &[RootUpdate], opening: &Opening) -> Answer {
     if tx.ledger.note_body().as_ref() != Some(&note.body) || !tx.ledger.may_vote() {
         return Err(Rejection::BadEpoch("the backup's signed checkpoint does not describe its state".into()).into());
     }
@@ -49,6 +51,7 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
             limit_to_note(closing, log);
         }
     }
+    updates.iter().try_for_each(|update| replacement::update_roots(tx, update))?;
     apply(tx, &Command::Open(opening.clone()))?;
     let Some(recovery) = &mut tx.ledger.memory.recovery else {
         return Err(Rejection::BadEpoch("a backup must be restored into a new epoch".into()).into());
@@ -90,9 +93,13 @@ impl Ledger {
             return Ok(false);
         }
         for cloud in self.genesis.clouds().filter(|cloud| **cloud != self.me && !self.is_flagged(cloud)) {
-            let mut closed = self.memory.logs.iter().filter(|((of, _), log)| of == cloud && log.closed);
+            let closed = self.memory.logs.iter().filter(|((of, _), log)| of == cloud && log.closed);
+            let mut closed = closed.filter(|((_, store), _)| !self.is_retired(&self.epoch_in(store)));
             let audited_more = |log: &Log| log.claims.get(&self.me).is_some_and(|(size, _)| *size > log.size());
-            if closed.any(|(_, log)| audited_more(log)) || self.unfinished_past(records, cloud)?.is_some() {
+            if closed.any(|(_, log)| audited_more(log))
+                || self.lacks_predecessor(cloud)
+                || self.unfinished_past(records, cloud)?.is_some()
+            {
                 return Ok(true);
             }
         }
@@ -104,7 +111,7 @@ impl Ledger {
     pub fn continuations(&self, records: &dyn Records) -> Result<Vec<Continuation>, Broken> {
         let mut found = Vec::new();
         for (opening, (cloud, epoch)) in self.memory.openings.iter().zip(&self.epochs) {
-            let Some(head) = predecessor(records, cloud, epoch)? else { continue };
+            let Some(head) = predecessor(records, cloud, epoch)?.filter(|head| head.epoch != *epoch) else { continue };
             let Some(previous) = self.opening_of(&head.epoch) else { continue };
             let (cloud, previous) = (cloud.clone(), previous.number);
             found.push(Continuation { cloud, epoch: opening.number, previous, size: head.size });

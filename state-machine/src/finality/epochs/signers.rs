@@ -13,8 +13,18 @@ const SETS: Table<SignerSet> = Table::new(Prefix::SignerSets);
 
 impl Record for SignerSet {}
 
-pub(crate) fn load_signer_sets(records: &dyn Records) -> Result<Vec<Opening>, Broken> {
-    Ok(SETS.all(records, CLOUDS * MAX_SIGNER_SETS as usize)?.into_iter().map(Opening::from).collect())
+/// Reads the stored signer sets into the ledger, and sets those aside that a root update has made invalid.
+pub(crate) fn load_signer_sets(ledger: &mut Ledger, records: &dyn Records) -> Result<(), Broken> {
+    let roots = &ledger.roots;
+    // Each set was verified when it was stored, so only those that an update may have affected are verified again.
+    let is_valid = |set: &Opening| {
+        roots.keys(&set.cloud).count() == 1
+            || roots.keeps(&set.cloud, &set.bytes(&ledger.fed))
+            || set.check_under(roots).is_ok()
+    };
+    let stored = SETS.all(records, usize::MAX)?.into_iter().map(Opening::from);
+    (ledger.signer_sets, ledger.refused_sets) = stored.partition(is_valid);
+    Ok(())
 }
 
 /// Makes a signer set this cloud's current one. The set must have the next serial number in the current epoch.
@@ -62,7 +72,7 @@ fn is_known(ledger: &Ledger, set: &SignerSet) -> Answer<bool> {
     if set.serial == 0 {
         return refuse("the serials of signer sets begin at 1".into());
     }
-    set.check(&ledger.genesis).map_err(|error| Rejection::BadEpoch(error.to_string()))?;
+    set.check_under(&ledger.roots).map_err(|error| Rejection::BadEpoch(error.to_string()))?;
     Ok(ledger.signer_sets.contains(&set.clone().into()))
 }
 
@@ -71,7 +81,7 @@ fn store(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     if sets.iter().filter(|known| known.cloud == set.cloud).count() >= MAX_SIGNER_SETS as usize {
         return refuse(format!("cloud {} has reached the limit of {MAX_SIGNER_SETS} signer sets", set.cloud));
     }
-    SETS.put(tx.records, &(sets.len() as u32).to_be_bytes(), set);
+    SETS.put(tx.records, &((sets.len() + tx.ledger.refused_sets.len()) as u32).to_be_bytes(), set);
     sets.push(set.clone().into());
     tx.facts.push(Fact::SignersChanged { cloud: set.cloud.clone(), epoch: set.epoch, serial: set.serial });
     Ok(())
@@ -97,16 +107,30 @@ impl Ledger {
         self.signer_sets.iter().map(SignerSet::from).collect()
     }
 
-    /// All known epoch certificates and signer sets: the keys that verify checkpoints, role votes and evidence.
+    /// All valid epoch certificates, signer sets and root updates: the keys that verify checkpoints, role votes and
+    /// evidence.
     pub fn trusted_keys(&self) -> Vec<Opening> {
         let sets = if mutant!(OldSignerSetsDropped) { self.signer_sets.len().saturating_sub(CLOUDS) } else { 0 };
-        [&self.memory.openings, &self.signer_sets[sets..]].concat()
+        let epochs = self.memory.openings.iter().zip(&self.epochs).filter(|(_, (_, epoch))| !self.is_refused(epoch));
+        epochs
+            .map(|(opening, _)| opening)
+            .chain(&self.signer_sets[sets..])
+            .cloned()
+            .chain(self.roots.openings())
+            .collect()
+    }
+
+    /// Every epoch certificate and signer set that this cloud has accepted, also those that a root update has since made
+    /// invalid. A further update can keep them.
+    pub fn accepted_keys(&self) -> Vec<Opening> {
+        [&self.memory.openings[..], &self.signer_sets, &self.refused_sets].concat()
     }
 
     /// The known signer set whose key ids a checkpoint carries. This verifies no signature.
     pub fn signers_of(&self, note: &SignedNote) -> Option<&Opening> {
         let origin = &note.body.origin;
-        let opening = self.opening_of(&origin.epoch).filter(|opening| opening.cloud == origin.cloud)?;
+        let opening =
+            self.opening_of(&origin.epoch).filter(|it| it.cloud == origin.cloud && !self.is_refused(&origin.epoch))?;
         opening.with_signer_sets(&self.signer_sets).find(|set| note.names_keys_of(set))
     }
 

@@ -75,6 +75,11 @@ pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission)
         return Ok(answer?);
     }
     let known = known.map(|(record, _)| record);
+    // A successor casts no vote where its predecessor did, so another leaf must tell the other clouds of the body.
+    let is_old_own = |vote: &RecordedVote| vote.cloud == tx.ledger.me && tx.ledger.is_retired(&vote.epoch);
+    if known.as_ref().is_some_and(|record| record.votes.iter().any(is_old_own)) {
+        append_own(tx, &Leaf::Held { config: 0, tag })?;
+    }
     let envelope = new_envelope(tx, created_at);
     let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature: &item.signature });
     let (hash, origin_cloud) = (envelope.hash(&content_hash), envelope.origin_cloud.clone());
@@ -323,12 +328,20 @@ impl Ledger {
 impl Tx<'_> {
     /// Whether some cloud voted on a content of this event whose body this cloud still has to fetch.
     pub fn lacks_body(&self, record: &mut EventRecord) -> bool {
+        let is_wanted = |vote: &RecordedVote, all: &[RecordedVote]| !self.ledger.is_abandoned(vote, all);
         let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| self.ledger.tenants.get(tenant)) else {
-            return !record.is_erased();
+            let votes = &record.votes;
+            return !record.is_erased() && (votes.is_empty() || votes.iter().any(|vote| is_wanted(vote, votes)));
         };
         record.salted_contents(&tenant.secret);
         let EventRecord { votes, salted, .. } = record;
-        salted.len() < MAX_CONTENTS && votes.iter().any(|vote| !salted.contains(&vote.vote.content))
+        salted.len() < MAX_CONTENTS && votes.iter().any(|it| !salted.contains(&it.vote.content) && is_wanted(it, votes))
+    }
+
+    /// Whether an event that a cloud's log announces without a vote has no body here.
+    pub fn lacks_held(&self, tag: &Tag) -> Result<bool, Broken> {
+        let is_bodiless = |it: &EventRecord| it.key.is_none() && !it.is_erased() && self.ledger.has_retired_vote(it);
+        Ok(self.record(tag)?.as_ref().is_none_or(is_bodiless))
     }
 }
 

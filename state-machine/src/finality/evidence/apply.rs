@@ -18,6 +18,9 @@ use std::collections::BTreeSet;
 /// limit.
 pub const MAX_EVIDENCE: usize = 256;
 
+const FORGEABLE: &str =
+    "one statement is by the keys of a replaced cloud, and is not a vote that its successor has named";
+
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     let evidence = match command {
         Command::Accuse(evidence) => evidence,
@@ -27,7 +30,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
         return Ok(());
     }
     evidence
-        .verify(&tx.ledger.genesis, &tx.ledger.trusted_keys())
+        .verify_parts(&tx.ledger.genesis, &tx.ledger.trusted_keys())
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
     if let Some(why) = void(tx, evidence)? {
         return Err(Rejection::BadEvidence(why.into()).into());
@@ -39,12 +42,19 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
 /// The reason why a double vote across epochs does not convict, if any. A cloud that lost its state may honestly vote
 /// again when its first vote is void, because its new epoch did not keep that vote (PROTOCOL.md section 12).
 fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken> {
-    let Lie::DoubleVote(first, second) = &evidence.lie else { return Ok(None) };
+    let accused = accused_epochs(tx.ledger, evidence);
+    let Lie::DoubleVote(first, second) = &evidence.lie else { return Ok((accused.len() < 2).then_some(FORGEABLE)) };
     let epoch = |vote: &Statement| vote.note.body.origin.epoch;
     if epoch(first) == epoch(second) {
         return Ok(None);
     }
     for vote in [first, second] {
+        if !accused.contains(&epoch(vote)) {
+            match tx.ledger.is_under_heads(tx.records, (&evidence.cloud, &epoch(vote)), vote.index, &vote.leaf)? {
+                true => continue,
+                false => return Ok(Some(FORGEABLE)),
+            }
+        }
         match crate::finality::epochs::stands(tx.ledger, tx.records, (&evidence.cloud, &epoch(vote)), vote.index)? {
             Some(true) => {}
             Some(false) => {
@@ -60,6 +70,14 @@ fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken
     Ok(None)
 }
 
+/// The epochs of the evidence's two statements, without that of a predecessor if the other is its successor's.
+fn accused_epochs(ledger: &Ledger, evidence: &Evidence) -> Vec<EpochId> {
+    let mut epochs = evidence.epochs();
+    let latest = epochs.iter().map(|epoch| ledger.replacements_before(epoch)).max();
+    epochs.retain(|epoch| Some(ledger.replacements_before(epoch)) == latest);
+    epochs
+}
+
 /// Records a convicted cloud's vote that another cloud received. The vote counts as audited by the clouds that audited
 /// its branch of the forked log, and is further evidence if it contradicts this cloud's mirror.
 fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
@@ -70,6 +88,9 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
         )
         .into());
     }
+    if tx.ledger.is_retired(&origin.epoch) {
+        return Ok(());
+    }
     statement
         .verify(&tx.ledger.genesis, &tx.ledger.trusted_keys())
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
@@ -77,6 +98,7 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     let record = tx.record(&vote.tag)?;
     // New evidence needs an inclusion proof, which this cloud can build only for votes in its own mirror.
     let mirrored = record.iter().flat_map(|record| record.mirrored_votes_of(&origin.cloud));
+    let mirrored = mirrored.filter(|own| !tx.ledger.is_retired(&own.epoch));
     let contradicting = mirrored.filter(|own| (own.vote.verdict, own.vote.content) != (vote.verdict, vote.content));
     let own = contradicting.filter_map(|own| tx.ledger.statement(tx.records, own).transpose()).next().transpose()?;
     if let Some(own) = own {
@@ -92,15 +114,17 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
 pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken> {
     let id = evidence.id();
     let frozen = |epoch| tx.ledger.memory.frozen.contains(&(evidence.cloud.clone(), epoch));
-    let spare = evidence.epochs().into_iter().all(frozen) && tx.ledger.memory.evidence.len() >= MAX_EVIDENCE;
+    let accused = accused_epochs(tx.ledger, &evidence);
+    let spare = accused.iter().copied().all(frozen) && tx.ledger.memory.evidence.len() >= MAX_EVIDENCE;
     if tx.ledger.memory.evidence.contains(&id) || spare {
         return Ok(());
     }
     EVIDENCE.put(tx.records, &id.0, &evidence);
     tx.ledger.memory.evidence.push(id);
     tx.facts.push(Fact::Convicted { cloud: evidence.cloud.clone(), evidence: id });
-    let mut news = tx.ledger.memory.flagged.insert(evidence.cloud.clone());
-    for epoch in evidence.epochs() {
+    let is_replaced = accused.iter().all(|epoch| tx.ledger.is_retired(epoch));
+    let mut news = !is_replaced && tx.ledger.memory.flagged.insert(evidence.cloud.clone());
+    for epoch in accused {
         let at = (evidence.cloud.clone(), epoch);
         if tx.ledger.memory.frozen.insert(at.clone()) {
             news = true;
@@ -108,7 +132,7 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
         }
     }
     // The audits in the evidence's checkpoints count too, so all clouds that hold the evidence compute the same levels.
-    for note in evidence.notes() {
+    for note in evidence.notes().into_iter().filter(|_| !is_replaced) {
         keep_forked_note(tx, note)?;
     }
     if let Lie::DoubleVote(first, second) | Lie::ForkAtIndex(first, second) = &evidence.lie {
@@ -124,7 +148,9 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
 /// Convicts each cloud whose votes in two grants of a role contradict each other.
 pub(crate) fn compare(tx: &mut Tx<'_>, one: &[SignedVote], other: &[SignedVote]) -> Result<(), Broken> {
     let votes = one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
-    votes.filter_map(|(a, b)| Evidence::of_lease_votes(a, b)).try_for_each(|evidence| convict(tx, evidence))
+    let mut found = Vec::from_iter(votes.filter_map(|(a, b)| Evidence::of_lease_votes(a, b)));
+    found.retain(|evidence| accused_epochs(tx.ledger, evidence).len() == 2);
+    found.into_iter().try_for_each(|evidence| convict(tx, evidence))
 }
 
 /// Schedules a new level computation for every event that may depend on a convicted cloud: the events in its logs, and
@@ -135,6 +161,10 @@ pub(crate) fn touch_unsettled(tx: &mut Tx<'_>, liar: &CloudId) -> Result<(), Bro
     for (at, size) in logs.into_iter().filter(|(at, _)| at.0 == *liar) {
         touch(tx, &at, (0, size), &mut room)?;
     }
+    touch_all_below_final(tx)
+}
+
+pub(crate) fn touch_all_below_final(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
     touch_below_final(tx, tenants)
 }
@@ -152,6 +182,9 @@ fn take_branch_vote(tx: &mut Tx<'_>, statement: &Statement) -> Result<(), Broken
     let Leaf::Vote(vote) = &statement.leaf else { return Ok(()) };
     let body = &statement.note.body;
     let (cloud, epoch) = (&body.origin.cloud, &body.origin.epoch);
+    if tx.ledger.is_retired(epoch) {
+        return Ok(());
+    }
     let nodes = StoredNodes { records: tx.records, cloud, epoch };
     let log = tx.ledger.memory.logs.get(&(cloud.clone(), *epoch));
     if let Some(log) = log.filter(|log| body.size <= log.size())

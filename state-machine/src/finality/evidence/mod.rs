@@ -4,10 +4,11 @@
 mod apply;
 mod bytes;
 
-pub(crate) use apply::{apply, compare, convict, touch_below_final, touch_unsettled};
+pub(crate) use apply::{apply, compare, convict, touch_all_below_final, touch_below_final, touch_unsettled};
 
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, Hash};
+use crate::base::roots::Roots;
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::{Leaf, SignedNote, Vote, leaf_hash, root_from_inclusion};
 use crate::domains::leases::SignedVote;
@@ -137,6 +138,35 @@ impl Evidence {
     /// Verifies the signatures, the inclusion proofs and the contradiction itself (PROTOCOL.md section 12). Without
     /// these checks an honest cloud could be convicted. The caller must have checked `openings` against the genesis.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotEvidence> {
+        self.verify_parts(genesis, openings)?;
+        let roots = Roots::among(genesis, openings);
+        let replacements =
+            Vec::from_iter(self.signed_in(&roots, openings).map(|it| roots.replacements(&it.cloud, it.number)));
+        if replacements.first() != replacements.last() {
+            return refuse(format!(
+                "{} was replaced between its two statements, and only a cloud can tell whether the old keys forged theirs",
+                self.cloud
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether the accused cloud has been replaced since, so that the evidence says nothing about its successor.
+    pub fn is_against_predecessor(&self, genesis: &Genesis, openings: &[Opening]) -> bool {
+        let roots = Roots::among(genesis, openings);
+        self.signed_in(&roots, openings).filter(|opening| roots.is_retired(opening)).count() == 2
+    }
+
+    /// The certificate of the epoch of each of the two statements, as far as they are among `openings`.
+    fn signed_in<'a>(&self, roots: &'a Roots, openings: &'a [Opening]) -> impl Iterator<Item = &'a Opening> + use<'a> {
+        let find = move |epoch| openings.iter().find(|it| it.is_epoch() && it.id(roots.fed_id()) == epoch);
+        self.epochs().into_iter().filter_map(find)
+    }
+
+    /// Like [`Self::verify`], but also accepts statements of a cloud and of its successor. The state machine then checks
+    /// that the successor named the earlier one.
+    #[doc(hidden)]
+    pub fn verify_parts(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotEvidence> {
         for note in self.notes() {
             note.verify_among(genesis, openings).map_err(|error| NotEvidence(error.to_string()))?;
             if note.body.origin.cloud != self.cloud {

@@ -12,6 +12,7 @@ use crate::finality::evidence::{self, Evidence, Lie, Statement};
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, Run, StoredNodes};
+use crate::finality::replacement::{self, FirstLeaves};
 
 /// Applies a mirror command. Returns the outcome of each chunk of log leaves if the command was an `Ingest`.
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<ChunkOutcome>>> {
@@ -48,6 +49,12 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     if origin.cloud != chunk.cloud || origin.epoch != chunk.epoch || origin.fed != tx.ledger.fed {
         return Ok(ChunkOutcome::WrongEpoch);
     }
+    if tx.ledger.is_refused(&at.1) || tx.ledger.is_branch(&at.1) {
+        return Ok(ChunkOutcome::WrongEpoch);
+    }
+    if tx.ledger.is_retired(&at.1) {
+        return keep_forked_note(tx, &chunk.note).map(|()| ChunkOutcome::WrongEpoch);
+    }
     let recovering = tx.ledger.memory.recovery.is_some();
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(ChunkOutcome::WrongEpoch) };
     let closed = log.closed && !mutant!(EpochIgnored);
@@ -78,9 +85,17 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     // cloud recomputed that root (PROTOCOL.md section 9). Otherwise a cloud could send votes that its signed log does
     // not contain.
     let fits = leads_to_note(run.frontier(), chunk) || mutant!(AuditSkipped);
-    if !fits || !openings_fit(tx, &at, have, fresh) || is_retired(tx.ledger, log, &chunk.note) {
+    if !fits || has_older_signers(tx.ledger, log, &chunk.note) {
         return Ok(ChunkOutcome::Mismatch);
     }
+    let first = if have == 0 { replacement::take_first_leaves(tx, &at, fresh)? } else { FirstLeaves::Ordinary };
+    match first {
+        FirstLeaves::Ordinary if openings_fit(tx, &at, have, fresh) => {}
+        FirstLeaves::Admitted(count) if openings_fit(tx, &at, count as u64, &fresh[count..]) => {}
+        FirstLeaves::Early => return Ok(ChunkOutcome::WrongEpoch),
+        _ => return Ok(ChunkOutcome::Mismatch),
+    }
+    let log = &tx.ledger.memory.logs[&at];
     let newer = log.note.as_ref().is_none_or(|known| {
         let differs = chunk.note.body != known.body || tx.ledger.serial_of(&chunk.note) > tx.ledger.serial_of(known);
         differs && chunk.note.body.grew_from(&known.body)
@@ -111,7 +126,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
 /// A checkpoint whose size and root another cloud has audited is accepted all the same, or a Byzantine cloud could keep
 /// two honest ones apart by showing its new signer set to only one of them. Checkpoints of a closed epoch and of this
 /// cloud's own earlier epochs are accepted too, because closings bound those logs.
-fn is_retired(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
+fn has_older_signers(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
     let Some(known) = &log.note else { return false };
     ledger.serial_of(note) < ledger.serial_of(known)
         && !known.body.grew_from(&note.body)
@@ -140,7 +155,7 @@ fn openings_fit(tx: &Tx<'_>, (cloud, epoch): &(CloudId, EpochId), have: u64, fre
     })
 }
 
-fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Run) -> Result<(), Broken> {
+pub(crate) fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Run) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let first = log.size();
     log.frontier = run.store(tx.records, &at.0, &at.1)?;
@@ -149,7 +164,7 @@ fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Ru
             Leaf::Open(_) => {}
             _ if mutant!(CursorSkipsALeaf) && index == first && fresh.len() > 1 => {}
             Leaf::Held { tag, .. } => {
-                if tx.record(tag)?.is_none() {
+                if tx.lacks_held(tag)? {
                     tx.miss(*tag, at, index);
                 }
             }
@@ -173,14 +188,25 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let covered = |vote: &RecordedVote| {
         tx.ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| note.body.size > vote.index)
     };
-    let earlier: Vec<&RecordedVote> = record.mirrored_votes_of(&found.cloud).collect();
+    let is_comparable = |vote: &&RecordedVote| {
+        vote.epoch == found.epoch || !(tx.ledger.is_retired(&vote.epoch) || tx.ledger.is_retired(&found.epoch))
+    };
+    let (earlier, retired): (Vec<_>, Vec<_>) = record.mirrored_votes_of(&found.cloud).partition(is_comparable);
     if earlier.iter().any(|vote| vote.says_the_same(&found) && (vote.epoch == found.epoch || covered(vote))) {
         tx.give_back(record, changed);
         return Ok(());
     }
     let contradicted = earlier.iter().filter(|vote| !vote.says_the_same(&found) && !mutant!(DoubleVoteNotLookedFor));
-    let waits_for = contradicted.map(|vote| if covered(vote) { found.epoch } else { vote.epoch });
-    for epoch in waits_for.collect::<Vec<_>>() {
+    let mut waits_for = Vec::from_iter(contradicted.map(|vote| if covered(vote) { found.epoch } else { vote.epoch }));
+    for vote in retired.into_iter().filter(|vote| !vote.says_the_same(&found)) {
+        // A successor may withhold the leaves that name the heads. This cloud must still not audit both votes.
+        let audited = tx.ledger.memory.logs[&(vote.cloud.clone(), vote.epoch)].audited(&tx.ledger.me);
+        if vote.index < audited || is_named(tx, vote)? {
+            waits_for.push(vote.epoch);
+        }
+    }
+    waits_for.retain(|_| !tx.ledger.is_retired(&found.epoch));
+    for epoch in waits_for {
         tx.ledger.memory.suspected.entry((found.cloud.clone(), epoch, found.epoch)).or_insert(tag);
     }
     let (at, index) = ((found.cloud.clone(), found.epoch), found.index);
@@ -193,13 +219,21 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     Ok(())
 }
 
+/// Whether a vote of a replaced cloud lies under a head that a successor has named.
+fn is_named(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Broken> {
+    tx.ledger.is_under_heads(tx.records, (&vote.cloud, &vote.epoch), vote.index, &Leaf::Vote(vote.vote.clone()))
+}
+
 /// Handles a checkpoint once all of its leaves are mirrored: audits the checkpoint unless its cloud was convicted in
 /// that epoch, and records the checkpoint's audits of other logs.
 fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
     prove_double_votes(tx, at)?;
-    if tx.ledger.memory.frozen.contains(at) && !mutant!(FlaggedStillAudited) {
+    // A successor has contradicted its predecessor, whose vote is not named or not under a stored checkpoint. That yields
+    // no evidence, but an audit could seal both votes.
+    let is_unproven = tx.ledger.memory.suspected.keys().any(|(_, old, new)| *new == at.1 && tx.ledger.is_retired(old));
+    if (tx.ledger.memory.frozen.contains(at) || is_unproven) && !mutant!(FlaggedStillAudited) {
         // A convicted cloud is no longer audited. Keep its last audited checkpoint, because the proofs that this cloud
         // gives to others must match the head that it audited.
         tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
@@ -217,12 +251,16 @@ pub(crate) fn keep_forked_note(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(),
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(()) };
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
     let (fits, frozen) = (log.fits(&nodes, note)?, tx.ledger.memory.frozen.contains(&at));
-    if fits && !frozen {
+    let is_retired = tx.ledger.is_retired(&at.1);
+    if fits && !frozen && !is_retired {
         return Ok(());
     }
     let alike =
         log.strays.iter().map(|kept| Ok(log.fits(&nodes, kept)? == fits)).collect::<Result<Vec<_>, Broken>>()?;
     tx.ledger.memory.logs.get_mut(&at).expect("just read").keep_stray(note, &alike);
+    if is_retired {
+        return replacement::take_retired_note(tx, note, fits);
+    }
     if frozen { take_audits(tx, &at.0, note) } else { Ok(()) }
 }
 
@@ -235,17 +273,23 @@ pub(crate) fn take_forked_notes(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Res
 
 /// Records a checkpoint's audits and closings of other logs. They count even if the checkpoint's own log is forked.
 fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), Broken> {
+    // `check_claims` reads a replaced cloud's audits from its stored checkpoints, and its closings bind nobody.
+    if tx.ledger.is_retired(&note.body.origin.epoch) {
+        return Ok(());
+    }
     for audit in &note.body.audits {
-        let about = (audit.cloud.clone(), audit.epoch);
-        if is_void(tx, &about, audit.size)? {
-            continue;
-        }
-        let Some(log) = tx.ledger.memory.logs.get_mut(&about).filter(|_| audit.cloud != *by) else { continue };
-        let said = log.claims.get(by).map_or(0, |(size, _)| *size).max(log.audited(by));
-        if said < audit.size {
-            let first = log.claims.insert(by.clone(), (audit.size, audit.root)).is_none();
-            check_claims(tx, &about)?;
-            look_at_branch(tx, &about, by, first)?;
+        let stores = tx.ledger.stores_of(audit.epoch).filter(|_| !tx.ledger.is_branch(&audit.epoch));
+        for about in Vec::from_iter(stores.map(|store| (audit.cloud.clone(), store))) {
+            if is_void(tx, &about, audit.size)? {
+                continue;
+            }
+            let Some(log) = tx.ledger.memory.logs.get_mut(&about).filter(|_| audit.cloud != *by) else { continue };
+            let said = log.claims.get(by).map_or(0, |(size, _)| *size).max(log.audited(by));
+            if said < audit.size {
+                let first = log.claims.insert(by.clone(), (audit.size, audit.root)).is_none();
+                check_claims(tx, &about)?;
+                look_at_branch(tx, &about, by, first)?;
+            }
         }
     }
     crate::finality::epochs::take_closings(tx, by, &note.body.closings);
@@ -280,7 +324,7 @@ pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), B
 /// Schedules a new level computation for the affected events after another cloud audited a branch of a convicted
 /// cloud's log that is not mirrored here. Votes in that branch may change those events' levels.
 fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first: bool) -> Result<(), Broken> {
-    if !tx.ledger.memory.frozen.contains(at) {
+    if !tx.ledger.memory.frozen.contains(at) || tx.ledger.is_retired(&at.1) {
         return Ok(());
     }
     if first && tx.ledger.memory.logs[at].claims.contains_key(by) {
@@ -293,7 +337,7 @@ fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first:
 impl Tx<'_> {
     /// Records that this cloud lacks an event's body. If the list of such events is full, records instead the log
     /// position from which to search again later.
-    fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
+    pub(crate) fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
         let memory = &mut self.ledger.memory;
         if memory.missing.len() < MAX_MISSING {
             memory.missing.insert(tag);
@@ -319,7 +363,7 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let size = tx.ledger.log_size(&at.0, &at.1).unwrap_or(0);
     let to = size.min(from + MAX_CHUNK_LEAVES as u64);
     let leaves = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 }.leaves(from, to)?;
-    for tag in leaves.iter().filter_map(Leaf::tag) {
+    for (leaf, tag) in leaves.iter().filter_map(|leaf| Some((leaf, leaf.tag()?))) {
         let has_body = match tx.take_record(&tag)? {
             Some((mut record, changed)) => {
                 let lacks = tx.lacks_body(&mut record);
@@ -328,7 +372,7 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
             }
             None => false,
         };
-        if !has_body {
+        if !has_body || (matches!(leaf, Leaf::Held { .. }) && tx.lacks_held(&tag)?) {
             tx.ledger.memory.missing.insert(tag);
         }
     }
@@ -342,7 +386,7 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
 
 /// Verifies other clouds' reported audits of a log against the leaves held here. An audit that contradicts the leaves
 /// stays unverified, and is reported as a dispute.
-fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
+pub(crate) fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let log = &tx.ledger.memory.logs[at];
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
     let mut confirmed = Vec::new();
@@ -351,11 +395,17 @@ fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> 
             confirmed.push((by.clone(), (*size, *root)));
         }
     }
+    let mut retired = Vec::new();
+    for (by, (size, root)) in tx.ledger.retired_audits(at) {
+        if (log.audited(&by) + 1..=log.size()).contains(&size) && nodes.root(&log.frontier, size)? == root {
+            retired.push((by, (size, root)));
+        }
+    }
     for (by, head) in confirmed {
         tx.ledger.memory.logs.get_mut(at).expect("just read").claims.remove(&by);
         advance(tx, at, &by, head)?;
     }
-    Ok(())
+    retired.into_iter().try_for_each(|(by, head)| advance(tx, at, &by, head))
 }
 
 /// Records that cloud `by` has audited more of a log, and schedules a new level computation for the newly covered
@@ -400,13 +450,16 @@ fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> R
         let Some(record) = tx.record(&tag)? else { continue };
         let mut proven: Vec<(&RecordedVote, Statement)> = Vec::new();
         for vote in record.mirrored_votes_of(cloud) {
-            proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
+            if !tx.ledger.is_retired(&vote.epoch) || is_named(tx, vote)? {
+                proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
+            }
         }
         let mut pairs = proven.iter().flat_map(|first| proven.iter().map(move |second| (first, second)));
         // The cloud may have cast contradictory votes in several epochs. A conviction stops the auditing only of the
         // epochs that the evidence names, so build it from votes of the epochs in which the double vote was noticed.
         let lie = pairs.find(|((first, _), (second, _))| {
-            second.epoch == of.2 && (first.epoch == of.1 || of.1 == of.2) && !first.says_the_same(second)
+            let is_first = first.epoch == of.1 || (of.1 == of.2 && !tx.ledger.is_retired(&first.epoch));
+            second.epoch == of.2 && is_first && !first.says_the_same(second)
         });
         let Some(((_, first), (_, second))) = lie else { continue };
         tx.ledger.memory.suspected.remove(&of);

@@ -4,7 +4,9 @@
 mod apply;
 mod serve;
 
-pub(crate) use apply::{apply, drop_void_claims, keep_forked_note, take_forked_notes, touch};
+pub(crate) use apply::{
+    apply, check_claims, drop_void_claims, keep_forked_note, take_forked_notes, take_leaves, touch,
+};
 pub use serve::Dispute;
 
 use crate::base::ids::{CloudId, EpochId, Hash};

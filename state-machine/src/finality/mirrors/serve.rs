@@ -69,7 +69,7 @@ impl Ledger {
     /// Lists every stored log as (cloud, epoch, size, whether the epoch is closed).
     pub fn logs(&self) -> Vec<(CloudId, EpochId, u64, bool)> {
         let row = |((cloud, epoch), log): (&(CloudId, EpochId), &Log)| (cloud.clone(), *epoch, log.size(), log.closed);
-        self.memory.logs.iter().map(row).collect()
+        self.memory.logs.iter().filter(|((_, id), _)| !self.is_branch(id)).map(row).collect()
     }
 
     /// Finds a closed epoch of another cloud whose mirror is incomplete: a later epoch continues from more leaves than
@@ -90,10 +90,11 @@ impl Ledger {
         self.memory.logs.get(&(cloud.clone(), *epoch))?.note.as_ref()
     }
 
-    /// All stored checkpoints of the epochs in which a cloud equivocated, including checkpoints that do not match the
+    /// All stored checkpoints of retired epochs and of those in which a cloud equivocated, even if they do not match the
     /// mirror. They are returned as chunks without leaves, so that another honest cloud can ingest them.
     pub fn stray_notes(&self) -> Vec<LogChunk> {
-        let convicted = self.memory.logs.iter().filter(|(at, _)| self.memory.frozen.contains(at));
+        let convicted =
+            self.memory.logs.iter().filter(|(at, _)| self.memory.frozen.contains(at) || self.is_retired(&at.1));
         let chunk = |(cloud, epoch): &(CloudId, EpochId), note: &SignedNote| LogChunk {
             cloud: cloud.clone(),
             epoch: *epoch,
@@ -173,7 +174,7 @@ impl Ledger {
     /// the log's cloud is Byzantine.
     pub fn disputes(&self) -> Vec<Dispute> {
         let mut disputes = Vec::new();
-        for ((cloud, epoch), log) in &self.memory.logs {
+        for ((cloud, epoch), log) in self.memory.logs.iter().filter(|(at, _)| !self.is_retired(&self.epoch_in(&at.1))) {
             for (by, &(size, root)) in log.claims.iter().filter(|(_, (size, _))| *size <= log.size()) {
                 disputes.push(Dispute { cloud: cloud.clone(), epoch: *epoch, by: by.clone(), size, root });
             }

@@ -46,9 +46,10 @@ const TOKEN: &str = "recovered";
 
 pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     let context = globals.context()?;
-    let genesis = context.trust_bundle()?.genesis;
+    let in_force = context.trust_bundle()?.roots();
+    let genesis = in_force.genesis();
     let is_quorum = |clouds: &[&CloudId]| genesis.is_quorum(genesis.set(clouds.iter().copied()));
-    let roots = Vec::from_iter(read_root_keys(&context, &command.root_keys, &genesis, is_quorum)?);
+    let roots = Vec::from_iter(read_root_keys(&context, &command.root_keys, &in_force, is_quorum)?);
     let patience = Patience::interactive(globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
     let client = Arc::new(Client::with_root_keys(&context, &roots, globals.cloud.as_ref(), patience)?);
     let cluster = Cluster { globals, context, client };
@@ -145,6 +146,7 @@ fn refused(failure: Failure) -> Failure {
     if !failure.is("unauthenticated") {
         return failure;
     }
-    let why = "the clouds refused these root keys; check the clock of this machine, and that the nodes are not older than this program";
+    let why = "the clouds refused these root keys; check the clock of this machine, that no root update has replaced one of them, and \
+               that the nodes are not older than this program";
     Failure::new(REFUSED, why)
 }

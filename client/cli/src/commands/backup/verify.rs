@@ -7,6 +7,7 @@ use clap::Args;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tercet_backup::{Error, Reader};
+use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::FedId;
 
 #[derive(Debug, Args)]
@@ -29,7 +30,7 @@ pub struct Verify {
 }
 
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
-    check(globals, open(&command.file)?, &command.file, command.passphrase_file.as_deref(), command.federation)
+    check(globals, open(&command.file)?, &command.file, command.passphrase_file.as_deref(), command.federation, None)
 }
 
 /// Verifies the backup in `input`, which was opened from `file`, and prints its summary.
@@ -39,6 +40,7 @@ pub fn check(
     file: &Path,
     passphrase_file: Option<&Path>,
     federation: Option<FedId>,
+    trust: Option<&TrustBundle>,
 ) -> Result<(), Failure> {
     let (passphrase, name) = (super::passphrase(passphrase_file)?, file.display());
     let length = file.metadata().ok().filter(|it| it.is_file() && file != Path::new("-")).map(|it| it.len());
@@ -57,6 +59,15 @@ pub fn check(
     if let Some(wanted) = federation.filter(|wanted| *wanted != summary.fed_id) {
         let text = format!("{name} is a backup of federation {}, not of {wanted}", summary.fed_id);
         return Err(Failure::new(REFUSED, text));
+    }
+    if let Some(trust) = trust {
+        summary
+            .check_under(trust)
+            .map_err(|error| Failure::new(REFUSED, format!("{name} cannot be restored: {error}")))?;
+        let cloud = &summary.header.cloud;
+        if summary.epoch < trust.roots().first_epoch(cloud) {
+            globals.warn(format!("this is a backup of a predecessor of {cloud}, which has been replaced since"));
+        }
     }
     super::show(globals, file, &summary)?;
     if !globals.is_json() {

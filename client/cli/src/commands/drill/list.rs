@@ -1,6 +1,6 @@
 //! `tercet drill list`: prints the stored reports of earlier drills.
 
-use super::{HistoryArgs, Judged, cloud_loss};
+use super::{HistoryArgs, Judged, cloud_fork, cloud_loss};
 use crate::exit::Failure;
 use crate::output::{self, grouped};
 use crate::session::Globals;
@@ -25,20 +25,26 @@ pub fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let folder = command.history.folder()?;
     let (reports, losses): (Vec<Report>, Vec<cloud_loss::Report>) =
         (read(&folder, history::REGION_FAILOVER)?, read(&folder, cloud_loss::DRILL)?);
+    let forks: Vec<cloud_fork::Report> = read(&folder, cloud_fork::DRILL)?;
     if globals.is_json() {
         let reports: Vec<_> = reports.iter().map(|report| Judged { report, verdict: report.verdict() }).collect();
         let losses: Vec<_> = losses.iter().map(|report| Judged { report, verdict: report.verdict() }).collect();
-        return output::json(&serde_json::json!({ "drills": reports, "cloudLosses": losses }));
+        let forks: Vec<_> = forks.iter().map(|report| Judged { report, verdict: report.verdict() }).collect();
+        return output::json(&serde_json::json!({ "drills": reports, "cloudLosses": losses, "cloudForks": forks }));
     }
-    if !losses.is_empty() {
-        output::print(&cloud_loss::table(&losses))?;
-        if reports.is_empty() {
-            return Ok(());
-        }
-        output::print("")?;
-    } else if reports.is_empty() {
+    let mut tables = Vec::new();
+    tables.extend((!losses.is_empty()).then(|| cloud_loss::table(&losses)));
+    tables.extend((!forks.is_empty()).then(|| cloud_fork::table(&forks)));
+    if tables.is_empty() && reports.is_empty() {
         tercet::tell!("there are no reports in {}; run `tercet drill region-failover` to create one", folder.display());
     }
+    if tables.is_empty() || !reports.is_empty() {
+        tables.push(failover_table(reports));
+    }
+    output::print(&tables.join("\n\n"))
+}
+
+fn failover_table(reports: Vec<Report>) -> String {
     let rows = reports.into_iter().map(|report| {
         let verdict = report.verdict().word();
         let mut row = vec![report.started_at, report.plan.seed.to_string(), report.plan.quorum.to_string()];
@@ -50,7 +56,7 @@ pub fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
         row
     });
     let header = ["started", "seed", "quorum", "requests", "successes", "failures", "overturned", "time", "verdict"];
-    output::print(&output::table(&header, rows))
+    output::table(&header, rows)
 }
 
 fn read<R: DeserializeOwned>(folder: &Path, drill: &str) -> Result<Vec<R>, Failure> {

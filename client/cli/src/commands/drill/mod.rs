@@ -1,6 +1,7 @@
 //! `tercet drill`: failure rehearsals. The processes of `region-failover` are implemented in the crate `tercet-drill`.
 
 mod auditor;
+mod cloud_fork;
 mod cloud_loss;
 mod front;
 mod hub;
@@ -32,6 +33,8 @@ pub enum Command {
     RegionFailover(region_failover::RegionFailover),
     /// Pause one cloud of the running cluster, and measure the interruption
     CloudLoss(cloud_loss::CloudLoss),
+    /// Fork one cloud of a throwaway cluster, see it convicted, and replace it
+    CloudFork(cloud_fork::CloudFork),
     /// List the reports of earlier drills
     List(list::List),
     /// Run one front, which sends the hash of each request to its hub
@@ -48,6 +51,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::RegionFailover(command) => region_failover::run(globals, &command).await,
         Command::CloudLoss(command) => cloud_loss::run(globals, &command).await,
+        Command::CloudFork(command) => cloud_fork::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command),
         Command::Front(command) => front::run(globals, &command).await,
         Command::Hub(command) => hub::run(globals, command).await,

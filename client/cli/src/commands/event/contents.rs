@@ -27,7 +27,7 @@ pub async fn run(globals: &Globals, command: Contents) -> Result<(), Failure> {
         return output::json(&view);
     }
     output::print(&draw(&view))?;
-    if view.decision.is_none() && view.marks.conflict {
+    if view.decision.is_none() && (view.marks.conflict || view.marks.review) {
         let decide = super::command(globals, &command.key.tenant, "decide", &key);
         tercet::tell!("to record which content applies: `{decide} --content HASH --why TEXT`");
     }
@@ -44,6 +44,7 @@ fn draw(view: &ContentsView) -> String {
         ("tenant", view.tenant.to_string()),
         ("level", output::level(view.level)),
         ("conflict", if view.marks.conflict { paint(Colour::Red, "two contents are FINAL") } else { String::new() }),
+        ("review", if view.marks.review { "the level depends on a convicted cloud".into() } else { String::new() }),
         ("decided for", decided),
     ]);
     let contents = view.contents.iter().map(|content| format!("\n\n{}", draw_content(content)));

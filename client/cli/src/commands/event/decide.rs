@@ -16,9 +16,9 @@ use tercet_core::ids::{EventKey, Hash};
   tercet event contents order-17
   tercet event decide order-17 --content 5ad1... --why 'this one was paid'
 
-Use this for an event marked CONFLICT, where a Byzantine cloud caused two contents to become FINAL. The decision is
-itself an event of the same tenant, signed with the tenant's key, and becomes FINAL like any other. It changes no vote
-and no level. An event can be decided only once.")]
+Use this for an event marked CONFLICT, where a Byzantine cloud caused two contents to become FINAL, or to accept
+one that stays in REVIEW. The decision is itself an event of the same tenant, signed with the tenant's key, and becomes
+FINAL like any other. It changes no vote, level or mark. An event can be decided only once.")]
 pub struct Decide {
     /// The event ID
     #[arg(value_name = "ID")]
@@ -74,8 +74,8 @@ pub async fn run(globals: &Globals, command: Decide) -> Result<(), Failure> {
     Err(Failure::new(TIMED_OUT, why))
 }
 
-/// Checks that the event is disputed, has no other decision, and has the named content, because a decision cannot be
-/// undone.
+/// Checks that the event is disputed or in REVIEW, has no other decision, and has the named content, because a decision
+/// cannot be undone.
 fn check(
     globals: &Globals,
     tenant: &TenantArgs,
@@ -92,7 +92,7 @@ fn check(
                 decision.content_hash, decision.why
             ));
         }
-        _ if !view.is_disputed() => {
+        _ if !view.is_disputed() && !view.marks.review => {
             return refused("there is nothing to decide: only one content was submitted under this ID".into());
         }
         _ => {}

@@ -23,11 +23,15 @@ enum LevelArg {
   tercet event list
   tercet event list --level pending --cloud azure
   tercet event list --cloud gcp --after 1000 --limit 500 -o json
+  tercet event list --undecided --all
   tercet event list --all -o json")]
 pub struct List {
     /// List only events at this level
     #[arg(long, value_enum, value_name = "LEVEL")]
     level: Option<LevelArg>,
+    /// List only events in CONFLICT or REVIEW that have no decision
+    #[arg(long, conflicts_with = "level")]
+    undecided: bool,
     /// Start after this sequence number; needs --cloud, because each cloud numbers events separately
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
@@ -54,16 +58,20 @@ pub async fn run(globals: &Globals, command: List) -> Result<(), Failure> {
         LevelArg::Sealed => Level::Sealed,
     });
     let limit = if command.all { MAX_PAGE } else { command.limit };
-    let (cloud, mut page) = client.list(&globals.reading(), &tenant, command.after, limit, level).await?;
+    let list = async |route: &Route, after| match command.undecided {
+        true => client.list_undecided(route, &tenant, after, limit).await,
+        false => client.list(route, &tenant, after, limit, level).await,
+    };
+    let (cloud, mut page) = list(&globals.reading(), command.after).await?;
     // Each page is printed as it arrives: a tenant may have more events than memory holds.
     let mut printer = if globals.is_json() { Printer::Json { any: false } } else { Printer::Table(Growing::default()) };
     output::part(&printer.begin(&cloud))?;
     loop {
         output::part(&printer.events(&page.events))?;
-        // A page is empty if it covers only erased events.
+        // A page is empty if it covers only erased events, or none that is undecided.
         let goes_on = command.all || (page.events.is_empty() && level.is_none());
         let Some(next) = page.next.filter(|_| goes_on) else { break };
-        (_, page) = client.list(&Route::Only(cloud.clone()), &tenant, Some(next), limit, level).await?;
+        (_, page) = list(&Route::Only(cloud.clone()), Some(next)).await?;
     }
     output::part(&printer.end(page.next))?;
     if let Some(next) = page.next.filter(|_| !globals.is_json()) {
@@ -103,7 +111,13 @@ impl Printer {
             Self::Table(table) => {
                 let text = |event: &Value, name: &str| event.get(name).map_or_else(|| "-".into(), output::text);
                 let names = ["seq", "id", "source", "level"];
-                table.rows(&names, events.iter().map(|event| names.map(|name| text(event, name)).to_vec()))
+                let row = |event: &Value| {
+                    let mut row = names.map(|name| text(event, name));
+                    let marks = ["conflict", "review"].into_iter().filter(|mark| event["marks"][mark] == true);
+                    row[3].extend(marks.map(|mark| format!(" {}", mark.to_uppercase())));
+                    row.to_vec()
+                };
+                table.rows(&names, events.iter().map(row))
             }
         }
     }

@@ -4,7 +4,7 @@ use super::cloud_of;
 use crate::exit::{Failure, TIMED_OUT};
 use crate::output::{self, listed};
 use crate::session::Globals;
-use crate::signers::{read_root_key, update_trust_file, warn_of_older_clients};
+use crate::signers::{read_root_key, roots_in_force, update_trust_file, warn_of_older_clients};
 use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -104,8 +104,8 @@ pub async fn run(
     let change = MemberChange::new(new.map(|it| ListedNode::new(it.node, it.peer_addr, it.client_addr)), remove);
     let cloud = cloud_of(globals, &client, change.remove.iter().chain(change.add.as_ref().map(|it| &it.node)))?;
     let plan = client.plan_members(&cloud, &change).await?;
-    let genesis = context.trust_bundle()?.genesis;
-    let root_key = read_root_key(&context, &cloud, options.root_key.as_deref(), &genesis)?;
+    let roots = roots_in_force(&context, &client)?;
+    let root_key = read_root_key(&context, &cloud, options.root_key.as_deref(), &roots)?;
     if let Some(new) = change.add.as_ref().filter(|new| !plan.voters_now.contains(&new.node)) {
         expect_running(&client, new).await?;
     }
@@ -115,7 +115,7 @@ pub async fn run(
     let older = warn_of_older_clients(globals, &client).await;
     if !options.plan {
         let client = globals.client(&context, Patience::through_outages(Some(STEP_PATIENCE)))?;
-        let done = complete(globals, &client, (&cloud, &change), (&genesis.fed_id(), &root_key)).await;
+        let done = complete(globals, &client, (&cloud, &change), (roots.fed_id(), &root_key)).await;
         let updated = update_trust_file(&context, &client).await;
         done.and(updated)?;
     }

@@ -3,7 +3,7 @@
 use crate::exit::{Failure, REFUSED, WAITING};
 use crate::output::{self, listed};
 use crate::session::{DEFAULT_TIMEOUT, Globals};
-use crate::signers::{add_to_trust_file, read_root_key, update_trust_file};
+use crate::signers::{add_to_trust_file, read_root_key, roots_in_force, update_trust_file};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -61,8 +61,8 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
     let genesis = context.trust_bundle()?.genesis;
     let mut rotations = Vec::new();
     for cloud in genesis.clouds().filter(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud)) {
-        let root = read_root_key(&context, cloud, command.root_key.as_deref(), &genesis)?;
         let current = client.signers(&Route::Only(cloud.clone())).await?.current;
+        let root = read_root_key(&context, cloud, command.root_key.as_deref(), &roots_in_force(&context, &client)?)?;
         let (epoch, serial, nodes) = (current.epoch, current.serial + 1, current.nodes().cloned().collect());
         rotations.push(Rotation {
             cloud: cloud.clone(),

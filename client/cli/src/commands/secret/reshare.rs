@@ -3,12 +3,12 @@
 //! Old keys are destroyed last, and every step is skipped if it is done, so the command can be interrupted and repeated.
 
 use super::set::check_plan;
-use super::stale::{self, Roots};
+use super::stale::{self, RootKeys};
 use crate::declared::{ChangeArgs, Cluster, in_force};
 use crate::exit::{Failure, NO_QUORUM, OTHER, REFUSED, TIMED_OUT};
 use crate::output;
 use crate::session::Globals;
-use crate::signers::read_root_keys;
+use crate::signers::{read_retired_keys, read_root_keys, roots_in_force};
 use clap::Args;
 use futures::future::join_all;
 use serde_json::json;
@@ -20,7 +20,7 @@ use tercet::files::{self, Readers};
 use tercet::http::{self, Call};
 use tercet::objects::Author;
 use tercet::plan::Edit;
-use tercet_api::secrets::InstallSealingKeys;
+use tercet_api::secrets::{InstallSealingKeys, Sealing};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::secrets::{MAX_SEALING_KEYS, MAX_SERIAL, SEALING_KEY, SealingKey};
@@ -38,7 +38,8 @@ const CHANGE_BYTES: usize = 64 << 10;
   tercet secret reshare --root-key /media/vault/aws.key --root-key /media/vault/gcp.key
 
 It needs an administrator and two root keys, or all three to give an older cluster its first keys. It gives keys only to the clouds \
-whose root keys it has. No value changes, and no service restarts. It is safe to repeat.")]
+whose root keys it has. After a root update it needs the new root key, replaces the sealing keys as --rotate does, and also opens \
+shares with the keys in roots/retired/. No value changes, and no service restarts. It is safe to repeat.")]
 pub struct Reshare {
     /// Replace the sealing keys, and destroy the old ones
     #[arg(long)]
@@ -55,7 +56,9 @@ struct Run<'a> {
     command: &'a Reshare,
     author: Author,
     why: String,
-    roots: Roots,
+    roots: RootKeys,
+    /// Whether every cloud whose root key is here gets a new sealing key.
+    rotates: bool,
 }
 
 /// The nodes that did not take their keys.
@@ -69,18 +72,23 @@ struct Missed {
 
 pub async fn run(globals: &Globals, command: &Reshare) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let genesis = cluster.context.trust_bundle()?.genesis;
-    let keys = read_root_keys(&cluster.context, &command.root_key, &genesis, |clouds| clouds.len() >= THRESHOLD)?;
-    let roots = Roots { fed: genesis.fed_id(), genesis, keys };
+    let sealing = cluster.client.agreed_sealing().await?;
+    let in_force = roots_in_force(&cluster.context, &cluster.client)?;
+    let keys = read_root_keys(&cluster.context, &command.root_key, &in_force, |clouds| clouds.len() >= THRESHOLD)?;
+    let roots = RootKeys { retired: read_retired_keys(&cluster.context, &command.root_key, &in_force), in_force, keys };
     let (author, why) = (command.change.account.author(&cluster.context)?, command.change.why()?);
-    let run = Run { cluster, command, author, why, roots };
+    // Whoever has the old root key knows one old share of each secret, so no cloud may stay able to open a second one.
+    let rotates = command.rotate || !sealing.retired.is_empty();
+    let run = Run { cluster, command, author, why, roots, rotates };
 
-    let keys = run.next_keys(&run.cluster.client.agreed_sealing().await?.keys)?;
+    let keys = run.next_keys(&sealing)?;
     let mut missed = run.publish(&keys).await?;
     let found = stale::find(&run.cluster.client, &run.roots, &keys).await?;
     run.submit(found.edits).await?;
     let retired: Vec<_> = keys.iter().map(|key| run.without_old(key)).collect();
-    if retired != keys && !command.change.plan {
+    // The nodes may still open shares whose retired root key is not here, so they then keep their old keys.
+    let lacks_retired_key = !found.unreadable.is_empty() && !run.roots.in_force.updates().is_empty();
+    if retired != keys && !command.change.plan && !lacks_retired_key {
         missed = run.publish(&retired).await?;
     }
 
@@ -103,7 +111,7 @@ pub async fn run(globals: &Globals, command: &Reshare) -> Result<(), Failure> {
             "secret {name} is stored whole, so every cloud knows it; give it a new value with `tercet secret set`"
         );
     }
-    for key in keys.iter().filter(|key| command.rotate && !run.roots.keys.contains_key(&key.cloud)) {
+    for key in keys.iter().filter(|key| rotates && !run.roots.keys.contains_key(&key.cloud)) {
         tercet::tell!("{} keeps its key, because its root key was not given", key.cloud);
     }
     if !missed.nodes.is_empty() {
@@ -112,7 +120,12 @@ pub async fn run(globals: &Globals, command: &Reshare) -> Result<(), Failure> {
         return Err(Failure::new(TIMED_OUT, why));
     }
     if !found.unreadable.is_empty() {
-        let why = format!("the root keys do not open the shares of {}; set a new value", found.unreadable.join(", "));
+        let advice = match lacks_retired_key {
+            true => "run this again with another cloud's root key, or with the retired one in roots/retired/, or ",
+            false => "",
+        };
+        let why =
+            format!("the root keys do not open the shares of {}; {advice}set a new value", found.unreadable.join(", "));
         return Err(Failure::new(REFUSED, why));
     }
     Ok(())
@@ -120,20 +133,27 @@ pub async fn run(globals: &Globals, command: &Reshare) -> Result<(), Failure> {
 
 impl Run<'_> {
     /// The keys of each cloud until all secrets are reshared.
-    fn next_keys(&self, current: &[SealingKey]) -> Result<Vec<SealingKey>, Failure> {
-        let Roots { genesis, fed, keys } = &self.roots;
+    fn next_keys(&self, sealing: &Sealing) -> Result<Vec<SealingKey>, Failure> {
+        let RootKeys { in_force, keys, .. } = &self.roots;
+        let fed = in_force.fed_id();
         let next = |cloud: &CloudId| {
-            let current = current.iter().find(|key| key.cloud == *cloud && key.verifies(genesis));
+            let mut known = sealing.keys.iter().chain(&sealing.retired);
+            let current = known.find(|key| key.cloud == *cloud && key.was_signed(in_force));
             match (current, keys.get(cloud)) {
-                (Some(key), Some(root)) if self.command.rotate => {
-                    if key.keys.len() >= MAX_SEALING_KEYS || key.serial() >= MAX_SERIAL {
+                (Some(key), None) if !key.verifies(in_force) => Err(Failure::usage(format!(
+                    "the root key of {cloud} was replaced, and only the new one can certify a sealing key; pass that with \
+                     --root-key too"
+                ))),
+                (Some(key), Some(root)) if self.rotates || !key.verifies(in_force) => {
+                    let is_full = key.keys.len() >= MAX_SEALING_KEYS;
+                    if (is_full && self.command.rotate) || key.serial() >= MAX_SERIAL {
                         let why = format!(
                             "{cloud} may have {MAX_SEALING_KEYS} keys at once and {MAX_SERIAL} rotations in all; run the command \
                              without --rotate to finish earlier rotations"
                         );
                         return Err(Failure::new(REFUSED, why));
                     }
-                    Ok(certify(fed, cloud, root, key.first..=key.serial() + 1))
+                    Ok(certify(fed, cloud, root, key.first + u32::from(is_full)..=key.serial() + 1))
                 }
                 (Some(key), _) => Ok(key.clone()),
                 (None, Some(root)) => Ok(certify(fed, cloud, root, 0..=0)),
@@ -142,12 +162,15 @@ impl Run<'_> {
                 ))),
             }
         };
-        genesis.clouds().map(next).collect()
+        in_force.genesis().clouds().map(next).collect()
     }
 
     fn without_old(&self, key: &SealingKey) -> SealingKey {
         let root = self.roots.keys.get(&key.cloud);
-        root.map_or_else(|| key.clone(), |root| certify(&self.roots.fed, &key.cloud, root, key.serial()..=key.serial()))
+        root.map_or_else(
+            || key.clone(),
+            |root| certify(self.roots.in_force.fed_id(), &key.cloud, root, key.serial()..=key.serial()),
+        )
     }
 
     /// Gives the nodes their private keys, and then declares the public ones.
@@ -187,7 +210,7 @@ impl Run<'_> {
     /// checks that the nodes answer.
     async fn install(&self, key: &SealingKey) -> Result<Vec<Option<String>>, Failure> {
         let Some(root) = self.roots.keys.get(&key.cloud) else { return Ok(Vec::new()) };
-        let private = PrivateKey::derive_all(&self.roots.fed, root, key.first..=key.serial());
+        let private = PrivateKey::derive_all(self.roots.in_force.fed_id(), root, key.first..=key.serial());
         let request = InstallSealingKeys::new(key.clone(), private.values().map(|key| Hash(key.0)).collect());
         let call = &match self.command.change.plan {
             true => Call::get(&["v1", "sealing"]),

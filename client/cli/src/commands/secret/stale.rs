@@ -9,8 +9,8 @@ use tercet::plan::Edit;
 use tercet::{Agreed, Client, Error};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
-use tercet_core::genesis::Genesis;
-use tercet_core::ids::{CloudId, FedId};
+use tercet_core::ids::CloudId;
+use tercet_core::roots::Roots;
 use tercet_core::secrets::{MAX_RESHARED, RESHARE, ReshareSpec, SECRET, SealingKey, SecretSpec, Shares};
 use tercet_core::services::kind::ROLLOUT;
 use tercet_core::services::rollout::RolloutSpec;
@@ -24,10 +24,11 @@ const RECENT_VERSIONS: u64 = 32;
 const AT_ONCE: usize = 16;
 
 /// The root keys of two or three clouds.
-pub struct Roots {
-    pub genesis: Genesis,
-    pub fed: FedId,
+pub struct RootKeys {
+    pub in_force: Roots,
     pub keys: BTreeMap<CloudId, SigningKey>,
+    /// Replaced root keys, which open the shares from their time.
+    pub retired: Vec<(CloudId, SigningKey)>,
 }
 
 /// The edits to submit, and secrets by name.
@@ -41,7 +42,7 @@ pub struct Found {
     pub unreadable: Vec<String>,
 }
 
-pub async fn find(client: &Client, roots: &Roots, keys: &[SealingKey]) -> Result<Found, Error> {
+pub async fn find(client: &Client, roots: &RootKeys, keys: &[SealingKey]) -> Result<Found, Error> {
     let reshares = client.agreed_objects(RESHARE, true).await?;
     let mut reshares: BTreeMap<_, _> = reshares.into_iter().map(|it| (it.name.clone(), it)).collect();
     let (in_use, secrets) = (versions_in_use(client).await?, client.agreed_objects(SECRET, false).await?);
@@ -62,7 +63,7 @@ impl Found {
     /// Records the edits that one secret needs. The first of `values` is its current value.
     fn add(
         &mut self,
-        roots: &Roots,
+        roots: &RootKeys,
         keys: &[SealingKey],
         secret: &str,
         values: Vec<SecretSpec>,
@@ -74,7 +75,7 @@ impl Found {
         };
         let (mut renewed, mut has_changed) = (Vec::new(), false);
         for (at, mut value) in values.into_iter().enumerate() {
-            let subject = Subject { fed: &roots.fed, secret, value_id: &value.value_id };
+            let subject = Subject { fed: roots.in_force.fed_id(), secret, value_id: &value.value_id };
             let shares = value.shares_in_use(reshare.as_ref());
             value.shares = if shares.is_empty() {
                 self.whole.extend((at == 0).then(|| secret.to_owned()));
@@ -83,7 +84,7 @@ impl Found {
                 shares.clone()
             } else if let Some(key) = roots.open(subject, shares) {
                 has_changed = true;
-                key.split(&roots.genesis, keys, subject).map_err(Error::Invalid)?
+                key.split(&roots.in_force, keys, subject).map_err(Error::Invalid)?
             } else {
                 self.unreadable.extend((at == 0).then(|| secret.to_owned()));
                 continue;
@@ -99,10 +100,12 @@ impl Found {
     }
 }
 
-impl Roots {
+impl RootKeys {
     fn open(&self, subject: Subject<'_>, shares: &Shares) -> Option<ValueKey> {
         let mut opened = shares.iter().filter_map(|(cloud, share)| {
-            PrivateKey::derive(&self.fed, self.keys.get(cloud)?, share.serial).open(cloud, subject, share)
+            let retired = self.retired.iter().filter(|(of, _)| of == cloud).map(|(_, root)| root);
+            let mut roots = self.keys.get(cloud).into_iter().chain(retired);
+            roots.find_map(|root| PrivateKey::derive(subject.fed, root, share.serial).open(cloud, subject, share))
         });
         ValueKey::combine([&opened.next()?, &opened.next()?])
     }

@@ -35,6 +35,6 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Create(command) => create::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command).await,
         Command::Revoke(command) => revoke::run(globals, &command).await,
-        Command::Show(command) => show::run(globals, &command),
+        Command::Show(command) => show::run(globals, &command).await,
     }
 }

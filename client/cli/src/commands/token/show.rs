@@ -1,13 +1,18 @@
 //! `tercet token show`.
 
-use crate::exit::{Failure, REFUSED};
+use crate::exit::{Failure, NO_QUORUM, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;
+use std::time::Duration;
 use tercet::Context;
+use tercet::client::{Client, Patience};
 use tercet_core::register::tokens::SecretToken;
+
+/// How long a node may take to announce a replacement.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -15,14 +20,15 @@ use tercet_core::register::tokens::SecretToken;
   tercet token show --cloud gcp --token-file prometheus.token
 
 Send the value as `Authorization: Bearer VALUE` to the nodes of that cloud. It has the token's rights there, is refused at the other \
-clouds, and never changes. This command asks no node, so it does not check that the token is valid.")]
+clouds, and changes only when the cloud is replaced. This command asks the nodes only about replacements, so it does not check that \
+the token is valid.")]
 pub struct Show {
     /// The file that holds the token [default: the context's token_file]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
 }
 
-pub fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
+pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let context = globals.context()?;
     let names: Vec<&str> = context.clouds.iter().map(|cloud| cloud.name.as_str()).collect();
     let Some(cloud) = globals.cloud.as_ref().filter(|cloud| names.contains(&cloud.as_str())) else {
@@ -38,6 +44,13 @@ pub fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
         );
         return Err(Failure::new(REFUSED, why));
     };
-    let value = token.bind(cloud).to_text();
+    let client = Client::new(&context, None, Patience::once(TIMEOUT))?;
+    // Every answer announces the root updates. Without any, those that are stored beside the context count.
+    client.cluster_status_within(TIMEOUT).await;
+    let Some(value) = client.bound_value(&token, cloud).map(|value| value.to_text()) else {
+        let why =
+            format!("{cloud} was replaced, and no node knows its successor's nodes yet; start them, and try again");
+        return Err(Failure::new(NO_QUORUM, why));
+    };
     if globals.is_json() { output::json(&json!({ "cloud": cloud, "value": value })) } else { output::print(&value) }
 }

@@ -21,7 +21,7 @@ pub fn clouds(context: &Context, local: &[Alert]) -> Result<BTreeMap<String, Clo
     api.replica.read(|view| {
         let health = |cloud: &CloudId| match cloud {
             _ if view.state.is_flagged(cloud) => CloudHealth::Convicted,
-            _ if down.contains(cloud) => CloudHealth::Down,
+            _ if down.contains(cloud) || view.state.awaits_successor(cloud) => CloudHealth::Down,
             _ if is_unreachable(cloud) => CloudHealth::Unreachable,
             _ => CloudHealth::Up,
         };

@@ -73,11 +73,11 @@ impl Submitted {
     /// Whether an administrator or a root quorum signed the change. A newly named administrator counts too, because
     /// only the cloud that writes the block can tell whether the appointment has taken effect.
     fn is_by_administrator(&self, context: &Context) -> Result<bool, Broken> {
-        let is_named = context.api.replica.read(|view| {
+        context.api.replica.read(|view| {
             let named = accounts::administrators(view.records)?.at(u64::MAX);
-            Ok(accounts::by_key(view.records, &self.change.key)?.is_some_and(|(id, _)| named.contains(&id)))
-        })?;
-        Ok(is_named || register::has_root_quorum(&self.change, &context.api.directory.genesis, &context.fed))
+            Ok(accounts::by_key(view.records, &self.change.key)?.is_some_and(|(id, _)| named.contains(&id))
+                || register::is_signed_by_roots(view.records, &self.change, view.state.genesis())?)
+        })
     }
 
     fn take_slot<'a>(&self, context: &'a Context) -> Result<Slot<'a>, Problem> {

@@ -1,0 +1,378 @@
+//! `tercetd renew --replace` and `tercetd rotate root`: draft a root update, collect its signatures, publish it, and bring the cluster
+//! folder up to date.
+//!
+//! Two signed updates with one serial would split the cluster. So the draft is stored before it is signed (`draft.rs`), and each run
+//! continues a stored draft until it is complete or cancelled. `survey.rs` asks the clouds and publishes, `kept.rs` decides what stays
+//! valid, and `successor.rs` prepares the new nodes.
+
+mod draft;
+mod kept;
+mod successor;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use super::renew::{section_of, write_trust};
+use super::reports::{OUTDATED, Reports};
+use super::{pending, program, root_keys};
+use crate::config::{ClusterFile, IDENTITY_FILE};
+use crate::env::Entropy;
+use crate::keys::{make_signing_key, write_private};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use draft::{Draft, FILE_TO_SIGN, ToSign};
+pub(super) use draft::{cancel, has_replacement, sign_file};
+use kept::Kept;
+use nix::fcntl::{Flock, FlockArg};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+pub(super) use successor::NewNode;
+use survey::Survey;
+use tercet_api::members::LISTS_FILE;
+use tercet_core::ids::CloudId;
+use tercet_core::quote::word;
+use tercet_core::roots::{RootUpdate, RootUpdateError, Roots};
+use tercet_core::signature::SigningKey;
+
+/// The arguments that both commands share.
+pub(super) struct Request<'a> {
+    pub config: &'a Path,
+    pub cloud: &'a CloudId,
+    /// Whether the cloud gets a successor, and not only a new root key.
+    pub replace: bool,
+    pub nodes: &'a [NewNode],
+    pub root_keys: &'a [PathBuf],
+    pub signed: Option<&'a Path>,
+    pub plan: bool,
+    pub yes: bool,
+    pub force: bool,
+}
+
+/// One run of a command, with the folder and the clouds as it found them.
+struct Run<'a> {
+    request: &'a Request<'a>,
+    file: ClusterFile,
+    roots: Roots,
+    reports: Reports,
+    survey: Survey<'a>,
+}
+
+impl Request<'_> {
+    /// Runs the command, and returns the message for the operator.
+    pub async fn run(&self, entropy: &dyn Entropy) -> Result<String> {
+        let file = ClusterFile::read_current(self.config)?;
+        section_of(self.config, &file, self.cloud)?;
+        let _lock = lock(file.root())?;
+        ensure!(
+            !self.replace || file.roots()?.genesis().lives_without(self.cloud),
+            "{} cannot be replaced, because the weights of the other two clouds are no quorum. Nothing was changed; if only its root \
+             key has leaked, use `tercetd rotate root`",
+            self.cloud
+        );
+        let reports = Reports::refresh_doubting(self.config, Some(self.cloud)).await?;
+        ensure!(!reports.is_folder_outdated(), "{OUTDATED}. Nothing was changed");
+        let file = ClusterFile::read_current(self.config)?;
+        let (roots, survey) = (file.roots()?, Survey::take(&file, self).await?);
+        Run { request: self, file, roots, reports, survey }.run(entropy).await
+    }
+}
+
+impl Run<'_> {
+    async fn run(mut self, entropy: &dyn Entropy) -> Result<String> {
+        let (request, stored) = (self.request, self.stored_draft()?);
+        let signed = request.signed.map(|path| ToSign::read(path, self.roots.genesis())).transpose()?;
+        if let Some(draft) = stored.as_ref().filter(|draft| is_published(&self.roots, &draft.update)) {
+            if request.plan {
+                return Ok(format!(
+                    "Plan: finish root update {}, which is published. Nothing was changed.",
+                    draft.update.serial
+                ));
+            }
+            say!("Continuing with root update {}, which is published.", draft.update.serial);
+            return self.publish(draft).await;
+        }
+        if let Some(update) = self.repeated(signed.as_ref())?.filter(|_| stored.is_none()) {
+            let next = self.next_steps(&update).await?;
+            return Ok(format!("Root update {} is already in force, so nothing was changed.\n\n{next}", update.serial));
+        }
+        let keys = self.signing_keys()?;
+        self.survey.settle().await;
+        let kept = self.kept()?;
+        let (mut draft, key) = self.draft(stored, signed, &kept, entropy)?;
+        let overridden = self.check(&draft, &kept).await?;
+        let before = draft.clone();
+        keys.iter().for_each(|(cloud, key)| draft.update.sign(self.roots.fed_id(), cloud, key));
+        let is_complete = match self.roots.check(&draft.update) {
+            Err(RootUpdateError::TooFew) => false,
+            checked => checked.map(|()| true).map_err(|error| anyhow!("{error}. Nothing was changed"))?,
+        };
+        say!("{}{overridden}\n", self.describe(&draft, &kept));
+        if request.plan {
+            ensure!(is_complete, "the root keys here are no quorum, so others must sign too. Nothing was changed");
+            return Ok("Nothing was changed.".into());
+        }
+        if is_complete && !request.yes {
+            confirm()?;
+        }
+        root_keys::store_drafted(self.file.root(), request.cloud, &key)?;
+        before.store(self.file.root())?;
+        draft.store(self.file.root())?;
+        if !is_complete {
+            bail!(
+                "{}",
+                ToSign::hand_out(FILE_TO_SIGN.as_ref(), &self.roots, &draft.update, &self.command(&draft.update))?
+            );
+        }
+        self.publish(&draft).await
+    }
+
+    /// The folder's draft, if it is the one that this command asks for.
+    fn stored_draft(&self) -> Result<Option<Draft>> {
+        let (request, root) = (self.request, self.file.root());
+        let Some(draft) = Draft::read(root)? else { return Ok(None) };
+        let (update, command) = (&draft.update, self.command(&draft.update));
+        ensure!(
+            !draft.is_overtaken(&self.roots),
+            "the draft of root update {} is out of date, because another update was published. Nothing was changed; drop the draft, \
+             and begin again:\n\n  {command} --cancel",
+            update.serial
+        );
+        let has_same_nodes = request.nodes.is_empty() || successor::are_same(request.nodes, &draft.nodes);
+        let is_same = (&update.cloud, update.successor.is_some()) == (request.cloud, request.replace);
+        ensure!(
+            is_same && (has_same_nodes || !draft.is_signed(&self.roots)),
+            "another root update has been begun in this folder, so nothing was changed. Finish it first{}:\n\n  {command}",
+            if draft.is_signed(&self.roots) { "" } else { ", or add --cancel" }
+        );
+        Ok(Some(draft))
+    }
+
+    /// The finished update that this command asks for once more, if it does.
+    fn repeated(&self, signed: Option<&RootUpdate>) -> Result<Option<RootUpdate>> {
+        let Request { cloud, replace, nodes, .. } = *self.request;
+        let is_asked = |update: &&RootUpdate| update.cloud == *cloud && update.successor.is_some() == replace;
+        let Some(last) = self.roots.updates().iter().rfind(is_asked) else { return Ok(None) };
+        let current = successor::current_nodes(section_of(self.request.config, &self.file, cloud)?);
+        let is_repeated = match signed {
+            Some(signed) => signed.hash(self.roots.fed_id()) == last.hash(self.roots.fed_id()),
+            None => {
+                replace && self.survey.awaits_successor() && (nodes.is_empty() || successor::are_same(nodes, &current))
+            }
+        };
+        let is_usable = !replace || (self.has_node_files()? && self.kept()?.lacking_in(last).is_empty());
+        Ok((is_repeated && is_usable).then(|| last.clone()))
+    }
+
+    /// Whether the folder has the files of the cloud's latest nodes.
+    fn has_node_files(&self) -> Result<bool> {
+        let (cloud, lists) = (self.request.cloud, self.file.member_lists()?);
+        let mut nodes = section_of(self.request.config, &self.file, cloud)?.nodes.iter();
+        Ok(lists.of(cloud).is_some() && nodes.any(|node| self.file.data_dir(node).join(IDENTITY_FILE).exists()))
+    }
+
+    /// The root keys that count for this update, from the command line and from the folder.
+    fn signing_keys(&self) -> Result<BTreeMap<CloudId, SigningKey>> {
+        let (Request { cloud: own, replace, root_keys: given, .. }, root) = (self.request, self.file.root());
+        let given = given.iter().map(|path| root_keys::identify(path, &self.roots));
+        let mut keys: BTreeMap<_, _> = given.collect::<Result<_>>().context("nothing was changed")?;
+        for cloud in self.roots.genesis().clouds().filter(|cloud| root_keys::path(root, cloud).exists()) {
+            match root_keys::load(root, &self.roots, cloud) {
+                Ok(key) => drop(keys.insert(cloud.clone(), key)),
+                // The key that is being replaced may be lost or damaged.
+                Err(_) if cloud == *own || keys.contains_key(cloud) => {}
+                Err(error) => return Err(error.context("nothing was changed")),
+            }
+        }
+        keys.retain(|cloud, _| !replace || cloud != *own);
+        Ok(keys)
+    }
+
+    fn kept(&self) -> Result<Kept<'_>> {
+        Kept::find(&self.file, &self.roots, self.request, &self.survey.answers, &self.reports)
+    }
+
+    /// Continues the stored draft or begins one, and returns it with its new root key.
+    fn draft(
+        &self,
+        stored: Option<Draft>,
+        signed: Option<RootUpdate>,
+        kept: &Kept<'_>,
+        entropy: &dyn Entropy,
+    ) -> Result<(Draft, SigningKey)> {
+        let (request, fed) = (self.request, self.roots.fed_id());
+        let (key, mut draft) = match stored {
+            Some(draft) => (root_keys::load_drafted(self.file.root(), &draft.update)?, draft),
+            None => {
+                let key = make_signing_key(entropy);
+                let successor = request.replace.then(|| kept.next_epoch());
+                let update = self.roots.draft(request.cloud, key.public(), kept.messages(), successor);
+                (key, Draft { update, nodes: Vec::new(), lists: kept.lists.clone() })
+            }
+        };
+        if let Some(epoch) = draft.update.successor.filter(|_| !draft.is_signed(&self.roots)) {
+            let section = section_of(request.config, &self.file, request.cloud)?;
+            let wanted = if request.nodes.is_empty() { &draft.nodes } else { request.nodes };
+            draft.nodes = successor::choose_nodes(&self.file, section, wanted, kept).context("nothing was changed")?;
+            draft.lists = vec![successor::member_list(&self.file, section, &draft.nodes, epoch)?.signed_by(fed, &key)];
+        }
+        if let Some(signed) = signed {
+            ensure!(
+                signed.hash(fed) == draft.update.hash(fed),
+                "the file of --signed is not this folder's draft of the next root update: it was cancelled or overtaken, or was drafted \
+                 in another folder. Nothing was changed; without --signed, the command writes the file to sign"
+            );
+            draft::add_signatures(&mut draft.update, signed);
+        }
+        Ok((draft, key))
+    }
+
+    /// Refuses the update, or returns a line for each objection that --force overrides.
+    async fn check(&self, draft: &Draft, kept: &Kept<'_>) -> Result<String> {
+        let Request { cloud, replace, force, .. } = *self.request;
+        let mut objections = self.survey.objections().map_err(|why| anyhow!("{why}. Nothing was changed"))?;
+        ensure!(
+            replace || pending::epochs(self.file.root(), cloud)?.is_empty(),
+            "a renewal of {cloud} has not started. Nothing was changed; start its nodes, or run `tercetd renew --cloud {cloud} --cancel`"
+        );
+        draft.nodes.iter().try_for_each(NewNode::expect_free_addresses)?;
+        if replace && self.survey.awaits_successor() && !self.has_node_files()? {
+            objections.push(format!(
+                "{cloud} has a successor whose files are not in this folder, so this is probably an old copy"
+            ));
+        }
+        let lacking = kept.lacking_in(&draft.update);
+        if !lacking.is_empty() {
+            // A node may hold a draft that was stored with all of its signatures.
+            let repair = match Draft::read(self.file.root())?.is_some_and(|stored| stored.is_signed(&self.roots)) {
+                true => "It cannot be cancelled, so publish it, and at once repair it with a second update",
+                false => {
+                    "Delete every copy of its file, repeat this command with --cancel in place of --signed, and begin again"
+                }
+            };
+            objections
+                .push(format!("the draft does not keep {lacking}, which appeared after it was written. {repair}"));
+        }
+        let older = self.survey.older_clients().await;
+        if !older.is_empty() {
+            objections
+                .push(format!("older programs cannot verify anything under a new root key; first upgrade {older}"));
+        }
+        ensure!(
+            force || objections.is_empty(),
+            "{}. Nothing was changed; --force overrides this",
+            objections.join(";\n")
+        );
+        Ok(objections.iter().map(|why| format!("\n- Overridden by --force: {why}.")).collect())
+    }
+
+    fn describe(&self, Draft { update, nodes, .. }: &Draft, kept: &Kept<'_>) -> String {
+        let mut plan = format!("Plan: {}", draft::describe(update, !self.request.plan));
+        let old = self.file.clouds.iter().filter(|it| it.name == update.cloud).flat_map(|it| &it.nodes);
+        if update.successor.is_some() {
+            plan += &format!("\n- Old nodes: {}", Vec::from_iter(old.map(|it| it.id.get_ref().as_str())).join(", "));
+        }
+        plan.extend(
+            nodes.iter().map(|it| format!("\n- New node: {} at {} and {}", it.node, it.peer_addr, it.client_addr)),
+        );
+        if !kept.doubted.is_empty() {
+            plan += &format!("\n- No longer valid, because too few clouds report it: {}", kept::names(&kept.doubted));
+        }
+        plan
+    }
+
+    /// Publishes a signed update, and writes the folder's files. Each step can be repeated, and the draft is removed last.
+    async fn publish(mut self, draft: &Draft) -> Result<String> {
+        let (root, update) = (self.file.root().to_owned(), &draft.update);
+        let key = root_keys::load_drafted(&root, update)?;
+        let mut lists = self.file.member_lists()?;
+        lists.adopt(&mut self.roots, vec![update.clone()], draft.lists.clone());
+        self.survey.publish(&lists, update).await.with_context(|| {
+            format!("root update {} is signed, but not known to be in force; repeat this command", update.serial)
+        })?;
+        let kept = self.kept()?;
+        let write_files = || {
+            root_keys::put_in_force(&root, update)?;
+            write_private(&root.join(LISTS_FILE), &lists.to_file())?;
+            match update.successor {
+                Some(epoch) => successor::install(self.request.config, draft, epoch, &key, &kept.keys)?,
+                None => write_trust(&self.file, &self.roots, &kept::epochs(&self.file)?, kept.keys.clone())?,
+            }
+            Draft::remove(&root)?;
+            anyhow::Ok(())
+        };
+        write_files().with_context(|| {
+            format!("root update {} is in force, but the folder is not up to date; repeat this command", update.serial)
+        })?;
+        if let Some(why) = self.survey.split() {
+            bail!("root update {} is in force, but {why}", update.serial);
+        }
+        let (lacking, Request { cloud, replace, .. }) = (kept.lacking_in(update), self.request);
+        let advice = match replace {
+            true => {
+                "The other clouds may refuse the successor, so do not start it. Repeat this command without --node and --signed"
+            }
+            false => {
+                "If you signed that, repeat this command without --signed. If you did not, use `tercetd renew --replace`"
+            }
+        };
+        ensure!(
+            lacking.is_empty(),
+            "root update {} is in force, but the old root key of {cloud} signed {lacking} meanwhile, which it does not keep. {advice}",
+            update.serial
+        );
+        self.file = ClusterFile::read_current(self.request.config)?;
+        Ok(format!(
+            "Root update {} is in force. The new root key is {}; back it up. Keep the old one (roots/retired/) as long as backups \
+             from its time.\n\n{}",
+            update.serial,
+            root_keys::path(&root, cloud).display(),
+            self.next_steps(update).await?
+        ))
+    }
+
+    async fn next_steps(&self, update: &RootUpdate) -> Result<String> {
+        let (config, tercet) = (self.request.config, super::tercet_in(self.file.root()));
+        let mut steps = String::new();
+        if update.successor.is_some() {
+            steps += &successor::starting(config, &self.file, section_of(config, &self.file, &update.cloud)?);
+            steps += "\n\n";
+        }
+        steps += &format!(
+            "Then give the new trust.json to everyone who verifies offline, and run:\n\n  {tercet} secret reshare"
+        );
+        if update.successor.is_some() && self.survey.is_token_exposed().await {
+            steps += &format!("\n  {} rotate token --all --config {}", program("tercetd"), word(config));
+        }
+        Ok(format!("{steps}\n  {tercet} doctor"))
+    }
+
+    /// The command that continues an update.
+    fn command(&self, update: &RootUpdate) -> String {
+        let verb = if update.successor.is_some() { "renew --replace" } else { "rotate root" };
+        format!("{} {verb} --config {} --cloud {}", program("tercetd"), word(self.request.config), update.cloud)
+    }
+}
+
+fn is_published(roots: &Roots, update: &RootUpdate) -> bool {
+    roots.updates().iter().any(|known| known.hash(roots.fed_id()) == update.hash(roots.fed_id()))
+}
+
+/// Keeps a second command from drafting a rival update in the same folder.
+fn lock(root: &Path) -> Result<Flock<File>> {
+    let folder = File::open(root).with_context(|| format!("cannot open {}", root.display()))?;
+    Flock::lock(folder, FlockArg::LockExclusiveNonblock)
+        .map_err(|_| anyhow!("another command is replacing a root key in {}; wait until it ends", root.display()))
+}
+
+fn confirm() -> Result<()> {
+    ensure!(
+        std::io::stdin().is_terminal(),
+        "this cannot be undone. Nothing was changed; to go on, repeat the command with --yes"
+    );
+    say!("This cannot be undone. Go on? [y/N]");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
+}

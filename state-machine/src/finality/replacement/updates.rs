@@ -1,0 +1,93 @@
+//! Applies root updates: refuses what the old root key signed and no update keeps, and retires a replaced cloud's epochs.
+
+use super::Retired;
+use crate::base::genesis::Genesis;
+use crate::base::ids::{CloudId, EpochId};
+use crate::base::opening::{Closing, Opening};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Rejection};
+use crate::base::roots::{MAX_ROOT_UPDATES, RootUpdate, Roots};
+use crate::base::table::{Prefix, Record, Table};
+use crate::finality::ledger::{Fact, Tx};
+use crate::finality::{epochs, evidence};
+
+/// All root updates, keyed by their serials.
+const UPDATES: Table<RootUpdate> = Table::new(Prefix::RootUpdates);
+
+impl Record for RootUpdate {}
+
+pub(crate) fn load_roots(genesis: &Genesis, records: &dyn Records) -> Result<Roots, Broken> {
+    let mut roots = Roots::new(genesis);
+    for update in UPDATES.all(records, MAX_ROOT_UPDATES as usize)? {
+        roots.push(update).map_err(|error| Broken(error.to_string()))?;
+    }
+    Ok(roots)
+}
+
+pub(crate) fn update_roots(tx: &mut Tx<'_>, update: &RootUpdate) -> Answer {
+    let (fed, cloud) = (tx.ledger.fed, &update.cloud);
+    if tx.ledger.roots.updates().iter().any(|known| known.hash(&fed) == update.hash(&fed)) {
+        return Ok(());
+    }
+    tx.ledger.roots.push(update.clone()).map_err(|error| Rejection::BadEpoch(error.to_string()))?;
+    UPDATES.put(tx.records, &update.serial.to_be_bytes(), update);
+    epochs::load_signer_sets(tx.ledger, tx.records)?;
+    let known = tx.ledger.memory.openings.iter().filter(|opening| opening.cloud == *cloud);
+    for opening in known.cloned().collect::<Vec<Opening>>() {
+        let epoch = opening.id(&fed);
+        match opening.check_under(&tx.ledger.roots) {
+            Ok(()) => tx.ledger.replaced.refused.remove(&epoch),
+            Err(_) => tx.ledger.replaced.refused.insert(epoch),
+        };
+        if update.successor.is_some() {
+            retire(tx, cloud, epoch);
+        }
+    }
+    if update.successor.is_some() {
+        forget_promises(tx, cloud);
+        forget_abandoned(tx)?;
+        evidence::touch_all_below_final(tx)?;
+    }
+    Ok(())
+}
+
+/// Closes the log of a replaced cloud for good. This cloud audits no more of it.
+pub(crate) fn retire(tx: &mut Tx<'_>, cloud: &CloudId, epoch: EpochId) {
+    let next_range = (tx.ledger.cloud().renewals_floor() >> 32) as u32 + 1;
+    let ledger = &mut *tx.ledger;
+    let log = ledger.memory.logs.get_mut(&(cloud.clone(), epoch)).expect("every known epoch has a log");
+    log.closed = true;
+    // The votes that this cloud has counted for blocks so far must go on counting, whatever the successor states.
+    let range = if log.size() > 0 { next_range } else { 0 };
+    ledger.replaced.retired.entry(epoch).or_insert(Retired { range, ..Retired::default() });
+    ledger.replaced.announced.remove(&epoch);
+    if *cloud != ledger.me && ledger.memory.closings.iter().all(|closing| closing.epoch != epoch) {
+        let (size, root) = (log.size(), log.frontier.root());
+        ledger.memory.closings.push(Closing { cloud: cloud.clone(), epoch, size, root });
+        tx.facts.push(Fact::EpochClosed { cloud: cloud.clone(), epoch });
+    }
+}
+
+/// Drops the statements of a replaced cloud that would pass for its successor's. Only an auditor's longest claim is
+/// kept, so an invented one would hide all of the successor's audits.
+fn forget_promises(tx: &mut Tx<'_>, cloud: &CloudId) {
+    let ledger = &mut *tx.ledger;
+    for log in ledger.memory.logs.values_mut() {
+        log.claims.remove(cloud);
+    }
+    ledger.memory.suspected.retain(|(of, ..), _| of != cloud);
+    ledger.memory.testimony.clear();
+    if let Some(recovery) = ledger.memory.recovery.as_mut().filter(|_| *cloud != ledger.me) {
+        recovery.closings.retain(|(by, _), _| by != cloud);
+    }
+}
+
+/// Stops asking for the bodies that only a replaced cloud voted for. The list is bounded, and they would fill it for ever.
+fn forget_abandoned(tx: &mut Tx<'_>) -> Result<(), Broken> {
+    for tag in tx.ledger.memory.missing.clone() {
+        if tx.record(&tag)?.is_some_and(|mut record| !tx.lacks_body(&mut record)) {
+            tx.ledger.memory.missing.remove(&tag);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! What the votes and audits of a replaced cloud still count for.
+
+use crate::base::genesis::CloudSet;
+use crate::base::ids::{CloudId, EpochId, Hash};
+use crate::base::records::{Broken, Records};
+use crate::base::transparency::{Leaf, Predecessor, SignedNote};
+use crate::finality::events::{EventRecord, RecordedVote};
+use crate::finality::ledger::Ledger;
+use crate::finality::logs::StoredNodes;
+
+impl Ledger {
+    /// The clouds that audited a retired vote in a further branch of its log.
+    pub(crate) fn audited_in_branches(&self, vote: &RecordedVote) -> CloudSet {
+        let mut auditors = CloudSet::default();
+        for (id, branch) in self.replaced.branches.iter().filter(|(_, branch)| branch.head.epoch == vote.epoch) {
+            let has_vote = match &vote.branch {
+                Some(own) => (own.size, own.root) == (branch.head.size, branch.head.root),
+                None => vote.index < branch.shared,
+            };
+            let audits = self.memory.logs.get(&(vote.cloud.clone(), *id)).into_iter().flat_map(|log| &log.audits);
+            let covering = audits.filter(|(_, (size, _))| has_vote && *size > vote.index);
+            auditors = auditors.union(self.genesis.set(covering.map(|(by, _)| by)));
+        }
+        auditors
+    }
+
+    /// The replaced clouds that count as convicted for this event's level. Either the level may rest on a convicted
+    /// predecessor's vote, or the predecessor's vote does not count and its successor will cast none.
+    pub(crate) fn excluded_from(&self, record: &EventRecord) -> CloudSet {
+        let is_excluded = |vote: &&RecordedVote| {
+            let counts = |other: &RecordedVote| other.cloud == vote.cloud && self.vote_fact(other).is_some();
+            match self.vote_fact(vote) {
+                Some(_) => self.is_convicted_in(&vote.cloud, &vote.epoch),
+                None => !record.votes.iter().any(counts),
+            }
+        };
+        let retired = record.votes.iter().filter(|vote| self.is_retired(&vote.epoch));
+        self.genesis.set(retired.filter(is_excluded).map(|vote| &vote.cloud))
+    }
+
+    /// Whether a replaced cloud voted on this event, so that its successor never will.
+    pub(crate) fn has_retired_vote(&self, record: &EventRecord) -> bool {
+        record.votes.iter().any(|vote| self.is_retired(&vote.epoch))
+    }
+
+    /// Whether a replaced cloud is the only one that voted for this vote's content. No other cloud need ever have had
+    /// that body, so nobody waits for it.
+    pub(crate) fn is_abandoned(&self, vote: &RecordedVote, all: &[RecordedVote]) -> bool {
+        let is_alone = |it: &RecordedVote| it.cloud == vote.cloud || it.vote.content != vote.vote.content;
+        self.is_retired(&vote.epoch) && all.iter().all(is_alone)
+    }
+
+    /// Whether a retired log has this leaf at this index, under a head that a successor named. Only such a leaf counts
+    /// against the successor, because the old keys can sign any other.
+    pub(crate) fn is_under_heads(
+        &self,
+        records: &dyn Records,
+        (cloud, epoch): (&CloudId, &EpochId),
+        index: u64,
+        leaf: &Leaf,
+    ) -> Result<bool, Broken> {
+        let heads = self.replaced.retired.get(epoch).into_iter().flat_map(|retired| &retired.heads);
+        for &(size, root) in heads.filter(|(size, _)| *size > index) {
+            if let Some(store) = self.store_with(records, &Predecessor { epoch: *epoch, size, root })?
+                && (StoredNodes { records, cloud, epoch: &store }).leaf(index)?.as_ref() == Some(leaf)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(mutant!(OldKeysAccuseSuccessor))
+    }
+
+    /// The final size of a retired log, or `None` until this cloud has admitted a successor that came after it.
+    pub(crate) fn retired_size(&self, epoch: &EpochId) -> Option<u64> {
+        let (opening, retired) = (self.opening_of(epoch)?, self.replaced.retired.get(epoch)?);
+        let is_named = self.replaced.admitted.get(&opening.cloud).is_some_and(|it| opening.number < it.epoch);
+        is_named.then(|| retired.heads.last().map_or(0, |(size, _)| *size))
+    }
+
+    /// The audits of a log that the stored checkpoints of replaced clouds state, as (auditor, size, root).
+    ///
+    /// A successor audits the living clouds itself, and must not sign its predecessor's word about them. Once it
+    /// is admitted, no other cloud takes that word either: the old keys could seal an event that it has not audited.
+    pub(crate) fn retired_audits(&self, (cloud, store): &(CloudId, EpochId)) -> Vec<(CloudId, (u64, Hash))> {
+        let (epoch, mut found) = (self.epoch_in(store), Vec::new());
+        for note in self.replaced.retired.keys().flat_map(|retired| self.notes_in(retired)) {
+            let by = &note.body.origin.cloud;
+            if (*by != self.me && self.awaits_successor(by)) || self.is_retired(&epoch) {
+                let audits = note.body.audits.iter().filter(|audit| (&audit.cloud, audit.epoch) == (cloud, epoch));
+                found.extend(audits.map(|audit| (by.clone(), (audit.size, audit.root))));
+            }
+        }
+        found
+    }
+
+    /// All stored checkpoints of an epoch's log.
+    pub fn notes_in(&self, epoch: &EpochId) -> impl Iterator<Item = &SignedNote> + use<'_> {
+        let log = self.opening_of(epoch).and_then(|opening| self.memory.logs.get(&(opening.cloud.clone(), *epoch)));
+        log.into_iter().flat_map(|log| log.note.iter().chain(&log.strays))
+    }
+
+    /// Whether a vote counts for the block with this number (ordering.md, "Replaced clouds").
+    pub(crate) fn counts_for_block(&self, vote: &RecordedVote, number: u64) -> bool {
+        self.replaced.retired.get(&vote.epoch).is_none_or(|retired| number >> 32 < retired.range.into())
+    }
+
+    /// The auditors of a vote that count for the block with this number. An audit says what its cloud knew when it voted
+    /// on later blocks, so a predecessor and its successor must not stand in for each other.
+    pub(crate) fn auditors_for_block(&self, block: &EventRecord, vote: &RecordedVote, number: u64) -> CloudSet {
+        let counts = |at: &usize| {
+            let cloud = &self.genesis.voters[*at].cloud;
+            let epochs = || self.epochs.iter().filter(|(of, _)| of == cloud).map(|(_, epoch)| epoch);
+            let last_range = epochs().filter_map(|epoch| self.replaced.retired.get(epoch)).map(|it| it.range).max();
+            let Some(is_old) = last_range.filter(|_| *cloud != self.me).map(|range| number >> 32 < range.into()) else {
+                return true;
+            };
+            let mut notes = epochs().filter(|it| self.is_retired(it) == is_old).flat_map(|it| self.notes_in(it));
+            (is_old && !block.has_vote_of(cloud))
+                || notes.any(|note| note.body.audits.iter().any(|it| it.epoch == vote.epoch && it.size > vote.index))
+        };
+        let auditors = self.audited_by(vote);
+        if self.has_retired() { auditors.iter().filter(counts).collect() } else { auditors }
+    }
+
+    /// Whether this cloud learned of a replacement without having the predecessor's logs, and counts none of their votes
+    /// for blocks until a successor has named them.
+    pub(crate) fn lacks_predecessor(&self, cloud: &CloudId) -> bool {
+        let mut retired =
+            self.epochs.iter().filter(|(of, _)| of == cloud).filter_map(|(_, it)| self.replaced.retired.get(it));
+        self.awaits_successor(cloud) && retired.all(|retired| retired.range == 0)
+    }
+
+    /// The lowest block number that this cloud may vote on. A successor begins in a new range.
+    pub(crate) fn first_block_number(&self) -> u64 {
+        self.replaced.admitted.get(&self.me).map_or(0, |admitted| u64::from(admitted.range) << 32)
+    }
+}

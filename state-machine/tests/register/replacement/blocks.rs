@@ -1,0 +1,186 @@
+//! The register and the audit log across root updates.
+
+use super::*;
+use crate::audit::{cut, cut_by, list, upgraded};
+use crate::cluster::learn;
+use tercet_core::audit::{self, MAX_ADVANCE};
+use tercet_core::register::roots::{ROOT_UPDATE, in_force};
+
+/// The first block number after one renewal or replacement.
+const FIRST: u64 = (1 << 32) + 1;
+
+fn replace_in(register: &mut Register, label: &str) {
+    register.clouds.replace(label);
+    learn(register, label, register::RULES);
+    register.settle(&NAMES);
+    assert_healthy(&register.clouds);
+}
+
+/// These clouds execute a change that the first of them receives. Returns the number of its block.
+#[track_caller]
+fn change(register: &mut Register, labels: &[&str], account: &str) -> u64 {
+    let change = register.put(labels[0], "ann", "account", account, json!({}));
+    register.settle(labels);
+    labels.iter().for_each(|label| assert_eq!(register.refusal(label, &change), None));
+    state(&register.clouds, labels[0]).register().head().place.number
+}
+
+#[track_caller]
+fn assert_same_results(register: &mut Register) {
+    register.settle(&NAMES);
+    let results = NAMES.map(|label| state(&register.clouds, label).register().head().results);
+    assert_eq!(results, [results[0]; 3]);
+    assert_eq!(NAMES.map(|label| state(&register.clouds, label).register().stopped()), [None; 3]);
+}
+
+/// gcp shows aws votes on the first block numbers of its successor's range.
+fn vote_ahead(register: &mut Register, count: u64) {
+    let (clouds, links) = (&mut register.clouds, TenantId::new(register::LINKS).unwrap());
+    let tag = |number| state(clouds, "gcp").tag(&links, &register::link::key(number)).unwrap();
+    let chunk = extended(clouds, "gcp", (FIRST..FIRST + count).map(tag).map(invented_vote));
+    assert!(matches!(clouds.ingest("aws", chunk), Some(ChunkOutcome::Extended { .. })));
+}
+
+#[test]
+fn the_successor_and_one_peer_skip_the_block_numbers_on_which_the_predecessor_voted_ahead() {
+    for labels in [["gcp", "azure"], ["aws", "gcp"]] {
+        let mut register = upgraded(Clouds::default());
+        vote_ahead(&mut register, 5);
+        replace_in(&mut register, "gcp");
+        assert_eq!(change(&mut register, &labels, "eve"), FIRST + 5);
+        assert_same_results(&mut register);
+    }
+}
+
+#[test]
+fn the_peers_go_on_if_the_predecessor_voted_on_more_block_numbers_than_can_be_skipped() {
+    let mut register = upgraded(Clouds::default());
+    vote_ahead(&mut register, 300);
+    replace_in(&mut register, "gcp");
+    assert!((FIRST..FIRST + 300).contains(&change(&mut register, &["gcp", "aws", "azure"], "eve")));
+    assert_same_results(&mut register);
+}
+
+#[test]
+fn the_peers_go_on_until_the_successor_starts() {
+    let mut register = upgraded(Clouds::default());
+    register.clouds.renew("aws");
+    learn(&mut register, "aws", register::RULES);
+    register.settle(&NAMES);
+    register.clouds.sign_update("gcp", Some(1));
+    PEERS.iter().for_each(|peer| register.clouds.commit_updates(peer));
+    change(&mut register, &PEERS, "eve");
+    register.clouds.renew("gcp");
+    learn(&mut register, "gcp", register::RULES);
+    change(&mut register, &PEERS, "fay");
+    assert_same_results(&mut register);
+}
+
+#[test]
+fn successors_execute_the_blocks_that_only_replaced_clouds_voted_for() {
+    let mut register = upgraded(Clouds::default());
+    for (label, other) in [("gcp", "aws"), ("aws", "azure"), ("azure", "gcp")] {
+        change(&mut register, &[label, other], &format!("before-{label}"));
+        register.clouds.exchange(&NAMES);
+        replace_in(&mut register, label);
+        assert_same_results(&mut register);
+    }
+    change(&mut register, &NAMES, "eve");
+    assert_eq!(table(&register, "azure"), table(&register, "gcp"));
+}
+
+#[test]
+fn after_a_fork_of_the_register_the_successor_has_the_same_objects_as_its_peers() {
+    let mut register = upgraded(Clouds::default());
+    register.clouds.twin("gcp");
+    change(&mut register, &["gcp", "aws"], "left");
+    change(&mut register, &["gcp-twin", "azure"], "right");
+    register.settle(&PEERS);
+    assert_eq!(convicted(&register.clouds), [true, true, false]);
+    replace_in(&mut register, "gcp");
+    change(&mut register, &["gcp", "aws"], "eve");
+    assert_same_results(&mut register);
+    assert!(["left", "right"].iter().all(|account| register.object("gcp", "account", account).is_some()));
+}
+
+#[test]
+fn a_renewed_cloud_writes_no_block_until_it_has_the_predecessors_log() {
+    let mut register = upgraded(Clouds::default());
+    change(&mut register, &["aws", "gcp"], "eve");
+    register.clouds.replace("gcp");
+    register.clouds.renew("azure");
+    learn(&mut register, "azure", register::RULES);
+    // The checkpoint of a successor that has not opened yet is enough for azure to open its own epoch.
+    let clouds = &mut register.clouds;
+    clouds.send_log(&id("gcp"), "gcp", "azure");
+    clouds.exchange(&PEERS);
+    assert!(state(clouds, "azure").may_vote() && !state(clouds, "gcp").may_vote());
+    assert_eq!(state(clouds, "azure").lacks_history(&clouds.clouds["azure"].0.records), Ok(true));
+    learn(&mut register, "gcp", register::RULES);
+    assert_same_results(&mut register);
+    change(&mut register, &["azure", "gcp"], "fay");
+}
+
+#[test]
+fn a_change_that_root_keys_signed_is_executed_under_the_keys_at_its_height() {
+    let mut register = upgraded(Clouds::default());
+    let old = register.clouds.roots.clone();
+    let is_accepted = |register: &mut Register, roots: &BTreeMap<_, SigningKey>, account: &str| {
+        let mut change = register.change("stranger", "aws", &[("account", account, json!({}))]);
+        let message = change.root_message(&register.clouds.fed);
+        change.roots =
+            PEERS.map(id).map(|cloud| RootSignature { signature: roots[&cloud].sign(&message), cloud }).into();
+        let change = register.submit("aws", "stranger", &change);
+        register.settle(&NAMES);
+        register.refusal("gcp", &change).is_none()
+    };
+    register.clouds.replace_root_key("aws");
+    let (new, update) = (register.clouds.roots.clone(), json!(register.clouds.chain.updates()[0]));
+    assert!(is_accepted(&mut register, &old, "a") && !is_accepted(&mut register, &new, "b"));
+    let declared = register.put("aws", "ann", ROOT_UPDATE, "1", update.clone());
+    register.settle(&NAMES);
+    assert!(register.refusal("aws", &declared).is_some(), "only the clouds enter an update");
+    register.want(&PEERS, ROOT_UPDATE, "1", &update);
+    let (clouds, records) = (&register.clouds, &register.clouds.clouds["gcp"].0.records);
+    assert_eq!(in_force(records, &clouds.genesis).as_ref(), Ok(&clouds.chain));
+    assert!(!is_accepted(&mut register, &old, "c") && is_accepted(&mut register, &new, "d"));
+
+    replace_in(&mut register, "gcp");
+    assert_same_results(&mut register);
+    assert_eq!(
+        ["a", "b", "c", "d"].map(|it| register.object("gcp", "account", it).is_some()),
+        [true, false, false, true]
+    );
+}
+
+#[test]
+fn cuts_include_the_successors_log_with_and_without_a_conviction() {
+    for is_convicted in [false, true] {
+        let mut register = upgraded(Clouds::default());
+        cut(&mut register);
+        if is_convicted {
+            fork(&mut register.clouds);
+        } else {
+            register.clouds.submit("gcp", "shop", "left", "A").unwrap();
+            register.clouds.exchange(&["gcp", "aws"]);
+        }
+        let old = state(&register.clouds, "gcp").head(&id("gcp")).unwrap().epoch;
+        replace_in(&mut register, "gcp");
+        let clouds = &mut register.clouds;
+        clouds.submit("gcp", "bank", "after", "A").unwrap();
+        clouds.exchange(&NAMES);
+        for label in ["gcp", "azure"] {
+            clouds.decide(label, "after", "A", Verdict::Confirm).unwrap();
+        }
+        let head = state(clouds, "gcp").head(&id("gcp")).unwrap();
+        let tags = [tag(clouds, "shop", "left"), tag(clouds, "bank", "after")];
+        register.settle(&NAMES);
+        list(&mut register, "gcp", &PEERS);
+        let cut = cut_by(&mut register, &["gcp", "azure", "aws"], MAX_ADVANCE);
+        assert_eq!((cut.size_of(&head.epoch), cut.convicted.contains(&old)), (head.size, is_convicted));
+        for label in NAMES {
+            let records = &register.clouds.clouds[label].0.records;
+            assert!(tags.iter().all(|tag| audit::position(records, tag).unwrap().is_some()), "{label}");
+        }
+    }
+}
