@@ -90,6 +90,9 @@ fn a_killed_holder_is_replaced_and_its_command_ends_with_it() {
     assert_eq!(refused.code, 5, "{}", refused.stderr);
     assert!(refused.stderr.contains("not-leader: ada holds primary"), "{}", refused.stderr);
     cli.run(&["guard", "primary", "--candidate", "ada", "--", "true"]).ok();
+    eventually("the first command has started", LIMIT, || {
+        check(std::fs::read_to_string(&pids).is_ok_and(|line| line.starts_with("ada ")), String::new)
+    });
 
     let killed = Instant::now();
     kill(Pid::from_raw(first.pid()), Signal::SIGKILL).unwrap();
