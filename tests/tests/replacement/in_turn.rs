@@ -93,7 +93,7 @@ fn in_steps(cluster: &mut Cluster, _: &Load) {
 
 /// Replaces gcp on another machine, while the predecessor keeps running.
 fn elsewhere(cluster: &mut Cluster, _: &Load) {
-    let (predecessor, old_api) = (cluster.url("gcp-1"), cluster.api().clone());
+    let (predecessor, pid, old_api) = (cluster.url("gcp-1"), cluster.pid("gcp-1"), cluster.api().clone());
     let [peer, client] = free_addresses([127, 0, 4, 1].into()).map(|address| address.to_string());
     for name in ["watcher", "reader", "backups"] {
         copy_context(cluster, name);
@@ -124,7 +124,7 @@ fn elsewhere(cluster: &mut Cluster, _: &Load) {
     assert!(status.contains("was replaced"), "{status}");
 
     // These clients ask only for the replaced cloud, of which they know no running node.
-    cluster.kill("gcp-1");
+    succeeds(cluster, &format!("kill -9 {pid}"));
     succeeds(
         cluster,
         "tercet --context reader/context.toml event get moved --cloud gcp
