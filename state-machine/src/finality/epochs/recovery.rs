@@ -75,6 +75,8 @@ pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
     tx.ledger.memory.recovery = None;
     mirrors::drop_void_claims(tx, &opening.cloud)?;
     events::rewrite_void_leaves(tx, &heads)?;
+    // This cloud's old votes count again. The tenants' lists lack the events without a body, and an erased one never gets any.
+    tx.touched.extend(&tx.ledger.memory.missing);
     let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
     events::vote_on_held(tx, tenants)
 }

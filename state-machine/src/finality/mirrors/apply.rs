@@ -374,6 +374,8 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
         };
         if !has_body || (matches!(leaf, Leaf::Held { .. }) && tx.lacks_held(&tag)?) {
             tx.ledger.memory.missing.insert(tag);
+            // The end of a recovery recomputed only the levels of those events that were listed then.
+            tx.touched.push(tag);
         }
     }
     if to < size {

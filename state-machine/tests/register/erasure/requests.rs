@@ -204,6 +204,25 @@ fn a_renewed_cloud_that_has_the_payload_erases_it_without_another_change() {
 }
 
 #[test]
+fn a_renewed_cloud_learns_of_an_erasure_whose_event_needs_its_own_old_vote() {
+    let mut cluster = Cluster::upgraded();
+    cluster.0.clouds.submit("aws", "shop", EVENT, "\"another content\"").unwrap();
+    let [tag, _] = ["azure", "gcp"].map(|at| cluster.0.clouds.submit(at, "shop", EVENT, &payload(EVENT)).unwrap().tag);
+    cluster.0.clouds.exchange(&NAMES);
+    order(&mut cluster.0, "aws", &tag);
+    work_everywhere(&mut cluster.0);
+    let first = marker(&cluster, &tag);
+
+    cluster.0.clouds.renew("gcp");
+    // It has all leaves and audits before the last closing ends its recovery.
+    cluster.0.settle(&NAMES);
+    work_everywhere(&mut cluster.0);
+    let (state, records) = at(&cluster.0, "gcp");
+    assert_eq!(state.record_of(records, &tag).unwrap().unwrap().level, Level::Sealed);
+    assert_eq!((state.missing_bodies(10), marker(&cluster, &tag)), (Vec::new(), first));
+}
+
+#[test]
 fn a_marker_is_adopted_only_if_no_cloud_contradicts_it() {
     let (cluster, tag) = erased();
     let claim = Holding::Erased(marker(&cluster, &tag));
