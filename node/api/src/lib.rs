@@ -35,6 +35,8 @@ pub mod leases;
 pub mod logs;
 pub mod members;
 pub mod metering;
+#[doc(hidden)]
+pub mod node_name;
 pub mod notifications;
 pub mod objects;
 pub mod pricing;

@@ -19,12 +19,9 @@ impl Controller for RootUpdates {
                 return Ok(());
             }
             let entered = round.replica.read(|view| in_force(view.records, roots.genesis()))?;
-            let fed = roots.fed_id();
-            let rival = roots.updates().iter().zip(entered.updates()).find(|(own, it)| own.hash(fed) != it.hash(fed));
-            let split = rival.map(|(own, _)| {
+            let split = roots.first_difference(&entered).map(|serial| {
                 format!(
-                    "this cloud accepted another root update {} than the other two; stop its nodes, and renew it",
-                    own.serial
+                    "this cloud accepted another root update {serial} than the other two; stop its nodes, and renew it"
                 )
             });
             round.replica.local_alerts().while_leading().set("roots", "split", Severity::Critical, split.as_ref());

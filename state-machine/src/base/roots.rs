@@ -129,6 +129,12 @@ impl Roots {
         &self.updates
     }
 
+    /// The first serial under which the two chains hold different updates.
+    pub fn first_difference(&self, other: &Self) -> Option<u32> {
+        let mut pairs = self.updates.iter().zip(&other.updates);
+        pairs.find(|(own, their)| own.hash(&self.fed) != their.hash(&self.fed)).map(|(own, _)| own.serial)
+    }
+
     /// The updates in the form that a trust bundle's `openings` holds them.
     pub fn openings(&self) -> impl Iterator<Item = Opening> {
         self.updates.iter().map(Opening::from)

@@ -95,12 +95,10 @@ impl<'a> Survey<'a> {
 
     /// Says what to do if a cloud has accepted another update than this folder. A quorum must have signed it, so no cloud can invent one.
     pub fn split(&self) -> Option<String> {
-        let fed = self.roots.fed_id();
         let rivals = Vec::from_iter(self.answers.iter().filter_map(|(cloud, answer)| {
             let mut theirs = Roots::new(self.roots.genesis());
             theirs.follow(answer.updates.iter().cloned());
-            let mut pairs = theirs.updates().iter().zip(self.roots.updates());
-            pairs.find(|(their, own)| their.hash(fed) != own.hash(fed)).map(|(_, own)| (cloud, own.serial))
+            Some((cloud, self.roots.first_difference(&theirs)?))
         }));
         let advice = match rivals.len() {
             1 => "repair it as docs/alerts.md#rootssplit says",
