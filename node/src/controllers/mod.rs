@@ -144,7 +144,7 @@ impl Controllers {
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
         let (mut rollouts, mut earlier_reports) = (BTreeMap::new(), None);
         loop {
-            let has_evidence = agreed.borrow_and_update().evidence > 0;
+            agreed.mark_unchanged();
             let root_update = self.federation.members().changed();
             let changed = objects.follow(&self.replica).await?;
             let reports = Reports::of(&self.replica, &objects.fleet)?;
@@ -194,7 +194,7 @@ impl Controllers {
                 .or(held_back
                     .map(|id| format!("{id} needs a newer version on all nodes and clouds; finish the upgrade")));
             local_alerts.set("controllers", "blocked", Severity::High, blocked);
-            if is_idle && !has_evidence {
+            if is_idle {
                 let woken = tokio::select! {
                     biased;
                     changed = agreed.changed() => changed,

@@ -126,6 +126,7 @@ pub fn check_not_removed(config: &Path, node: &NodeId) -> Result<()> {
     let Ok(file) = ClusterFile::read(config) else { return Ok(()) };
     let dir = file.find(node).map_or_else(|_| node_dir(file.root(), node), |(_, entry)| file.data_dir(entry));
     let mut lists = read_lists(&dir).unwrap_or_default().lists;
+    let stored = lists.len();
     // A replaced cloud's nodes store no list of its successor, but the cluster folder does.
     if let (Ok(roots), Ok(known)) = (file.roots(), file.member_lists()) {
         lists.extend(known.lists.into_iter().filter(|list| roots.first_epoch(&list.cloud) > 0));
@@ -134,15 +135,14 @@ pub fn check_not_removed(config: &Path, node: &NodeId) -> Result<()> {
         Ok((section, _)) => section.name == *cloud,
         Err(_) => owner_of_name(node, file.clouds.iter().map(|it| &it.name)) == Some(cloud),
     };
-    if let Some(list) = lists.iter().find(|list| is_own(&list.cloud) && list.is_removed(node)) {
-        bail!(
-            "{node} was removed from cloud {}, and cannot return. Delete {}; to use this machine again, join with a new name \
-             (`tercetd join --help`)",
-            list.cloud,
-            dir.display()
-        );
-    }
-    Ok(())
+    let Some(at) = lists.iter().position(|list| is_own(&list.cloud) && list.is_removed(node)) else { return Ok(()) };
+    let disks = if at < stored { "Delete" } else { "That cloud was replaced; for an investigation, keep" };
+    bail!(
+        "{node} was removed from cloud {}, and cannot return. {disks} {}; to use this machine again, join with a new name \
+         (`tercetd join --help`)",
+        lists[at].cloud,
+        dir.display()
+    )
 }
 
 /// Records new TLS keys in the directory of a node that joined from another machine, so that it can still repeat its request.

@@ -43,7 +43,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
             ("verdict", verdict.map(|verdict| verdict.to_string()).unwrap_or_default()),
             ("last backup", super::backup::status_line(&backups, status.clouds.len())),
         ]);
-        if let Some(down) = down {
+        if let Some(down) = &down {
             let text = format!(
                 "DEGRADED MODE: two clouds see {down} as down. Events do not become SEALED, and strict roles are not granted"
             );
@@ -52,7 +52,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         for cloud in unproven {
             heading += &format!("\n\n{}", paint(Colour::Yellow, &unproven_text(&cloud)));
         }
-        let details = draw(&status, &context.token_file) + &alert_lines(&alerts);
+        let details = draw(&status, down.as_ref(), &context.token_file) + &alert_lines(&alerts);
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {
@@ -130,13 +130,13 @@ fn token_refused(by: &str, file: &Path) -> String {
 /// How far the clouds' event counts normally differ under load.
 const UNDER_WAY: u64 = 10_000;
 
-fn draw(status: &ClusterStatus, token_file: &Path) -> String {
+fn draw(status: &ClusterStatus, seen_down: Option<&CloudId>, token_file: &Path) -> String {
     let mut out = String::new();
     for cloud in &status.clouds {
         out.push_str(&cloud_line(cloud, &status.clouds));
         out.push('\n');
     }
-    out.push_str(&format!("\n{}\n", meaning(status)));
+    out.push_str(&format!("\n{}\n", meaning(status, seen_down)));
     for cloud in &status.clouds {
         let text = match (&cloud.cloud, cloud.awaits_successor()) {
             (name, true) => format!("{name} was replaced, and waits for its successor: {AWAIT_ADVICE}"),
@@ -287,8 +287,8 @@ fn overload(status: &ClusterStatus) -> Option<String> {
     Some(format!("Overloaded: {names} refuses events for now; accepted ones become FINAL after {}.", seconds(latest)))
 }
 
-/// Explains in one sentence what the clouds' states mean for events.
-fn meaning(status: &ClusterStatus) -> String {
+/// Explains in one sentence what the clouds' states mean for events. `seen_down` is the cloud that the other two see as down.
+fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>) -> String {
     let cut: Vec<&str> = status
         .clouds
         .iter()
@@ -323,6 +323,10 @@ fn meaning(status: &ClusterStatus) -> String {
     }
     let down: Vec<&CloudStatus> = status.clouds.iter().filter(|cloud| !cloud.ready).collect();
     let names = down.iter().map(|cloud| cloud.cloud.as_str()).collect::<Vec<_>>().join(" and ");
+    if let Some(cloud) = seen_down.filter(|_| down.is_empty()) {
+        let text = format!("{cloud} answers, but the others still see it as down. If that lasts, run `tercet doctor`.");
+        return paint(Colour::Yellow, &text);
+    }
     let overloaded = overload(status);
     match down.as_slice() {
         [] if overloaded.is_some() => paint(Colour::Yellow, &overloaded.unwrap_or_default()),
@@ -398,7 +402,7 @@ mod tests {
     }
 
     fn drawn_of(clouds: Vec<CloudStatus>) -> String {
-        draw(&cluster(clouds), Path::new("shop/admin.token"))
+        draw(&cluster(clouds), None, Path::new("shop/admin.token"))
     }
 
     fn drawn(aws: bool, azure: bool, gcp: bool) -> String {
@@ -425,6 +429,13 @@ mod tests {
     }
 
     #[test]
+    fn a_cloud_that_answers_while_the_others_see_it_as_down_is_not_called_up() {
+        let status = cluster(["aws", "azure", "gcp"].map(|name| cloud(name, true)).into());
+        let told = meaning(&status, Some(&status.clouds[2].cloud));
+        assert!(told.contains("gcp answers, but the others still see it as down"), "{told}");
+    }
+
+    #[test]
     fn clouds_that_do_not_reach_each_other_are_named() {
         // Who hears whom.
         let told = |links: &[(&str, &str)]| {
@@ -432,7 +443,7 @@ mod tests {
                 let mirrors = links.iter().filter(|(_, of)| *of == name).map(|(by, _)| mirror(by)).collect();
                 CloudStatus { mirrors, ..cloud(name, true) }
             });
-            meaning(&cluster(clouds.into()))
+            meaning(&cluster(clouds.into()), None)
         };
         let both = [("aws", "azure"), ("azure", "aws")];
         assert!(told(&[&both[..], &[("gcp", "aws"), ("aws", "gcp")]].concat()).contains("FINAL and SEALED"));
@@ -443,7 +454,7 @@ mod tests {
         let others = ["azure", "gcp"].map(|name| cloud(name, true));
         heavy.weight = Some(2);
         let status = cluster([vec![heavy], others.into()].concat());
-        assert!(meaning(&status).contains("all events stay PENDING"), "{}", meaning(&status));
+        assert!(meaning(&status, None).contains("all events stay PENDING"), "{}", meaning(&status, None));
     }
 
     #[test]
@@ -520,7 +531,7 @@ mod tests {
     fn an_overload_is_not_called_all_well() {
         let told = |latest_ms, oldest_ms, refuses| {
             let wait = Some(Finality { latest_ms, oldest_ms, refuses });
-            meaning(&cluster(changed(|node| node.finality = wait)))
+            meaning(&cluster(changed(|node| node.finality = wait)), None)
         };
         assert!(told(40, 12, false).contains("FINAL and SEALED"));
         assert!(told(1_000, 900, true).contains("aws-1, azure-1, gcp-1 refuses events for now"));

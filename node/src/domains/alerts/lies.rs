@@ -33,6 +33,8 @@ fn raise(round: &mut Round<'_>) -> Result<(), Broken> {
             let says = format!("cloud {cloud} was replaced, and has no successor yet; {AWAIT_ADVICE}");
             round.alerts.push(Raised::new(cloud.as_str(), "replaced", Severity::High, says).after(SUCCESSOR_DUE));
         }
+        // No change of the register announces a successor's admission, or a second holder of a role.
+        round.is_active |= !convicted.is_empty();
         // Two grants of one token convict the cloud that voted for both.
         let tenants = if convicted.is_empty() { Vec::new() } else { view.state.tenants() };
         Ok(tenants.into_iter().map(|tenant| tenant.id.clone()).collect::<Vec<_>>())

@@ -12,8 +12,8 @@ use clap::Args;
 A cloud that was stopped for over an hour may be an old copy of its disks. It signs only after both other clouds have confirmed that
 they hold nothing newer of its log. If one of them is down, this command lets it continue with the other.
 
-Never run it for a cloud whose disks were put back from a copy or a snapshot: it could sign a second history, and be convicted
-permanently. Renew that cloud instead.")]
+Never run it for a cloud whose disks were put back from a copy or a snapshot: it could sign a second history, be convicted,
+and need to be replaced. Renew that cloud instead.")]
 pub struct NotACopy {}
 
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
