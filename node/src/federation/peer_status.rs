@@ -2,6 +2,7 @@
 //! progress. It lives in memory and decides nothing by itself.
 
 use super::frames::{Answer, Question};
+use super::missing::WantedBodies;
 use super::{PeerCloud, Shared};
 use crate::mutex::lock;
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
-use tercet_core::ids::{CloudId, NodeId, Tag};
+use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::transparency::SignedNote;
@@ -33,8 +34,8 @@ pub(super) enum Wish {
         body: Bytes,
         answer: oneshot::Sender<Option<Bytes>>,
     },
-    /// Fetch these bodies, verify and propose them.
-    Bodies(Vec<Tag>),
+    /// Fetch these bodies, verify and propose them. This replaces what is left of an earlier such wish.
+    Bodies(WantedBodies),
     /// Subscribe to the third cloud's log on this connection too.
     Relay(CloudId),
     StopRelay(CloudId),

@@ -214,11 +214,8 @@ impl Relay {
             self.missing.retry(now);
         }
         let links = shared.peer_status.links();
-        for (link, tags) in links.iter().zip(self.missing.questions(links.len(), now)) {
-            if !tags.is_empty() && link.wish(Wish::Bodies(tags.clone())) {
-                self.missing.note_asked(&tags, now);
-            }
-        }
+        let clouds = Vec::from_iter(links.iter().map(|link| &link.cloud));
+        self.missing.ask(&clouds, now, |at, wanted| links[at].wish(Wish::Bodies(wanted)));
         Ok(())
     }
 

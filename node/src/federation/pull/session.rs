@@ -8,6 +8,7 @@ use crate::federation::frames::{
     Request, Sender,
 };
 use crate::federation::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
+use crate::federation::missing::WantedBodies;
 use crate::federation::peer_status::{Link, Stats, Wish};
 use crate::federation::requests::MAX_REQUESTS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
@@ -54,6 +55,7 @@ struct Session<'a> {
     serials: u64,
     asked: Waiters,
     wanted_evidence: VecDeque<Hash>,
+    wanted_bodies: Option<WantedBodies>,
     verifier: Verifier,
     complained: bool,
     /// The number of known signer sets when paused subscriptions were last resumed because of a new set.
@@ -92,6 +94,7 @@ pub(super) async fn run(
         serials: 0,
         asked: Waiters::default(),
         wanted_evidence: VecDeque::new(),
+        wanted_bodies: None,
         verifier: Verifier::new(),
         complained: false,
         signer_sets: 0,
@@ -347,7 +350,7 @@ impl Session<'_> {
                 self.ask(question, waiter).await
             }
             Wish::Ask { question, answer } => self.ask(question, Waiter::Link(answer)).await,
-            Wish::Bodies(tags) => self.ask(Question::Bodies(tags), Waiter::Bodies).await,
+            Wish::Bodies(wanted) => self.fetch_bodies(wanted).await,
             Wish::Relay(cloud) if !self.subscriptions.contains_key(&cloud) => {
                 tracing::info!(log = %cloud, via = %self.cloud, "taking a detour");
                 self.subscribe(cloud).await
@@ -381,6 +384,9 @@ impl Session<'_> {
             }
             (Some(Waiter::Version), _) => self.note_version(UNANNOUNCED),
             (Some(Waiter::Bodies), Answer::Bodies(bodies)) => {
+                if let Some(wanted) = self.wanted_bodies.take() {
+                    self.fetch_bodies(wanted).await?;
+                }
                 let admitted = self.verifier.bodies(self.shared, bodies).await.map_err(io::Error::other)?;
                 return Ok((!admitted.is_empty()).then_some(Piece::Bodies(admitted)));
             }
@@ -435,6 +441,13 @@ impl Session<'_> {
         let count = self.wanted_evidence.len().min(MAX_ASKED_EVIDENCE);
         let ids: Vec<Hash> = self.wanted_evidence.drain(..count).collect();
         if ids.is_empty() { Ok(()) } else { self.ask(Question::Evidence(ids), Waiter::Evidence).await }
+    }
+
+    /// Asks for the first of these bodies, and keeps the rest until the answer arrives.
+    async fn fetch_bodies(&mut self, wanted: WantedBodies) -> io::Result<()> {
+        let (tags, rest) = wanted.split_question();
+        self.wanted_bodies = rest;
+        self.ask(Question::Bodies(tags), Waiter::Bodies).await
     }
 
     /// Resubscribes to each log whose epoch has changed.

@@ -162,3 +162,25 @@ async fn a_long_stop_of_some_nodes_does_not_hold_up_their_cloud() {
     sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
     sim.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_cloud_asks_for_more_bodies_as_soon_as_an_answer_arrives() {
+    const EVENTS: usize = 4_096;
+    let mut sim = Sim::start(1).await;
+    for ids in Vec::from_iter((0..EVENTS).map(|n| format!("before-{n}"))).chunks(256) {
+        sim.submit_all("aws", ids, 7).await;
+    }
+    sim.until_heads_agree().await;
+    sim.lose_state("gcp").await;
+    sim.recover("gcp").await;
+    // Without the tenant, it drops the bodies that come with the leaves.
+    let missing = || sim.read("gcp", |view| view.state.missing_bodies(EVENTS).len());
+    sim.until(|| missing() == EVENTS, "gcp knows what it lacks").await;
+    sim.put_tenant("gcp").await;
+    sim.until(|| missing() < EVENTS, "the first answer arrives").await;
+    let begun = Instant::now();
+    sim.until(|| missing() == 0, "all answers arrive").await;
+    // In simulated time. With one question for each check of the missing bodies, the other seven take 1.4 s.
+    assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
+    sim.stop().await;
+}
