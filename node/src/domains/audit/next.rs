@@ -14,6 +14,9 @@ use tokio::time::Instant;
 
 /// The usual time between cuts, and the most that a proposed head may lag behind this cloud's view.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// The number of uncut leaves in a vote log that makes a cut due at once. It is well below `MAX_ADVANCE`, because usage
+/// counts as complete only after a cut that is not full, and under lasting load every cut would be.
+const BUSY_LEAVES: u64 = MAX_ADVANCE / 4;
 /// The least time between cuts that clients request.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between scheduled cuts. A cloud whose clock is ahead wants one until the links' time has caught up.
@@ -135,7 +138,7 @@ impl NextCut {
         let requested = lock(&shared.domains.cuts.requested).clone();
         let is_requested =
             requested.is_some_and(|(heads, at)| at.elapsed() < REQUEST_LIFE && !contains(shared, before, &heads));
-        let has_backlog = held.heads.iter().any(|head| held.advance(before, &head.cloud) >= MAX_ADVANCE);
+        let has_backlog = held.heads.iter().any(|head| held.advance(before, &head.cloud) >= BUSY_LEAVES);
         Ok(if is_requested && has_passed(REQUEST_INTERVAL) {
             Some(Due::Requested)
         } else if urgency == Urgency::Now || has_backlog || (is_scheduled && has_passed(SCHEDULE_INTERVAL)) {

@@ -7,8 +7,11 @@ use axum::body::Body;
 use futures::StreamExt;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tercet_core::cloudevents::from_structured;
+use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::RequestId;
+use tercet_core::events::{self, Level, Submission};
+use tercet_core::ids::{RequestId, TenantId};
 use tercet_core::register::{self, change::Change, change::secret_content};
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::TenantSignature;
@@ -77,6 +80,34 @@ async fn report_at(clouds: &Clouds, id: u64, tokens: Value, time: &str) {
         let is_counted = |answer: &Answer| seen(&answer.json()["meters"][0]) == id;
         clouds.until(&format!("{cloud}-1"), "GET", "/v1/metering", is_counted).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn usage_under_load_is_counted_without_waiting_for_the_regular_cut() {
+    let clouds = declared().await;
+    report(&clouds, 1, json!(1)).await;
+    let (api, begun) = (&clouds.nodes["aws-1"].api, tokio::time::Instant::now());
+    let (ops, now) = (TenantId::new("ops").unwrap(), api.env.wall.now());
+    let item = |id: u64| {
+        let event = json!({ "specversion": "1.0", "source": "/load", "id": id.to_string(), "type": "llm",
+            "subject": "acme", "time": now.to_rfc3339(), "data": { "tokens": 1 } });
+        Submission { content: from_structured(&ops, event.to_string().as_bytes()).unwrap(), signature: None }
+    };
+    let mut applied = api.replica.applied();
+    for first in (0..33_000).step_by(100) {
+        let submit = events::Command::Submit { created_at: now, items: (first..first + 100).map(item).collect() };
+        api.replica.propose(None, Command::Events(submit)).await.unwrap().reply.unwrap();
+        // The tenant's quota of PENDING events is one batch.
+        let last = item(first + 99).content.key;
+        let level = || api.replica.read(|view| view.state.level(view.records, &ops, &last)).unwrap();
+        while level().expect("it was accepted") < Level::Final {
+            applied.changed().await.unwrap();
+        }
+    }
+    let is_counted = |answer: &Answer| answer.json()["meters"][0]["events"].as_u64().unwrap() > 32_000;
+    let answer = clouds.until("gcp-1", "GET", "/v1/metering", is_counted).await.json();
+    assert!(begun.elapsed() < Duration::from_secs(50), "{:?}", begun.elapsed());
+    assert_eq!(answer["isBacklogged"], false, "{answer}");
 }
 
 #[tokio::test(start_paused = true)]
