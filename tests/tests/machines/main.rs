@@ -87,12 +87,15 @@ impl Machines {
             .find(|line| line.trim().starts_with("tercetd join export"))
             .and_then(|line| line.split(" |").next());
         let pack = pack.unwrap_or_else(|| panic!("it does not say what a machine needs: {text}"));
-        let nodes = CLOUDS.map(|cloud| {
-            let (node, machine) = (format!("{cloud}-1"), root.path().join(cloud));
-            let export = pack.replace("aws-1", &node);
+        // All exports come first. `prepare` may change a node's token, and an export fails if running nodes refuse the folder's.
+        for cloud in CLOUDS {
+            let export = pack.replace("aws-1", &format!("{cloud}-1"));
             shell(root.path(), &format!("{export} | tercetd join accept --data-dir {cloud}")).unwrap();
+        }
+        let nodes = CLOUDS.map(|cloud| {
+            let machine = root.path().join(cloud);
             prepare(&machine);
-            run(&machine, &node)
+            run(&machine, &format!("{cloud}-1"))
         });
         prepare(&dir);
         Self { nodes, _reaper, root, dir, config, text, _slot }
