@@ -6,6 +6,7 @@ mod copies;
 pub(crate) mod homes;
 mod leader;
 pub(crate) mod older;
+pub(crate) mod quorum;
 mod serve;
 mod trim;
 mod upkeep;
@@ -241,12 +242,16 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         answer = shared.request(next, request, limit) => answer,
         () = moved => None,
     };
-    answer.unwrap_or_else(|| {
+    let mut served = answer.unwrap_or_else(|| {
         Err(refusal(
             Code::OutcomeUnknown,
             format!("cloud {next} did not answer; it is safe to retry with the same ids"),
         ))
-    })
+    })?;
+    if let Found::Received { messages, .. } = &mut served.found {
+        quorum::keep_confirmed(shared, &name, messages).await?;
+    }
+    Ok(served)
 }
 
 /// Returns the leader's queue state, unless this cloud's state is outdated. A state restored from a backup would decide

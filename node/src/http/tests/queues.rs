@@ -1,10 +1,16 @@
 //! Queues across clouds, over HTTP.
 
 use super::fixture::{Answer, Clouds, json_request, request};
+use crate::domains::queues::quorum::keep_confirmed;
+use crate::domains::queues::{ForwardedRequest, Found, Task, Waiting};
 use axum::body::Body;
 use futures::StreamExt;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tercet_core::content::Content;
+use tercet_core::ids::EventKey;
+use tercet_core::queues::Request;
+use tercet_core::queues::route::{HOPS, Route};
 use tercet_core::register::change::secret_content;
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
@@ -79,7 +85,7 @@ async fn requests_and_copies_go_round_a_cut_link_as_far_as_hops_last() {
 async fn a_request_that_comes_back_is_refused_and_counted() {
     use crate::domains::queues::{ForwardedRequest, Task};
     let clouds = declared("at-least-once").await;
-    let route = tercet_core::queues::route::Route { hops: 4, path: vec!["gcp".parse().unwrap()] };
+    let route = Route { hops: 4, path: vec!["gcp".parse().unwrap()] };
     let errand = ForwardedRequest { queue: "post/jobs".parse().unwrap(), route, task: Task::Stats };
     let refused = clouds.nodes["aws-1"].api.federation.run(errand).await.unwrap_err();
     assert!(refused.to_string().contains("gcp > aws > gcp"), "{refused}");
@@ -102,6 +108,40 @@ async fn what_had_its_quorum_outlives_the_home_and_what_timed_out_never_comes() 
     assert_eq!(clouds.consume("azure-1").await, json!([]));
     assert_eq!(clouds.get("aws-1", "/v1/tenants/post/events/late?source=/queues/jobs").await.json()["level"], "SEALED");
     assert_eq!(clouds.get("aws-1", &format!("{MESSAGES}/late")).await.json()["stage"], "timeout-exceeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cloud_passes_on_only_messages_whose_quorum_it_has_seen() {
+    let clouds = declared("global-quorum").await;
+    clouds.declare("queue", "post/other", json!({ "home": "gcp", "guarantee": "global-quorum" })).await;
+    sleep(Duration::from_secs(1)).await;
+    let federation = &clouds.nodes["aws-1"].api.federation;
+    let mut received = Vec::new();
+    for name in ["post/jobs", "post/other"] {
+        let path = format!("/v1/queues/{name}/messages");
+        assert!(clouds.post("aws-1", &path, &json!({ "id": "real", "payload": 1 })).await.status.is_success());
+        let task = Task::Do(Request::Receive { max: 1, lease_ms: None }, Waiting::default());
+        let request = ForwardedRequest { queue: name.parse().unwrap(), route: Route::new(HOPS), task };
+        let Found::Received { messages, .. } = federation.run(request).await.unwrap().found else { panic!("{name}") };
+        received.extend(messages);
+    }
+    let [real, of_other_queue] = received.try_into().unwrap();
+    let changed = |change: fn(&mut Content)| {
+        let mut message = real.clone();
+        change(&mut message.1.message.as_mut().unwrap().1);
+        message
+    };
+    let lies = [
+        of_other_queue,
+        changed(|it| it.payload = b"2".into()),
+        changed(|it| it.key = EventKey::new(it.key.source(), "invented").unwrap()),
+    ];
+    let jobs = "post/jobs".parse().unwrap();
+    let mut answer = [&lies[..], std::slice::from_ref(&real)].concat();
+    keep_confirmed(&federation.shared, &jobs, &mut answer).await.unwrap();
+    assert_eq!(answer, [real]);
+    let refusal = keep_confirmed(&federation.shared, &jobs, &mut lies.into()).await.unwrap_err();
+    assert!(refusal.to_string().contains("sees no quorum"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,7 +284,7 @@ async fn the_probe_for_clocks_is_a_request_that_an_older_cloud_refuses() {
     use crate::domains::queues::{ForwardedRequest, Task};
     let clouds = declared("at-least-once").await;
     // A request that starts here takes the path that an older node gives every forwarded one.
-    let route = tercet_core::queues::route::Route::new(0);
+    let route = Route::new(0);
     let probe = ForwardedRequest { queue: "system/clock".parse().unwrap(), route, task: Task::Stats };
     let refused = clouds.nodes["aws-1"].api.federation.run(probe).await.unwrap_err();
     assert!(refused.to_string().contains("queue system/clock does not exist"), "{refused}");
