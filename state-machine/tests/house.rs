@@ -127,6 +127,8 @@ fn no_two_tables_have_the_same_first_byte() {
     }
     // These rows are not in a `Table`; `finality/logs.rs` builds their keys.
     let mut used = vec!["Events", "Bodies", "EventLists", "Leaves", "MerkleNodes"];
+    // Only the node uses these.
+    used.extend(["PageIndex", "Pages", "PayloadPages"]);
     used.extend(parts.values().flat_map(|text| text.split("Table::new(Prefix::").skip(1).map(word)));
     listed.sort_unstable();
     used.sort_unstable();

@@ -5,7 +5,7 @@ use super::Agreed;
 use super::FactBatch;
 use super::flush::FlushControl;
 use super::log_store::{IN_PLACE_BYTES, off_worker};
-use super::machine::{EngineRecords, Machine, Overlay, Stored};
+use super::machine::{Machine, Overlay, Stored};
 use super::sessions::Sessions;
 use super::snapshot::{self, Builder, Snapshot, SnapshotData};
 use super::types::{Applied, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
@@ -279,10 +279,11 @@ fn load(
     engine: &Arc<dyn Engine>,
     stored: &Stored,
 ) -> Result<Machine, Broken> {
-    let state = State::load(genesis.clone(), cloud.clone(), region.to_owned(), &EngineRecords(&**engine))?;
+    let overlay = Overlay::open(engine)?;
+    let state = State::load(genesis.clone(), cloud.clone(), region.to_owned(), &overlay)?;
     Ok(Machine {
         state,
-        overlay: Overlay::new(engine.clone()),
+        overlay,
         applied: stored.applied,
         membership: stored.membership.clone(),
         installed: stored.installed,

@@ -92,7 +92,7 @@ pub async fn restore_under(
         Ok(())
     })?;
     let summary = backup.finish()?;
-    let mut overlay = Overlay::new(engine.clone());
+    let mut overlay = Overlay::open(&engine)?;
     let mut state = State::load(summary.trailer.trust.genesis, summary.header.cloud, String::new(), &overlay)?;
     state.restore_under(&mut overlay, &summary.note, updates, opening)?.map_err(|refusal| anyhow!("{refusal}"))?;
 
@@ -104,7 +104,7 @@ pub async fn restore_under(
         Stored { complete: true, applied: at, membership: StoredMembership::new(at, membership), installed: at };
     let (changed, mut more) = (overlay.freeze(), state.hot_rows());
     more.push(stored.row());
-    engine.commit(&[refs(&more), changed.sorted()].concat())?;
+    overlay.pages.commit(&[refs(&more), changed.sorted()].concat(), false, &mut |rows| engine.commit(rows))?;
 
     let begin_log = async {
         log.purge(RESTORED)?;

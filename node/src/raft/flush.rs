@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tercet_core::mutant;
 use tercet_core::records::{Broken, Row};
+use tercet_core::rules::PAGES_SINCE;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
@@ -131,7 +132,7 @@ pub async fn run(store: Arc<Store>) {
 /// Flushes the writes of all applied Raft entries to the storage engine.
 pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
     let _exclusive = store.flush.exclude().await;
-    let (frozen, rows, stored) = {
+    let (frozen, rows, stored, may_pack) = {
         let mut machine = store.write();
         machine.check()?;
         store.flush.pending.send_replace(None);
@@ -142,20 +143,24 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
             return Ok(());
         }
         store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
+        // An older node cannot apply the Raft log of a cloud that has learned these rules, so it never needs its state.
+        let may_pack = machine.state.register().learnt_rules(&machine.overlay)? >= PAGES_SINCE;
         let frozen = machine.overlay.freeze();
         let stored = machine.stored();
         // A flush commits the rows of the in-memory state together with the changed records in `frozen`. The two must
         // share no key: if one commit has two values for a key, the storage engine may keep either.
         let mut rows = machine.state.hot_rows();
         rows.extend([if mutant!(FlushedWithoutLastApplied) { store.stored().row() } else { stored.row() }]);
-        (frozen, rows, stored)
+        (frozen, rows, stored, may_pack)
     };
     let next = stored.applied.as_ref().map_or(0, |id| id.index + 1);
     // The flushed state must not get ahead of the durable Raft log. The wait fails only if the log was dropped, which
     // happens only at shutdown.
     let _ = store.log.durable().wait_for(|durable| *durable >= next).await;
     // After a failed write, the engine may hold rows without their log position, so the state becomes unusable.
-    write(store, frozen, rows).await.inspect_err(|broken| store.write().unusable = Some(broken.to_string()))?;
+    write(store, frozen, rows, may_pack)
+        .await
+        .inspect_err(|broken| store.write().unusable = Some(broken.to_string()))?;
     store.set_stored(stored);
     let flushed = store.write().overlay.thaw();
     drop(flushed);
@@ -164,13 +169,11 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
 }
 
 /// Writes rows to the storage engine in one atomic commit, on a blocking thread if the engine may wait for a disk.
-async fn write(store: &Arc<Store>, frozen: Arc<Rows>, more: Vec<Row>) -> Result<(), Broken> {
+async fn write(store: &Arc<Store>, frozen: Arc<Rows>, more: Vec<Row>, may_pack: bool) -> Result<(), Broken> {
     let work = move |store: &Store| {
         let mut rows = refs(&more);
         rows.extend(frozen.sorted());
-        store.engine.commit(&rows)?;
-        store.sessions.note(&rows);
-        Ok(())
+        store.pages()?.commit(&rows, may_pack, &mut |rows| store.commit(rows))
     };
     blocking(store, work).await
 }

@@ -16,7 +16,9 @@ pub(crate) fn last_run_row(at: WallMillis) -> Row {
 
 impl Replica {
     pub(crate) fn last_run(&self) -> Result<Option<WallMillis>, Broken> {
-        self.read_flushed(|records| Ok(records.get(KEY)?.map(|bytes| codec::decode(&bytes)).transpose()?))
+        let store = &self.inner.shared.store;
+        let at = store.engine.get(KEY).and_then(|row| Ok(row.map(|bytes| codec::decode(&bytes)).transpose()?));
+        at.inspect_err(|broken| store.fail(format!("flushed state cannot be read: {broken}")))
     }
 
     /// Stores `now` as the time when this node last ran. A failed write stops the replica, as a failed flush does.

@@ -4,7 +4,6 @@
 //!
 //! Unflushed writes are never the only copy: their entries are still in the Raft log.
 
-use super::known::Known;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::storage::{Engine, RowRef};
 use serde::{Deserialize, Serialize};
@@ -16,6 +15,7 @@ use tercet_core::codec;
 use tercet_core::records::{Broken, EVENTS, Records, RecordsMut, Row, TagHashes};
 use tercet_core::state::State;
 use tercet_core::time::Millis;
+use tercet_pages::Pages;
 use tokio::time::Instant;
 
 /// First byte of the storage keys that are local to this node and not replicated. All keys of the state machine sort
@@ -83,10 +83,13 @@ impl Rows {
         if is_event(key) { self.events.get_mut(key) } else { self.others.get_mut(key) }
     }
 
-    /// Inserts or replaces a row. Returns whether the key is new among these rows.
-    fn insert(&mut self, key: &[u8], value: Vec<u8>) -> bool {
+    fn insert(&mut self, key: &[u8], value: Vec<u8>) {
         let key = Key::from_slice(key);
-        if is_event(&key) { self.events.insert(key, value) } else { self.others.insert(key, value) }.is_none()
+        if is_event(&key) {
+            self.events.insert(key, value)
+        } else {
+            self.others.insert(key, value)
+        };
     }
 
     /// Returns every row, sorted by key.
@@ -127,13 +130,14 @@ pub struct Overlay {
     active: Rows,
     active_bytes: usize,
     frozen: Arc<Rows>,
-    engine: Arc<dyn Engine>,
-    pub known: Known,
+    /// The flushed rows.
+    pub pages: Arc<Pages>,
 }
 
 impl Overlay {
-    pub fn new(engine: Arc<dyn Engine>) -> Self {
-        Self { active: Rows::default(), active_bytes: 0, frozen: Arc::default(), engine, known: Known::default() }
+    pub fn open(engine: &Arc<dyn Engine>) -> Result<Self, Broken> {
+        let pages = super::pages::open(engine)?;
+        Ok(Self { active: Rows::default(), active_bytes: 0, frozen: Arc::default(), pages })
     }
 
     pub fn active_bytes(&self) -> usize {
@@ -155,7 +159,7 @@ impl Overlay {
     }
 
     fn scan_with_tombstones(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        let stored = self.engine.scan(from, to, limit)?;
+        let stored = self.pages.scan(from, to, limit)?;
         let (frozen, active) = (self.frozen.range(from, to, limit), self.active.range(from, to, limit));
         if frozen.is_empty() && active.is_empty() {
             return Ok(stored);
@@ -173,8 +177,7 @@ impl Records for Overlay {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
         let found = match self.active.get(key).or_else(|| self.frozen.get(key)) {
             Some(value) => Some(value.clone()),
-            None if is_event(key) && self.known.is_new(key) => None,
-            None => self.engine.get(key)?,
+            None => self.pages.get(key)?,
         };
         Ok(found.filter(|value| !value.is_empty()))
     }
@@ -197,9 +200,7 @@ impl RecordsMut for Overlay {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         debug_assert!(key.first() != Some(&NODE_PREFIX), "keys from 0xff on belong to the node");
         self.active_bytes += key.len() + value.len();
-        if self.active.insert(&key, value) && is_event(&key) {
-            self.known.insert(&key);
-        }
+        self.active.insert(&key, value);
     }
 
     fn append(&mut self, key: Vec<u8>, more: &[u8]) -> Result<(), Broken> {
@@ -212,19 +213,6 @@ impl RecordsMut for Overlay {
         value.extend_from_slice(more);
         self.put(key, value);
         Ok(())
-    }
-}
-
-/// Reads records directly from a storage engine, without the unflushed writes.
-pub struct EngineRecords<'a>(pub &'a dyn Engine);
-
-impl Records for EngineRecords<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
-        self.0.get(key)
-    }
-
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        self.0.scan(from, to, limit)
     }
 }
 
@@ -279,8 +267,8 @@ mod tests {
 
     #[test]
     fn an_overlay_reads_like_one_store_at_every_stage_of_a_flush() {
-        for stored_keys_are_read in [false, true] {
-            reads_like_one_store(stored_keys_are_read);
+        for (is_filter_filled, may_pack) in [(false, false), (true, false), (false, true), (true, true)] {
+            reads_like_one_store(is_filter_filled, may_pack);
         }
     }
 
@@ -289,7 +277,7 @@ mod tests {
         let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
         // An older program stored tombstones.
         engine.write(&refs(&Vec::from_iter((0..40).map(|key| (vec![key], Vec::new()))))).unwrap();
-        let (mut overlay, mut model) = (Overlay::new(engine.clone()), MemoryRecords::default());
+        let (mut overlay, mut model) = (Overlay::open(&engine).unwrap(), MemoryRecords::default());
         let (mut random, mut frozen) = (fastrand::Rng::with_seed(1), None);
         for step in 0..2000 {
             let (from, to, limit) = (vec![random.u8(..40)], [random.u8(..41)], random.usize(..9));
@@ -317,21 +305,24 @@ mod tests {
         }
     }
 
-    fn reads_like_one_store(stored_keys_are_read: bool) {
+    /// The key and value of an event without votes, whose level is `value`.
+    fn event(n: u8, value: u8) -> Row {
+        ([&[EVENTS][..], &[n; 32]].concat(), vec![4, value & 3, 0, 0, 0])
+    }
+
+    fn reads_like_one_store(is_filter_filled: bool, may_pack: bool) {
         let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
         let mut model = MemoryRecords::default();
-        let stored = (vec![EVENTS, 8], vec![9]);
+        let stored = event(8, 1);
         engine.write(&refs(std::slice::from_ref(&stored))).unwrap();
-        let mut overlay = Overlay::new(engine.clone());
-        if stored_keys_are_read {
-            overlay.known.read(std::slice::from_ref(&stored.0));
-        }
+        let mut overlay = Overlay::open(&engine).unwrap();
+        while is_filter_filled && overlay.pages.fill_filter().unwrap() {}
         model.0.extend([stored]);
         let put = |overlay: &mut Overlay, model: &mut MemoryRecords, n: u8, value: u8| {
             // Every second one is an event's.
-            let key = if n.is_multiple_of(2) { vec![n] } else { vec![EVENTS, n] };
-            overlay.put(key.clone(), vec![value]);
-            model.put(key, vec![value]);
+            let (key, value) = if n.is_multiple_of(2) { (vec![n], vec![value]) } else { event(n, value) };
+            overlay.put(key.clone(), value.clone());
+            model.put(key, value);
         };
         let same = |overlay: &Overlay, model: &MemoryRecords| {
             for limit in [0, 1, 3, 99] {
@@ -343,7 +334,7 @@ mod tests {
             }
             for key in 0..9 {
                 assert_eq!(overlay.get(&[key]), model.get(&[key]));
-                assert_eq!(overlay.get(&[EVENTS, key]), model.get(&[EVENTS, key]));
+                assert_eq!(overlay.get(&event(key, 0).0), model.get(&event(key, 0).0));
             }
         };
         for (round, keys) in [[1, 3, 5], [3, 4, 7], [0, 3, 8]].into_iter().enumerate() {
@@ -354,7 +345,7 @@ mod tests {
             let frozen = overlay.freeze();
             put(&mut overlay, &mut model, 3, 100);
             same(&overlay, &model);
-            engine.write(&frozen.sorted()).unwrap();
+            overlay.pages.commit(&frozen.sorted(), may_pack, &mut |rows| engine.commit(rows)).unwrap();
             same(&overlay, &model);
             overlay.thaw();
             same(&overlay, &model);

@@ -13,13 +13,13 @@ mod flush;
 mod foresee;
 mod group;
 mod handover;
-mod known;
 pub(crate) mod last_run;
 pub mod leader;
 mod log_store;
 mod machine;
 mod network;
 mod packed;
+mod pages;
 mod propose;
 mod reclaim;
 mod retention;
@@ -286,7 +286,8 @@ impl Replica {
         let (proposals, queue) = propose::queue();
         let mut tasks = JoinSet::new();
         tasks.spawn(flush::run(shared.store.clone()));
-        tasks.spawn(known::fill(shared.store.clone()));
+        tasks.spawn(pages::fill_filter(shared.store.clone()));
+        tasks.spawn(pages::convert(shared.store.clone()));
         tasks.spawn(sessions::sweep(shared.store.clone()));
         tasks.spawn(retention::run(shared.clone()));
         tasks.spawn(reclaim::run(shared.store.clone(), shared.alerts.clone()));
@@ -360,11 +361,15 @@ impl Replica {
         result.inspect_err(|broken| store.fail(format!("applied state cannot be read: {broken}")))
     }
 
-    /// Reads records directly from the storage engine, without the state lock. Rows that no longer change are the same
+    /// Reads records directly from the storage engine, without holding the state lock. Rows that no longer change are the same
     /// as in `read`; other rows may lack unflushed changes.
     pub fn read_flushed<R>(&self, f: impl FnOnce(&dyn Records) -> Result<R, Broken>) -> Result<R, Broken> {
         let store = &self.inner.shared.store;
-        let result = f(&machine::EngineRecords(&*store.engine));
+        let pages = store.pages()?;
+        let result = f(&*pages);
+        if !Arc::ptr_eq(&pages, &store.pages()?) {
+            return Err(Broken("a snapshot was installed meanwhile; retry".into()));
+        }
         result.inspect_err(|broken| store.fail(format!("flushed state cannot be read: {broken}")))
     }
 

@@ -11,6 +11,7 @@ use super::checkpoint::{self, Verified};
 use super::group::Group;
 use super::log_store::off_worker;
 use super::types::{LogId, Raft, TypeConfig};
+use crate::mutex::lock;
 use futures::future::select;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
@@ -255,7 +256,9 @@ impl<'a> Alone<'a> {
         let applied = *store.applied.borrow();
         self.is_due |= is_aged || (self.index <= purged(store) && self.index < applied && is_long());
         if self.is_due {
+            let begun = Instant::now();
             let written = checkpoint::write(store, self.dir).await;
+            *lock(&store.scrub.checkpoint_took) = begun.elapsed();
             let failure = written.as_ref().err().map(|error| {
                 format!("no checkpoint can be written to {}, so the Raft log grows: {error}", self.dir.display())
             });

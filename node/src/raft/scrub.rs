@@ -1,6 +1,6 @@
 //! Scrubbing removes erased payloads from this node's files. Deleting a row leaves its bytes in the storage engine, in
 //! the Raft log, in the checkpoint file and in any damaged state that was set aside. So after an erasure each node rewrites
-//! its store, purges its whole log, and replaces its checkpoint file. One run covers all erasures up to a sequence number,
+//! the parts of its store that may hold them (`storage/split.rs`), purges its whole log, and replaces its checkpoint file. One run covers all erasures up to a sequence number,
 //! the erasure serial (`tercet_core::erasure`), which is then recorded in a file.
 //!
 //! Scrubbing unlinks files and does not overwrite them, so a file system or a disk may keep the data in freed blocks.
@@ -9,11 +9,12 @@ use super::apply::Store;
 use super::flush::blocking;
 use super::log_store::off_worker;
 use super::{Replica, spool};
+use crate::mutex::lock;
 use anyhow::{Context, Result, ensure};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
@@ -52,6 +53,8 @@ pub(super) struct Control {
     /// The Raft index of the last purge request (`purge_upto`) for which the retention task has replaced or removed the
     /// checkpoint file, which may have held erased payloads.
     pub checkpointed: watch::Sender<u64>,
+    /// How long it took to write the last checkpoint file that no scrub has rested for yet.
+    pub checkpoint_took: Mutex<Duration>,
 }
 
 impl Control {
@@ -102,7 +105,7 @@ impl Replica {
     }
 
     /// Removes the payloads of all erasures up to number `serial` from this node's files, and returns how long
-    /// rewriting the storage engine took. The Raft log is purged first, because that step needs a leader and may have
+    /// rewriting the storage engine and the checkpoint file took. The Raft log is purged first, because that step needs a leader and may have
     /// to be repeated.
     async fn scrub(&self, store: &Arc<Store>, serial: u64) -> Result<Duration> {
         store.flush.flush_now(store).await;
@@ -119,7 +122,7 @@ impl Replica {
         let _stop = stopped.clone().drop_guard();
         let rewritten = blocking(store, move |store| store.engine.scrub(&|| stopped.is_cancelled())).await;
         ensure!(rewritten.context("cannot rewrite the store")?, "the store changed too much while it was rewritten");
-        let rewriting = begun.elapsed();
+        let rewriting = begun.elapsed() + std::mem::take(&mut *lock(&store.scrub.checkpoint_took));
         store.scrub.report("waiting for a snapshot that began before the erasure");
         while spools.iter().any(|path| path.exists()) {
             sleep(CHECK).await;

@@ -21,10 +21,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use tercet_core::records::{BODIES, Broken, LEDGER, Row};
+use tercet_core::records::{BODIES, Broken, LEDGER, Prefix, Row};
 
-/// Block cache of one node, in bytes.
-const CACHE_BYTES: u64 = 32 << 20;
+/// Block cache of one store, in bytes.
+const CACHE_BYTES: u64 = 24 << 20;
 /// The memtable is written out beyond this size, in bytes.
 const MEMTABLE_BYTES: u64 = 16 << 20;
 /// Journals are kept below this size, in bytes (the smallest value that fjall takes is 64 MiB).
@@ -47,10 +47,13 @@ const BODIES_BLOCK_BYTES: u32 = 16 << 10;
 /// changing rows; bodies; and the rest of the ledger.
 const TREES: [&str; 3] = ["records", "bodies", "ledger"];
 
+/// The pages of events are written nearly in key order, as the ledger is. Their index is not.
+const PAGES: [u8; 2] = [Prefix::Pages as u8, Prefix::PayloadPages as u8];
+
 fn tree(key: &[u8]) -> usize {
     match key.first() {
         Some(&BODIES) => 1,
-        Some(table) if LEDGER.contains(table) => 2,
+        Some(table) if LEDGER.contains(table) || PAGES.contains(table) => 2,
         _ => 0,
     }
 }
@@ -93,7 +96,8 @@ impl FjallEngine {
             }
             false => None,
         };
-        let tables = crate::shares::Files::allowed().tables;
+        // A node has two stores (`split.rs`).
+        let tables = crate::shares::Files::allowed().tables / 2;
         let builder = Database::builder(&path).cache_size(CACHE_BYTES).max_cached_files(Some(tables));
         let database = builder.max_journaling_size(JOURNAL_BYTES).worker_threads(WORKERS).open().map_err(open_error)?;
         let options = || {

@@ -83,6 +83,11 @@ impl Condemn {
         )
     }
 
+    /// Classifies the failure of a read or write while the store is being opened.
+    pub fn at_open(&self, broken: Broken) -> OpenError {
+        if self.refused.load(Ordering::Relaxed) { OpenError::Io(broken.into()) } else { OpenError::Damaged(broken.0) }
+    }
+
     /// Reports an I/O error. Unlike `damaged`, it does not mark the folder.
     pub fn failed(&self, what: impl std::fmt::Display) -> Broken {
         self.refused.store(true, Ordering::Relaxed);

@@ -5,7 +5,8 @@
 //! [`open`] moves that directory aside and starts with an empty one, which the replica refills from its log or from
 //! another replica.
 //!
-//! Neither engine on disk returns the space of deleted rows promptly, so `rewrite.rs` wraps both.
+//! Neither engine on disk returns the space of deleted rows promptly, so `rewrite.rs` wraps both. `split.rs` keeps
+//! the pages of events in a second store and in files.
 
 #[cfg(test)]
 pub mod damage;
@@ -13,9 +14,11 @@ mod fjall;
 mod folder;
 mod former;
 mod memory;
+mod payloads;
 mod record;
 mod rewrite;
 mod sled;
+mod split;
 #[cfg(test)]
 mod suite;
 pub mod wal;
@@ -134,7 +137,7 @@ pub trait Engine: Send + Sync + 'static {
 /// Opens the store in `dir`, creating it if there is none. A damaged store is moved to `<dir>.broken-<n>` and replaced
 /// by an empty one. The state of another engine in `dir` is migrated.
 pub fn open(kind: EngineKind, dir: &Path) -> anyhow::Result<Arc<dyn Engine>> {
-    folder::open(dir, |dir, condemn| Ok(Arc::new(rewrite::Rewriting::open(kind, dir, condemn)?) as Arc<dyn Engine>))
+    folder::open(dir, |dir, condemn| Ok(Arc::new(split::Split::open(kind, dir, condemn)?) as Arc<dyn Engine>))
 }
 
 /// Opens one engine. Each engine uses a folder of its own name in `dir`.

@@ -32,9 +32,14 @@ pub fn stored_checksum(stored: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 /// Verifies a stored record's checksum, and returns its value.
 pub fn unseal(key: &[u8], stored: &[u8]) -> Result<Vec<u8>, Broken> {
+    verify(key, stored).map(<[u8]>::to_vec)
+}
+
+/// As [`unseal`], without a copy.
+pub fn verify<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], Broken> {
     let value = stored.get(CHECKSUM_BYTES..);
     match value {
-        Some(value) if stored[..CHECKSUM_BYTES] == checksum(key, value) => Ok(value.to_vec()),
+        Some(value) if stored[..CHECKSUM_BYTES] == checksum(key, value) => Ok(value),
         _ => Err(Broken(format!("the stored record {} does not match its checksum", hex::encode(key)))),
     }
 }

@@ -10,6 +10,7 @@ mod tests;
 
 use super::folder::{Condemn, OpenError, remove_leftovers, sync_dir};
 use super::former::{self, END};
+use super::split::{HISTORY, PAYLOADS};
 use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
@@ -78,7 +79,7 @@ impl Rewriting {
             writer: Mutex::new(Writer { number, changed: None }),
             reclaiming: Mutex::default(),
             // The whole store counts as changed, because it may hold garbage from before this start.
-            churn_bytes: AtomicU64::new(used_bytes(dir)),
+            churn_bytes: AtomicU64::new(own_bytes(dir)),
             due_bytes: AtomicU64::new(MIN_CHURN_BYTES),
         })
     }
@@ -299,7 +300,7 @@ impl Engine for Rewriting {
     }
 
     fn size_bytes(&self) -> u64 {
-        used_bytes(&self.dir)
+        own_bytes(&self.dir)
     }
 
     fn disk(&self) -> Option<Disk> {
@@ -365,10 +366,20 @@ fn remove(dir: &Path, number: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// The allocated size of a store, without the others that lie in its directory.
+fn own_bytes(dir: &Path) -> u64 {
+    bytes_without(dir, &[HISTORY, PAYLOADS])
+}
+
 /// The allocated size of a directory. Files that vanish meanwhile count as nothing.
-fn used_bytes(dir: &Path) -> u64 {
+pub fn used_bytes(dir: &Path) -> u64 {
+    bytes_without(dir, &[])
+}
+
+fn bytes_without(dir: &Path, names: &[&str]) -> u64 {
     const BLOCK_BYTES: u64 = 512;
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let entries = entries.filter(|entry| names.iter().all(|name| entry.file_name() != *name));
     let sizes = entries.filter_map(|entry| {
         let file = entry.metadata().ok()?;
         Some(if file.is_dir() { used_bytes(&entry.path()) } else { file.blocks() * BLOCK_BYTES })

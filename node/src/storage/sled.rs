@@ -25,7 +25,7 @@ use tercet_core::records::{Broken, Row};
 
 /// Keys in one sled batch.
 const BATCH_KEYS: usize = 500;
-/// Page cache of one node, in bytes.
+/// Page cache of one store, in bytes.
 const CACHE_BYTES: u64 = 32 << 20;
 
 /// The keys for the numbers of the last generation that was begun, and of the last one that was completed. They sort

@@ -1,12 +1,12 @@
 //! The list of all table prefixes. A prefix is the first byte of every key in its table. It is stored on disk, so it
 //! never changes and is never reused. The compiler refuses two variants with the same byte.
 //!
-//! To add a table, append a variant with the next unused byte from `0x80` on, as in `Reminders = 0x82`, and pass it to
+//! To add a table, append a variant with the next unused byte from `0x80` on, as in `Reminders = 0x85`, and pass it to
 //! `Table::new`. The bytes up to `0xfe` are free; keys that start with `0xff` belong to the node.
 
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(crate) enum Prefix {
+pub enum Prefix {
     // Events
     /// The table of each event's stored state, keyed by the event's tag.
     Events = b'e',
@@ -131,4 +131,10 @@ pub(crate) enum Prefix {
     RootUpdates = 0x80,
     /// The row with the retired epochs of replaced clouds, and the heads that their successors named.
     Replaced = 0x81,
+
+    // The compact form in which a node stores the rows about events (`tercet-pages`). The state machine never sees it.
+    PageIndex = 0x82,
+    Pages = 0x83,
+    /// The pages that hold what an erasure removes.
+    PayloadPages = 0x84,
 }

@@ -2,7 +2,7 @@
 //! that the node flushes.
 
 use crate::base::ids::Tag;
-use crate::base::prefix::Prefix;
+pub use crate::base::prefix::Prefix;
 #[allow(clippy::disallowed_types, reason = "only for what is found by its tag, and never gone through in order")]
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};

@@ -13,7 +13,7 @@ use crate::base::time::{DAY_MS, Millis, WallMillis};
 use crate::register;
 
 /// Expired events are erased in this many batches per retention period, and at least daily. They are batched because
-/// each erasure makes every node rewrite its store.
+/// each erasure makes every node purge its Raft log and rewrite files.
 const STEPS: u64 = 24;
 
 /// The `expiry` object that this cloud would propose now: the audit log position below which a tenant's events have

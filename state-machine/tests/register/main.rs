@@ -16,6 +16,7 @@ mod isolation;
 mod limits;
 mod measured;
 mod motions;
+mod pages;
 mod pricing;
 mod queues;
 mod replacement;

@@ -13,6 +13,7 @@ pub(crate) use level::PerVote;
 pub use level::{Judgement, Level, Marks, VoteFact, judge};
 pub(crate) use record::BodyRef;
 pub use record::{Body, Branch, EventRecord, PackedBody, RecordedVote};
+pub use stored::erasable_end;
 pub(crate) use stored::{decode, encode, level_in};
 
 use crate::base::content::Content;

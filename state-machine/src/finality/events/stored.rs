@@ -170,6 +170,24 @@ pub(crate) fn level_in(bytes: &[u8]) -> Result<Level, CodecError> {
     }
 }
 
+/// The offset in an encoded event record at which the part that an erasure removes ends: the event's key, its position
+/// and the unsalted hashes of its contents. That part starts after the record's first two bytes.
+#[doc(hidden)]
+pub fn erasable_end(bytes: &[u8]) -> Result<usize, CodecError> {
+    let mut from = Source(bytes);
+    let [_version, bits] = from.array()?;
+    if bits & LISTED != 0 {
+        for _ in ["tenant", "source", "id"] {
+            let length = from.number()?;
+            from.take(length as usize)?;
+        }
+        from.number()?;
+    }
+    let contents = from.number()?;
+    from.take((contents as usize).saturating_mul(32))?;
+    Ok(bytes.len() - from.0.len())
+}
+
 fn bad(error: impl std::fmt::Display) -> CodecError {
     CodecError(error.to_string())
 }
@@ -293,6 +311,14 @@ mod tests {
         fn a_record_reads_as_it_was_written(record in record()) {
             let bytes = encode(&record, &epochs());
             prop_assert_eq!(decode(TAG, &bytes, &epochs()).unwrap(), record);
+        }
+
+        #[test]
+        fn only_the_erasable_part_of_a_record_depends_on_its_key_and_contents(record in record()) {
+            let erased = EventRecord { key: None, seq: ERASED_SEQ, contents: Vec::new(), ..record.clone() };
+            let [whole, erased] = [record, erased].map(|record| encode(&record, &epochs()));
+            prop_assert_eq!(erasable_end(&erased), Ok(3));
+            prop_assert_eq!(&whole[erasable_end(&whole).unwrap()..], &erased[3..]);
         }
 
         #[test]

@@ -3,6 +3,8 @@
 mod requests;
 mod retention;
 
+pub use retention::{expire_all, keep};
+
 use crate::audit::at;
 use crate::cluster::Cluster;
 use crate::*;

@@ -15,7 +15,7 @@ fn retained() -> Cluster {
     cluster
 }
 
-fn keep(cluster: &mut Cluster, ms: u64) {
+pub fn keep(cluster: &mut Cluster, ms: u64) {
     cluster.must("ann", &[("retention", "shop/events", json!({ "keepMs": ms, "allowShort": true }))]);
 }
 
@@ -42,6 +42,15 @@ fn vote(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
         cluster.0.settle(&NAMES);
     }
     work_everywhere(&mut cluster.0);
+}
+
+/// Lists all events, and lets those of `shop` expire under a retention of at most [`KEEP_MS`].
+pub fn expire_all(cluster: &mut Cluster) {
+    cluster.0.clouds.exchange(&NAMES);
+    cut(&mut cluster.0);
+    pass(cluster, 2 * KEEP_MS);
+    let expiry = due(cluster, "aws", 0).expect("the cut is old enough");
+    vote(cluster, &["aws", "gcp"], &expiry);
 }
 
 /// One event of each tenant, listed and older than the retention.

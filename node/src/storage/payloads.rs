@@ -1,0 +1,256 @@
+//! Append-only files for the values that an erasure removes. A value that is replaced or deleted stays in its file as
+//! garbage until that file is copied, so the cost of removing it does not depend on the size of the state.
+//!
+//! A file is a sequence of records: the lengths of key and value, the key, and the compressed value behind its checksum.
+//! `split.rs` stores where each value is, and the [`Usage`] of each file.
+
+use super::folder::{Condemn, OpenError, sync_dir};
+use super::record;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use tercet_core::records::Broken;
+
+/// A file takes no more records beyond this size. Erasing one event copies a few files.
+const FILE_BYTES: u32 = 64 << 20;
+/// Less garbage than this in a file is ignored, unless it is scrubbed.
+const MIN_GARBAGE_BYTES: u32 = 1 << 20;
+const HEAD_BYTES: usize = 8;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Where a record is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pointer {
+    pub file: u64,
+    offset: u32,
+    length: u32,
+}
+
+/// A file's length, and the total length of its records that are still in use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    length: u32,
+    live: u32,
+}
+
+impl Pointer {
+    pub fn encode(self) -> Vec<u8> {
+        tercet_core::codec::encode(&(self.file, self.offset, self.length))
+    }
+
+    pub fn decode(row: &[u8]) -> Result<Self, Broken> {
+        let (file, offset, length) = tercet_core::codec::decode(row)?;
+        Ok(Self { file, offset, length })
+    }
+}
+
+impl Usage {
+    pub fn encode(self) -> Vec<u8> {
+        tercet_core::codec::encode(&(self.length, self.live))
+    }
+
+    pub fn decode(row: &[u8]) -> Result<Self, Broken> {
+        let (length, live) = tercet_core::codec::decode(row)?;
+        Ok(Self { length, live })
+    }
+
+    pub fn has_garbage(self) -> bool {
+        self.live < self.length
+    }
+
+    /// Whether over a fifth of the file is garbage, or all of it.
+    pub fn is_worth_copying(self) -> bool {
+        self.live == 0 || self.length - self.live >= MIN_GARBAGE_BYTES.max(self.length / 5)
+    }
+}
+
+/// The folder of the files. Each is named by its number.
+#[derive(Clone)]
+pub struct Folder {
+    pub dir: PathBuf,
+    pub condemn: Condemn,
+}
+
+impl Folder {
+    fn path(&self, file: u64) -> PathBuf {
+        self.dir.join(file.to_string())
+    }
+
+    pub fn read(&self, key: &[u8], at: Pointer) -> Result<Vec<u8>, Broken> {
+        let mut bytes = vec![0; at.length as usize];
+        let read = File::open(self.path(at.file)).and_then(|file| file.read_exact_at(&mut bytes, at.offset.into()));
+        read.map_err(|error| self.unreadable(at.file, error))?;
+        let stored = bytes.get(HEAD_BYTES + key.len()..).unwrap_or_default();
+        let compressed = record::verify(key, stored).map_err(|broken| self.condemn.damaged(broken))?;
+        lz4_flex::block::decompress_size_prepended(compressed).map_err(|error| self.condemn.damaged(error))
+    }
+
+    pub fn remove(&self, file: u64) -> Result<(), Broken> {
+        let removed = if self.path(file).exists() { fs::remove_file(self.path(file)) } else { Ok(()) };
+        removed.and_then(|()| sync_dir(&self.dir)).map_err(|error| self.condemn.failed(error))
+    }
+
+    fn unreadable(&self, file: u64, error: io::Error) -> Broken {
+        match OpenError::of_files(error) {
+            OpenError::Io(error) => self.condemn.failed(error),
+            OpenError::Damaged(what) => self.condemn.damaged(format!("payload file {file}: {what}")),
+        }
+    }
+}
+
+/// The usage of all files, and the one to which records are appended.
+pub struct Files {
+    folder: Folder,
+    pub usage: BTreeMap<u64, Usage>,
+    current: Option<(u64, BufWriter<File>)>,
+    next: u64,
+    has_new_name: bool,
+}
+
+/// A file's records in use, copied to a new file that nothing refers to yet.
+pub struct Copied {
+    pub from: u64,
+    /// The new file, unless no record was in use.
+    pub to: Option<(u64, Usage)>,
+    pub pointers: Vec<(Vec<u8>, Pointer)>,
+}
+
+impl Files {
+    /// Removes what an interrupted write has left beyond the committed `usage`.
+    pub fn open(folder: Folder, usage: BTreeMap<u64, Usage>) -> Result<Self, OpenError> {
+        fs::create_dir_all(&folder.dir)?;
+        let mut found = 0;
+        for entry in fs::read_dir(&folder.dir)? {
+            let entry = entry?;
+            let Some(number) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+            let (length, committed) = (entry.metadata()?.len(), usage.get(&number).map(|it| u64::from(it.length)));
+            found += usize::from(committed.is_some_and(|committed| committed <= length));
+            match committed {
+                Some(committed) if committed < length => {
+                    let file = File::options().write(true).open(entry.path())?;
+                    file.set_len(committed).and_then(|()| file.sync_all())?;
+                }
+                Some(_) => {}
+                None => fs::remove_file(entry.path())?,
+            }
+        }
+        if found < usage.len() {
+            return Err(OpenError::Damaged(format!("{} payload files are missing or cut short", usage.len() - found)));
+        }
+        sync_dir(&folder.dir)?;
+        let next = usage.keys().next_back().map_or(0, |last| last + 1);
+        Ok(Self { folder, usage, current: None, next, has_new_name: false })
+    }
+
+    /// Appends a value. It is durable after [`Self::sync`].
+    pub fn append(&mut self, key: &[u8], value: &[u8]) -> io::Result<Pointer> {
+        if self.current.as_ref().is_none_or(|(file, _)| self.usage[file].length >= FILE_BYTES) {
+            self.sync()?;
+            let (file, out) = self.create()?;
+            self.usage.insert(file, Usage::default());
+            self.current = Some((file, BufWriter::with_capacity(BUFFER_BYTES, out)));
+        }
+        let (file, out) = self.current.as_mut().expect("it was just opened");
+        let compressed = lz4_flex::block::compress_prepend_size(value);
+        let checksum = record::checksum(key, &compressed);
+        let lengths = [key.len(), checksum.len() + compressed.len()].map(|length| (length as u32).to_le_bytes());
+        let parts = [lengths.as_flattened(), key, &checksum, &compressed];
+        parts.iter().try_for_each(|part| out.write_all(part))?;
+        let usage = self.usage.get_mut(file).expect("the current file is listed");
+        let at = Pointer { file: *file, offset: usage.length, length: parts.iter().map(|it| it.len() as u32).sum() };
+        (usage.length, usage.live) = (usage.length + at.length, usage.live + at.length);
+        Ok(at)
+    }
+
+    /// Counts a record as garbage.
+    pub fn release(&mut self, at: Pointer) -> Result<(), Broken> {
+        let usage = self.usage.get_mut(&at.file).filter(|usage| usage.live >= at.length);
+        let usage = usage.ok_or_else(|| self.folder.condemn.damaged(format!("payload file {} is unknown", at.file)))?;
+        usage.live -= at.length;
+        Ok(())
+    }
+
+    /// Counts the records in use again: none at first, and then each that is passed to [`Self::retain`].
+    pub fn release_all(&mut self) {
+        self.usage.values_mut().for_each(|usage| usage.live = 0);
+    }
+
+    pub fn retain(&mut self, at: Pointer) {
+        self.usage.entry(at.file).or_default().live += at.length;
+    }
+
+    pub fn sync(&mut self) -> io::Result<()> {
+        if let Some((_, out)) = &mut self.current {
+            out.flush().and_then(|()| out.get_ref().sync_data())?;
+        }
+        if std::mem::take(&mut self.has_new_name) { sync_dir(&self.folder.dir) } else { Ok(()) }
+    }
+
+    /// Copies those records of a file to which `stored` returns a pointer for their key.
+    pub fn copy(
+        &mut self,
+        from: u64,
+        stored: impl Fn(&[u8]) -> Result<Option<Pointer>, Broken>,
+    ) -> Result<Copied, Broken> {
+        let (live, mut kept, mut pointers) = (self.usage[&from].live, Vec::new(), Vec::new());
+        if live == 0 {
+            return Ok(Copied { from, to: None, pointers });
+        }
+        let bytes = fs::read(self.folder.path(from)).map_err(|error| self.folder.unreadable(from, error))?;
+        let mut offset = 0;
+        while let Some((key, record)) = record_at(&bytes[offset..]) {
+            let length = record.len() as u32;
+            if stored(key)? == Some(Pointer { file: from, offset: offset as u32, length }) {
+                pointers.push((key.to_vec(), Pointer { file: self.next, offset: kept.len() as u32, length }));
+                kept.extend_from_slice(record);
+            }
+            offset += record.len();
+        }
+        if kept.len() != live as usize {
+            return Err(self.folder.condemn.damaged(format!("payload file {from} has lost records")));
+        }
+        let to = self.next;
+        let written = self.create().and_then(|(_, mut out)| out.write_all(&kept).and_then(|()| out.sync_data()));
+        if let Err(error) = written.and_then(|()| sync_dir(&self.folder.dir)) {
+            // The next start removes the file if this fails too.
+            let _ = self.folder.remove(to);
+            return Err(self.folder.condemn.failed(error));
+        }
+        Ok(Copied { from, to: Some((to, Usage { length: live, live })), pointers })
+    }
+
+    /// Switches to a copy, once its pointers are committed. The copy of the current file takes the next records, so that
+    /// frequent erasures do not leave many small files.
+    pub fn replace(&mut self, copied: &Copied) {
+        self.usage.remove(&copied.from);
+        self.usage.extend(copied.to);
+        if self.current.take_if(|(file, _)| *file == copied.from).is_some()
+            && let Some((file, _)) = copied.to
+            && let Ok(out) = File::options().append(true).open(self.folder.path(file))
+        {
+            self.current = Some((file, BufWriter::with_capacity(BUFFER_BYTES, out)));
+        }
+    }
+
+    /// Forgets all files, and returns their numbers.
+    pub fn clear(&mut self) -> Vec<u64> {
+        self.current = None;
+        std::mem::take(&mut self.usage).into_keys().collect()
+    }
+
+    fn create(&mut self) -> io::Result<(u64, File)> {
+        let file = self.next;
+        (self.next, self.has_new_name) = (file + 1, true);
+        Ok((file, File::create(self.folder.path(file))?))
+    }
+}
+
+/// The key and the bytes of the record with which `bytes` start.
+fn record_at(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (lengths, _) = bytes.get(..HEAD_BYTES)?.as_chunks();
+    let [key, value] = [lengths[0], lengths[1]].map(|length| u32::from_le_bytes(length) as usize);
+    let record = bytes.get(..HEAD_BYTES + key + value)?;
+    Some((&record[HEAD_BYTES..][..key], record))
+}

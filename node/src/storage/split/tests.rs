@@ -1,0 +1,176 @@
+use super::*;
+use crate::storage::damage::{cases, copy, damage, files};
+use crate::storage::{folder, open};
+use std::os::unix::fs::MetadataExt;
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn all(engine: &dyn Engine) -> Result<Model, Broken> {
+    Ok(engine.scan(&[], former::END, usize::MAX)?.into_iter().collect())
+}
+
+fn key(table: Prefix, number: u32) -> Vec<u8> {
+    [&[table as u8][..], &number.to_be_bytes()].concat()
+}
+
+/// Bytes that do not compress, so that a search finds them in a file.
+fn noise(seed: u32, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    fastrand::Rng::with_seed(seed.into()).fill(&mut bytes);
+    bytes
+}
+
+/// A write to all three parts. It replaces some rows of the writes before it, and deletes others.
+fn write(engine: &dyn Engine, model: &mut Model, round: u32) {
+    let mut rows = Model::new();
+    for table in [Prefix::Objects, Prefix::PageIndex, Prefix::Pages, Prefix::PayloadPages] {
+        rows.extend((5 * round..5 * round + 8).map(|n| (key(table, n), noise(n + 1000 * round, 200))));
+        rows.extend(round.checked_sub(1).map(|earlier| (key(table, 5 * earlier), Vec::new())));
+    }
+    engine.commit(&refs(&Vec::from_iter(rows.clone()))).unwrap();
+    model.extend(rows);
+    model.retain(|_, value| !value.is_empty());
+}
+
+fn holders(dir: &Path, bytes: &[u8]) -> usize {
+    let holds = |file: &PathBuf| fs::read(file).unwrap().windows(32).any(|part| part == &bytes[..32]);
+    files(dir).into_iter().filter(holds).count()
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_write_leaves_all_of_it_or_nothing() {
+    for kind in EngineKind::ALL {
+        let folder = tempfile::tempdir().unwrap();
+        let [dir, before, crashed] = ["state", "before", "crashed"].map(|name| folder.path().join(name));
+        drop(open(kind, &dir).unwrap());
+        let mut model = Model::new();
+        for round in 0..2 {
+            copy(&dir, &before);
+            let earlier = model.clone();
+            write(&*open(kind, &dir).unwrap(), &mut model, round);
+            // The state as it was, with the parts that the write had reached.
+            for (main, expected) in [(&before, &earlier), (&dir, &model)] {
+                copy(main, &crashed);
+                [HISTORY, PAYLOADS].iter().for_each(|name| former::remove(&crashed.join(name)).unwrap());
+                copy(&dir.join(PAYLOADS), &crashed.join(PAYLOADS));
+                if round > 0 {
+                    copy(&before.join(HISTORY), &crashed.join(HISTORY));
+                }
+                for _ in 0..2 {
+                    assert!(all(&*open(kind, &crashed).unwrap()).as_ref() == Ok(expected), "{kind:?} {round}");
+                }
+                assert!(!crashed.with_extension("broken-1").exists());
+                // An uncommitted value must not stay where no scrub would find it.
+                let is_stored = holders(&crashed, &noise(5 * round + 7 + 1000 * round, 200)) > 0;
+                assert_eq!(is_stored, main == &dir);
+                fs::remove_dir_all(&crashed).unwrap();
+            }
+            fs::remove_dir_all(&before).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_scrub_removes_deleted_payloads_and_leaves_the_other_files_alone() {
+    for kind in EngineKind::ALL {
+        let folder = tempfile::tempdir().unwrap();
+        let (dir, mut model) = (folder.path().join("state"), Model::new());
+        // Each start begins a new file.
+        for file in 0..3 {
+            let rows =
+                Vec::from_iter((10 * file..10 * file + 10).map(|n| (key(Prefix::PayloadPages, n), noise(n, 900))));
+            open(kind, &dir).unwrap().commit(&refs(&rows)).unwrap();
+            model.extend(rows);
+        }
+        let inode = |path: &str| fs::metadata(dir.join(path)).map(|file| file.ino()).ok();
+        let untouched = || ["payloads/0", "payloads/2", &format!("history/{}", kind.as_str())].map(inode);
+        let (engine, before) = (open(kind, &dir).unwrap(), untouched());
+        engine.commit(&[(&key(Prefix::PayloadPages, 14), &[])]).unwrap();
+        let erased = model.remove(&key(Prefix::PayloadPages, 14)).unwrap();
+        assert_eq!(holders(&dir.join(PAYLOADS), &erased), 1);
+        assert_eq!(engine.scrub(&|| true), Ok(false));
+        assert_eq!(engine.scrub(&|| false), Ok(true));
+        assert!(untouched() == before && before.iter().all(Option::is_some) && inode("payloads/1").is_none());
+        assert!(all(&*engine).as_ref() == Ok(&model));
+        drop(engine);
+        assert!(all(&*open(kind, &dir).unwrap()) == Ok(model));
+        assert_eq!(holders(&dir, &erased), 0);
+    }
+}
+
+#[test]
+fn a_snapshot_that_repeats_a_key_leaves_garbage_that_a_scrub_finds() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("state");
+    let (engine, [erased, kept]) =
+        (open(EngineKind::Fjall, &dir).unwrap(), [1, 2].map(|n| key(Prefix::PayloadPages, n)));
+    write(&*engine, &mut Model::new(), 0);
+    engine.clear().unwrap();
+    let pieces = [vec![(erased.clone(), noise(71, 99)), (kept, noise(72, 99))], vec![(erased, Vec::new())]];
+    engine.fill(&mut |take| pieces.iter().try_for_each(|rows| take(&refs(rows)))).unwrap();
+    assert_eq!(engine.scrub(&|| false), Ok(true));
+    assert_eq!([71, 72].map(|seed| holders(&dir.join(PAYLOADS), &noise(seed, 99))), [0, 1]);
+    assert_eq!(files(&dir.join(PAYLOADS)).len(), 1, "the files from before the snapshot are gone");
+    drop(engine);
+    assert!(all(&*open(EngineKind::Fjall, &dir).unwrap()) == Ok(Model::from([pieces[0][1].clone()])));
+}
+
+#[test]
+fn readers_and_writers_go_on_while_files_are_copied_and_few_files_remain() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("state");
+    let engine = folder::open(&dir, |dir, condemn| Split::open(EngineKind::Fjall, dir, condemn)).unwrap();
+    let (mut model, is_done) = (Model::new(), AtomicBool::new(false));
+    write(&engine, &mut model, 0);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                assert_eq!(engine.get(&key(Prefix::PayloadPages, 1)), Ok(Some(noise(1, 200))));
+            }
+        });
+        let written = scope.spawn(|| (1..20).for_each(|round| write(&engine, &mut model, round)));
+        let mut copied = Ok(true);
+        while !written.is_finished() && copied.is_ok() {
+            copied = engine.copy_files(|_| true, &|| false);
+        }
+        is_done.store(true, Ordering::Relaxed);
+        assert_eq!(copied, Ok(true));
+    });
+    assert!(all(&engine) == Ok(model));
+    assert_eq!(files(&dir.join(PAYLOADS)).len(), 1);
+}
+
+#[test]
+fn replaced_payloads_give_their_space_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("state");
+    let engine = open(EngineKind::Fjall, &dir).unwrap();
+    (0..30).for_each(|seed| engine.commit(&[(&key(Prefix::PayloadPages, 0), &noise(seed, 100_000))]).unwrap());
+    assert!(engine.wants_reclaim());
+    engine.reclaim(&|| false).unwrap();
+    assert!(!engine.wants_reclaim() && used_bytes(&dir.join(PAYLOADS)) < 120_000);
+    assert_eq!(engine.get(&key(Prefix::PayloadPages, 0)), Ok(Some(noise(29, 100_000))));
+}
+
+#[test]
+fn whatever_is_damaged_in_the_history_or_a_payload_file_is_noticed_or_harmless() {
+    let folder = tempfile::tempdir().unwrap();
+    let (whole, mut model) = (folder.path().join("whole"), Model::new());
+    for start in 0..2 {
+        let engine = open(EngineKind::Fjall, &whole).unwrap();
+        (0..3).for_each(|round| write(&*engine, &mut model, 3 * start + round));
+    }
+    // Opened once more, a journal is as long as what it holds.
+    drop(open(EngineKind::Fjall, &whole).unwrap());
+    for seed in cases().step_by(2) {
+        let dir = folder.path().join(seed.to_string());
+        copy(&whole, &dir);
+        let part = dir.join(if seed % 4 < 2 { HISTORY } else { PAYLOADS });
+        let how = damage(&files(&part), &mut fastrand::Rng::with_seed(seed));
+        let found = all(&*open(EngineKind::Fjall, &dir).unwrap());
+        if found.as_ref() != Ok(&model) {
+            assert_eq!(all(&*open(EngineKind::Fjall, &dir).unwrap()), Ok(Model::new()), "{how}");
+            assert!(dir.with_extension("broken-1").exists(), "{how}");
+        }
+    }
+}
