@@ -7,7 +7,7 @@ use crate::page::Page;
 use crate::tile::{self, Shape};
 use crate::{Shared, Store, record};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLockReadGuard};
 use tercet_core::records::{Broken, Row};
 
 /// The ranges of keys that hold plain rows: all but the header and the packed rows.
@@ -54,18 +54,29 @@ impl View<'_> {
         if self.shared.filter.lacks(prefix) {
             return Ok(Lookup::Absent { is_prefix_taken: false });
         }
+        let hashes_of = |event| {
+            let Cell { page, at } = Cell::of(Kind::Hashes, event);
+            self.page(page).map(|page| (page, at))
+        };
+        let guess = self.cache().guess(tag);
+        if let Some(event) = guess
+            && let (hashes, at) = hashes_of(event)?
+            && hashes.cell(at).starts_with(tag)
+        {
+            return Ok(Lookup::Found(event, hashes));
+        }
         for (key, is_prefix_taken) in [(&prefix[..], false), (&tag[..], true)] {
             let Some(row) = self.packed(&layout::index_key(key))? else {
                 return Ok(Lookup::Absent { is_prefix_taken });
             };
             let event = take_number(&mut row.as_slice())?;
-            let cell = Cell::of(Kind::Hashes, event);
-            let hashes = self.page(cell.page)?;
-            if hashes.cell(cell.at).starts_with(tag) {
+            let (hashes, at) = hashes_of(event)?;
+            if hashes.cell(at).starts_with(tag) {
+                self.cache().remember(tag, event);
                 return Ok(Lookup::Found(event, hashes));
             }
             // Damage must not look like a new event, on which this cloud would vote again.
-            if !hashes.cell(cell.at).starts_with(key) {
+            if !hashes.cell(at).starts_with(key) {
                 break;
             }
         }
@@ -74,14 +85,17 @@ impl View<'_> {
 
     /// Reads a page. One that is not stored has only empty cells.
     pub fn page(&self, id: PageId) -> Result<Arc<Page>, Broken> {
-        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(page) = cache().get(id) {
+        if let Some(page) = self.cache().get(id) {
             return Ok(page);
         }
         let Some(row) = self.packed(&id.key())? else { return Ok(Arc::default()) };
         let page = Arc::new(Page::decode(id.0, row)?);
-        cache().insert(id, page.clone());
+        self.cache().insert(id, page.clone());
         Ok(page)
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn packed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {

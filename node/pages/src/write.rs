@@ -1,7 +1,7 @@
 //! Turns the state machine's rows into changes of pages. It only reads the store.
 
 use crate::bytes::put_number;
-use crate::layout::{self, Cell, ELSEWHERE, EVENTS_PER_PAGE, Header, Kind, PREFIX_BYTES, PageId, Place, Tag};
+use crate::layout::{self, Cell, ELSEWHERE, EVENTS_PER_PAGE, Header, Kind, LEAVES, PREFIX_BYTES, PageId, Place, Tag};
 use crate::page::{self, Page};
 use crate::read::{Lookup, View};
 use crate::tile::{Packer, Shape};
@@ -25,19 +25,28 @@ pub struct Packed<'a> {
 }
 
 pub fn pack<'a>(view: &View<'_>, rows: &[RowRef<'a>], header: Header) -> Result<Packed<'a>, Broken> {
-    let (plain, changed, new_events) = Default::default();
-    let packed = Packed { header, plain, rows: Vec::new(), changed, new_events };
-    let mut batch = Batch { view, packed, numbers: HashMap::default(), edits: HashMap::default() };
+    let new_events = HashSet::with_capacity_and_hasher(rows.len() / 2, TagHashes::default());
+    let packed = Packed { header, plain: Vec::new(), rows: Vec::new(), changed: Vec::new(), new_events };
+    let numbers = HashMap::with_capacity_and_hasher(rows.len() / 2, TagHashes::default());
+    let mut batch = Batch { view, packed, numbers, edits: HashMap::default() };
     // Leaves go first, so that events are numbered in the order of the logs, and have their hashes before another row
-    // refers to them. Lists go last, because they may name an event that has only a record.
-    let turn = |key: &[u8]| match Place::of(key) {
-        Place::Tile if key[0] == layout::LEAVES => 0,
-        Place::Tile => 2,
-        _ => 1,
-    };
-    for now in 0..3 {
-        rows.iter().filter(|(key, _)| turn(key) == now).try_for_each(|(key, value)| batch.put(key, value))?;
+    // refers to them. Rows whose keys are tags come last, by number, which is faster than in the order of their keys.
+    let (leaves, others): (Vec<RowRef<'_>>, Vec<_>) = rows.iter().partition(|(key, _)| key.first() == Some(&LEAVES));
+    let mut numbered = Vec::with_capacity(others.len());
+    for (key, value) in leaves.into_iter().chain(others) {
+        match Place::of(key) {
+            Place::Plain => {
+                batch.packed.plain.push((key, value));
+                continue;
+            }
+            Place::Tile => batch.put_tile(key, value)?,
+            Place::Body(cell) => batch.put_body(key, cell, value)?,
+            Place::Event(kind, tag) => numbered.push((batch.number(tag)?, kind, value)),
+        }
+        batch.packed.plain.extend((!header.is_converted).then_some((key, &[][..])));
     }
+    numbered.sort_unstable_by_key(|(event, ..)| *event);
+    numbered.into_iter().try_for_each(|(event, kind, value)| batch.put_cell(event, kind, value))?;
     let Batch { mut packed, edits, .. } = batch;
     for (id, edit) in edits.into_iter().filter(|(_, edit)| !edit.changes.is_empty()) {
         let cells = Vec::from_iter((0..EVENTS_PER_PAGE as usize).map(|at| edit.cell(at)));
@@ -75,29 +84,14 @@ impl<'a> Edit<'a> {
 }
 
 impl<'a> Batch<'a, '_> {
-    fn put(&mut self, key: &'a [u8], value: &'a [u8]) -> Result<(), Broken> {
-        match Place::of(key) {
-            Place::Plain => {
-                self.packed.plain.push((key, value));
-                return Ok(());
-            }
-            Place::Tile => self.put_tile(key, value)?,
-            Place::Body(cell) => self.put_body(key, cell, value)?,
-            Place::Event(Kind::Records, tag) => {
-                let event = self.number(tag)?;
-                let (record, names) = record::split(value, self.hashes(event)?)?;
-                self.set(Cell::of(Kind::Records, event), record)?;
-                self.set(Cell::of(Kind::Names, event), names)?;
-            }
-            Place::Event(kind, tag) => {
-                let event = self.number(tag)?;
-                self.set(Cell::of(kind, event), value)?;
-            }
+    fn put_cell(&mut self, event: u64, kind: Kind, row: &'a [u8]) -> Result<(), Broken> {
+        if kind != Kind::Records {
+            return self.set(Cell::of(kind, event), row);
         }
-        if !self.packed.header.is_converted {
-            self.packed.plain.push((key, &[]));
-        }
-        Ok(())
+        let Cell { page, at } = Cell::of(Kind::Hashes, event);
+        let (record, names) = record::split(row, self.edit(page)?.cell(at))?;
+        self.set(Cell::of(Kind::Records, event), record)?;
+        self.set(Cell::of(Kind::Names, event), names)
     }
 
     fn put_tile(&mut self, key: &[u8], row: &[u8]) -> Result<(), Broken> {
@@ -131,7 +125,7 @@ impl<'a> Batch<'a, '_> {
     }
 
     /// The number of the event with this tag. A new tag gets the next one.
-    fn number(&mut self, tag: &'_ Tag) -> Result<u64, Broken> {
+    fn number(&mut self, tag: &Tag) -> Result<u64, Broken> {
         if let Some(event) = self.numbers.get(tag) {
             return Ok(*event);
         }
@@ -149,11 +143,6 @@ impl<'a> Batch<'a, '_> {
         };
         self.numbers.insert(*tag, event);
         Ok(event)
-    }
-
-    fn hashes(&mut self, event: u64) -> Result<&[u8], Broken> {
-        let Cell { page, at } = Cell::of(Kind::Hashes, event);
-        Ok(self.edit(page)?.cell(at))
     }
 
     fn set(&mut self, Cell { page, at }: Cell, cell: impl Into<Cow<'a, [u8]>>) -> Result<(), Broken> {

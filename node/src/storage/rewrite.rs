@@ -28,7 +28,10 @@ const INCOMPLETE: &str = "incomplete";
 /// Less garbage than this is ignored, in bytes.
 const MIN_GARBAGE_BYTES: u64 = 2 << 20;
 /// The store is measured again after this many bytes were written or deleted, or a quarter of its size if that is more.
-const MIN_CHURN_BYTES: u64 = 4 << 20;
+const MIN_CHURN_BYTES: u64 = 1 << 20;
+/// A store of less than this is copied in about a second, and much of it may be fjall's journal. So it is copied whenever
+/// a sixteenth of it has changed.
+const SMALL_BYTES: u64 = 64 << 20;
 /// Free space that a rewrite must leave, in bytes.
 const RESERVE_BYTES: u64 = 256 << 20;
 /// Rows that are read or copied at once.
@@ -219,7 +222,8 @@ impl Rewriting {
 
     fn measure_and_rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
-        if self.size_bytes() < needed + needed / 4 + MIN_GARBAGE_BYTES {
+        let tolerated = if needed < SMALL_BYTES { 0 } else { needed + needed / 4 };
+        if self.size_bytes() < tolerated + MIN_GARBAGE_BYTES {
             return Ok(true);
         }
         self.rewrite_if_room(needed, is_cancelled)
@@ -284,7 +288,9 @@ impl Engine for Rewriting {
         let churn_bytes = self.churn_bytes.load(Ordering::Relaxed);
         if self.measure_and_rewrite(is_cancelled)? {
             self.churn_bytes.fetch_sub(churn_bytes, Ordering::Relaxed);
-            self.due_bytes.store(MIN_CHURN_BYTES.max(self.size_bytes() / 4), Ordering::Relaxed);
+            let size = self.size_bytes();
+            self.due_bytes
+                .store(MIN_CHURN_BYTES.max(size / if size < SMALL_BYTES { 16 } else { 4 }), Ordering::Relaxed);
         }
         Ok(())
     }

@@ -89,5 +89,6 @@ pub const QUARANTINED_SINCE: u32 = 9;
 pub const BRANCH_RESULTS_SINCE: u32 = 9;
 /// The version of the register rules that added root updates, and the replacement of clouds.
 pub const ROOT_UPDATES_SINCE: u32 = 9;
-/// From this version of the register rules, a node stores events in pages, which no older program can read.
+/// From this version of the register rules, a node stores events in pages, which no older program can read, and erases
+/// expired events in the order of those pages.
 pub const PAGES_SINCE: u32 = 9;

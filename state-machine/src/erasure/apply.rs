@@ -1,10 +1,11 @@
 //! Erases events while a command is applied. The leader chooses the moment; whether an event may be erased is decided here again.
 
 use super::peers::may_adopt;
+use super::retention::unswept;
 use super::waiting::{self, Verdict, WAITING, Waiting, judge, judge_under};
 use super::{COUNTS, Counts, Fact, MAX_PAGE};
 use crate::audit;
-use crate::audit::erasure::{MARKERS, Marker, Order, StoredMarker, earliest, expiry_at, request};
+use crate::audit::erasure::{MARKERS, Marker, Order, StoredMarker, earliest, request};
 use crate::base::ids::{Tag, TenantId};
 use crate::base::records::{Broken, RecordsMut};
 use crate::billing::erased::{AllMeters, is_countable, redact};
@@ -12,6 +13,7 @@ use crate::domains::scope::Facts;
 use crate::finality::events::{self, Body, EventRecord};
 use crate::finality::ledger::Tx;
 use crate::queues::QueueName;
+use std::ops::Range;
 
 /// A command that erases expired events stops once it has erased this many payload bytes, so that large events do not
 /// hold up the Raft log.
@@ -53,27 +55,11 @@ impl<'a, 't> Eraser<'a, 't> {
     /// Erases a tenant's events among the next batch of audit log entries that have outlived the tenant's retention.
     /// Events that cannot be erased yet go into the `WAITING` table, so that they do not block the others.
     pub fn expire(&mut self, tenant: &TenantId) -> Result<(), Broken> {
-        let mut position = Counts::of(self.tx.records, tenant)?.position;
-        let expiry = expiry_at(self.tx.records, tenant, position)?;
-        let Some((expired, end)) = expiry else { return Ok(()) };
-        if !waiting::is_seen(self.tx.records, &expired)? {
+        let Some((expired, Range { start: mut position, end })) = unswept(self.tx.records, tenant)? else {
             return Ok(());
-        }
+        };
         for entry in audit::entries(self.tx.records, position, (end - position).min(MAX_PAGE as u64) as usize)? {
-            let waiting = Waiting { tenant: tenant.clone(), tag: entry.tag, secret: None };
-            let record = self.tx.ledger.record(self.tx.records, &entry.tag)?;
-            let key = record.as_ref().and_then(|record| record.key.as_ref());
-            // An event that is a queue message is not erased here but left waiting, because only the Raft leader checks
-            // whether the queue still holds the message.
-            let is_message = key.is_some_and(|(of, key)| of == tenant && QueueName::of_event(of, key).is_some());
-            if key.is_none_or(|(of, _)| of == tenant) {
-                let order = earliest(request(self.tx.records, tenant, &entry.tag)?, Some(expired));
-                match judge_under(self.tx.ledger, self.tx.records, tenant, record, order)? {
-                    Verdict::Nothing => {}
-                    Verdict::Erase(order, record, body) if !is_message => self.erase(tenant, order, *record, &body)?,
-                    Verdict::Erase(..) | Verdict::Wait(_) => waiting.store(self.tx.records),
-                }
-            }
+            self.expire_event(tenant, entry.tag, expired)?;
             position += 1;
             if self.bytes >= MAX_PAGE_BYTES {
                 break;
@@ -81,6 +67,39 @@ impl<'a, 't> Eraser<'a, 't> {
         }
         let counts = Counts { position, ..Counts::of(self.tx.records, tenant)? };
         COUNTS.put(self.tx.records, tenant.as_str().as_bytes(), &counts);
+        Ok(())
+    }
+
+    /// Does to these events what [`Self::expire`] would do when it reaches them. Those that it would not reach under
+    /// the same order are left alone.
+    pub fn expire_ahead(&mut self, tenant: &TenantId, tags: &[Tag]) -> Result<(), Broken> {
+        let Some((expired, positions)) = unswept(self.tx.records, tenant)? else { return Ok(()) };
+        for tag in tags {
+            let is_expired = audit::position(self.tx.records, tag)?.is_some_and(|at| positions.contains(&at));
+            if is_expired && self.bytes < MAX_PAGE_BYTES {
+                self.expire_event(tenant, *tag, expired)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn expire_event(&mut self, tenant: &TenantId, tag: Tag, expired: Order) -> Result<(), Broken> {
+        let record = self.tx.ledger.record(self.tx.records, &tag)?;
+        let key = record.as_ref().and_then(|record| record.key.as_ref());
+        if key.is_some_and(|(of, _)| of != tenant) || record.as_ref().is_some_and(EventRecord::is_erased) {
+            return Ok(());
+        }
+        // An event that is a queue message is not erased here but left waiting, because only the Raft leader checks
+        // whether the queue still holds the message.
+        let is_message = key.is_some_and(|(of, key)| QueueName::of_event(of, key).is_some());
+        let order = earliest(request(self.tx.records, tenant, &tag)?, Some(expired));
+        match judge_under(self.tx.ledger, self.tx.records, tenant, record, order)? {
+            Verdict::Nothing => {}
+            Verdict::Erase(order, record, body) if !is_message => self.erase(tenant, order, *record, &body)?,
+            Verdict::Erase(..) | Verdict::Wait(_) => {
+                Waiting { tenant: tenant.clone(), tag, secret: None }.store(self.tx.records);
+            }
+        }
         Ok(())
     }
 

@@ -22,7 +22,7 @@ pub use crate::audit::erasure::{Cause, Marker, Order, marker};
 pub use crate::audit::erasure::{ERASURE, EVENTS, EXPIRY, ErasureSpec, ExpirySpec, RETENTION, RetentionSpec};
 pub use crate::audit::erasure::{MAX_ERASURES, erasure_id, expiry_id, retention_id};
 pub use peers::{Holding, agreed_marker, holding, unexplained};
-pub use retention::{due_expiry, expiring};
+pub use retention::{ExpiredEvents, due_expiry, expiring};
 pub use status::{Progress, Summary, is_erased, obstacle, progress_of, refusal, summary};
 pub use waiting::{Obstacle, due, rejections};
 
@@ -87,6 +87,8 @@ pub enum Command {
     /// Forgets the message ids that have outlived a queue's retention, among the next batch of ids that the queue
     /// remembers.
     ForgetIds { queue: QueueName, after: Option<Key> },
+    /// Erases those of the listed events that the next `Expire` commands would erase.
+    ExpireAhead { tenant: TenantId, tags: Vec<Tag> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +142,8 @@ impl Stateful for Erasure {
             Command::Adopt { markers } if markers.len() <= MAX_PAGE => {
                 markers.iter().try_for_each(|(tag, marker)| eraser.adopt(tag, marker))?;
             }
-            Command::Erase { .. } | Command::Adopt { .. } => {
+            Command::ExpireAhead { tenant, tags } if tags.len() <= MAX_PAGE => eraser.expire_ahead(tenant, tags)?,
+            Command::Erase { .. } | Command::Adopt { .. } | Command::ExpireAhead { .. } => {
                 return Err(Rejection::TooLarge(format!("more than {MAX_PAGE} events to erase at once")).into());
             }
             Command::Expire { tenant } => eraser.expire(tenant)?,

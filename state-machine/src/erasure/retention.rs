@@ -2,15 +2,17 @@
 //! matters. Two clouds agree on an `expiry`, which costs one motion for any number of events.
 
 use super::waiting::is_seen;
-use super::{Command, Counts};
+use super::{Command, Counts, MAX_PAGE};
 use crate::audit;
-use crate::audit::erasure::{EXPIRY, ExpirySpec, RetentionSpec, expired_below, expiry_at, retention_id};
+use crate::audit::erasure::{EXPIRY, ExpirySpec, Order, RetentionSpec, expired_below, expiry_at, retention_id};
 use crate::base::declared::read_spec;
-use crate::base::ids::TenantId;
+use crate::base::ids::{Tag, TenantId};
 use crate::base::limits::MAX_TENANTS;
 use crate::base::records::{Broken, Records};
 use crate::base::time::{DAY_MS, Millis, WallMillis};
+use crate::finality::ledger::Ledger;
 use crate::register;
+use std::ops::Range;
 
 /// Expired events are erased in this many batches per retention period, and at least daily. They are batched because
 /// each erasure makes every node purge its Raft log and rewrite files.
@@ -46,12 +48,61 @@ pub fn expiring(records: &dyn Records) -> Result<Vec<Command>, Broken> {
     for (id, _) in register::objects(records, Some(EXPIRY), None, MAX_TENANTS)? {
         let (tenant, _) = id.in_tenant().map_err(Broken)?;
         let position = Counts::of(records, &tenant)?.position;
-        if position < listed.min(expired_below(records, &tenant, u64::MAX)?)
-            && let Some((order, _)) = expiry_at(records, &tenant, position)?
-            && is_seen(records, &order)?
-        {
+        if position < listed.min(expired_below(records, &tenant, u64::MAX)?) && unswept(records, &tenant)?.is_some() {
             commands.push(Command::Expire { tenant });
         }
     }
     Ok(commands)
+}
+
+/// The positions of the audit log that `Expire` processes next, as far as one order covers them, and that order. Returns
+/// `None` unless every cloud has seen the order.
+pub(super) fn unswept(records: &dyn Records, tenant: &TenantId) -> Result<Option<(Order, Range<u64>)>, Broken> {
+    let position = Counts::of(records, tenant)?.position;
+    let Some((order, end)) = expiry_at(records, tenant, position)? else { return Ok(None) };
+    Ok(is_seen(records, &order)?.then_some((order, position..end)))
+}
+
+/// Sorts a tenant's next expired events by where they are stored, in short steps. A cut lists its events by tag, and
+/// erasing them in that order would rewrite each page of bodies many times.
+pub struct ExpiredEvents {
+    tenant: TenantId,
+    unread: Range<u64>,
+    /// Each event's position in this cloud's list, and its tag.
+    found: Vec<(u64, Tag)>,
+}
+
+impl ExpiredEvents {
+    /// Begins with the entry that `Expire` would process next. Returns `None` if there is none, or it lies below `done`.
+    pub fn after(records: &dyn Records, tenant: &TenantId, done: u64) -> Result<Option<Self>, Broken> {
+        let Some((_, Range { start, end })) = unswept(records, tenant)?.filter(|(_, next)| next.start >= done) else {
+            return Ok(None);
+        };
+        let end = end.min(start + audit::MAX_ADVANCE).min(audit::listed(records)?.size);
+        Ok(Some(Self { tenant: tenant.clone(), unread: start..end, found: Vec::new() }))
+    }
+
+    /// The position in the audit log below which it covers the events.
+    pub fn end(&self) -> u64 {
+        self.unread.end
+    }
+
+    /// Reads a page of entries, and returns whether all are read.
+    pub fn step(&mut self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
+        let count = self.unread.end.saturating_sub(self.unread.start).min(MAX_PAGE as u64);
+        for entry in audit::entries(records, self.unread.start, count as usize)? {
+            let record = ledger.seen(records, &entry.tag)?;
+            let own = record.filter(|record| record.key.as_ref().is_some_and(|(of, _)| *of == self.tenant));
+            self.found.extend(own.and_then(|record| record.seq).map(|seq| (seq, entry.tag)));
+        }
+        self.unread.start += count;
+        Ok(self.unread.is_empty())
+    }
+
+    pub fn commands(mut self) -> Vec<Command> {
+        self.found.sort_unstable();
+        let tags = |page: &[(u64, Tag)]| page.iter().map(|(_, tag)| *tag).collect();
+        let pages = self.found.chunks(MAX_PAGE);
+        pages.map(|page| Command::ExpireAhead { tenant: self.tenant.clone(), tags: tags(page) }).collect()
+    }
 }

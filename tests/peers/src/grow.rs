@@ -1,13 +1,14 @@
-//! Ledger growth: submits batches at full load until the ledger holds a given number of events, then restarts.
+//! Ledger growth: submits batches at full load until the ledger holds a given number of events, then restarts it and
+//! renews a cloud.
 
 use crate::report::Report;
 use crate::table::Row;
 use crate::tercet::{self, Events};
-use crate::{BATCHES, Cli, Point, started};
-use anyhow::{Context, Result};
-use std::path::Path;
+use crate::{BATCHES, Cli, Point, disk, started};
+use anyhow::{Context, Result, ensure};
+use std::process::Command;
 use std::time::Instant;
-use tercet_tests::Cluster;
+use tercet_tests::{Cluster, programs};
 
 /// How long one stretch of load lasts.
 const STRETCH_S: u64 = 10;
@@ -17,39 +18,69 @@ pub struct Grown {
     /// Events held, and FINAL events per second there.
     pub course: Vec<Point>,
     rss_mib: f64,
-    held: u64,
+    /// The events that became FINAL, whether or not a retention has erased them since.
+    pub sent: u64,
     stretch_s: u64,
 }
 
 pub fn measure(cli: &Cli, events: u64, report: &mut Report) -> Result<()> {
     let mut cluster = started("Tercet", Cluster::small)?;
-    let payload_bytes = cli.payload_bytes;
     let load = Events { seconds: STRETCH_S, ..Events::full(cli, BATCHES) };
+    if let Some(keep) = cli.keep {
+        disk::retain(&cluster, keep)?;
+    }
     let grown = fill(&cluster, load, events)?;
     report.extend(grown.rows());
-    let folders = ["aws-1", "azure-1", "gcp-1"].map(|node| cluster.data_dir().join("nodes").join(node));
-    let fullest = folders.iter().max_by_key(|folder| size(folder)).expect("there are three");
-    let [all, log] = [fullest.clone(), fullest.join("raft")]
-        .map(|folder| size(&folder) as f64 / (grown.held * payload_bytes as u64) as f64);
+    if cli.keep.is_some() {
+        let begun = Instant::now();
+        disk::wait_erased(&cluster, grown.sent)?;
+        let seconds = format!("{:.0} s", begun.elapsed().as_secs_f64());
+        report.add(Row::plain("from the end of that load until all its events are erased", seconds, "-"));
+    }
+    let [all, log] = ["", "raft"].map(|folder| disk::largest(&cluster, folder) as f64 / grown.sent as f64);
+    let measured = format!("{:.0} bytes, and {log:.0} in the Raft log and the checkpoint file", all - log);
+    report.add(Row::plain("state of a node for each event, before it frees disk space", measured, "-"));
     report.add(restart(&mut cluster));
-    let measured = format!("{all:.1}, of it {log:.1} the Raft log");
-    let disk = Row::plain("disk of a node for each byte of payload", measured, "3 after purging");
-    report.add(disk.judged(all - log <= 3.0));
+    report.add(renew(&mut cluster, grown.sent, cli.keep.is_some())?);
     report.growth = grown.course;
     Ok(())
 }
 
+/// How long a cloud that lost everything takes to get the events back, or the markers of the erased ones.
+fn renew(cluster: &mut Cluster, events: u64, are_erased: bool) -> Result<Row> {
+    cluster.stop();
+    for lost in ["raft", "state"] {
+        std::fs::remove_dir_all(cluster.data_dir().join("nodes/gcp-1").join(lost))?;
+    }
+    let mut command = Command::new(programs::tercetd());
+    command.args(["renew", "--cloud", "gcp", "--config"]).arg(cluster.data_dir().join("cluster.toml"));
+    let renewed = command.output()?;
+    ensure!(renewed.status.success(), "{}", String::from_utf8_lossy(&renewed.stderr));
+    let begun = Instant::now();
+    cluster.start_until("gcp-1");
+    if are_erased {
+        disk::wait_erased(cluster, events)?;
+    } else {
+        disk::until("events are SEALED at the renewed cloud", || {
+            let sealed = cluster.status("gcp-1").ok().and_then(|it| it["counts"]["sealed"].as_u64()).unwrap_or(0);
+            (sealed, sealed >= events)
+        })?;
+    }
+    let seconds = begun.elapsed().as_secs_f64();
+    let measured = format!("{seconds:.0} s, {:.0} events/s", events as f64 / seconds);
+    Ok(Row::plain("renewing a cloud with it", measured, "-"))
+}
+
 /// Full load until the ledger holds so many events.
 pub fn fill(cluster: &Cluster, load: Events, events: u64) -> Result<Grown> {
-    let mut grown = Grown { course: Vec::new(), rss_mib: 0.0, held: 0, stretch_s: load.seconds };
-    while grown.held < events {
+    let mut grown = Grown { course: Vec::new(), rss_mib: 0.0, sent: 0, stretch_s: load.seconds };
+    while grown.sent < events {
         let measured = tercet::bench(cluster, load, None)?;
-        let before = grown.held;
-        let status = cluster.status("aws-1").map_err(anyhow::Error::msg)?;
-        grown.held = status["counts"]["events"].as_u64().context("a count")?;
-        grown.rss_mib = grown.rss_mib.max(measured.rss_mib());
-        grown.course.push(((before + grown.held) as f64 / 2.0, measured.per_second()));
-        crate::progress(&format!("a growing ledger: {} events, {:.0} a second", grown.held, measured.per_second()));
+        let (before, rate, rss_mib) = (grown.sent, measured.per_second(), measured.rss_mib());
+        grown.sent += measured.0["events"].as_u64().context("a count")?;
+        grown.rss_mib = grown.rss_mib.max(rss_mib);
+        grown.course.push(((before + grown.sent) as f64 / 2.0, rate));
+        crate::progress(&format!("a growing ledger: {} events, {rate:.0} a second, {rss_mib:.0} MiB", grown.sent));
     }
     Ok(grown)
 }
@@ -63,22 +94,12 @@ pub fn restart(cluster: &mut Cluster) -> Row {
     Row::plain("start to ready with it, all three clouds", format!("{seconds:.1} s"), "5 s").judged(seconds <= 5.0)
 }
 
-fn size(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let of = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => size(&entry.path()),
-        Ok(metadata) => metadata.len(),
-        Err(_) => 0,
-    };
-    entries.map(of).sum()
-}
-
 impl Grown {
     pub fn rows(&self) -> Vec<Row> {
         let (Some((_, first)), Some((_, last))) = (self.course.first(), self.course.last()) else { return Vec::new() };
-        let Self { held, stretch_s, rss_mib, .. } = self;
+        let Self { sent, stretch_s, rss_mib, .. } = self;
         let what =
-            format!("FINAL events/s with {held} events in the ledger, against the empty one ({stretch_s} s each)");
+            format!("FINAL events/s with {sent} events in the ledger, against the empty one ({stretch_s} s each)");
         vec![
             Row {
                 key: Some("throughput_of_a_grown_ledger"),

@@ -2,6 +2,7 @@
 //! Rely on the ratios; absolute figures vary with the machine. `--write` saves the table and the plots to a docs
 //! directory.
 
+mod disk;
 mod etcd;
 mod events;
 mod grow;
@@ -57,6 +58,8 @@ enum Part {
     Wan,
     /// Nine nodes: idle, a lost disk, and 40 killed leaders (8 minutes)
     Failover,
+    /// Bytes of state per event, live and erased (9 minutes)
+    Disk,
 }
 
 #[derive(Debug, Parser)]
@@ -70,6 +73,7 @@ enum Part {
   tercet bench peers
   tercet bench peers --part events --duration 20s -o json | jq .rows
   tercet bench peers --all --grow 1000000 --write docs
+  tercet bench peers --part disk --grow 1000000 --keep 30s
   tercet bench peers --rejoin 10000000
 
 Each cluster runs alone on the machine, and is removed afterwards. Results are printed as they are known. A part that fails \
@@ -94,6 +98,9 @@ struct Cli {
     /// Also fill a ledger with N events, and measure how throughput, memory and disk use change
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     grow: Option<u64>,
+    /// With --grow: declare a retention, which erases each event this long after it was audited
+    #[arg(long, value_name = "DURATION", requires = "grow", value_parser = duration)]
+    keep: Option<Duration>,
     /// Only measure how a member that lost its disk rejoins a five-node ledger of N events
     /// (ten million take an hour and 100 GB)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "grow")]
@@ -159,6 +166,7 @@ impl Part {
             Self::Latency => latency::measure(cli, runtime, report),
             Self::Wan => stretch::measure(cli, runtime).map(|rows| report.extend(rows)),
             Self::Failover => nine::measure(cli, report),
+            Self::Disk => disk::measure(cli, report),
         }
     }
 }

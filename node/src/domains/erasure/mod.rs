@@ -15,11 +15,12 @@ use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::codec::list;
 use tercet_core::command::Command;
-use tercet_core::erasure::{self, Holding, MAX_PAGE};
-use tercet_core::ids::{CloudId, Tag};
+use tercet_core::erasure::{self, ExpiredEvents, Holding, MAX_PAGE};
+use tercet_core::ids::{CloudId, Tag, TenantId};
 use tercet_core::queues::QueueName;
 use tercet_core::queues::forget::{self, Sweep};
 use tercet_core::records::Broken;
+use tercet_core::rules::PAGES_SINCE;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -78,7 +79,7 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
             return Ok(());
         }
     }
-    let (mut cursor, mut has_failed) = (None, false);
+    let (mut cursor, mut has_failed, mut sorted_below) = (None, false, BTreeMap::new());
     loop {
         if cursor.is_none() {
             applied.mark_unchanged();
@@ -89,6 +90,9 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
         let due = replica.read(|view| erasure::due((view.state, view.state.queues()), view.records, &mut cursor))?;
         let mut has_advanced = false;
         for command in due.into_iter().chain(replica.read(|view| erasure::expiring(view.records))?) {
+            if let erasure::Command::Expire { tenant } = &command {
+                expire_ahead(shared, tenant, sorted_below.entry(tenant.clone()).or_default()).await?;
+            }
             let is_committed = propose(shared, command).await;
             (has_advanced, has_failed) = (has_advanced || is_committed, has_failed || !is_committed);
         }
@@ -100,6 +104,26 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
             return Ok(());
         }
     }
+}
+
+/// Erases a tenant's next expired events in the order in which they are stored, unless that was done below the audit log
+/// position `done`. It only saves work: `Expire` erases whatever is left.
+async fn expire_ahead(shared: &Shared, tenant: &TenantId, done: &mut u64) -> Result<(), Broken> {
+    let next = shared.replica.read(|view| match view.state.register().learnt_rules(view.records)? >= PAGES_SINCE {
+        true => ExpiredEvents::after(view.records, tenant, *done),
+        false => Ok(None),
+    })?;
+    let Some(mut events) = next else { return Ok(()) };
+    while !shared.replica.read(|view| events.step(view.state, view.records))? {
+        yield_now().await;
+    }
+    *done = events.end();
+    for command in events.commands() {
+        if !propose(shared, command).await {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Adopts the other clouds' erasure markers for events whose bodies are missing here. It runs even if this cloud knows

@@ -32,6 +32,11 @@ fn due(cluster: &Cluster, label: &str, ahead_ms: u64) -> Option<ExpirySpec> {
 }
 
 fn vote(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
+    propose(cluster, labels, expiry);
+    work_everywhere(&mut cluster.0);
+}
+
+fn propose(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
     let id = erasure::expiry_id(&shop());
     for label in labels {
         let replaces = cluster.0.object(label, &id.kind, &id.name).map(|known| known.hash(&id));
@@ -41,7 +46,6 @@ fn vote(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
         cluster.0.clouds.must(label, Command::Register(register::Command::Move { at, wishes }));
         cluster.0.settle(&NAMES);
     }
-    work_everywhere(&mut cluster.0);
 }
 
 /// Lists all events, and lets those of `shop` expire under a retention of at most [`KEEP_MS`].
@@ -84,6 +88,39 @@ fn old_events_of_the_tenant_go_and_no_others() {
     let (state, records) = at(&cluster.0, "azure");
     let summary = erasure::summary((state, state.queues()), records, &shop()).unwrap();
     assert_eq!((summary.erased, summary.waiting, summary.processed), (1, 0, expiry.position));
+}
+
+#[test]
+fn erasing_in_storage_order_erases_the_same_events_with_the_same_markers() {
+    let mut cluster = retained();
+    let old = Vec::from_iter((0..9).map(|n| sealed(&mut cluster, "shop", &format!("old-{n}"))));
+    let foreign = sealed(&mut cluster, "bank", "foreign");
+    cut(&mut cluster.0);
+    pass(&mut cluster, 2 * KEEP_MS);
+    let young = sealed(&mut cluster, "shop", "young");
+    cut(&mut cluster.0);
+    let unlisted = sealed(&mut cluster, "shop", "unlisted");
+    let ahead = |tags: &[Tag]| erasure::Command::ExpireAhead { tenant: shop(), tags: tags.to_vec() };
+    cluster.0.clouds.must("aws", Command::Erasure(ahead(&old)));
+    assert_eq!(holders(&cluster, "old-0"), [true; 3], "nothing has expired yet");
+
+    let expiry = due(&cluster, "aws", 0).unwrap();
+    propose(&mut cluster, &["aws", "gcp"], &expiry);
+    cluster.0.clouds.exchange(&NAMES);
+    let (state, records) = at(&cluster.0, "aws");
+    let mut events = erasure::ExpiredEvents::after(records, &shop(), 0).unwrap().expect("the order is seen");
+    while !events.step(state, records).unwrap() {}
+    assert!(erasure::ExpiredEvents::after(records, &shop(), events.end()).unwrap().is_none());
+    assert_eq!(events.commands(), [ahead(&old)]);
+    cluster.0.clouds.must("aws", Command::Erasure(ahead(&[&old[..], &[foreign, young, unlisted]].concat())));
+    assert_eq!(holders(&cluster, "old-8"), [false, true, true]);
+
+    work_everywhere(&mut cluster.0);
+    assert!(old.iter().all(|tag| marker(&cluster, tag).order.cause == Cause::Retention));
+    assert_eq!(["foreign", "young", "unlisted"].map(|event| holders(&cluster, event)), [[true; 3]; 3]);
+    let (state, records) = at(&cluster.0, "aws");
+    let summary = erasure::summary((state, state.queues()), records, &shop()).unwrap();
+    assert_eq!((summary.erased, summary.waiting, summary.processed), (9, 0, expiry.position));
 }
 
 #[test]
