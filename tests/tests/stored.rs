@@ -76,6 +76,7 @@ fn opens_whole(example: &Path) {
     // This node rebuilds its state from the old Raft log, and must reach the same result as the others.
     std::fs::remove_dir_all(dir.join("nodes/gcp-1/state")).unwrap();
     let said = |name: &str| serde_json::from_slice::<Value>(&std::fs::read(dir.join(name)).unwrap()).unwrap();
+    let is_in_pages = dir.join("nodes/aws-1/state/history").exists();
 
     cluster.start();
     let cli = cluster.cli();
@@ -122,9 +123,24 @@ fn opens_whole(example: &Path) {
         }
         // The account's key is the same one, and its history goes on.
         cli.run(&["account", "create", "ben"]).ok();
+        // That change has switched to the newest rules, under which nodes convert their events to pages.
+        for cloud in CLOUDS.into_iter().filter(|_| !is_in_pages) {
+            eventually("the stored events are converted", LIMIT, || {
+                let log = std::fs::read_to_string(dir.join(format!("nodes/{cloud}-1/log.txt"))).unwrap();
+                check(log.contains("all stored events are in pages"), || log)
+            });
+        }
     }
     let [certificate, trust] = ["order-1.cert", "trust.json"].map(|name| dir.join(name).display().to_string());
-    assert_eq!(cli.json(&["verify", &certificate, "--trust", &trust])["level"], "SEALED");
+    let (before, again) = (cli.json(&["verify", &certificate, "--trust", &trust]), format!("{certificate}.again"));
+    assert_eq!(before["level"], "SEALED");
+    for cloud in CLOUDS {
+        cli.run(&["--cloud", cloud, "event", "certificate", "order-1", "--out", &again]).ok();
+        let now = cli.json(&["verify", &again]);
+        for part in ["level", "hash", "contentHash", "createdAt", "originCloud"] {
+            assert_eq!(now[part], before[part], "{cloud}: {part}");
+        }
+    }
 
     // It goes on from there: with its keys, its roles and what waits for an operator.
     cluster.submit("azure", "after", &json!({ "n": 1 })).ok();
