@@ -8,7 +8,7 @@ use super::folder::{Condemn, OpenError, sync_dir};
 use super::record;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use tercet_core::records::Broken;
@@ -85,6 +85,33 @@ impl Folder {
         let stored = bytes.get(HEAD_BYTES + key.len()..).unwrap_or_default();
         let compressed = record::verify(key, stored).map_err(|broken| self.condemn.damaged(broken))?;
         lz4_flex::block::decompress_size_prepended(compressed).map_err(|error| self.condemn.damaged(error))
+    }
+
+    fn copy(
+        &self,
+        (from, usage): (u64, Usage),
+        (to, out): (u64, File),
+        stored: impl Fn(&[u8]) -> Result<Option<Pointer>, Broken>,
+    ) -> Result<Vec<(Vec<u8>, Pointer)>, Broken> {
+        let (unreadable, failed) = (|error| self.unreadable(from, error), |error| self.condemn.failed(error));
+        let mut source = BufReader::with_capacity(BUFFER_BYTES, File::open(self.path(from)).map_err(unreadable)?);
+        let (mut out, mut record) = (BufWriter::with_capacity(BUFFER_BYTES, out), Vec::new());
+        let (mut pointers, mut offset, mut kept) = (Vec::new(), 0, 0);
+        while offset < usage.length {
+            let key = read_record(&mut source, usage.length - offset, &mut record).map_err(unreadable)?;
+            let length = record.len() as u32;
+            if stored(&key)? == Some(Pointer { file: from, offset, length }) {
+                out.write_all(&record).map_err(failed)?;
+                pointers.push((key, Pointer { file: to, offset: kept, length }));
+                kept += length;
+            }
+            offset += length;
+        }
+        if kept != usage.live {
+            return Err(self.condemn.damaged(format!("payload file {from} has lost records")));
+        }
+        out.flush().and_then(|()| out.get_ref().sync_data()).and_then(|()| sync_dir(&self.dir)).map_err(failed)?;
+        Ok(pointers)
     }
 
     pub fn remove(&self, file: u64) -> Result<(), Broken> {
@@ -194,31 +221,15 @@ impl Files {
         from: u64,
         stored: impl Fn(&[u8]) -> Result<Option<Pointer>, Broken>,
     ) -> Result<Copied, Broken> {
-        let (live, mut kept, mut pointers) = (self.usage[&from].live, Vec::new(), Vec::new());
-        if live == 0 {
-            return Ok(Copied { from, to: None, pointers });
+        let usage = self.usage[&from];
+        if usage.live == 0 {
+            return Ok(Copied { from, to: None, pointers: Vec::new() });
         }
-        let bytes = fs::read(self.folder.path(from)).map_err(|error| self.folder.unreadable(from, error))?;
-        let mut offset = 0;
-        while let Some((key, record)) = record_at(&bytes[offset..]) {
-            let length = record.len() as u32;
-            if stored(key)? == Some(Pointer { file: from, offset: offset as u32, length }) {
-                pointers.push((key.to_vec(), Pointer { file: self.next, offset: kept.len() as u32, length }));
-                kept.extend_from_slice(record);
-            }
-            offset += record.len();
-        }
-        if kept.len() != live as usize {
-            return Err(self.folder.condemn.damaged(format!("payload file {from} has lost records")));
-        }
-        let to = self.next;
-        let written = self.create().and_then(|(_, mut out)| out.write_all(&kept).and_then(|()| out.sync_data()));
-        if let Err(error) = written.and_then(|()| sync_dir(&self.folder.dir)) {
-            // The next start removes the file if this fails too.
-            let _ = self.folder.remove(to);
-            return Err(self.folder.condemn.failed(error));
-        }
-        Ok(Copied { from, to: Some((to, Usage { length: live, live })), pointers })
+        let (to, out) = self.create().map_err(|error| self.folder.condemn.failed(error))?;
+        // The next start removes the new file if that fails here.
+        let pointers =
+            self.folder.copy((from, usage), (to, out), stored).inspect_err(|_| drop(self.folder.remove(to)))?;
+        Ok(Copied { from, to: Some((to, Usage { length: usage.live, ..usage })), pointers })
     }
 
     /// Switches to a copy, once its pointers are committed. The copy of the current file takes the next records, so that
@@ -247,10 +258,16 @@ impl Files {
     }
 }
 
-/// The key and the bytes of the record with which `bytes` start.
-fn record_at(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (lengths, _) = bytes.get(..HEAD_BYTES)?.as_chunks();
-    let [key, value] = [lengths[0], lengths[1]].map(|length| u32::from_le_bytes(length) as usize);
-    let record = bytes.get(..HEAD_BYTES + key + value)?;
-    Some((&record[HEAD_BYTES..][..key], record))
+/// Reads the next record, of at most `room` bytes, and returns its key.
+fn read_record(source: &mut impl Read, room: u32, record: &mut Vec<u8>) -> io::Result<Vec<u8>> {
+    let mut head = [[0; 4]; 2];
+    source.read_exact(head.as_flattened_mut())?;
+    let [key, value] = head.map(|length| u32::from_le_bytes(length) as usize);
+    if HEAD_BYTES + key + value > room as usize {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a record ends after the file"));
+    }
+    record.resize(HEAD_BYTES + key + value, 0);
+    record[..HEAD_BYTES].copy_from_slice(head.as_flattened());
+    source.read_exact(&mut record[HEAD_BYTES..])?;
+    Ok(record[HEAD_BYTES..][..key].to_vec())
 }

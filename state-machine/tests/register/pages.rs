@@ -135,7 +135,7 @@ fn pages_give_the_same_levels_certificates_and_proofs_whenever_they_are_written(
     assert!(levels.is_superset(&[Level::Pending, Level::Final, Level::Sealed].into()), "{levels:?}");
 }
 
-/// Keys are counted whole here, but an engine stores a shared prefix once. The limits are a tenth above the counts.
+/// Keys are counted whole here, but an engine stores a shared prefix once. The limits are at most a tenth above the counts.
 #[test]
 fn an_event_takes_little_more_than_its_hashes_once_it_is_erased_also_after_a_conversion() {
     const EVENTS: usize = 2_000;

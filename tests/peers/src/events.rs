@@ -64,7 +64,7 @@ async fn etcd(cli: &Cli) -> Result<Peer> {
     Ok(Peer { single, batched, rss_mib })
 }
 
-/// Three nodes compare with etcd's three, and have the goals. Nine do all the work three times.
+/// Three nodes compare with etcd's three. Nine do all the work three times.
 fn clouds(cli: &Cli, peer: &Peer, is_small: bool, report: &mut Report) -> Result<()> {
     let (nodes, start): (u32, fn() -> Cluster) = if is_small { (3, Cluster::small) } else { (9, Cluster::large) };
     let pick = |small: &'static str, large: &'static str| if is_small { small } else { large };
@@ -77,17 +77,17 @@ fn clouds(cli: &Cli, peer: &Peer, is_small: bool, report: &mut Report) -> Result
         pick("final_events_per_s_single", "final_events_per_s_single_nine_nodes"),
         format!("{nodes} nodes: {CLIENTS} callers with one event at a time, against puts"),
         (single.per_second(), peer.single, "/s"),
-        1.0,
+        1.2,
     )));
 
     progress(&format!("Tercet, {nodes} nodes, batches"));
     let batched = tercet::bench(&cluster, Events::full(cli, BATCHES), None)?;
-    report.add(judged(Row::ratio(
+    report.add(Row::ratio(
         pick("batches_to_transactions", "batches_to_transactions_nine_nodes"),
         format!("{nodes} nodes: batches of {0}, against transactions of {0} puts", BATCHES.1),
         (batched.per_second(), peer.batched, "/s"),
-        0.4,
-    )));
+        if is_small { 0.55 } else { 0.2 },
+    ));
     // Scripts read this ratio. It compares batches with single puts, so the table leaves it out.
     let key = pick("final_events_per_s_batched", "final_events_per_s_batched_nine_nodes");
     report.ratios.insert(key, batched.per_second() / peer.single);

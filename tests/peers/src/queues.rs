@@ -38,7 +38,7 @@ pub fn measure(cli: &Cli, runtime: &Runtime, report: &mut Report) -> Result<()> 
     // JetStream answers when two of three disks have a message. So does a home of three nodes, and so do three clouds of one.
     let ours = [
         ("at-least-once", [3, 1, 1], [1.0, 1.0], ["at_least_once_batched", "at_least_once_single"]),
-        ("global-quorum", [1, 1, 1], [0.7, 0.5], ["global_quorum_batched", "global_quorum_single"]),
+        ("global-quorum", [1, 1, 1], [0.8, 0.5], ["global_quorum_batched", "global_quorum_single"]),
     ];
     for (at, (how, load)) in loads.into_iter().enumerate() {
         progress(&format!("JetStream, {how}"));
