@@ -101,7 +101,12 @@ impl Split {
             unused: Mutex::default(),
             has_garbage: AtomicBool::new(false),
         };
-        match split.main.get(REDO).map_err(|broken| split.folder.condemn.at_open(broken))? {
+        let at_open = |broken| split.folder.condemn.at_open(broken);
+        // An older program stores all rows of a snapshot together, and only then refuses to load them.
+        if !split.main.keys(START, END, 1).map_err(at_open)?.is_empty() {
+            return Err(OpenError::Damaged("an older program has stored pages of events in the wrong place".into()));
+        }
+        match split.main.get(REDO).map_err(at_open)? {
             Some(redo) => split.recover(&redo)?,
             None => [HISTORY, PAYLOADS].iter().try_for_each(|name| former::remove(&dir.join(name)))?,
         }

@@ -71,6 +71,17 @@ fn a_crash_at_any_step_of_a_write_leaves_all_of_it_or_nothing() {
 }
 
 #[test]
+fn a_snapshot_with_pages_that_an_older_program_installed_is_set_aside() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("state");
+    let older = folder::open(&dir, |dir, condemn| Rewriting::open(EngineKind::Fjall, dir, condemn)).unwrap();
+    write(&older, &mut Model::new(), 0);
+    drop(older);
+    assert_eq!(all(&*open(EngineKind::Fjall, &dir).unwrap()), Ok(Model::new()));
+    assert!(dir.with_extension("broken-1").exists());
+}
+
+#[test]
 fn a_scrub_removes_deleted_payloads_and_leaves_the_other_files_alone() {
     for kind in EngineKind::ALL {
         let folder = tempfile::tempdir().unwrap();
