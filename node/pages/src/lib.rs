@@ -27,10 +27,10 @@ use read::View;
 use std::sync::{Mutex, PoisonError, RwLock, RwLockWriteGuard};
 use tercet_core::records::{Broken, Records, Row};
 
-/// A row to be written. An empty value deletes the key.
+/// A row to be written. It is borrowed, because readers keep using the original until the write is durable.
 pub type RowRef<'a> = (&'a [u8], &'a [u8]);
 
-/// Writes rows to the underlying store, atomically and durably.
+/// Writes rows to the underlying store, atomically and durably. An empty value deletes its key.
 pub type Write<'a> = &'a mut dyn FnMut(&[RowRef<'_>]) -> Result<(), Broken>;
 
 /// The underlying store of plain rows and pages.

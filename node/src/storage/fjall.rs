@@ -161,10 +161,7 @@ impl FjallEngine {
     }
 
     fn broken(&self, error: fjall::Error) -> Broken {
-        match open_error(error) {
-            OpenError::Io(error) => self.condemn.failed(error),
-            OpenError::Damaged(what) => self.condemn.damaged(what),
-        }
+        self.condemn.broken(open_error(error))
     }
 
     fn unseal(&self, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, Broken> {

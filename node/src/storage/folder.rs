@@ -88,6 +88,18 @@ impl Condemn {
         if self.refused.load(Ordering::Relaxed) { OpenError::Io(broken.into()) } else { OpenError::Damaged(broken.0) }
     }
 
+    /// Reports an error of an open store, as [`Self::failed`] or as [`Self::damaged`].
+    pub fn broken(&self, error: OpenError) -> Broken {
+        match error {
+            OpenError::Io(error) => self.failed(error),
+            OpenError::Damaged(what) => self.damaged(what),
+        }
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        self.dir.join(CONDEMNED).exists()
+    }
+
     /// Reports an I/O error. Unlike `damaged`, it does not mark the folder.
     pub fn failed(&self, what: impl std::fmt::Display) -> Broken {
         self.refused.store(true, Ordering::Relaxed);

@@ -24,6 +24,7 @@ mod suite;
 pub mod wal;
 
 pub use memory::MemoryEngine;
+pub use tercet_pages::RowRef;
 
 use crate::config::EngineKind;
 use std::path::Path;
@@ -32,9 +33,6 @@ use tercet_core::records::{Broken, Row};
 
 /// The default of [`Engine::piece_bytes`].
 pub const PIECE_BYTES: usize = 4 << 20;
-
-/// A row to be written. It is borrowed, because readers keep using the original until the write is durable.
-pub type RowRef<'a> = (&'a [u8], &'a [u8]);
 
 pub fn refs(rows: &[Row]) -> Vec<RowRef<'_>> {
     rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())).collect()
@@ -127,6 +125,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns a message that tells the operator what happens next.
     fn condemn(&self, why: &str) -> String {
         why.to_owned()
+    }
+    /// Whether the store has been marked as damaged.
+    fn is_damaged(&self) -> bool {
+        false
     }
     /// Whether calls may wait for a disk. Such calls are kept off the async workers.
     fn blocks(&self) -> bool {

@@ -11,6 +11,9 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tercet_core::codec;
 use tercet_core::records::Broken;
 
 /// A file takes no more records beyond this size. Erasing one event copies a few files.
@@ -26,6 +29,8 @@ pub struct Pointer {
     pub file: u64,
     offset: u32,
     length: u32,
+    /// The record's checksum, which tells it from one in another node's file of the same name. Older pointers lack it.
+    checksum: Option<[u8; 4]>,
 }
 
 /// A file's length, and the total length of its records that are still in use.
@@ -37,22 +42,27 @@ pub struct Usage {
 
 impl Pointer {
     pub fn encode(self) -> Vec<u8> {
-        tercet_core::codec::encode(&(self.file, self.offset, self.length))
+        let place = codec::encode(&(self.file, self.offset, self.length));
+        place.into_iter().chain(self.checksum.into_iter().flatten()).collect()
     }
 
     pub fn decode(row: &[u8]) -> Result<Self, Broken> {
-        let (file, offset, length) = tercet_core::codec::decode(row)?;
-        Ok(Self { file, offset, length })
+        let checked = row.split_last_chunk().and_then(|(place, sum)| Some((codec::decode(place).ok()?, Some(*sum))));
+        let ((file, offset, length), checksum) = match checked {
+            Some(checked) => checked,
+            None => (codec::decode(row)?, None),
+        };
+        Ok(Self { file, offset, length, checksum })
     }
 }
 
 impl Usage {
     pub fn encode(self) -> Vec<u8> {
-        tercet_core::codec::encode(&(self.length, self.live))
+        codec::encode(&(self.length, self.live))
     }
 
     pub fn decode(row: &[u8]) -> Result<Self, Broken> {
-        let (length, live) = tercet_core::codec::decode(row)?;
+        let (length, live) = codec::decode(row)?;
         Ok(Self { length, live })
     }
 
@@ -71,6 +81,8 @@ impl Usage {
 pub struct Folder {
     pub dir: PathBuf,
     pub condemn: Condemn,
+    /// The total length of the files, which can be read during a write.
+    pub bytes: Arc<AtomicU64>,
 }
 
 impl Folder {
@@ -83,6 +95,11 @@ impl Folder {
         let read = File::open(self.path(at.file)).and_then(|file| file.read_exact_at(&mut bytes, at.offset.into()));
         read.map_err(|error| self.unreadable(at.file, error))?;
         let stored = bytes.get(HEAD_BYTES + key.len()..).unwrap_or_default();
+        if at.checksum.is_some_and(|checksum| checksum != record::stored_checksum(stored)) {
+            return Err(self
+                .condemn
+                .damaged(format!("payload file {} has other records than were written to it", at.file)));
+        }
         let compressed = record::verify(key, stored).map_err(|broken| self.condemn.damaged(broken))?;
         lz4_flex::block::decompress_size_prepended(compressed).map_err(|error| self.condemn.damaged(error))
     }
@@ -100,9 +117,9 @@ impl Folder {
         while offset < usage.length {
             let key = read_record(&mut source, usage.length - offset, &mut record).map_err(unreadable)?;
             let length = record.len() as u32;
-            if stored(&key)? == Some(Pointer { file: from, offset, length }) {
+            if let Some(at) = stored(&key)?.filter(|at| (at.file, at.offset, at.length) == (from, offset, length)) {
                 out.write_all(&record).map_err(failed)?;
-                pointers.push((key, Pointer { file: to, offset: kept, length }));
+                pointers.push((key, Pointer { file: to, offset: kept, ..at }));
                 kept += length;
             }
             offset += length;
@@ -115,8 +132,10 @@ impl Folder {
     }
 
     pub fn remove(&self, file: u64) -> Result<(), Broken> {
-        let removed = if self.path(file).exists() { fs::remove_file(self.path(file)) } else { Ok(()) };
-        removed.and_then(|()| sync_dir(&self.dir)).map_err(|error| self.condemn.failed(error))
+        match fs::remove_file(self.path(file)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.condemn.failed(error)),
+            _ => sync_dir(&self.dir).map_err(|error| self.condemn.failed(error)),
+        }
     }
 
     fn unreadable(&self, file: u64, error: io::Error) -> Broken {
@@ -159,14 +178,15 @@ impl Files {
                     let file = File::options().write(true).open(entry.path())?;
                     file.set_len(committed).and_then(|()| file.sync_all())?;
                 }
-                Some(_) => {}
-                None => fs::remove_file(entry.path())?,
+                None if !entry.file_type()?.is_dir() => fs::remove_file(entry.path())?,
+                _ => {}
             }
         }
         if found < usage.len() {
             return Err(OpenError::Damaged(format!("{} payload files are missing or cut short", usage.len() - found)));
         }
         sync_dir(&folder.dir)?;
+        folder.bytes.store(usage.values().map(|it| u64::from(it.length)).sum(), Ordering::Relaxed);
         let next = usage.keys().next_back().map_or(0, |last| last + 1);
         Ok(Self { folder, usage, current: None, next, has_new_name: false })
     }
@@ -186,8 +206,10 @@ impl Files {
         let parts = [lengths.as_flattened(), key, &checksum, &compressed];
         parts.iter().try_for_each(|part| out.write_all(part))?;
         let usage = self.usage.get_mut(file).expect("the current file is listed");
-        let at = Pointer { file: *file, offset: usage.length, length: parts.iter().map(|it| it.len() as u32).sum() };
-        (usage.length, usage.live) = (usage.length + at.length, usage.live + at.length);
+        let length = parts.iter().map(|it| it.len() as u32).sum();
+        let at = Pointer { file: *file, offset: usage.length, length, checksum: Some(checksum) };
+        (usage.length, usage.live) = (usage.length + length, usage.live + length);
+        self.folder.bytes.fetch_add(length.into(), Ordering::Relaxed);
         Ok(at)
     }
 
@@ -235,7 +257,8 @@ impl Files {
     /// Switches to a copy, once its pointers are committed. The copy of the current file takes the next records, so that
     /// frequent erasures do not leave many small files.
     pub fn replace(&mut self, copied: &Copied) {
-        self.usage.remove(&copied.from);
+        let freed = self.usage.remove(&copied.from).map_or(0, |usage| usage.length - usage.live);
+        self.folder.bytes.fetch_sub(freed.into(), Ordering::Relaxed);
         self.usage.extend(copied.to);
         if self.current.take_if(|(file, _)| *file == copied.from).is_some()
             && let Some((file, _)) = copied.to
@@ -248,6 +271,7 @@ impl Files {
     /// Forgets all files, and returns their numbers.
     pub fn clear(&mut self) -> Vec<u64> {
         self.current = None;
+        self.folder.bytes.store(0, Ordering::Relaxed);
         std::mem::take(&mut self.usage).into_keys().collect()
     }
 

@@ -377,18 +377,14 @@ fn own_bytes(dir: &Path) -> u64 {
     bytes_without(dir, &[HISTORY, PAYLOADS])
 }
 
-/// The allocated size of a directory. Files that vanish meanwhile count as nothing.
-pub fn used_bytes(dir: &Path) -> u64 {
-    bytes_without(dir, &[])
-}
-
+/// The allocated size of a directory without these entries. Files that vanish meanwhile count as nothing.
 fn bytes_without(dir: &Path, names: &[&str]) -> u64 {
     const BLOCK_BYTES: u64 = 512;
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let entries = entries.filter(|entry| names.iter().all(|name| entry.file_name() != *name));
     let sizes = entries.filter_map(|entry| {
         let file = entry.metadata().ok()?;
-        Some(if file.is_dir() { used_bytes(&entry.path()) } else { file.blocks() * BLOCK_BYTES })
+        Some(if file.is_dir() { bytes_without(&entry.path(), &[]) } else { file.blocks() * BLOCK_BYTES })
     });
     sizes.sum()
 }

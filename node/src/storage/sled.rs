@@ -163,11 +163,11 @@ impl SledEngine {
     }
 
     fn write_generation(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<(), Broken> {
-        let held = self.held_with(rows, empty).map_err(|error| self.broken(error))?;
+        let held = self.held_with(rows, empty).map_err(|error| self.condemn.broken(error))?;
         let bytes = held.to_bytes();
         let rows = [rows, &[(HELD, bytes.as_slice())]].concat();
         self.write_redo(&rows, empty).map_err(|error| self.condemn.failed(error))?;
-        self.insert(&rows, empty).map_err(|error| self.broken(error))?;
+        self.insert(&rows, empty).map_err(|error| self.condemn.broken(error))?;
         self.set_held(held);
         self.sync().map_err(|error| self.condemn.failed(error))?;
         fs::remove_file(redo_path(&self.dir)).map_err(|error| self.condemn.failed(error))
@@ -231,13 +231,6 @@ impl SledEngine {
         Ok(())
     }
 
-    fn broken(&self, error: OpenError) -> Broken {
-        match error {
-            OpenError::Io(error) => self.condemn.failed(error),
-            OpenError::Damaged(what) => self.condemn.damaged(what),
-        }
-    }
-
     fn unseal(&self, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, Broken> {
         record::unseal(key, stored).map_err(|broken| self.condemn.damaged(broken))
     }
@@ -248,7 +241,7 @@ impl Engine for SledEngine {
         match self.database.get(key) {
             Ok(Some(stored)) => self.unseal(key, &stored).map(Some),
             Ok(None) => Ok(None),
-            Err(error) => Err(self.broken(open_error(error))),
+            Err(error) => Err(self.condemn.broken(open_error(error))),
         }
     }
 
@@ -258,7 +251,7 @@ impl Engine for SledEngine {
         }
         let mut rows = Vec::new();
         for row in self.database.range(from..to).take(limit) {
-            let (key, stored) = row.map_err(|error| self.broken(open_error(error)))?;
+            let (key, stored) = row.map_err(|error| self.condemn.broken(open_error(error)))?;
             rows.push((key.to_vec(), self.unseal(&key, &stored)?));
         }
         Ok(rows)
@@ -275,10 +268,10 @@ impl Engine for SledEngine {
     /// Writes no redo file, because callers discard a fill that a crash interrupted.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
         rows(&mut |rows| {
-            let held = self.held_with(rows, Empty::Deleted).map_err(|error| self.broken(error))?;
+            let held = self.held_with(rows, Empty::Deleted).map_err(|error| self.condemn.broken(error))?;
             let bytes = held.to_bytes();
             self.insert(&[rows, &[(HELD, bytes.as_slice())]].concat(), Empty::Deleted)
-                .map_err(|error| self.broken(error))?;
+                .map_err(|error| self.condemn.broken(error))?;
             self.set_held(held);
             Ok(())
         })?;
@@ -286,7 +279,7 @@ impl Engine for SledEngine {
     }
 
     fn clear(&self) -> Result<(), Broken> {
-        self.database.clear().map_err(|error| self.broken(open_error(error)))?;
+        self.database.clear().map_err(|error| self.condemn.broken(open_error(error)))?;
         self.set_held(Held::default());
         self.sync().map_err(|error| self.condemn.failed(error))
     }

@@ -13,7 +13,7 @@ mod tests;
 
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::payloads::{Files, Folder, Pointer, Usage};
-use super::rewrite::{Rewriting, used_bytes};
+use super::rewrite::Rewriting;
 use super::{Disk, Empty, Engine, GiveRows, RowRef, former, record, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use tercet_core::records::{Broken, Prefix, Row};
 
 /// The folders of the history store and of the payload files, in the main store's.
@@ -71,6 +71,14 @@ fn is_history(key: &[u8]) -> bool {
     (START..END).contains(&key)
 }
 
+/// Divides rows among the main store, the history store and the files.
+fn divide<'a>(rows: &[RowRef<'a>]) -> [Vec<RowRef<'a>>; 3] {
+    let mut parts = [Vec::new(), Vec::new(), Vec::new()];
+    rows.iter()
+        .for_each(|row| parts[if is_history(row.0) { 1 + usize::from(row.0 >= POINTERS) } else { 0 }].push(*row));
+    parts
+}
+
 fn usage_row(file: u64, usage: Option<&Usage>) -> Row {
     ([&[USAGE][..], &file.to_be_bytes()].concat(), usage.map_or(Vec::new(), |usage| usage.encode()))
 }
@@ -95,7 +103,7 @@ impl Split {
             dir: dir.to_path_buf(),
             main: Rewriting::open(kind, dir, condemn.clone())?,
             history: OnceLock::new(),
-            folder: Folder { dir: dir.join(PAYLOADS), condemn },
+            folder: Folder { dir: dir.join(PAYLOADS), condemn, bytes: Arc::default() },
             writer: Mutex::default(),
             reading: RwLock::default(),
             unused: Mutex::default(),
@@ -147,10 +155,7 @@ impl Split {
     fn history<'w>(&self, files: &'w mut Option<Files>) -> Result<(&Rewriting, &'w mut Files), Broken> {
         if files.is_none() {
             let created = self.open_history().and_then(|_| Files::open(self.folder.clone(), BTreeMap::new()));
-            *files = Some(created.map_err(|error| match error {
-                OpenError::Io(error) => self.failed(error),
-                OpenError::Damaged(what) => self.folder.condemn.damaged(what),
-            })?);
+            *files = Some(created.map_err(|error| self.folder.condemn.broken(error))?);
             sync_dir(&self.dir).map_err(|error| self.failed(error))?;
         }
         Ok(self.history.get().zip(files.as_mut()).expect("they are created together"))
@@ -171,15 +176,14 @@ impl Split {
             Empty::Deleted => self.main.commit(rows),
         };
         let writer = &mut *self.writer()?;
-        let (pages, mut others): (Vec<RowRef<'_>>, Vec<_>) = rows.iter().partition(|(key, _)| is_history(key));
-        if pages.is_empty() {
+        let [mut others, pages, payloads] = divide(rows);
+        if pages.is_empty() && payloads.is_empty() {
             let redo = record::encode_redo(&refs(&numbered(writer.generation, Vec::new())));
             others.extend(writer.has_redo.then_some((REDO, redo.as_slice())));
             return write_main(&others).map(|()| writer.has_redo = false);
         }
         writer.is_torn = true;
         let (history, files) = self.history(&mut writer.files)?;
-        let (payloads, pages): (Vec<_>, Vec<_>) = pages.into_iter().partition(|(key, _)| *key >= POINTERS);
         let own = numbered(writer.generation + 1, self.store_payloads(history, files, &payloads)?);
         let pages = [refs(&own), pages].concat();
         let redo = record::encode_redo(&pages);
@@ -311,8 +315,7 @@ impl Engine for Split {
         let filled = self.main.fill(&mut |take_others| {
             history.fill(&mut |take_pages| {
                 rows(&mut |rows| {
-                    let (pages, others): (Vec<RowRef<'_>>, Vec<_>) = rows.iter().partition(|(key, _)| is_history(key));
-                    let (payloads, pages): (Vec<_>, Vec<_>) = pages.into_iter().partition(|(key, _)| *key >= POINTERS);
+                    let [others, pages, payloads] = divide(rows);
                     let mut pointers = Vec::new();
                     for (key, value) in payloads {
                         pointers
@@ -379,7 +382,9 @@ impl Engine for Split {
     }
 
     fn size_bytes(&self) -> u64 {
-        used_bytes(&self.dir)
+        self.main.size_bytes()
+            + self.history.get().map_or(0, Engine::size_bytes)
+            + self.folder.bytes.load(Ordering::Relaxed)
     }
 
     fn disk(&self) -> Option<Disk> {
@@ -388,5 +393,9 @@ impl Engine for Split {
 
     fn condemn(&self, why: &str) -> String {
         self.main.condemn(why)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.folder.condemn.is_damaged()
     }
 }

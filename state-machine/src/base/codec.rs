@@ -147,3 +147,29 @@ pub(crate) fn array<'de, D: Deserializer<'de>, const N: usize>(deserializer: D) 
 
     deserializer.deserialize_bytes(Bytes)
 }
+
+/// Appends a number as a LEB128 varint: seven bits per byte, the lowest first.
+#[doc(hidden)]
+#[inline]
+pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Reads what [`put_number`] wrote. Returns `None` if it is cut short or too long.
+#[doc(hidden)]
+#[inline]
+pub fn take_number(from: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *from.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}

@@ -12,6 +12,13 @@ use xxhash_rust::xxh3::xxh3_128;
 pub fn check(folder: &Path) -> Result<(), OpenError> {
     for tree in fs::read_dir(folder)? {
         let tree = tree?.path();
+        // fjall skips a stray file, and aborts the process at a stray folder.
+        if tree.is_file() {
+            continue;
+        }
+        if tree.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok()).is_none() {
+            return Err(OpenError::Io(anyhow::anyhow!("{} does not belong to the store; remove it", tree.display())));
+        }
         if !is_whole(&tree).map_err(OpenError::of_files)? {
             return Err(OpenError::Damaged(format!("the list of tables in {} is damaged", tree.display())));
         }

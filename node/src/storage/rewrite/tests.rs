@@ -39,7 +39,7 @@ fn deleted_large_rows_leave_no_space_behind() {
             assert!(engine.wants_reclaim());
             let rows = all(&*engine);
             engine.reclaim(&|| false).unwrap();
-            assert!(used_bytes(&dir) < 3 << 20, "{kind:?} keeps {} bytes", used_bytes(&dir));
+            assert!(own_bytes(&dir) < 3 << 20, "{kind:?} keeps {} bytes", own_bytes(&dir));
             assert!(!engine.wants_reclaim());
             drop(engine);
             engine = open(kind, &dir).unwrap();

@@ -155,11 +155,13 @@ fn readers_and_writers_go_on_while_files_are_copied_and_few_files_remain() {
 fn replaced_payloads_give_their_space_back() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("state");
-    let engine = open(EngineKind::Fjall, &dir).unwrap();
+    let engine = folder::open(&dir, |dir, condemn| Split::open(EngineKind::Fjall, dir, condemn)).unwrap();
     (0..30).for_each(|seed| engine.commit(&[(&key(Prefix::PayloadPages, 0), &noise(seed, 100_000))]).unwrap());
     assert!(engine.wants_reclaim());
     engine.reclaim(&|| false).unwrap();
-    assert!(!engine.wants_reclaim() && used_bytes(&dir.join(PAYLOADS)) < 120_000);
+    let lengths = |dir: &Path| files(dir).iter().map(|file| fs::metadata(file).unwrap().len()).sum::<u64>();
+    assert!(!engine.wants_reclaim() && lengths(&dir.join(PAYLOADS)) < 120_000);
+    assert_eq!(engine.folder.bytes.load(Ordering::Relaxed), lengths(&dir.join(PAYLOADS)));
     assert_eq!(engine.get(&key(Prefix::PayloadPages, 0)), Ok(Some(noise(29, 100_000))));
 }
 
@@ -184,4 +186,40 @@ fn whatever_is_damaged_in_the_history_or_a_payload_file_is_noticed_or_harmless()
             assert!(dir.with_extension("broken-1").exists(), "{how}");
         }
     }
+}
+
+#[test]
+fn a_payload_file_of_another_node_is_noticed_although_its_keys_and_lengths_fit() {
+    let (folder, key) = (tempfile::tempdir().unwrap(), key(Prefix::PayloadPages, 0));
+    let [own, other] = [1, 2].map(|seed| {
+        let dir = folder.path().join(seed.to_string());
+        open(EngineKind::Fjall, &dir).unwrap().commit(&[(&key, &noise(seed, 900))]).unwrap();
+        dir
+    });
+    copy(&other.join(PAYLOADS), &own.join(PAYLOADS));
+    let engine = open(EngineKind::Fjall, &own).unwrap();
+    assert!(!engine.is_damaged() && engine.get(&key).is_err() && engine.is_damaged());
+}
+
+#[test]
+fn a_pointer_reads_as_it_was_written_with_or_without_a_checksum() {
+    for number in [0, 250, 251, 1 << 16, u32::MAX] {
+        let older = tercet_core::codec::encode(&(u64::from(number), number, number));
+        for row in [older.clone(), [&older[..], &[0, 251, 4, 0]].concat()] {
+            assert_eq!(Pointer::decode(&row).map(Pointer::encode), Ok(row));
+        }
+    }
+}
+
+#[test]
+fn stray_files_are_ignored_and_a_stray_folder_that_the_engine_would_crash_at_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dir, mut model) = (folder.path().join("state"), Model::new());
+    write(&*open(EngineKind::Fjall, &dir).unwrap(), &mut model, 0);
+    fs::write(dir.join("fjall/keyspaces/.DS_Store"), "x").unwrap();
+    fs::create_dir(dir.join("payloads/20261229")).unwrap();
+    assert!(all(&*open(EngineKind::Fjall, &dir).unwrap()) == Ok(model));
+    fs::create_dir(dir.join("history/fjall/keyspaces/lost+found")).unwrap();
+    let refused = format!("{:#}", open(EngineKind::Fjall, &dir).err().unwrap());
+    assert!(refused.contains("lost+found does not belong to the store"), "{refused}");
 }

@@ -1,11 +1,11 @@
-//! The storage encoding of an event's record. The record is rewritten on each of an event's four state changes, so it
+//! The storage encoding of an event's record. Every event has one for ever, so it
 //! is compact: data shared by several votes is stored once, and an epoch is stored as an index into this cloud's list
 //! of epochs.
 
 use super::erased::ERASED_SEQ;
 use super::level::{Level, Marks, PerVote};
 use super::record::{Branch, EventRecord, RecordedVote};
-use crate::base::codec::{CodecError, VERSION};
+use crate::base::codec::{CodecError, VERSION, put_number, take_number};
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
 use crate::base::transparency::{Verdict, Vote};
 use std::collections::BTreeSet;
@@ -192,15 +192,6 @@ fn bad(error: impl std::fmt::Display) -> CodecError {
     CodecError(error.to_string())
 }
 
-/// Appends a number as a LEB128 varint: seven bits per byte, the lowest first.
-fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -229,15 +220,7 @@ impl<'a> Source<'a> {
     }
 
     fn number(&mut self) -> Result<u64, CodecError> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err(CodecError("a number of more than 64 bits".into()))
+        take_number(&mut self.0).ok_or_else(|| CodecError("a number is cut short or too long".into()))
     }
 
     fn text(&mut self) -> Result<&'a str, CodecError> {
