@@ -99,12 +99,24 @@ impl State {
             .into_iter()
             .chain(self.roots().updates().first().map(|_| REPLACED.row(&[], &self.ledger.replaced)))
             .chain(self.domains.flushed_rows())
+            .chain(self.ledger.unwritten_rows())
             .collect()
     }
 
     /// Applies one committed Raft entry. The same entries in the same order give the same state, facts and replies on
     /// every replica.
     pub fn apply(&mut self, index: u64, entry: &Entry, records: &mut dyn RecordsMut) -> Result<Applied, Broken> {
+        self.apply_buffered(index, entry, records).inspect(|_| self.write_buffered(records))
+    }
+
+    /// As [`Self::apply`], but keeps the changed records of the latest events in memory, because they will soon change
+    /// again. Until [`Self::write_buffered`] they are among the [hot rows](Self::hot_rows), and supersede those in `records`.
+    pub fn apply_buffered(
+        &mut self,
+        index: u64,
+        entry: &Entry,
+        records: &mut dyn RecordsMut,
+    ) -> Result<Applied, Broken> {
         if entry.at < self.ledger.memory.now {
             return Err(Broken(format!("entry {index} is stamped before the entry before it")));
         }
@@ -129,6 +141,11 @@ impl State {
             facts.push(Fact::Ledger(ledger::Fact::NoteDue));
         }
         Ok(Applied { reply, facts })
+    }
+
+    /// Writes the records that [`Self::apply_buffered`] has kept in memory.
+    pub fn write_buffered(&mut self, records: &mut dyn RecordsMut) {
+        self.ledger.write_in_flight(records);
     }
 
     /// Prepares a dry run of changes, as if they were in a block with this timestamp and this version of the register

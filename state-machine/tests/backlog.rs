@@ -4,8 +4,8 @@ mod clouds;
 
 use clouds::{Clouds, NAMES, id};
 use tercet_core::backlog::PAGE;
-use tercet_core::command::{Command, Reply};
-use tercet_core::events::{self, MAX_SUBMIT, Submission};
+use tercet_core::command::{Command, Entry, Reply};
+use tercet_core::events::{self, Level, MAX_SUBMIT, Submission};
 use tercet_core::fact::{Fact, LedgerFact};
 use tercet_core::ids::TenantId;
 use tercet_core::mirrors::{self, ChunkOutcome};
@@ -44,6 +44,29 @@ fn go_on(clouds: &mut Clouds, cloud: &str) -> usize {
             most.max(facts.iter().filter(|fact| matches!(fact, Fact::Ledger(LedgerFact::LevelChanged { .. }))).count());
     }
     most
+}
+
+#[test]
+fn events_that_leave_the_full_table_of_events_in_flight_are_stored_and_listed() {
+    let mut clouds = Clouds::default();
+    submit(&mut clouds);
+    let (mut azure, mut state) = clouds.clouds["azure"].clone();
+    let (aws, note) = (clouds.clouds["aws"].clone(), clouds.note("aws").unwrap());
+    let mut from = 0;
+    while from < note.body.size {
+        let chunk = aws.1.log_chunk(&aws.0.records, &id("aws"), from, &note).unwrap().unwrap();
+        from += chunk.leaves.len() as u64;
+        let command = Command::Mirrors(mirrors::Command::Ingest { chunks: vec![chunk], bodies: Vec::new() });
+        clouds.must("azure", command.clone());
+        let entry = Entry { at: clouds.clouds["azure"].1.now(), request_id: None, command };
+        state.apply_buffered(from, &entry, &mut azure.records).unwrap();
+    }
+    let pending = state.events_at(&TenantId::new("many").unwrap(), Level::Pending, 0, usize::MAX);
+    assert_eq!(pending.map(|events| events.len()), Some(EVENTS));
+    let written = &clouds.clouds["azure"].0.records.0;
+    assert!(azure.records.0.len() + 2 * PAGE == written.len(), "only the oldest events are written yet");
+    state.write_buffered(&mut azure.records);
+    assert!(azure.records.0 == *written);
 }
 
 #[test]

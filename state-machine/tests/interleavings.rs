@@ -233,6 +233,18 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
+    fn the_table_of_events_in_flight_changes_no_reply_fact_or_row(steps in (3..=4_usize).prop_flat_map(|labels| prop::collection::vec(step(labels), 1..30))) {
+        let mut clouds = Clouds::buffering();
+        clouds.twin("gcp");
+        for (number, step) in steps.iter().enumerate() {
+            // Most of the steps' own events get several contents, and leave the table.
+            clouds.submit(label(number % 3), "shop", &format!("regular-{number}"), "1").unwrap();
+            take(&mut clouds, step);
+        }
+        clouds.exchange(&["aws", "azure"]);
+    }
+
+    #[test]
     fn honest_clouds_agree_in_every_order(steps in prop::collection::vec(step(3), 1..60)) {
         let mut clouds = Clouds::default();
         run(&mut clouds, &steps);

@@ -11,8 +11,13 @@ use tercet_core::certificate::Certificate;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::transparency::Verdict;
 
-#[derive(Default)]
 struct Script(Clouds);
+
+impl Default for Script {
+    fn default() -> Self {
+        Self(Clouds::buffering())
+    }
+}
 
 impl goldenscript::Runner for Script {
     fn run(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {

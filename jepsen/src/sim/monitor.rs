@@ -446,8 +446,8 @@ impl Monitor {
                     let mut rows = view.records.scan(&[0], &[0xff], usize::MAX)?;
                     // What is written whole may have been flushed at one of them.
                     rows.retain(|(key, _)| !WRITTEN_WHOLE.contains(&key[0]));
-                    rows.extend(view.state.hot_rows());
-                    Ok((view.applied, rows))
+                    let rows = BTreeMap::from_iter(rows.into_iter().chain(view.state.hot_rows()));
+                    Ok((view.applied, Vec::from_iter(rows)))
                 });
                 let Ok((applied, rows)) = read else { continue };
                 let (other, known) = states.entry(applied).or_insert_with(|| (seat.clone(), rows.clone()));

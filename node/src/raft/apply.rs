@@ -165,6 +165,13 @@ impl Store {
         });
     }
 
+    /// Marks this replica as failed if background work has met damage in the store, so that the next start rebuilds it.
+    pub fn fail_if_damaged(&self, error: impl std::fmt::Display) {
+        if self.engine.is_damaged() {
+            self.fail(format!("applied state cannot be read: {error}"));
+        }
+    }
+
     pub fn recent_facts(&self, after: u64) -> Option<Vec<Arc<FactBatch>>> {
         let recent = lock(&self.recent);
         if after < recent.after {
@@ -323,7 +330,7 @@ fn apply_one(machine: &mut Machine, id: LogId, payload: &Decoded) -> Result<(App
         Decoded::Blank => {}
         Decoded::Command(entry) => {
             let entry = entry.as_ref().map_err(Clone::clone)?;
-            let applied = machine.state.apply(id.index, entry, &mut machine.overlay)?;
+            let applied = machine.state.apply_buffered(id.index, entry, &mut machine.overlay)?;
             result = (Applied(Some(applied.reply)), applied.facts);
         }
         Decoded::Membership(membership) => {

@@ -131,7 +131,13 @@ pub fn restore_if_needed(dir: &Path, engine: &dyn Engine, log: &dyn Log) -> anyh
         }
         Ok(())
     })
-    .context(lost)
+    .with_context(|| {
+        format!(
+            "the state in {} cannot be stored. Fix the disk or free space, for example by deleting state.broken-*, and start \
+             the node again",
+            path.display()
+        )
+    })
 }
 
 struct Reader {

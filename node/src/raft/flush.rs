@@ -5,7 +5,7 @@
 //! snapshot transfers are told which keys a flush changes.
 
 use super::apply::Store;
-use super::machine::Rows;
+use super::machine::{Machine, Rows};
 use crate::storage::refs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,10 +19,10 @@ use tokio::time::Instant;
 /// Maximum time that an applied write stays in memory before it is flushed to the storage engine, if the disk keeps up.
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
 /// A flush to the storage engine starts at once when this many bytes of records are unflushed. Until then, waiting
-/// saves writes: an event's record changes with every vote and audit, and a flush writes only its latest value.
+/// saves writes: many rows change several times, and a flush writes only the latest value.
 const FLUSH_BYTES: usize = 16 << 20;
 /// The node stops applying Raft entries while this many bytes of writes are unflushed.
-const MAX_UNFLUSHED_BYTES: usize = 128 << 20;
+const MAX_UNFLUSHED_BYTES: usize = 64 << 20;
 
 pub struct FlushControl {
     /// The index after the last Raft entry whose writes are in the storage engine.
@@ -142,6 +142,8 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
             store.flush.flushed.send_replace(flushed);
             return Ok(());
         }
+        let Machine { state, overlay, .. } = &mut *machine;
+        state.write_buffered(overlay);
         store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
         // An older node cannot apply the Raft log of a cloud that has learned these rules, so it never needs its state.
         let may_pack = machine.state.register().learnt_rules(&machine.overlay)? >= PAGES_SINCE;
@@ -187,6 +189,7 @@ pub async fn blocking<T: Send + 'static>(
         return work(store);
     }
     let store = store.clone();
-    let done = tokio::task::spawn_blocking(move || work(&store)).await;
+    let done =
+        tokio::task::spawn_blocking(move || work(&store).inspect_err(|broken| store.fail_if_damaged(broken))).await;
     done.map_err(|error| Broken(format!("the storage engine panicked: {error}")))?
 }

@@ -25,6 +25,9 @@ const APPLIED_KEY: &[u8] = b"\xffapplied";
 /// The maximum number of rows in one page of a range scan. A scan that meets tombstones (deleted rows) reads further
 /// pages, each twice as large as the one before.
 const MAX_PAGE_ROWS: usize = 4096;
+/// The memory that an unflushed row takes beside its key and value, also while it is packed. Without it, a flush could
+/// gather a million deletions.
+const ROW_BYTES: usize = 128;
 
 /// Metadata of the state in the storage engine, stored in the same engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,7 +202,7 @@ impl Records for Overlay {
 impl RecordsMut for Overlay {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         debug_assert!(key.first() != Some(&NODE_PREFIX), "keys from 0xff on belong to the node");
-        self.active_bytes += key.len() + value.len();
+        self.active_bytes += ROW_BYTES + key.len() + value.len();
         self.active.insert(&key, value);
     }
 

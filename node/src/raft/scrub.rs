@@ -112,7 +112,6 @@ impl Replica {
         let dir = store.sessions.spool_dir.as_deref();
         let spools = dir.map(spool::files).transpose().context("cannot list the Raft directory")?.unwrap_or_default();
         if !mutant!(ScrubSkipsLog) {
-            store.scrub.report("purging the Raft log; a member that stopped less than 10 minutes ago holds this up");
             self.purge_log(store).await?;
         }
         store.scrub.report("rewriting the store");
@@ -135,6 +134,7 @@ impl Replica {
 
     async fn purge_log(&self, store: &Store) -> Result<()> {
         let (log, control) = (&store.log, &store.scrub);
+        control.report("purging the Raft log");
         let closed =
             off_worker(log.blocks(), || log.close_file()).context("cannot start a new file of the Raft log")?;
         // A Raft log file is removed only by a purge that goes beyond its last entry, so append an empty command.
@@ -142,7 +142,11 @@ impl Replica {
         let upto = self.propose_anywhere(None, nothing).await.context("cannot purge the Raft log")?.index;
         self.applied().wait_for(|applied| *applied >= upto).await?;
         control.purge_upto.send_replace(upto);
+        control.report("replacing the checkpoint file, which needs room for a copy of the state");
         control.checkpointed.subscribe().wait_for(|served| *served >= upto).await?;
+        control.report(
+            "purging the Raft log; a member that is catching up, or stopped less than 10 minutes ago, holds this up",
+        );
         while log.state().purged.is_none_or(|purged| purged.index < upto)
             || off_worker(log.blocks(), || log.has_files_before(closed)).context("cannot list the Raft log's files")?
         {

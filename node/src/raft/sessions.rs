@@ -262,7 +262,8 @@ async fn next_piece(
     mut flush_lock: Option<FlushLock>,
 ) -> io::Result<(Piece, Option<FlushLock>)> {
     let blocks = store.engine.blocks();
-    let read = || off_worker(blocks, || lock(reader).read(&*store.engine));
+    let read =
+        || off_worker(blocks, || lock(reader).read(&*store.engine)).inspect_err(|error| store.fail_if_damaged(error));
     let (mut rows, mut end) = read()?;
     // The last rows of a snapshot transfer must be consistent with one Raft log position. Under load every flush
     // changes more keys, so flushes are blocked until the remaining keys are read.

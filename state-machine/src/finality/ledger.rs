@@ -14,6 +14,7 @@ use crate::domains::tenants::Tenant;
 use crate::finality::backlog::Backlog;
 use crate::finality::epochs::Recovery;
 use crate::finality::events::{self, Counts, EventRecord, Level, Marks, PerVote};
+use crate::finality::in_flight::{InFlight, Touched};
 use crate::finality::logs::{Log, keys};
 use crate::finality::replacement::Replaced;
 use serde::{Deserialize, Serialize};
@@ -49,8 +50,10 @@ pub struct Ledger {
     pub(crate) refused_sets: Vec<Opening>,
     pub(crate) roots: Roots,
     pub(crate) replaced: Replaced,
-    /// A cache of the decoded records of events that are not SEALED. Each such record is updated several times within a
-    /// second.
+    /// The latest regular events. Their stored records may be older.
+    pub(crate) in_flight: InFlight,
+    /// A cache of the decoded records of the other events that are not SEALED. Each such record is updated several times
+    /// within a second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
     /// This cloud's recent checkpoints, by the Raft index that produced them. They are not written to disk: a later
     /// checkpoint covers all earlier ones.
@@ -95,6 +98,27 @@ pub(crate) struct InMemory {
     pub testimony: BTreeSet<Tag>,
 }
 
+impl InMemory {
+    /// Counts an event at its new level, and returns the fact that reports it.
+    pub(super) fn change_level(
+        &mut self,
+        (tenant, key): &(TenantId, EventKey),
+        tag: Tag,
+        before: Level,
+        level: Level,
+        marks: Marks,
+    ) -> Fact {
+        self.counts.moved(before, level);
+        let pending = self.pending.entry(tenant.clone()).or_default();
+        match (before == Level::Pending, level == Level::Pending) {
+            (true, false) => *pending = pending.saturating_sub(1),
+            (false, true) => *pending += 1,
+            _ => {}
+        }
+        Fact::LevelChanged { tenant: tenant.clone(), key: key.clone(), tag, level, marks }
+    }
+}
+
 /// The context of one command: the cloud's event and log state, the key-value store, and the facts and pending writes
 /// that the command has produced so far.
 pub(crate) struct Tx<'a> {
@@ -103,6 +127,8 @@ pub(crate) struct Tx<'a> {
     pub facts: Vec<Fact>,
     /// Events whose level must be recomputed at the end of the command. The list may contain duplicates.
     pub touched: Vec<Tag>,
+    /// More such events, which were found in the table of events in flight. None of them belongs to the register.
+    pub touched_in_flight: Vec<Touched>,
     /// The event records that this command modified, and has not written to the store yet.
     pub changed: ByTag<Box<EventRecord>>,
     /// Erased events whose payload this command contained again, so that the Raft log now holds a copy of that payload.
@@ -186,7 +212,7 @@ impl Ledger {
     pub(crate) fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let fed = genesis.fed_id();
         let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
-        let (epochs, signer_sets, refused_sets, replaced, recent) = Default::default();
+        let (epochs, signer_sets, refused_sets, replaced, in_flight, recent) = Default::default();
         let roots = Roots::new(&genesis);
         Self {
             genesis,
@@ -200,6 +226,7 @@ impl Ledger {
             refused_sets,
             roots,
             replaced,
+            in_flight,
             recent,
             notes,
         }
@@ -245,7 +272,10 @@ impl Ledger {
     }
 
     /// Caches an event's record, which must equal its stored form. The records of SEALED events are not cached.
-    fn remember(&mut self, record: Box<EventRecord>) {
+    pub(super) fn remember(&mut self, record: Box<EventRecord>) {
+        if self.in_flight.get(&record.tag).is_some() {
+            return;
+        }
         if self.recent.len() >= MAX_RECENT {
             self.recent.clear();
         }
@@ -256,10 +286,15 @@ impl Ledger {
         }
     }
 
+    pub(super) fn in_memory(&self, tag: &Tag) -> Option<Cow<'_, EventRecord>> {
+        let in_flight = self.in_flight.get(tag).map(|slot| Cow::Owned(slot.record(&self.epochs)));
+        in_flight.or_else(|| Some(Cow::Borrowed(&**self.recent.get(tag)?)))
+    }
+
     /// The record of an event, borrowed from the cache if possible.
     pub(crate) fn seen(&self, records: &dyn Records, tag: &Tag) -> Result<Option<Cow<'_, EventRecord>>, Broken> {
-        if let Some(record) = self.recent.get(tag) {
-            return Ok(Some(Cow::Borrowed(record)));
+        if let Some(record) = self.in_memory(tag) {
+            return Ok(Some(record));
         }
         let Some(bytes) = records.get(&keys::event(tag))? else { return Ok(None) };
         Ok(Some(Cow::Owned(events::decode(*tag, &bytes, &self.epochs)?)))
@@ -324,15 +359,17 @@ impl<'a> Tx<'a> {
             records,
             facts: Vec::new(),
             touched: Vec::new(),
+            touched_in_flight: Vec::new(),
             changed: ByTag::default(),
             erased_copies: Vec::new(),
         }
     }
 
     /// Recomputes the level of every event that this command touched, and emits a fact for each event whose level or
-    /// marks changed.
+    /// marks changed, in the order of their tags.
     pub fn settle(&mut self) -> Result<(), Broken> {
-        let mut touched = std::mem::take(&mut self.touched);
+        let first_fact = self.facts.len();
+        let mut touched = self.settle_in_flight();
         touched.sort_unstable();
         touched.dedup();
         let flagged = self.ledger.genesis.set(&self.ledger.memory.flagged);
@@ -349,27 +386,14 @@ impl<'a> Tx<'a> {
                 }
                 continue;
             }
-            let before = record.level;
-            (record.level, record.marks, record.settled) = (judged.level, judged.marks, judged.settled);
-            if let Some((tenant, key)) = &record.key {
-                let memory = &mut self.ledger.memory;
-                memory.counts.moved(before, record.level);
-                let pending = memory.pending.entry(tenant.clone()).or_default();
-                match (before == Level::Pending, record.level == Level::Pending) {
-                    (true, false) => *pending = pending.saturating_sub(1),
-                    (false, true) => *pending += 1,
-                    _ => {}
-                }
-                self.facts.push(Fact::LevelChanged {
-                    tenant: tenant.clone(),
-                    key: key.clone(),
-                    tag,
-                    level: record.level,
-                    marks: record.marks,
-                });
+            if let Some(key) = &record.key {
+                self.facts.push(self.ledger.memory.change_level(key, tag, record.level, judged.level, judged.marks));
             }
+            (record.level, record.marks, record.settled) = (judged.level, judged.marks, judged.settled);
             self.put_settled(record);
         }
+        self.facts[first_fact..]
+            .sort_by_key(|fact| if let Fact::LevelChanged { tag, .. } = fact { Some(*tag) } else { None });
         Ok(())
     }
 
@@ -483,13 +507,17 @@ impl<'a> Tx<'a> {
         self.changed.insert(record.tag, record);
     }
 
-    /// Writes the event records that this command modified to the store. Runs at the end of a command, and before lists
-    /// of events are read.
+    /// Writes the event records that this command modified to the store, or to the table of events in flight. Runs at the
+    /// end of a command, and before lists of events are read.
     pub fn write_changed(&mut self) {
         std::mem::take(&mut self.changed).into_values().for_each(|record| self.write(record));
     }
 
-    fn write(&mut self, record: Box<EventRecord>) {
+    fn write(&mut self, mut record: Box<EventRecord>) {
+        if self.put_in_flight(&mut record) {
+            self.ledger.recent.remove(&record.tag);
+            return;
+        }
         self.records.put(keys::event(&record.tag), events::encode(&record, &self.ledger.epochs));
         self.ledger.remember(record);
     }

@@ -28,6 +28,12 @@ pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: 
     Ok(upto)
 }
 
+/// Reads an event's encoded body for the content at index `at` of its record's `contents`.
+pub(super) fn packed_body(records: &dyn Records, tag: &Tag, seq: Option<u64>, at: usize) -> Result<PackedBody, Broken> {
+    let bytes = seq.map_or(Ok(None), |seq| records.get(&keys::body(seq, at)))?;
+    bytes.map(PackedBody::stored).ok_or_else(|| Broken(format!("event {tag} lists a body that is not stored")))
+}
+
 /// The size and Merkle root of one cloud's log, as stored at this cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
@@ -162,18 +168,8 @@ impl Ledger {
         Some(self.tenants.get(tenant)?.secret.tag(&self.fed, tenant, key))
     }
 
-    /// Reads an event's encoded body for the content at index `at` of `record.contents`.
-    pub(crate) fn packed(&self, records: &dyn Records, record: &EventRecord, at: usize) -> Result<PackedBody, Broken> {
-        let bytes = match record.seq {
-            Some(seq) => records.get(&keys::body(seq, at))?,
-            None => None,
-        };
-        let missing = || Broken(format!("event {} lists a body that is not stored", record.tag));
-        bytes.map(PackedBody::stored).ok_or_else(missing)
-    }
-
     pub(crate) fn body(&self, records: &dyn Records, record: &EventRecord, at: usize) -> Result<Body, Broken> {
-        Ok(self.packed(records, record, at)?.unpack()?)
+        Ok(packed_body(records, &record.tag, record.seq, at)?.unpack()?)
     }
 
     /// Looks up an event by its key. Returns `None` unless this cloud stores a body of it.
@@ -244,16 +240,16 @@ impl Ledger {
             Level::Final => r#final,
             Level::Sealed => sealed,
         };
-        let (mut held, mut found) = (0, Vec::new());
-        for record in self.recent.values().filter(|record| record.level == level) {
-            if let (Some((of, _)), Some(seq)) = (&record.key, record.seq) {
-                held += 1;
-                found.extend((of == tenant && seq > after).then_some((seq, record)));
-            }
+        let cached = self.recent.values().filter(|record| record.level == level);
+        let cached = cached.filter_map(|record| Some((record.seq?, record.tag, &record.key.as_ref()?.0)));
+        let in_flight = self.in_flight.slots().filter(|slot| slot.level == level && level != Level::Sealed);
+        let mut found = Vec::from_iter(cached.chain(in_flight.map(|slot| (slot.seq, slot.tag(), &slot.key.0))));
+        if found.len() as u64 != all {
+            return None;
         }
-        found.sort_unstable_by_key(|(seq, _)| *seq);
-        let found = found.into_iter().take(limit).map(|(seq, record)| (seq, EventRecord::clone(record)));
-        (held == all).then(|| found.collect())
+        found.retain(|(seq, _, of)| *of == tenant && *seq > after);
+        found.sort_unstable_by_key(|(seq, ..)| *seq);
+        found.into_iter().take(limit).map(|(seq, tag, _)| Some((seq, self.in_memory(&tag)?.into_owned()))).collect()
     }
 
     /// The clouds that audited a checkpoint containing this vote, as verified here.

@@ -21,7 +21,7 @@ use tercet_core::records::MemoryRecords;
 use tercet_core::rejection::Rejection;
 use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
-use tercet_core::state::State;
+use tercet_core::state::{Applied, State};
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
 use tercet_core::time::{Millis, WallMillis};
 use tercet_core::transparency::{Leaf, SignedNote, Verdict};
@@ -41,6 +41,22 @@ impl Cloud {
     fn empty(genesis: &Genesis, label: &str, key: SigningKey, region: String) -> (Self, State) {
         let state = State::new(genesis.clone(), id(label), region.clone());
         (Self { id: id(label), key, records: MemoryRecords::default(), index: 0, region }, state)
+    }
+
+    fn apply_both_ways(&mut self, state: &mut State, entry: &Entry) -> Applied {
+        let whole = |state: &State, mut records: MemoryRecords| {
+            records.0.extend(state.hot_rows());
+            records
+        };
+        let mut rows = whole(state, self.records.clone());
+        let mut loaded = State::load(state.genesis().clone(), self.id.clone(), self.region.clone(), &rows).unwrap();
+        let expected = loaded.apply(self.index, entry, &mut rows).unwrap();
+        assert_eq!(state.apply_buffered(self.index, entry, &mut self.records).unwrap(), expected);
+        if self.index.is_multiple_of(5) {
+            state.write_buffered(&mut self.records);
+        }
+        assert!(whole(state, self.records.clone()).0 == whole(&loaded, rows).0, "the rows differ after {entry:?}");
+        expected
     }
 }
 
@@ -70,6 +86,9 @@ pub struct Clouds {
     pub withheld: Option<Tag>,
     /// Whether each cloud loads its state from its rows after every command.
     pub restarts: bool,
+    /// Whether each cloud keeps its events in flight in memory, as a node does. Every command is then also applied to a
+    /// state that was just loaded, and so has none in flight. Both must give the same reply, facts and rows.
+    pub buffers: bool,
     /// By label: the cloud's name, or the name of a twin.
     pub clouds: BTreeMap<String, (Cloud, State)>,
 }
@@ -121,6 +140,7 @@ impl Clouds {
             passed: 0,
             withheld: None,
             restarts: false,
+            buffers: false,
             clouds: BTreeMap::new(),
             genesis,
         };
@@ -138,6 +158,11 @@ impl Clouds {
         this.put_tenant("shop", Confirm::Auto);
         this.put_tenant("bank", Confirm::Manual);
         this
+    }
+
+    /// Clouds that keep their events in flight in memory.
+    pub fn buffering() -> Self {
+        Self { buffers: true, ..Self::default() }
     }
 
     pub fn tenant(&self, name: &str, confirm: Confirm) -> Tenant {
@@ -161,7 +186,10 @@ impl Clouds {
         let (cloud, state) = self.clouds.get_mut(label).unwrap_or_else(|| panic!("no cloud {label}"));
         cloud.index += 1;
         let entry = Entry { at: Millis(cloud.index + self.passed), request_id: None, command };
-        let applied = state.apply(cloud.index, &entry, &mut cloud.records).expect("apply does not break");
+        let applied = match self.buffers {
+            true => cloud.apply_both_ways(state, &entry),
+            false => state.apply(cloud.index, &entry, &mut cloud.records).expect("apply does not break"),
+        };
         if self.restarts {
             cloud.records.0.extend(state.hot_rows());
             *state = State::load(self.genesis.clone(), cloud.id.clone(), cloud.region.clone(), &cloud.records).unwrap();

@@ -4,12 +4,14 @@
 use super::Group;
 use super::group::{disk, until};
 use crate::config::EngineKind;
+use crate::raft::flush::blocking;
 use crate::raft::open_log;
 use crate::storage::damage::{cases, copy, damage, files};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
+use tercet_core::records::Prefix;
 
 const TENANTS: usize = 60;
 
@@ -118,4 +120,20 @@ async fn only_a_damaged_log_is_to_be_moved_away() {
     fs::write(&file, bytes).unwrap();
     let text = refusal(&raft).await;
     assert!(text.contains("is damaged") && text.contains("move this node's raft and state directories away"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_that_a_scrub_finds_stops_the_node() {
+    let group = Group::started(1, disk(EngineKind::Fjall)).await;
+    let store = group.replica(0).inner.shared.store.clone();
+    let [kept, erased] = [1, 2].map(|number| [Prefix::PayloadPages as u8, number]);
+    store.commit(&[(&kept, b"kept"), (&erased, b"erased")]).unwrap();
+    store.commit(&[(&erased, b"")]).unwrap();
+    let file = group.folder(0).unwrap().join("state/payloads/0");
+    let mut bytes = fs::read(&file).unwrap();
+    // The second byte of the first key, which only a scrub reads.
+    bytes[9] ^= 4;
+    fs::write(&file, bytes).unwrap();
+    assert!(blocking(&store, |store| store.engine.scrub(&|| false)).await.is_err());
+    assert!(store.failed.borrow().as_ref().is_some_and(|why| why.contains("lost records")));
 }

@@ -13,6 +13,7 @@ use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, Run, StoredNodes};
 use crate::finality::replacement::{self, FirstLeaves};
+use std::ops::Range;
 
 /// Applies a mirror command. Returns the outcome of each chunk of log leaves if the command was an `Ingest`.
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<ChunkOutcome>>> {
@@ -180,6 +181,9 @@ pub(crate) fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Lea
 /// Records a mirrored vote. A contradicting second vote (PROTOCOL.md section 12) is marked as suspected, and becomes
 /// evidence once signed checkpoints cover both.
 fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
+    if tx.take_vote_in_flight(&found) {
+        return Ok(());
+    }
     let tag: Tag = found.vote.tag;
     let (mut record, changed) = tx.take_record(&tag)?.unwrap_or_else(|| (Box::new(EventRecord::new(tag)), false));
     // A vote can serve as evidence only if its cloud signed a checkpoint that covers it, and the last votes before a
@@ -435,6 +439,10 @@ pub(crate) fn touch(
     if to < end {
         let left = tx.ledger.memory.backlog.leaves.entry(at.clone()).or_insert((to, end));
         *left = (left.0.min(to), left.1.max(end));
+    }
+    let Range { start: from, end: to } = tx.touch_in_flight(at, from..to);
+    if from == to {
+        return Ok(());
     }
     let leaves = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 }.leaves(from, to)?;
     if leaves.len() as u64 != to - from {

@@ -8,6 +8,7 @@ use crate::finality::events::{MAX_CONTENTS, PackedBody, RecordedVote};
 use crate::finality::evidence::Statement;
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{Log, StoredNodes};
+use crate::finality::read::packed_body;
 
 /// The approximate size of a vote's leaf on the wire.
 const LEAF_BYTES: usize = 160;
@@ -49,7 +50,8 @@ impl Ledger {
         {
             let index = from + leaves.len() as u64;
             let leaf = run.next().ok_or_else(|| Broken(format!("log {cloud}/{epoch} lacks leaf {index}")))?;
-            if let Some(tag) = leaf.tag() {
+            // Only an event's origin sends its body unasked.
+            if let Some(tag) = leaf.tag().filter(|_| !self.follows_a_vote((cloud, &epoch), index)) {
                 for body in self.held(records, &tag)? {
                     if body.origin()? == *cloud {
                         bytes += body.size();
@@ -166,8 +168,11 @@ impl Ledger {
     }
 
     fn held(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<PackedBody>, Broken> {
+        if let Some(slot) = self.in_flight.get(tag) {
+            return Ok(vec![packed_body(records, tag, Some(slot.seq), 0)?]);
+        }
         let Some(record) = self.seen(records, tag)? else { return Ok(Vec::new()) };
-        (0..record.contents.len()).map(|at| self.packed(records, &record, at)).collect()
+        (0..record.contents.len()).map(|at| packed_body(records, tag, record.seq, at)).collect()
     }
 
     /// The audits reported by other clouds that contradict the logs stored here. In each case, either the auditor or

@@ -77,7 +77,7 @@ fn a_backup_from_after_the_replacement_restores_both_branches_after_the_loss_of_
 fn a_cloud_that_restarts_after_every_command_ends_with_the_same_rows() {
     let [running, restarted] = [false, true].map(|restarts| {
         let mut register = Register::default();
-        register.clouds.restarts = restarts;
+        (register.clouds.restarts, register.clouds.buffers) = (restarts, !restarts);
         fork(&mut register.clouds);
         replace(&mut register.clouds, "gcp");
         register.clouds.replace_root_key("aws");
