@@ -48,12 +48,20 @@ pub enum Kind {
     /// The part of each record that an erasure removes: the event's key and its unsalted hashes.
     Names = 5,
     Bodies = 6,
+    /// A rebuilt tile of the audit log, as one cell. It is only cached.
+    Entries = 7,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct PageId(pub Kind, pub u64);
 
 impl PageId {
+    /// The id under which a tile is cached, if it holds entries of the audit log. Those are in the order of their tags,
+    /// so rebuilding one reads 16 pages.
+    pub fn of_tile(key: &[u8]) -> Option<Self> {
+        Some(Self(Kind::Entries, u64::from_be_bytes(key.strip_prefix(&[AUDIT_LOG, 0])?.try_into().ok()?)))
+    }
+
     pub fn key(self) -> Vec<u8> {
         let table = if matches!(self.0, Kind::Names | Kind::Bodies) { PAYLOADS } else { PAGES };
         [&[table, self.0 as u8][..], &self.1.to_be_bytes()].concat()

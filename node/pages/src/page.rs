@@ -20,6 +20,10 @@ pub struct Page {
 }
 
 impl Page {
+    pub fn of_one(cell: Vec<u8>) -> Self {
+        Self { bounds: vec![0, cell.len()], bytes: cell }
+    }
+
     pub fn cell(&self, at: usize) -> &[u8] {
         self.bounds.get(at..at + 2).map_or(&[], |bounds| &self.bytes[bounds[0]..bounds[1]])
     }

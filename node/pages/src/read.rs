@@ -39,7 +39,7 @@ impl View<'_> {
         let packed = match place {
             Place::Plain => return if key == HEADER { Ok(None) } else { self.store.get(key) },
             _ if header.is_none() => None,
-            Place::Tile => self.packed(&layout::tile_key(key))?.map(|tile| self.unpack(key, &tile)).transpose()?,
+            Place::Tile => self.tile(key)?,
             Place::Body(cell) => self.body(cell)?,
             Place::Event(kind, tag) => match self.find(tag)? {
                 Lookup::Found(event, hashes) => self.row_of(kind, event, &hashes)?,
@@ -105,6 +105,18 @@ impl View<'_> {
             Err(_) => self.store.get(key)?,
         };
         Ok(row.filter(|row| !row.is_empty()))
+    }
+
+    fn tile(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
+        let id = PageId::of_tile(key);
+        if let Some(page) = id.and_then(|id| self.cache().get(id)) {
+            return Ok(Some(page.cell(0).to_vec()));
+        }
+        let row = self.packed(&layout::tile_key(key))?.map(|tile| self.unpack(key, &tile)).transpose()?;
+        if let Some((id, row)) = id.zip(row.as_ref()) {
+            self.cache().insert(id, Arc::new(Page::of_one(row.clone())));
+        }
+        Ok(row)
     }
 
     fn unpack(&self, key: &[u8], tile: &[u8]) -> Result<Vec<u8>, Broken> {

@@ -111,6 +111,7 @@ impl<'a> Batch<'a, '_> {
             packer.push(item, Some((event, hashes.cell(at))));
         }
         self.packed.rows.push((layout::tile_key(key), packer.packed));
+        self.packed.changed.extend(PageId::of_tile(key));
         Ok(())
     }
 

@@ -40,7 +40,10 @@ fn row(random: &mut Rng) -> Row {
         }
         2 => {
             let entries = items.flat_map(|_| [&[32][..], &tag(random), &[32], &one].concat());
-            (key(Prefix::AuditEntries, &[0, number as u8]), [4, 32].into_iter().chain(entries).collect())
+            (
+                key(Prefix::AuditEntries, &[0, 0, 0, 0, 0, 0, 0, 0, number as u8]),
+                [4, 32].into_iter().chain(entries).collect(),
+            )
         }
         3 => {
             let names: &[u8] = if random.bool() { &[0, 0] } else { &[0x40, 1, b't', 0, 1, b'i', 7, 0] };

@@ -32,6 +32,8 @@ const PAGE_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AFTER: Duration = Duration::from_secs(1);
 const MAX_ASK_AFTER: Duration = Duration::from_secs(16);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The commands for expired events that are proposed together. With one at a time, erasure falls behind busy clients.
+const EXPIRING_AT_ONCE: usize = 4;
 /// How often a queue's ids are swept within the time for which it remembers them.
 const SWEEPS: u64 = 4;
 /// How long proposals may fail before that raises an alert.
@@ -79,7 +81,7 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
             return Ok(());
         }
     }
-    let (mut cursor, mut has_failed, mut sorted_below) = (None, false, BTreeMap::new());
+    let (mut cursor, mut has_failed, mut ahead) = (None, false, BTreeMap::<TenantId, Ahead>::new());
     loop {
         if cursor.is_none() {
             applied.mark_unchanged();
@@ -90,11 +92,16 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
         let due = replica.read(|view| erasure::due((view.state, view.state.queues()), view.records, &mut cursor))?;
         let mut has_advanced = false;
         for command in due.into_iter().chain(replica.read(|view| erasure::expiring(view.records))?) {
-            if let erasure::Command::Expire { tenant } = &command {
-                expire_ahead(shared, tenant, sorted_below.entry(tenant.clone()).or_default()).await?;
+            let mut commands = match &command {
+                erasure::Command::Expire { tenant } => {
+                    ahead.entry(tenant.clone()).or_default().next(shared, tenant).await?
+                }
+                _ => Vec::new(),
+            };
+            commands.extend(commands.is_empty().then_some(command));
+            for is_committed in join_all(commands.into_iter().map(|command| propose(shared, command))).await {
+                (has_advanced, has_failed) = (has_advanced || is_committed, has_failed || !is_committed);
             }
-            let is_committed = propose(shared, command).await;
-            (has_advanced, has_failed) = (has_advanced || is_committed, has_failed || !is_committed);
         }
         if has_advanced {
             continue;
@@ -106,24 +113,33 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
     }
 }
 
-/// Erases a tenant's next expired events in the order in which they are stored, unless that was done below the audit log
-/// position `done`. It only saves work: `Expire` erases whatever is left.
-async fn expire_ahead(shared: &Shared, tenant: &TenantId, done: &mut u64) -> Result<(), Broken> {
-    let next = shared.replica.read(|view| match view.state.register().learnt_rules(view.records)? >= PAGES_SINCE {
-        true => ExpiredEvents::after(view.records, tenant, *done),
-        false => Ok(None),
-    })?;
-    let Some(mut events) = next else { return Ok(()) };
-    while !shared.replica.read(|view| events.step(view.state, view.records))? {
-        yield_now().await;
-    }
-    *done = events.end();
-    for command in events.commands() {
-        if !propose(shared, command).await {
-            break;
+/// The commands for a tenant's next expired events: those that erase them in the order in which they are stored, and then
+/// the `Expire` commands that pass over them. Any of them may be lost, because a later `Expire` erases whatever is left.
+#[derive(Default)]
+struct Ahead {
+    commands: std::vec::IntoIter<erasure::Command>,
+    /// The position in the audit log below which the events have been sorted.
+    end: u64,
+}
+
+impl Ahead {
+    async fn next(&mut self, shared: &Shared, tenant: &TenantId) -> Result<Vec<erasure::Command>, Broken> {
+        let read = |view: View<'_>| match view.state.register().learnt_rules(view.records)? >= PAGES_SINCE {
+            true => ExpiredEvents::after(view.records, tenant, self.end),
+            false => Ok(None),
+        };
+        if let Some(mut events) = shared.replica.read(read)? {
+            let mut pages = 1;
+            while !shared.replica.read(|view| events.step(view.state, view.records))? {
+                pages += 1;
+                yield_now().await;
+            }
+            let (end, mut commands) = (events.end(), events.commands());
+            commands.resize(commands.len() + pages, erasure::Command::Expire { tenant: tenant.clone() });
+            *self = Self { end, commands: commands.into_iter() };
         }
+        Ok(self.commands.by_ref().take(EXPIRING_AT_ONCE).collect())
     }
-    Ok(())
 }
 
 /// Adopts the other clouds' erasure markers for events whose bodies are missing here. It runs even if this cloud knows
