@@ -2,7 +2,7 @@
 //! [`Core`] is the part without sockets and files, which the simulation runs unchanged.
 
 use crate::config::{
-    Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR, latest_opening, read_lists,
+    Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, RESTORE_DIR, STATE_DIR, latest_opening, read_lists,
 };
 use crate::controllers::Controllers;
 use crate::domains::alerts::{local::LocalAlerts, notifications};
@@ -266,6 +266,14 @@ async fn follow_addresses(file: PathBuf, network: Arc<TlsNetwork>, alerts: Arc<O
 async fn replica_config(config: &Config) -> Result<ReplicaConfig> {
     let cloud = config.cloud();
     let (raft, state) = (config.data_dir.join(RAFT_DIR), config.data_dir.join(STATE_DIR));
+    // Without its state, the node would start an empty history under the keys that signed the lost one.
+    if config.data_dir.join(RESTORE_DIR).exists() && !raft.exists() {
+        bail!(
+            "a restore into {} was interrupted or is still running; run `tercetd renew --cloud {} --from-backup FILE` to its end",
+            config.data_dir.display(),
+            cloud.cloud
+        );
+    }
     config.mark(&raft)?;
     let marked = state.clone();
     let engine_kind = config.engine;

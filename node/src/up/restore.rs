@@ -95,13 +95,14 @@ impl Backup {
         engine: EngineKind,
     ) -> Result<Drafts> {
         let mut drafts = Drafts(Vec::new());
+        // All drafts are begun first, because a node refuses to start beside one.
         for folder in folders {
-            let draft = folder.join(RESTORE_DIR);
+            remove_draft(folder)?;
+            drafts.0.push(folder.join(RESTORE_DIR));
+            [RAFT_DIR, STATE_DIR].iter().try_for_each(|name| make_private_dir(&folder.join(RESTORE_DIR).join(name)))?;
+        }
+        for (folder, draft) in folders.iter().zip(&drafts.0) {
             let restore = async {
-                remove_draft(folder)?;
-                drafts.0.push(draft.clone());
-                make_private_dir(&draft.join(RAFT_DIR))?;
-                make_private_dir(&draft.join(STATE_DIR))?;
                 let backup = open(&self.file, self.passphrase.as_ref(), format!("restoring {}", folder.display()))?;
                 ensure!(*backup.header() == self.summary.header, "the file was replaced meanwhile");
                 let log = raft::open_log(Some(draft.join(RAFT_DIR))).await?;

@@ -233,7 +233,12 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     assert!(replaced.contains("not encrypted"), "{replaced}");
     renew(&cluster, "aws", &["--from-backup", &encrypted, "--passphrase-file", &passphrase]).unwrap();
     let interrupted = cluster.data_dir().join("nodes/gcp-1/restoring");
+    renew(&cluster, "gcp", &[]).unwrap();
     std::fs::create_dir_all(interrupted.join("state")).unwrap();
+    let mut run = Command::new(programs::tercetd());
+    let refused =
+        run.args(["run", "--node", "gcp-1", "--config"]).arg(cluster.data_dir().join("cluster.toml")).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("was interrupted"), "{refused:?}");
     for cloud in ["azure", "gcp"] {
         renew(&cluster, cloud, &[]).unwrap();
     }
