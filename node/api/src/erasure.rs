@@ -158,13 +158,17 @@ pub struct TenantErasure {
     pub erased: u64,
     /// Those that are ordered to be erased and are not yet. It counts up to 10,000.
     pub waiting: u64,
+    /// A tag whose erasure was requested, but that belongs to no event that this cloud knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HashHex>))]
+    pub unknown_tag: Option<Tag>,
     pub nodes: Vec<NodeErasure>,
 }
 
 impl TenantErasure {
     pub fn new(cloud: CloudId, summary: &Summary, keep_ms: Option<u64>) -> Self {
-        let Summary { expired_below, erased, waiting, .. } = *summary;
-        Self { cloud, keep_ms, expired_below, erased, waiting, nodes: Vec::new() }
+        let Summary { expired_below, erased, waiting, unknown, .. } = *summary;
+        Self { cloud, keep_ms, expired_below, erased, waiting, unknown_tag: unknown, nodes: Vec::new() }
     }
 }
 

@@ -1,7 +1,7 @@
 //! How far usage is counted, the events that could not be counted, and whether a customer is within its limits.
 
 use serde::{Deserialize, Serialize};
-use tercet_core::billing::{Malformed, MeterSpec, Money, Month, Quantity};
+use tercet_core::billing::{Day, Malformed, MeterSpec, Money, Month, Quantity, Usage};
 use tercet_core::time::WallMillis;
 
 /// The longest page of malformed events.
@@ -70,6 +70,7 @@ pub struct UsagePositions {
 /// A page of a tenant's usage events, in the order of the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct UsageEvents {
     /// The tenant's meters. The page has only events of their types.
@@ -78,8 +79,32 @@ pub struct UsageEvents {
     pub events: Vec<UsageEvent>,
     /// How many of the tenant's events are left out because they are erased.
     pub erased: u64,
+    /// What is left of those erased events that one of `meters` had read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erased_usage: Vec<ErasedUsage>,
     /// The `from` of the next page.
     pub next: u64,
+}
+
+/// What a meter read from an event that is now erased.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ErasedUsage {
+    /// The meter's index in `meters`.
+    pub meter: usize,
+    pub customer: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub day: Day,
+    pub dimensions: std::collections::BTreeMap<String, String>,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub quantity: Quantity,
+}
+
+impl ErasedUsage {
+    pub fn new(meter: usize, Usage { customer, day, dimensions, quantity, .. }: Usage) -> Self {
+        Self { meter, customer, day, dimensions, quantity }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -61,6 +61,11 @@ impl Counted {
     }
 }
 
+/// The usage that each meter read from an erased event, with the meter's name.
+pub fn erased_usage(marker: &Marker) -> Result<Vec<(String, Usage)>, Broken> {
+    Ok(Counted::all_of(marker)?.into_iter().filter_map(|(meter, it)| Some((meter, it.usage.ok()?))).collect())
+}
+
 fn whose(event: &Content) -> (Option<String>, Option<Day>) {
     let customer = attribute(event, "subject").and_then(|subject| customer_name(subject).ok());
     (customer, attribute(event, "time").and_then(WallMillis::from_rfc3339).map(Day::of))

@@ -71,6 +71,8 @@ pub struct Summary {
     /// waits.
     pub waiting: u64,
     pub obstacle: Option<Obstacle>,
+    /// A tag whose erasure was requested, but on which this cloud knows no vote. It does not count as waiting.
+    pub unknown: Option<Tag>,
     /// The position in the audit log below which the tenant's events have outlived its retention. This cloud has
     /// erased, or queued for erasure, those below `processed`.
     pub expired_below: u64,
@@ -78,12 +80,23 @@ pub struct Summary {
 }
 
 pub fn summary(state: (&Ledger, &Queues), records: &dyn Records, tenant: &TenantId) -> Result<Summary, Broken> {
-    let (counts, waiting) = (Counts::of(records, tenant)?, WAITING.of(records, tenant, MAX_COUNTED)?);
+    let (counts, all) = (Counts::of(records, tenant)?, WAITING.of(records, tenant, MAX_COUNTED)?);
+    // A request for a mistyped tag waits for ever. Only the first entries are checked, which tells whether any other waits.
+    let (mut waiting, mut unknown) = (all.as_slice(), None);
+    while let [first, rest @ ..] = waiting
+        && all.len() < MAX_COUNTED
+        && state.0.seen(records, &first.tag)?.is_none()
+        && erasure::request(records, tenant, &first.tag)?.is_some()
+        && waits_for(state, records, first)? == Some(Obstacle::BodyMissing)
+    {
+        (waiting, unknown) = (rest, Some(first.tag));
+    }
     Ok(Summary {
         erased: counts.erased,
         serial: counts.serial,
         waiting: waiting.len() as u64,
         obstacle: waiting.first().map(|first| waits_for(state, records, first)).transpose()?.flatten(),
+        unknown,
         expired_below: erasure::expired_below(records, tenant, u64::MAX)?,
         processed: counts.position,
     })

@@ -98,6 +98,29 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
 }
 
 #[test]
+fn rows_that_repeat_erased_usage_are_recognised_with_the_same_ids_and_with_others() {
+    let cluster = billing_cluster();
+    let keep =
+        write(&cluster, "keep.toml", "retention = [{ name = 'default/events', keep = '1s', allow_short = true }]");
+    cluster.cli().run(&["apply", "-f", &keep]).ok();
+    import(&cluster, USAGE, &[]).ok();
+    for cloud in CLOUDS {
+        eventually("the rows are erased", Duration::from_secs(60), || {
+            let listed = cluster.cli().json(&["--cloud", cloud, "event", "list"])["events"].to_string();
+            check(!listed.contains("/usage/"), || listed)
+        });
+    }
+    // The new row has the day and the quantities of an erased one.
+    let extended = format!("{USAGE}2023-11-17 10:00:00,200000,9980\n");
+    assert_eq!(counts(&import(&cluster, &extended, &["--dry-run"]).ok()), json!([1, 3, 0]));
+    let widened = USAGE.replace('\r', ",a").replacen(",a", ",Note", 1);
+    let refused = import(&cluster, &widened, &[]).expect(3);
+    assert!(refused.stderr.contains("line 2: erased usage"), "{}", refused.stderr);
+    let skipped = import(&cluster, &widened, &["--skip-counted"]).ok();
+    assert_eq!((counts(&skipped), revenue(&cluster)), (json!([0, 3, 0]), json!("3.38")));
+}
+
+#[test]
 fn a_misspelled_model_is_named_by_the_import_and_leaves_no_trace_once_it_is_cancelled() {
     let cluster = billing_cluster();
     let cli = cluster.cli();

@@ -135,12 +135,14 @@ fn normalize(spec: &mut Spec) {
 }
 
 fn meter_effects(change: &Transition<'_>) -> Vec<String> {
-    let effect = |spec: &Spec| match spec.get("replaces") {
+    let effect = |spec: &Spec| {
+        match spec.get("replaces") {
         Some(old) => format!("it counts from where meter {} stopped", super::text(old)),
         None if spec.contains_key("recount") => {
-            "earlier events of this type are counted again, and its prices charge them on the open invoice".into()
+            "earlier events of this type are counted again unless erased, and its prices charge them on the open invoice".into()
         }
-        None => "the audit log starts if it is off, and earlier events of this type are counted too".into(),
+        None => "the audit log starts if it is off, and earlier events of this type are counted too unless erased".into(),
+    }
     };
     change.after.filter(|_| change.before.is_none()).map(effect).into_iter().collect()
 }

@@ -11,7 +11,7 @@ use axum::extract::State;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
+use tercet_api::metering::{ErasedUsage, UsageEvent, UsageEvents, UsagePositions};
 use tercet_api::schemas::Name;
 use tercet_core::audit::{self, Found};
 use tercet_core::billing::{self, Day, MAX_METERS, METER, MeterSpec, NOW};
@@ -103,11 +103,12 @@ pub async fn events(
 ) -> Result<Json<UsageEvents>, Problem> {
     let (replica, mut page) = (&context.api.replica, UsageEvents::default());
     let meters = replica.read(|view| billing::specs_at::<MeterSpec>(view.records, METER, None, MAX_METERS, NOW))?;
-    page.meters = meters.into_iter().map(|(_, meter)| meter).filter(|meter| meter.tenant == tenant).collect();
+    let names: Vec<String>;
+    (names, page.meters) = meters.into_iter().filter(|(_, meter)| meter.tenant == tenant).unzip();
     page.next = from;
     let end = to.min(from.saturating_add(PAGE_ENTRIES));
     while page.next < end && page.events.iter().map(|event| event.data.len()).sum::<usize>() < PAGE_BYTES {
-        let read = || replica.read(|view| read_run(&view, &tenant, end, &mut page));
+        let read = || replica.read(|view| read_run(&view, (&tenant, &names), end, &mut page));
         if !context.walks.take_turn(replica, read).await? {
             let detail = format!("this cloud does not hold the event at position {} yet; try again", page.next);
             return Err(Problem::new(Code::NotFinal, detail));
@@ -117,13 +118,28 @@ pub async fn events(
 }
 
 /// Appends the tenant's next usage events to a page. Returns false if it stops at an event whose body this cloud lacks.
-fn read_run(view: &View<'_>, tenant: &TenantId, end: u64, page: &mut UsageEvents) -> Result<bool, Broken> {
+fn read_run(
+    view: &View<'_>,
+    (tenant, meters): (&TenantId, &[String]),
+    end: u64,
+    page: &mut UsageEvents,
+) -> Result<bool, Broken> {
     let stop = end.min(page.next.saturating_add(READ_RUN));
     for entry in audit::entries(view.records, page.next, (stop - page.next) as usize)? {
         match audit::body_if(view.state, view.records, &entry, |of| of == tenant)? {
             Found::Unwanted => {}
             Found::Missing => match tercet_core::erasure::marker(view.records, &entry.tag)? {
-                Some(marker) => page.erased += u64::from(marker.tenant == *tenant),
+                Some(marker) if marker.tenant == *tenant => {
+                    let numbered =
+                        |(name, usage)| Some(ErasedUsage::new(meters.iter().position(|it| *it == name)?, usage));
+                    let readings = billing::erased_usage(&marker)?.into_iter().filter_map(numbered);
+                    // A quantity that every event must have tells events apart best.
+                    let rank =
+                        |it: &ErasedUsage| (page.meters[it.meter].optional, page.meters[it.meter].quantity.is_none());
+                    page.erased_usage.extend(readings.min_by_key(rank));
+                    page.erased += 1;
+                }
+                Some(_) => {}
                 None => break,
             },
             Found::Body(body) => {

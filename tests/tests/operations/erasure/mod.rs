@@ -187,4 +187,12 @@ fn expired_events_and_the_values_of_deleted_secrets_are_in_no_file() {
     });
     assert_eq!(cli.json(&["event", "erasure", "--wait"])["gone"], true);
     assert_eq!(traces(), [[], []]);
+
+    // A request for a mistyped tag cannot be withdrawn, so it must not keep the tenant waiting.
+    let mistyped = "ab".repeat(32);
+    cli.run(&["apply", "-f", &write("typo.toml", &format!("erasure = [{{ name = 'default/{mistyped}' }}]"))]).ok();
+    eventually("the status names the tag", LIMIT, || {
+        let status = cli.run(&["event", "erasure", "--wait"]).ok().text();
+        check(status.contains(&format!("no event has the tag {mistyped}")), || status)
+    });
 }

@@ -72,7 +72,11 @@ impl Answer {
             None => client.tenant_erasure(&route, tenant).await.map(Self::Tenant),
         };
         answer.unwrap_or_else(|error| {
-            let why = if error.code().is_some() { error.to_string() } else { "its cloud does not answer".into() };
+            let why = if error.code().is_some() {
+                error.to_string()
+            } else {
+                "its cloud does not answer, or is not ready".into()
+            };
             let nodes = cloud.nodes.iter().map(|it| NodeErasure::new(it.id.clone(), Stage::Unknown, Some(why.clone())));
             Self::Missing { cloud: cloud.name.clone(), nodes: nodes.collect(), error: error.into() }
         })
@@ -176,6 +180,8 @@ fn summary(subject: &Subject<'_>, answers: &[Answer]) -> String {
                 ("erased", grouped(tenant.erased)),
                 ("waiting", grouped(waiting.max().unwrap_or(0))),
             ]);
+            let unknown = |tag| ("unknown", format!("no event has the tag {tag}, so its request erased nothing"));
+            rows.extend(tenant.unknown_tag.map(unknown));
         }
         _ => {}
     }

@@ -1,7 +1,8 @@
 //! `tercet usage import`. `columns.rs` and `rows.rs` turn CSV into CloudEvents, and `events.rs` checks events against the meters.
-//! `overlap.rs` finds those that are counted already. This file sends them, waits until they are counted, and reports.
+//! `overlap.rs` and `erased.rs` find those that are counted already. This file sends them, waits until they are counted, and reports.
 
 mod columns;
+mod erased;
 mod events;
 mod overlap;
 mod rows;
@@ -34,7 +35,7 @@ use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, im
 use tercet_core::billing::rating::PriceBook;
 use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
 use tercet_core::events::Level;
-use tercet_core::ids::{Hash, TenantId};
+use tercet_core::ids::TenantId;
 
 const REDRAW: Duration = Duration::from_millis(200);
 /// The most undeclared customers or unpriced items that a warning names.
@@ -234,16 +235,9 @@ fn left_out(command: &Import, Overlap { mut certain, likely, examples, .. }: Ove
 /// Refuses a file that was imported before and has since gained a column. It looks up the keys that the rows had then,
 /// which works even for erased events.
 async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
-    let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
-    // A dummy content hash is enough, because a known key reports a level for any content.
-    let content = Hash([0; 32]);
     for keys in rows.earlier_keys().chunks(MAX_LEVELS) {
-        let asked: Vec<_> = keys.iter().map(|(key, _)| (key, &content)).collect();
-        let asked = &asked;
-        let read = |route| async move {
-            Ok(cluster.client.levels(&route, tenant, asked, patience).await?.iter().position(Option::is_some))
-        };
-        if let Some(at) = *cluster.client.agreed("the rows that were imported before", read).await? {
+        let taken = erased::are_taken(cluster, tenant, keys.iter().map(|(key, _)| key)).await?;
+        if let Some(at) = taken.iter().position(|is_taken| *is_taken) {
             let (_, added) = &keys[at];
             let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
             let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";

@@ -1,6 +1,7 @@
 //! Finds the rows of a file that are counted already, whichever way they came in and whatever other columns they had. A row is compared
 //! with the counted events by its customer, type and time, and by what the meters read from it.
 
+use super::erased::Erased;
 use super::events::Source;
 use super::rows::is_derived;
 use crate::declared::Cluster;
@@ -28,7 +29,7 @@ const AT_ONCE: usize = 16;
 /// This many consecutive matching rows are not a coincidence. Exports overlap at their ends, so fewer suffice there.
 const RUN: usize = 10;
 const END_RUN: usize = 3;
-const MAX_EXAMPLES: usize = 5;
+pub(super) const MAX_EXAMPLES: usize = 5;
 
 /// The rows of a file that are counted already. Rows are numbered from 0 in file order, including bad ones.
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ pub struct Overlap {
     pub likely: HashSet<u64>,
     /// Descriptions of some of the `likely` rows, for the user.
     pub examples: Vec<String>,
-    /// Some counted events could not be compared, because they are erased or the nodes are too old.
+    /// Some counted events could not be compared in full, because they are erased or the nodes are too old.
     pub is_incomplete: bool,
 }
 
@@ -59,7 +60,7 @@ struct Usage {
 
 /// How a row matches a counted event: by key, by values, or not at all.
 #[derive(Clone, Copy, PartialEq)]
-enum Match {
+pub(super) enum Match {
     Key,
     Values,
     None,
@@ -108,7 +109,7 @@ pub async fn find(
         parts => parts?,
     };
     parts.sort_by_key(|part| **part);
-    let (mut counted, mut from, mut erased) = (Counted::default(), 0, 0);
+    let (mut counted, mut erased_usage, mut from, mut erased) = (Counted::default(), Erased::default(), 0, 0);
     for part in parts {
         let to = part.to;
         from = part.from.max(from);
@@ -119,11 +120,14 @@ pub async fn find(
                 counted.meters = page.meters;
             }
             page.events.into_iter().filter_map(|it| content(tenant, it)).for_each(|it| counted.add(&survey, &it));
+            page.erased_usage.iter().for_each(|it| erased_usage.add(&survey.days, it));
             (from, erased) = (page.next, erased + page.erased);
         }
     }
     let is_empty = counted.same_key.is_empty() && counted.events.is_empty();
-    let overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
+    let meters = counted.meters.clone();
+    let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
+    erased_usage.compare(cluster, tenant, &meters, open, &mut overlap).await?;
     Ok(Overlap { is_incomplete: erased > 0, ..overlap })
 }
 
@@ -139,7 +143,11 @@ fn content(tenant: &TenantId, event: UsageEvent) -> Option<Content> {
 }
 
 /// Calls `visit` with the number, the line and the event of each good row.
-fn each_row(mut source: Source, tenant: &TenantId, mut visit: impl FnMut(u64, u64, &Content)) -> Result<(), Failure> {
+pub(super) fn each_row(
+    mut source: Source,
+    tenant: &TenantId,
+    mut visit: impl FnMut(u64, u64, &Content),
+) -> Result<(), Failure> {
     for number in 0.. {
         let next = source.next().map_err(|error| Failure::usage(format!("cannot read the file: {error}")))?;
         let Some(next) = next else { break };
@@ -262,7 +270,7 @@ impl Counted {
 }
 
 /// Whether the rows that match counted events are too many, or too close together, to be a coincidence.
-fn is_beyond_chance(rows: &[Match]) -> bool {
+pub(super) fn is_beyond_chance(rows: &[Match]) -> bool {
     let runs = Vec::from_iter(rows.split(|row| *row == Match::None));
     let is_long = |(at, run): (usize, &&[Match])| {
         run.contains(&Match::Values) && run.len() >= if at == 0 || at + 1 == runs.len() { END_RUN } else { RUN }
@@ -322,7 +330,7 @@ impl Usage {
     }
 }
 
-fn hash(value: &impl Hash) -> u64 {
+pub(super) fn hash(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
