@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::time::Duration;
 use tercet_api::events::{
-    Answer, AnswerRequest, Batch, BatchAnswer, BatchResult, LevelQuestion, Levels, LevelsRequest,
+    Answer, AnswerRequest, Batch, BatchAnswer, BatchResult, LevelQuestion, LevelsAnswer, LevelsRequest,
 };
 pub use tercet_api::events::{MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Receipt, is_final, level_name};
 use tercet_api::events::{PlainEvent, Reached};
@@ -353,6 +353,17 @@ impl Client {
         events: &[(&EventKey, &Hash)],
         patience: Patience,
     ) -> Result<Vec<Option<Level>>, Error> {
+        Ok(self.levels_with_erased(route, tenant, events, patience).await?.known.levels)
+    }
+
+    /// As [`Self::levels`], and tells which of the events without a level are erased.
+    pub async fn levels_with_erased(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        events: &[(&EventKey, &Hash)],
+        patience: Patience,
+    ) -> Result<LevelsAnswer, Error> {
         let question = |(key, content): &(&EventKey, &Hash)| LevelQuestion {
             source: key.source().to_owned(),
             id: key.id().to_owned(),
@@ -361,11 +372,12 @@ impl Client {
         let call = Call::new(Method::POST, &["v1", "tenants", tenant.as_str(), "events", "levels"])
             .json(&LevelsRequest { events: events.iter().map(question).collect() });
         let answer = self.send_for(route, &call, patience).await?;
-        let levels = answer.json::<Levels>()?.levels;
-        if levels.len() == events.len() {
+        let levels = answer.json::<LevelsAnswer>()?;
+        let count = levels.known.levels.len();
+        if count == events.len() {
             return Ok(levels);
         }
-        Err(Error::Protocol { node: answer.node, why: format!("{} levels for {} events", levels.len(), events.len()) })
+        Err(Error::Protocol { node: answer.node, why: format!("{count} levels for {} events", events.len()) })
     }
 
     /// Reads one page of a cloud's events, in their order of arrival there. Also returns the cloud that answered.

@@ -307,6 +307,33 @@ pub struct Levels {
     pub levels: Vec<Option<Level>>,
 }
 
+/// The levels of events, and which of them are erased.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct LevelsAnswer {
+    #[serde(flatten)]
+    pub known: Levels,
+    /// The indexes of the events whose level is null because they are erased, in ascending order. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erased: Vec<usize>,
+}
+
+impl LevelsAnswer {
+    pub fn new(levels: Vec<Option<Level>>, erased: Vec<usize>) -> Self {
+        Self { known: Levels { levels }, erased }
+    }
+
+    /// For each event, whether its key is taken.
+    pub fn taken(&self) -> impl Iterator<Item = bool> {
+        self.known
+            .levels
+            .iter()
+            .enumerate()
+            .map(|(at, level)| level.is_some() || self.erased.binary_search(&at).is_ok())
+    }
+}
+
 // ---- deciding ----
 
 /// An operator's verdict on behalf of a cloud.

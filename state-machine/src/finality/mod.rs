@@ -6,7 +6,6 @@ pub mod certificate;
 pub mod epochs;
 pub mod events;
 pub mod evidence;
-mod in_flight;
 pub mod ledger;
 pub(crate) mod logs;
 pub mod mirrors;

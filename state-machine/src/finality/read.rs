@@ -28,12 +28,6 @@ pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: 
     Ok(upto)
 }
 
-/// Reads an event's encoded body for the content at index `at` of its record's `contents`.
-pub(super) fn packed_body(records: &dyn Records, tag: &Tag, seq: Option<u64>, at: usize) -> Result<PackedBody, Broken> {
-    let bytes = seq.map_or(Ok(None), |seq| records.get(&keys::body(seq, at)))?;
-    bytes.map(PackedBody::stored).ok_or_else(|| Broken(format!("event {tag} lists a body that is not stored")))
-}
-
 /// The size and Merkle root of one cloud's log, as stored at this cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
@@ -168,8 +162,19 @@ impl Ledger {
         Some(self.tenants.get(tenant)?.secret.tag(&self.fed, tenant, key))
     }
 
+    /// Reads the encoded body at index `at` of the `contents` of the record with this tag and `seq`.
+    pub(crate) fn packed(
+        &self,
+        records: &dyn Records,
+        (tag, seq): (&Tag, Option<u64>),
+        at: usize,
+    ) -> Result<PackedBody, Broken> {
+        let bytes = seq.map_or(Ok(None), |seq| records.get(&keys::body(seq, at)))?;
+        bytes.map(PackedBody::stored).ok_or_else(|| Broken(format!("event {tag} lists a body that is not stored")))
+    }
+
     pub(crate) fn body(&self, records: &dyn Records, record: &EventRecord, at: usize) -> Result<Body, Broken> {
-        Ok(packed_body(records, &record.tag, record.seq, at)?.unpack()?)
+        Ok(self.packed(records, (&record.tag, record.seq), at)?.unpack()?)
     }
 
     /// Looks up an event by its key. Returns `None` unless this cloud stores a body of it.

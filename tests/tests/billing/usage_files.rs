@@ -115,8 +115,11 @@ fn rows_that_repeat_erased_usage_are_recognised_with_the_same_ids_and_with_other
     assert_eq!(counts(&import(&cluster, &extended, &["--dry-run"]).ok()), json!([1, 3, 0]));
     let widened = USAGE.replace('\r', ",a").replacen(",a", ",Note", 1);
     let refused = import(&cluster, &widened, &[]).expect(3);
+    assert!(refused.stderr.contains("would count twice"), "{}", refused.stderr);
+    let coarse = USAGE.replace(".9799600", "").replace(" 09:00:00.0000000", " 09:01");
+    let refused = import(&cluster, &coarse, &[]).expect(3);
     assert!(refused.stderr.contains("line 2: erased usage"), "{}", refused.stderr);
-    let skipped = import(&cluster, &widened, &["--skip-counted"]).ok();
+    let skipped = import(&cluster, &coarse, &["--skip-counted"]).ok();
     assert_eq!((counts(&skipped), revenue(&cluster)), (json!([0, 3, 0]), json!("3.38")));
 }
 

@@ -10,6 +10,7 @@ use crate::http::request::{Params, Search, media_type, read_json, unsupported};
 use crate::http::routes::{Routes, routes};
 use crate::http::waits::{WaitFor, WaitSearch, wait_for_level};
 use crate::http::{Context, Stopping};
+use crate::raft::View;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -21,7 +22,7 @@ use prometheus_client::registry::Registry;
 use reqwest::Url;
 use serde::Deserialize;
 use std::sync::Arc;
-use tercet_api::events::{Event, Levels, LevelsRequest, MAX_LEVELS, PlainEvent, Receipt, level_name};
+use tercet_api::events::{Event, LevelsAnswer, LevelsRequest, MAX_LEVELS, PlainEvent, Receipt, level_name};
 use tercet_api::schemas::{CloudEvent, EventId, EventSource, IdempotencyKey, Name};
 use tercet_core::cloudevents;
 use tercet_core::content::{Content, MAX_PAYLOAD_BYTES};
@@ -323,7 +324,7 @@ impl Shown {
     params(("tenant" = Name, Path)),
     request_body = LevelsRequest,
     responses(
-        (status = 200, body = Levels),
+        (status = 200, body = LevelsAnswer),
     ),
 )]
 pub async fn levels(
@@ -331,7 +332,7 @@ pub async fn levels(
     Params(tenant): Params<TenantId>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Levels>, Problem> {
+) -> Result<Json<LevelsAnswer>, Problem> {
     let request: LevelsRequest = read_json(&headers, body, MAX_LEVELS_BODY_BYTES).await?;
     if request.events.len() > MAX_LEVELS {
         return Err(Problem::invalid(format!(
@@ -343,18 +344,22 @@ pub async fn levels(
     let asked =
         request.events.into_iter().map(|asked| Ok((EventKey::new(asked.source, asked.id)?, asked.content_hash)));
     let asked = asked.collect::<Result<Vec<_>, Problem>>()?;
-    let mut levels = Vec::with_capacity(asked.len());
+    let (mut levels, mut erased) = (Vec::with_capacity(asked.len()), Vec::new());
     // The state lock is released after each chunk, so that `apply` is never blocked for long.
     for run in asked.chunks(super::listing::READ_RUN) {
-        let found = context.api.replica.read(|view| {
-            let level = |(key, content): &(EventKey, Option<Hash>)| match view.state.tag(&tenant, key) {
-                Some(tag) => view.state.level_of(view.records, &tag, content.as_ref()),
-                None => Ok(None),
-            };
-            run.iter().map(level).collect::<Result<Vec<_>, _>>()
+        context.api.replica.read(|View { state, records, .. }| {
+            for (key, content) in run {
+                let tag = state.tag(&tenant, key);
+                let level = tag.map_or(Ok(None), |tag| state.level_of(records, &tag, content.as_ref()))?;
+                if level.is_none() && tercet_core::erasure::is_erased((state, state.erasure()), records, &tenant, key)?
+                {
+                    erased.push(levels.len());
+                }
+                levels.push(level);
+            }
+            Ok(())
         })?;
-        levels.extend(found);
         tokio::task::yield_now().await;
     }
-    Ok(Json(Levels { levels }))
+    Ok(Json(LevelsAnswer::new(levels, erased)))
 }

@@ -2,6 +2,7 @@
 
 mod apply;
 mod erased;
+mod in_flight;
 mod level;
 mod record;
 mod stored;
@@ -9,6 +10,7 @@ mod stored;
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 pub(crate) use apply::{apply, confirm, note, receive, rewrite_void_leaves, submit, vote_on_held, write};
 pub(crate) use erased::{erase, resubmitted};
+pub(crate) use in_flight::{InFlight, Touched};
 pub(crate) use level::PerVote;
 pub use level::{Judgement, Level, Marks, VoteFact, judge};
 pub(crate) use record::BodyRef;

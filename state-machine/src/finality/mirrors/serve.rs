@@ -8,7 +8,6 @@ use crate::finality::events::{MAX_CONTENTS, PackedBody, RecordedVote};
 use crate::finality::evidence::Statement;
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{Log, StoredNodes};
-use crate::finality::read::packed_body;
 
 /// The approximate size of a vote's leaf on the wire.
 const LEAF_BYTES: usize = 160;
@@ -169,10 +168,10 @@ impl Ledger {
 
     fn held(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<PackedBody>, Broken> {
         if let Some(slot) = self.in_flight.get(tag) {
-            return Ok(vec![packed_body(records, tag, Some(slot.seq), 0)?]);
+            return Ok(vec![self.packed(records, (tag, Some(slot.seq)), 0)?]);
         }
         let Some(record) = self.seen(records, tag)? else { return Ok(Vec::new()) };
-        (0..record.contents.len()).map(|at| packed_body(records, tag, record.seq, at)).collect()
+        (0..record.contents.len()).map(|at| self.packed(records, (tag, record.seq), at)).collect()
     }
 
     /// The audits reported by other clouds that contradict the logs stored here. In each case, either the auditor or

@@ -102,7 +102,7 @@ pub(super) async fn are_taken(
     // A dummy content hash is enough, because a known key reports a level for any content.
     let asked = &Vec::from_iter(keys.map(|key| (key, &Hash([0; 32]))));
     let read = |route| async move {
-        Ok(Vec::from_iter(cluster.client.levels(&route, tenant, asked, patience).await?.iter().map(Option::is_some)))
+        Ok(Vec::from_iter(cluster.client.levels_with_erased(&route, tenant, asked, patience).await?.taken()))
     };
     Ok(cluster.client.agreed("the rows that were imported before", read).await?.into_inner())
 }

@@ -302,14 +302,14 @@ async fn rehearse(
         let good: Vec<_> = read.iter().filter_map(|event| event.as_ref().inspect_err(|bad| fail(bad)).ok()).collect();
         let asked: Vec<_> = good.iter().map(|event| (&event.key, &event.item.content)).collect();
         let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
-        let levels = cluster.client.levels(&cluster.globals.reading(), &tenant, &asked, patience).await?;
-        for (event, level) in good.into_iter().zip(levels) {
-            if level == Some(Level::Quarantined) && reuse == Reuse::Fails {
+        let levels = cluster.client.levels_with_erased(&cluster.globals.reading(), &tenant, &asked, patience).await?;
+        for ((event, level), is_taken) in good.into_iter().zip(&levels.known.levels).zip(levels.taken()) {
+            if is_taken && matches!(level, None | Some(Level::Quarantined)) && reuse == Reuse::Fails {
                 fail(&BadLine { line: event.line, why: ID_REUSED.into() });
                 continue;
             }
             // Derived IDs never repeat in a file.
-            let is_new = level.is_none() && (reuse == Reuse::Exists || met.insert(event.item.content));
+            let is_new = !is_taken && (reuse == Reuse::Exists || met.insert(event.item.content));
             (if is_new { &progress.new } else { &progress.existing }).fetch_add(1, Relaxed);
         }
     }

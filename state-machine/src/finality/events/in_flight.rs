@@ -4,13 +4,13 @@
 //! audit finds its events by the positions of their leaves. The record is encoded when the event is SEALED, leaves the
 //! table, or is flushed. The table only saves work: replicas may hold different events in it, and give the same results.
 
-use super::events::{self, EventRecord, Judgement, Level, Marks, PerVote, RecordedVote, VoteFact};
-use super::ledger::{Ledger, Tx};
-use super::logs::keys;
+use super::{EventRecord, Judgement, Level, Marks, PerVote, RecordedVote, VoteFact};
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
 use crate::base::records::{ByTag, RecordsMut, Row};
 use crate::base::transparency::{Verdict, Vote};
+use crate::finality::ledger::{Ledger, Tx};
+use crate::finality::logs::keys;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -113,7 +113,7 @@ impl Slot {
     }
 
     fn row(&self, epochs: &Epochs) -> Row {
-        (keys::event(&self.tag()), events::encode(&self.stored(epochs), epochs))
+        (keys::event(&self.tag()), super::encode(&self.stored(epochs), epochs))
     }
 
     fn write(&mut self, records: &mut dyn RecordsMut, epochs: &Epochs) {
@@ -203,7 +203,7 @@ impl Ledger {
     }
 
     /// Whether the table shows that this leaf is a vote of this cloud on an event that another cloud had before it.
-    pub(super) fn follows_a_vote(&self, (cloud, epoch): (&CloudId, &EpochId), index: u64) -> bool {
+    pub(crate) fn follows_a_vote(&self, (cloud, epoch): (&CloudId, &EpochId), index: u64) -> bool {
         let place = log_of(&self.epochs, cloud, epoch).filter(|_| *cloud == self.me).map(|log| Place { log, index });
         let slot = place.and_then(|place| self.in_flight.slot(self.in_flight.at(place)?.0));
         slot.is_some_and(|slot| Some(slot.votes[0]) != place)
@@ -225,7 +225,7 @@ impl Ledger {
 
 impl Tx<'_> {
     /// Moves a record into the table, and returns true. If the event is irregular, removes it and returns false.
-    pub(super) fn put_in_flight(&mut self, record: &mut EventRecord) -> bool {
+    pub(crate) fn put_in_flight(&mut self, record: &mut EventRecord) -> bool {
         let ledger = &mut *self.ledger;
         let Some(mut slot) = Slot::of(record, &ledger.epochs) else {
             ledger.in_flight.remove(&record.tag);
@@ -244,7 +244,7 @@ impl Tx<'_> {
     }
 
     /// Records a mirrored vote in the table. Returns false if the event is not there, or would become irregular.
-    pub(super) fn take_vote_in_flight(&mut self, found: &RecordedVote) -> bool {
+    pub(crate) fn take_vote_in_flight(&mut self, found: &RecordedVote) -> bool {
         let (tag, table) = (found.vote.tag, &mut self.ledger.in_flight);
         let Some(&number) = table.numbers.get(&tag).filter(|_| !self.changed.contains_key(&tag)) else { return false };
         let Slot { votes, vote, .. } = table.change(number);
@@ -256,7 +256,7 @@ impl Tx<'_> {
 
     /// Marks the events of these leaves for re-evaluation of their level, as far as they are in the table. Returns a
     /// range that includes all other leaves.
-    pub(super) fn touch_in_flight(
+    pub(crate) fn touch_in_flight(
         &mut self,
         (cloud, epoch): &(CloudId, EpochId),
         mut leaves: Range<u64>,
@@ -275,11 +275,14 @@ impl Tx<'_> {
     }
 
     /// Recomputes the levels of the touched events in the table. Returns the tags of the other touched events.
-    pub(super) fn settle_in_flight(&mut self) -> Vec<Tag> {
-        let (mut touched, mut others) =
-            (std::mem::take(&mut self.touched_in_flight), std::mem::take(&mut self.touched));
-        others
-            .retain(|tag| self.ledger.in_flight.numbers.get(tag).map(|number| touched.push((*number, *tag))).is_none());
+    pub(crate) fn settle_in_flight(&mut self) -> Vec<Tag> {
+        let (mut touched, mut others) = (std::mem::take(&mut self.touched_in_flight), Vec::new());
+        for tag in std::mem::take(&mut self.touched) {
+            match self.ledger.in_flight.numbers.get(&tag) {
+                Some(number) => touched.push((*number, tag)),
+                None => others.push(tag),
+            }
+        }
         if touched.is_empty() {
             return others;
         }
@@ -303,7 +306,7 @@ impl Tx<'_> {
             };
             // Neighbours mostly have the same votes and audits.
             last.take_if(|(known, _)| *known != votes);
-            let judge = || events::judge(&ledger.genesis, &votes, CloudSet::default());
+            let judge = || super::judge(&ledger.genesis, &votes, CloudSet::default());
             let (_, Judgement { level, marks, settled }) = *last.get_or_insert_with(|| (votes.clone(), judge()));
             if (level, marks, settled.is_some()) == (slot.level, slot.marks, slot.is_settled) {
                 continue;
