@@ -285,7 +285,12 @@ impl RaftNetworkV2<TypeConfig> for Member {
         let send = snapshot::offer(&self.peers, &self.store.sessions, &self.to, vote, log_after, option.hard_ttl());
         tokio::select! {
             sent = send => match sent {
-                Ok(answer) => Ok(SnapshotResponse { vote: self.without_forgotten_vote(&vote, answer.vote) }),
+                Ok(answer) => {
+                    if let Some(shared) = self.shared.upgrade().filter(|_| answer.vote == vote) {
+                        shared.acknowledged.note_upto(self.id, &vote, snapshot.meta.last_log_id);
+                    }
+                    Ok(SnapshotResponse { vote: self.without_forgotten_vote(&vote, answer.vote) })
+                }
                 Err(error) => Err(Unreachable::new(&error).into()),
             },
             closed = cancel => Err(closed.into()),

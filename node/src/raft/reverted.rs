@@ -9,7 +9,7 @@ use super::Shared;
 use super::group::Group;
 use super::network::call;
 use super::snapshot::{MemberAnswer, MemberRequest};
-use super::types::TypeConfig;
+use super::types::{LogId, TypeConfig, Vote};
 use crate::mutex::lock;
 use crate::peer::Method;
 use crate::storage::wal::Position;
@@ -52,7 +52,12 @@ impl Acknowledged {
             AppendEntriesResponse::PartialSuccess(upto) => *upto,
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => return,
         };
-        let (term, next) = (request.vote.leader_id.term, upto.map_or(0, |id| id.index + 1));
+        self.note_upto(member, &request.vote, upto);
+    }
+
+    /// Records that a member has the entries up to `upto`, from the leader with this vote.
+    pub fn note_upto(&self, member: u64, leader: &Vote, upto: Option<LogId>) {
+        let (term, next) = (leader.leader_id.term, upto.map_or(0, |id| id.index + 1));
         let mut all = lock(&self.0);
         let known = all.entry(member).or_default();
         if (term, next) > (known.term, known.next) {
@@ -67,9 +72,11 @@ impl Acknowledged {
     }
 }
 
-/// Whether this node has acknowledged more entries to the current leader than its log now holds.
+/// Whether this node has acknowledged more entries to the current leader than it now holds.
 pub async fn is_reverted(shared: &Shared) -> bool {
-    let next = shared.store.log.state().last.map_or(0, |last| last.index + 1);
+    // A crash just after a snapshot was installed may leave the log behind it.
+    let installed = shared.store.stored().installed.map(|id| id.index);
+    let next = shared.store.log.state().last.map(|last| last.index).max(installed).map_or(0, |last| last + 1);
     let others = shared.known.others();
     let ask = |member| call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Acknowledged, ASK_TIMEOUT);
     let answers = future::join_all(others.iter().map(ask)).await;

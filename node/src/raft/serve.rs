@@ -6,6 +6,7 @@ use super::{Replica, Shared, group, handover, leader, propose, reverted, session
 use crate::mutex::lock;
 use crate::peer::{Handler, Method};
 use bytes::Bytes;
+use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use serde::Serialize;
@@ -174,6 +175,13 @@ async fn fetch_offer(shared: Arc<Shared>, raft: Raft, from: NodeId, vote: Vote, 
         format!("this node is behind and cannot fetch a snapshot from {from}: {error}; check its disk and the network")
     });
     shared.alerts.set("node.snapshot", "fetch-fails", tercet_core::alerts::Severity::High, failure);
-    let installed = raft.install_full_snapshot(vote, fetched.map_err(|error| error.to_string())?).await;
-    installed.map_err(|error| error.to_string())
+    let fetched = fetched.map_err(|error| error.to_string())?;
+    let next = fetched.meta.last_log_id.next_index();
+    let answer = raft.install_full_snapshot(vote, fetched).await.map_err(|error| error.to_string())?;
+    // The leader takes the answer as an acknowledgement of the snapshot's entries. If they have arrived in the log
+    // meanwhile, openraft 0.10.0-alpha.37 skips the snapshot and answers at once, although they may not be synced yet.
+    if answer.vote == vote {
+        shared.store.log.durable().wait_for(|durable| *durable >= next).await.map_err(|error| error.to_string())?;
+    }
+    Ok(answer)
 }

@@ -9,6 +9,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::machine::NODE_PREFIX;
 use crate::raft::packed::{decompress, unpack};
 use crate::raft::sessions::{Sessions, read};
+use crate::raft::snapshot::offer;
 use crate::raft::types::vote;
 use crate::storage::wal::{LateLog, Log, SavedVote};
 use futures::FutureExt;
@@ -43,6 +44,28 @@ async fn a_vote_whose_sync_fails_is_not_given() {
     assert!(saving.as_mut().now_or_never().is_none());
     disk.end_syncs(Err("EIO"));
     assert_eq!(saving.await.unwrap_err().to_string(), "EIO");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_whose_entries_are_in_the_log_already_is_acknowledged_only_when_they_are_on_disk() {
+    let mut group = Group::started(3, memory(3)).await;
+    let leader = group.leader().await;
+    let slow = (leader + 1) % 3;
+    group.stop(slow).await;
+    let disk = LateLog::from(group.log(slow));
+    group.try_start_on(slow, Arc::new(disk.clone())).await.unwrap();
+    group.put(leader, "synced").await;
+    group.until_known(slow, "synced").await;
+    disk.hold();
+    let index = group.put(leader, "unsynced").await.index;
+    group.until_known(slow, "unsynced").await;
+    let shared = &group.replica(leader).inner.shared;
+    shared.store.flush.flush_now(&shared.store).await;
+    let (leads, limit) = (vote(shared.store.log.state().vote.unwrap()), Duration::from_secs(2));
+    let mut offered = pin!(offer(&shared.peers, &shared.store.sessions, &group.members[slow], leads, index, limit));
+    assert!(tokio::time::timeout(limit, offered.as_mut()).await.is_err(), "answered before the sync");
+    disk.end_syncs(Ok(()));
+    assert_eq!(offered.await.unwrap().vote, leads);
 }
 
 #[tokio::test(start_paused = true)]

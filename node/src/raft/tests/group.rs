@@ -128,26 +128,29 @@ impl Group {
     }
 
     pub async fn try_start(&mut self, node: usize) -> anyhow::Result<()> {
+        let log: Arc<dyn Log> = match &self.place {
+            Place::Memory(disks) => Arc::new(disks[node].0.clone()),
+            Place::Disk(..) => open_log(self.folder(node).map(|dir| dir.join("raft"))).await?,
+        };
+        self.try_start_on(node, log).await
+    }
+
+    pub async fn try_start_on(&mut self, node: usize, log: Arc<dyn Log>) -> anyhow::Result<()> {
         self.starts += 1;
         let env = self.network.env(self.members[node].clone(), self.starts);
         let peers = PeerClient::new(env.clone());
-        let folder = self.folder(node).map(|dir| dir.join("raft"));
         let config = ReplicaConfig {
             genesis: genesis(),
             cloud: CloudId::new("gcp").unwrap(),
             region: "europe".into(),
             node: self.members[node].clone(),
             members: self.members.clone(),
-            log_dir: folder.clone(),
+            log_dir: self.folder(node).map(|dir| dir.join("raft")),
             engine: self.engine(node)?,
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(500),
             election_max: Duration::from_millis(1000),
             retention: self.retention,
-        };
-        let log: Arc<dyn Log> = match (&self.place, folder) {
-            (Place::Memory(disks), _) => Arc::new(disks[node].0.clone()),
-            (_, folder) => open_log(folder).await?,
         };
         let replica = Replica::start_on(config, log, env.clone(), peers).await?;
         let members = self.members.clone();

@@ -1,15 +1,28 @@
 //! A test log whose syncs complete when the test says so.
 
-use super::{Done, Log, LogState, MemoryLog, Position, Record, SavedVote};
+use super::{Done, Durable, Log, LogState, MemoryLog, Position, Record, SavedVote, next_index};
 use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 /// Clones share the log.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct LateLog {
     log: MemoryLog,
+    durable: Durable,
     held: Arc<Mutex<Held>>,
+}
+
+impl From<MemoryLog> for LateLog {
+    fn from(log: MemoryLog) -> Self {
+        Self { durable: Durable::new(next_index(log.state().last)), log, held: Arc::default() }
+    }
+}
+
+impl Default for LateLog {
+    fn default() -> Self {
+        MemoryLog::default().into()
+    }
 }
 
 #[derive(Default)]
@@ -23,7 +36,7 @@ impl LateLog {
     /// Returns an independent copy of the log, like a copied disk.
     #[cfg(test)]
     pub fn copied(&self) -> Self {
-        Self { log: self.log.copied(), held: Arc::default() }
+        self.log.copied().into()
     }
 
     /// Holds back all further syncs.
@@ -58,7 +71,7 @@ impl LateLog {
 impl Log for LateLog {
     fn append(&self, records: Vec<Record>, done: Done) -> io::Result<()> {
         self.log.append(records, Done::new(drop))?;
-        self.sync(None, done)
+        self.sync(None, self.durable.when_done(next_index(self.log.state().last), done))
     }
 
     fn save_vote(&self, vote: SavedVote, done: Done) -> io::Result<()> {
@@ -82,11 +95,11 @@ impl Log for LateLog {
     }
 
     fn truncate_after(&self, last: Option<Position>) -> io::Result<()> {
-        self.log.truncate_after(last)
+        self.log.truncate_after(last).map(|()| self.durable.truncate(next_index(self.log.state().last)))
     }
 
     fn purge(&self, upto: Position) -> io::Result<()> {
-        self.log.purge(upto)
+        self.log.purge(upto).map(|()| self.durable.raise(upto.index + 1))
     }
 
     fn before_newest(&self, bytes: u64) -> Option<u64> {
@@ -94,7 +107,7 @@ impl Log for LateLog {
     }
 
     fn durable(&self) -> watch::Receiver<u64> {
-        self.log.durable()
+        self.durable.subscribe()
     }
 
     fn blocks(&self) -> bool {
