@@ -10,38 +10,35 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tercet_core::records::TagHashes;
 
-/// A generation ends at this size. One holds the events of a busy cut, which metering and retention read in the order
-/// of their tags.
-const GENERATION_BYTES: usize = 24 << 20;
+/// A generation ends at this size. Auditing, metering and retention each read a cut in the order of its tags, so one
+/// generation must hold all pages of a full cut, and the hashes of the next.
+const GENERATION_BYTES: usize = 56 << 20;
+/// Bodies have generations of their own. They are the largest pages, and would evict the others as they are erased.
+const BODIES_GENERATION_BYTES: usize = 16 << 20;
 /// The memory that an entry takes beside its page.
 const ENTRY_BYTES: usize = 64;
-/// The slots for events' numbers, of 8 bytes each: four times the events of a full cut.
-const SLOTS: usize = 1 << 19;
+/// The slots for events' numbers, of 8 bytes each: eight times the events of a full cut. A tag can be in any slot of one set.
+const SLOTS: usize = 1 << 20;
+const SET_SLOTS: usize = 8;
 /// A slot holds a number in this many bits, and bits of the tag in the others.
 const NUMBER_BITS: u32 = 40;
 
 #[derive(Default)]
 pub struct Cache {
-    current: HashMap<PageId, Arc<Page>, TagHashes>,
-    current_bytes: usize,
-    previous: HashMap<PageId, Arc<Page>, TagHashes>,
+    bodies: Generations<BODIES_GENERATION_BYTES>,
+    others: Generations<GENERATION_BYTES>,
     numbers: Vec<u64>,
 }
 
-/// A tag's slot, and the bits that tell it from most other tags of that slot.
+/// The first slot of a tag's set, and the bits that tell it from most other tags of that set.
 fn slot(tag: &Tag) -> (usize, u64) {
     let bits = u64::from_le_bytes(*tag.last_chunk().expect("a tag has 32 bytes"));
-    (bits as usize % SLOTS, bits >> NUMBER_BITS << NUMBER_BITS)
+    (bits as usize % (SLOTS / SET_SLOTS) * SET_SLOTS, bits >> NUMBER_BITS)
 }
 
 impl Cache {
     pub fn get(&mut self, id: PageId) -> Option<Arc<Page>> {
-        if let Some(page) = self.current.get(&id) {
-            return Some(page.clone());
-        }
-        let page = self.previous.remove(&id)?;
-        self.keep(id, page.clone());
-        Some(page)
+        if id.0 == Kind::Bodies { self.bodies.get(id) } else { self.others.get(id) }
     }
 
     pub fn insert(&mut self, id: PageId, page: Arc<Page>) {
@@ -50,35 +47,59 @@ impl Cache {
                 self.remember(tag, id.1 * EVENTS_PER_PAGE + at);
             }
         }
-        self.keep(id, page);
+        if id.0 == Kind::Bodies { self.bodies.keep(id, page) } else { self.others.keep(id, page) }
     }
 
     pub fn remember(&mut self, tag: &Tag, event: u64) {
         if self.numbers.is_empty() {
             self.numbers = vec![0; SLOTS];
         }
-        let (slot, bits) = slot(tag);
-        self.numbers[slot] = bits | event;
+        let (first, bits) = slot(tag);
+        let set = &mut self.numbers[first..][..SET_SLOTS];
+        let replaced = set.iter().position(|slot| slot >> NUMBER_BITS == bits).unwrap_or(SET_SLOTS - 1);
+        set.copy_within(..replaced, 1);
+        set[0] = bits << NUMBER_BITS | event;
     }
 
     /// The number that an event probably has. The caller must check it against the page of hashes.
     pub fn guess(&self, tag: &Tag) -> Option<u64> {
-        let (slot, bits) = slot(tag);
-        Some(self.numbers.get(slot)? ^ bits).filter(|event| event >> NUMBER_BITS == 0)
+        let (first, bits) = slot(tag);
+        let found = self.numbers.get(first..first + SET_SLOTS)?.iter().find(|slot| *slot >> NUMBER_BITS == bits)?;
+        Some(found ^ bits << NUMBER_BITS)
+    }
+
+    pub fn forget(&mut self, ids: &[PageId]) {
+        ids.iter().for_each(|id| if id.0 == Kind::Bodies { self.bodies.forget(id) } else { self.others.forget(id) });
+    }
+}
+
+#[derive(Default)]
+struct Generations<const BYTES: usize> {
+    current: HashMap<PageId, Arc<Page>, TagHashes>,
+    current_bytes: usize,
+    previous: HashMap<PageId, Arc<Page>, TagHashes>,
+}
+
+impl<const BYTES: usize> Generations<BYTES> {
+    fn get(&mut self, id: PageId) -> Option<Arc<Page>> {
+        if let Some(page) = self.current.get(&id) {
+            return Some(page.clone());
+        }
+        let page = self.previous.remove(&id)?;
+        self.keep(id, page.clone());
+        Some(page)
     }
 
     fn keep(&mut self, id: PageId, page: Arc<Page>) {
-        if self.current_bytes >= GENERATION_BYTES {
+        if self.current_bytes >= BYTES {
             (self.previous, self.current_bytes) = (std::mem::take(&mut self.current), 0);
         }
         self.current_bytes += ENTRY_BYTES + page.size();
         self.current.insert(id, page);
     }
 
-    pub fn forget(&mut self, ids: &[PageId]) {
-        for id in ids {
-            self.current_bytes -= self.current.remove(id).map_or(0, |page| ENTRY_BYTES + page.size());
-            self.previous.remove(id);
-        }
+    fn forget(&mut self, id: &PageId) {
+        self.current_bytes -= self.current.remove(id).map_or(0, |page| ENTRY_BYTES + page.size());
+        self.previous.remove(id);
     }
 }

@@ -88,8 +88,7 @@ impl View<'_> {
         if let Some(page) = self.cache().get(id) {
             return Ok(page);
         }
-        let Some(row) = self.packed(&id.key())? else { return Ok(Arc::default()) };
-        let page = Arc::new(Page::decode(id.0, row)?);
+        let page = Arc::new(self.packed(&id.key())?.map_or(Ok(Page::default()), |row| Page::decode(id.0, row))?);
         self.cache().insert(id, page.clone());
         Ok(page)
     }
