@@ -7,7 +7,7 @@ pub(crate) mod retention;
 use crate::federation::requests::CloudRequest;
 use crate::federation::{Shared, all_know};
 use crate::raft::View;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ const PAGE_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AFTER: Duration = Duration::from_secs(1);
 const MAX_ASK_AFTER: Duration = Duration::from_secs(16);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The commands for expired events that are proposed together. With one at a time, erasure falls behind busy clients.
-const EXPIRING_AT_ONCE: usize = 4;
+/// The commands that expire events or adopt markers, and are proposed together. With one at a time, erasure falls behind busy clients.
+const AT_ONCE: usize = 4;
 /// How often a queue's ids are swept within the time for which it remembers them.
 const SWEEPS: u64 = 4;
 /// How long proposals may fail before that raises an alert.
@@ -124,7 +124,8 @@ struct Ahead {
 
 impl Ahead {
     async fn next(&mut self, shared: &Shared, tenant: &TenantId) -> Result<Vec<erasure::Command>, Broken> {
-        let read = |view: View<'_>| match view.state.register().learnt_rules(view.records)? >= PAGES_SINCE {
+        let is_due = self.commands.len() == 0;
+        let read = |view: View<'_>| match is_due && view.state.register().learnt_rules(view.records)? >= PAGES_SINCE {
             true => ExpiredEvents::after(view.records, tenant, self.end),
             false => Ok(None),
         };
@@ -138,7 +139,7 @@ impl Ahead {
             commands.resize(commands.len() + pages, erasure::Command::Expire { tenant: tenant.clone() });
             *self = Self { end, commands: commands.into_iter() };
         }
-        Ok(self.commands.by_ref().take(EXPIRING_AT_ONCE).collect())
+        Ok(self.commands.by_ref().take(AT_ONCE).collect())
     }
 }
 
@@ -157,15 +158,14 @@ async fn adopt_markers(shared: &Shared) -> Result<(), Broken> {
         sleep(pause).await;
         let (mut cursor, mut has_adopted) = (None, false);
         loop {
-            let tags = shared.replica.read(|view| erasure::unexplained(view.state, view.records, &mut cursor))?;
-            if !tags.is_empty() {
-                let Some(command) = ask_others(shared, &tags).await? else { break };
-                has_adopted |= match command {
-                    Some(command) => propose(shared, command).await,
-                    None => false,
-                };
+            let mut pages = Vec::new();
+            while pages.len() < AT_ONCE && (pages.is_empty() || cursor.is_some()) {
+                pages.push(shared.replica.read(|view| erasure::unexplained(view.state, view.records, &mut cursor))?);
             }
-            if cursor.is_none() {
+            let adopted =
+                try_join_all(pages.iter().filter(|tags| !tags.is_empty()).map(|tags| adopt(shared, tags))).await?;
+            has_adopted |= adopted.contains(&Some(true));
+            if cursor.is_none() || adopted.contains(&None) {
                 break;
             }
             yield_now().await;
@@ -174,8 +174,8 @@ async fn adopt_markers(shared: &Shared) -> Result<(), Broken> {
     }
 }
 
-/// The command that adopts the markers on which the other clouds agree, if there are any. `None` unless each of them answered.
-async fn ask_others(shared: &Shared, tags: &[Tag]) -> Result<Option<Option<erasure::Command>>, Broken> {
+/// Adopts the markers on which the other clouds agree, and returns whether there were any. `None` unless each cloud answered.
+async fn adopt(shared: &Shared, tags: &[Tag]) -> Result<Option<bool>, Broken> {
     let mut others = shared.other_clouds();
     shared.replica.read(|view| {
         others.retain(|cloud| !view.state.is_flagged(cloud));
@@ -190,7 +190,7 @@ async fn ask_others(shared: &Shared, tags: &[Tag]) -> Result<Option<Option<erasu
         erasure::agreed_marker(answers.iter().map(|answer| &answer.0[at])).map(|marker| (*tag, marker.clone()))
     };
     let markers: Vec<_> = tags.iter().enumerate().filter_map(agreed).collect();
-    Ok(Some((!markers.is_empty()).then_some(erasure::Command::Adopt { markers })))
+    Ok(Some(!markers.is_empty() && propose(shared, erasure::Command::Adopt { markers }).await))
 }
 
 async fn forget_ids(shared: &Shared) -> Result<(), Broken> {
