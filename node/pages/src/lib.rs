@@ -13,12 +13,15 @@ mod bytes;
 mod cache;
 mod convert;
 mod filter;
+mod index;
 mod layout;
 mod page;
 mod read;
 mod record;
 mod tile;
 mod write;
+
+pub use index::INDEX_KEYS;
 
 use cache::Cache;
 use filter::Filter;
@@ -77,6 +80,11 @@ impl Pages {
         let tags = rows.iter().filter_map(|(key, _)| layout::tag_of_record(key));
         self.change().filter.extend(tags.map(layout::prefix));
         write(rows)
+    }
+
+    /// Whether rows are packed, so that no older program can read the store.
+    pub fn is_packing(&self) -> bool {
+        self.view().shared.header.is_some()
     }
 
     /// Whether plain rows may be left that [`Self::convert`] would pack.

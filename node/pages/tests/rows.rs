@@ -8,6 +8,7 @@ use store::Disk;
 use tercet_core::ids::{Hash, Tag};
 use tercet_core::records::{MemoryRecords, Prefix, Records, Row};
 use tercet_core::transparency::{Leaf, Verdict, Vote};
+use tercet_pages::INDEX_KEYS;
 
 fn bytes(random: &mut Rng, most: usize) -> Vec<u8> {
     (0..random.usize(..most)).map(|_| random.u8(..3)).collect()
@@ -120,4 +121,20 @@ fn an_index_that_names_another_event_is_damage_and_not_a_new_event() {
     disk.write(&[(&[&[Prefix::PageIndex as u8][..], &[2; 6]].concat(), &[0])]).unwrap();
     assert!(disk.open().get(&key(1)).unwrap().is_some());
     assert!(disk.open().get(&key(2)).unwrap_err().0.contains("damaged"));
+}
+
+#[test]
+fn a_rebuilt_index_is_the_one_that_was_left_out() {
+    let (mut random, disk, copy) = (Rng::with_seed(1), Disk::default(), Disk::default());
+    let pages = disk.open();
+    for _ in 0..20 {
+        disk.flush(&pages, &MemoryRecords((0..30).map(|_| row(&mut random)).collect()), true);
+    }
+    let rows = disk.rows().0;
+    let (index, others): (Vec<_>, Vec<_>) =
+        rows.iter().map(|(key, value)| (&key[..], &value[..])).partition(|(key, _)| INDEX_KEYS.contains(key));
+    assert!(index.len() > 64 && index.iter().any(|(key, _)| key.len() > 32), "some tags share their first bytes");
+    copy.write(&others).unwrap();
+    copy.open().rebuild_index(&mut |rows| copy.write(rows)).unwrap();
+    assert!(copy.rows().0 == rows);
 }

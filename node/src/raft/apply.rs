@@ -84,6 +84,7 @@ pub struct Store {
     pub flush: FlushControl,
     pub sessions: Sessions,
     pub(super) scrub: super::scrub::Control,
+    pub(super) checkpoint_parts: super::checkpoint::Parts,
     /// Notified when a Raft snapshot has replaced the state in the storage engine.
     pub reloaded: Notify,
     /// Notified when the Raft group, the requested membership or the signer set may have changed.
@@ -131,6 +132,7 @@ impl Store {
             flush: FlushControl::new(next),
             sessions,
             scrub: Default::default(),
+            checkpoint_parts: Default::default(),
             reloaded: Notify::new(),
             regrouped: watch::Sender::new(()),
         })
@@ -193,6 +195,7 @@ impl Store {
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
         let (due, agreed) = (loaded.state.register().due(), Agreed::of(&loaded.state));
         *self.write() = loaded;
+        self.checkpoint_parts.forget();
         self.tell(due, agreed);
         self.set_stored(stored);
         // Empty the buffer of recent facts: this node never saw the facts of the entries that the Raft snapshot

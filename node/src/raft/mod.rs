@@ -249,7 +249,7 @@ impl Replica {
             // (`checkpoint.rs`). A restore from that file is also tried after nodes were added, because they may not
             // have received the state yet. A failed restore is fatal only for a node that is alone.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
-                checkpoint::restore_if_needed(dir, &*engine, &*log)
+                checkpoint::restore_if_needed(dir, &engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
             }
             let store = Store::open(genesis, cloud, region, engine.clone(), log, sessions);

@@ -41,9 +41,13 @@ impl Store {
         machine.check().map(|()| machine.overlay.pages.clone())
     }
 
-    /// Commits rows to the engine, and tells the running snapshot transfers which keys have changed.
+    /// Commits rows to the engine, and tells the checkpoint and the running snapshot transfers which keys have changed.
     pub fn commit(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
-        self.engine.commit(rows).map(|()| self.sessions.note(rows))
+        self.engine.commit(rows)?;
+        // A checkpoint opens its transfer before it looks at its parts, so in this order it cannot miss the rows.
+        self.checkpoint_parts.note(rows);
+        self.sessions.note(rows);
+        Ok(())
     }
 }
 

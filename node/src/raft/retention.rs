@@ -264,8 +264,8 @@ impl<'a> Alone<'a> {
             });
             shared.alerts.set("node.raft-log", "checkpoint-fails", Severity::High, failure);
             match written {
-                Ok(Verified { index, bytes }) => {
-                    tracing::info!(index, bytes, "wrote a checkpoint");
+                Ok(index) => {
+                    tracing::info!(index, took = ?begun.elapsed(), "wrote a checkpoint");
                     (self.index, self.state_bytes, self.is_due) = (index, store.engine.size_bytes(), false);
                 }
                 Err(_) => {

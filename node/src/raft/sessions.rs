@@ -9,6 +9,7 @@
 //! Reading runs concurrently with flushes; only the last step, which must be atomic, blocks flushes.
 
 use super::apply::Store;
+use super::checkpoint;
 use super::log_store::off_worker;
 use super::machine::NODE_PREFIX;
 use super::packed::{decompress, pack, unpack};
@@ -46,6 +47,8 @@ const SWEEP: Duration = Duration::from_secs(1);
 const HOLD_FLUSH: Duration = Duration::from_secs(5);
 /// Maximum time for a member to install a fetched Raft snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the log is kept for a member that has installed a Raft snapshot. By then Raft reports what that member needs.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum total size of the keys that one snapshot transfer must read again because their rows changed: thirty million
 /// keys of 33 bytes. The keys are queued in a temporary file.
 const MAX_NOTED_BYTES: usize = 1 << 30;
@@ -108,11 +111,20 @@ impl Sessions {
     /// from before this node restarted. If the leader offers the snapshot, `log_after` is the lowest Raft index that
     /// the snapshot can have.
     pub fn open(&self, log_after: Option<u64>) -> io::Result<u64> {
+        self.open_with(log_after, Reader::new)
+    }
+
+    /// Begins a transfer of only the rows that change from now on, to complete the parts of a storage checkpoint.
+    pub fn open_changes(&self) -> io::Result<u64> {
+        self.open_with(None, |changed| Reader { from: None, is_wanted: checkpoint::is_kept, ..Reader::new(changed) })
+    }
+
+    fn open_with(&self, log_after: Option<u64>, reader: fn(Spool) -> Reader) -> io::Result<u64> {
         let mut id = [0; 8];
         self.entropy.fill(&mut id);
         let id = u64::from_le_bytes(id);
         let changed = Spool::create(self.spool_dir.as_deref(), &format!("changes-{id}"))?;
-        let reader = Arc::new(Mutex::new(Reader::new(changed)));
+        let reader = Arc::new(Mutex::new(reader(changed)));
         let mut open = lock(&self.open);
         if open.len() >= MAX_SESSIONS {
             return Err(io::Error::other("too many snapshots are being read; retry later"));
@@ -130,6 +142,11 @@ impl Sessions {
         open.insert(id, session);
         self.opened.notify_one();
         Ok(id)
+    }
+
+    /// Keeps a transfer from being closed as idle. Fails if it is closed.
+    pub fn keep_open(&self, id: u64) -> io::Result<()> {
+        lock(&self.open).get_mut(&id).map(|session| session.last_used = Instant::now()).ok_or_else(closed)
     }
 
     pub fn close(&self, id: u64) {
@@ -165,7 +182,8 @@ impl Sessions {
         lock(&self.open).retain(|_, session| {
             session.flush_lock = session.flush_lock.take().filter(|(_, since)| since.elapsed() < HOLD_FLUSH);
             let idle_timeout = match session.stage {
-                Stage::Reading | Stage::Installed => READER_IDLE,
+                Stage::Reading => READER_IDLE,
+                Stage::Installed => RESUME_TIMEOUT,
                 Stage::Read => INSTALL_TIMEOUT,
             };
             session.last_used.elapsed() < idle_timeout
@@ -197,7 +215,6 @@ impl Sessions {
     }
 
     async fn read(&self, store: &Store, id: u64, piece: u64) -> io::Result<Piece> {
-        let closed = || io::Error::other("this snapshot is closed; start again");
         let (reader, turn) = {
             let mut open = lock(&self.open);
             let session = open.get_mut(&id).ok_or_else(closed)?;
@@ -235,6 +252,10 @@ impl Sessions {
             }
         }
     }
+}
+
+fn closed() -> io::Error {
+    io::Error::other("this snapshot is closed; start again")
 }
 
 /// Closes idle snapshot transfers periodically. This task sets no timer while no transfer is open.
@@ -292,17 +313,20 @@ pub struct Reader {
     noted_bytes: usize,
     /// The batch of changed keys that the snapshot transfer is now reading again.
     again: vec::IntoIter<Vec<u8>>,
+    /// Which of the changed keys are read again.
+    is_wanted: fn(&[u8]) -> bool,
 }
 
 impl Reader {
     pub fn new(changed: Spool) -> Self {
-        Self { from: Some(Vec::new()), changed, noted_bytes: 0, again: Vec::new().into_iter() }
+        let is_wanted = |key: &[u8]| key.first() != Some(&NODE_PREFIX);
+        Self { from: Some(Vec::new()), changed, noted_bytes: 0, again: Vec::new().into_iter(), is_wanted }
     }
 
     fn note(&mut self, rows: &[RowRef<'_>]) -> io::Result<()> {
         let was_read = |key: &[u8]| self.from.as_ref().is_none_or(|from| key < from.as_slice());
-        let of_the_state = rows.iter().map(|(key, _)| *key).filter(|key| key.first() != Some(&NODE_PREFIX));
-        let keys: Vec<&[u8]> = of_the_state.filter(|key| was_read(key)).collect();
+        let keys =
+            Vec::from_iter(rows.iter().map(|(key, _)| *key).filter(|key| (self.is_wanted)(key) && was_read(key)));
         if keys.is_empty() {
             return Ok(());
         }

@@ -3,11 +3,12 @@
 use super::Group;
 use super::group::{disk, memory, on_disk, until};
 use crate::config::EngineKind;
-use crate::raft::Retention;
+use crate::raft::{Retention, pages};
 use crate::storage::refs;
 use crate::storage::wal::Log;
 use std::fs;
 use std::time::Duration;
+use tercet_core::records::EVENTS;
 use tokio::time::sleep;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -123,6 +124,33 @@ async fn a_damaged_checkpoint_is_written_again_and_never_loaded() {
     fs::remove_file(folder.join("raft/wal.end")).unwrap();
     let refused = format!("{:#}", group.try_start(0).await.unwrap_err());
     assert!(refused.contains("the Raft log is missing"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_in_pages_is_rebuilt_from_the_parts_of_its_checkpoint_unless_they_are_missing() {
+    let mut group = checkpointed(disk(EngineKind::Fjall)).await;
+    let folder = group.folder(0).unwrap();
+    let (parts, aside) = (folder.join("raft/checkpoint-parts"), folder.join("aside"));
+    assert!(!parts.exists(), "an older program would not scrub them");
+    let record = ([&[EVENTS][..], &[7; 32]].concat(), vec![4, 0, 0, 0, 0]);
+    {
+        let engine = group.engine(0).unwrap();
+        let rows = [record.clone()];
+        pages::open(&engine).unwrap().commit(&refs(&rows), true, &mut |rows| engine.commit(rows)).unwrap();
+    }
+    fs::remove_file(folder.join("raft/checkpoint")).unwrap();
+    group.start(0).await;
+    until("it is written again", || folder.join("raft/checkpoint").exists()).await;
+    group.stop(0).await;
+    fs::remove_dir_all(folder.join("state")).unwrap();
+    fs::rename(&parts, &aside).unwrap();
+    let refused = format!("{:#}", group.try_start(0).await.unwrap_err());
+    assert!(refused.contains("raft/checkpoint-parts") && refused.contains("backup"), "{refused}");
+    fs::rename(&aside, &parts).unwrap();
+    group.start(0).await;
+    assert!(group.knows(0, "early"));
+    group.until_known(0, "late").await;
+    assert_eq!(group.replica(0).read(|view| view.records.get(&record.0)).unwrap(), Some(record.1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
