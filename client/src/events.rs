@@ -380,6 +380,20 @@ impl Client {
         Err(Error::Protocol { node: answer.node, why: format!("{count} levels for {} events", events.len()) })
     }
 
+    /// For each key, whether a quorum of clouds knows an event with it, even an erased one.
+    pub async fn taken_keys(&self, tenant: &TenantId, keys: &[&EventKey]) -> Result<Vec<bool>, Error> {
+        let mut taken = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(MAX_LEVELS) {
+            // A known key has a level for any content.
+            let asked = &Vec::from_iter(keys.iter().map(|key| (*key, &Hash([0; 32]))));
+            let read = |route| async move {
+                Ok(Vec::from_iter(self.levels_with_erased(&route, tenant, asked, self.patience()).await?.taken()))
+            };
+            taken.extend(self.agreed("the ids that are in use", read).await?.into_inner());
+        }
+        Ok(taken)
+    }
+
     /// Reads one page of a cloud's events, in their order of arrival there. Also returns the cloud that answered.
     pub async fn list(
         &self,

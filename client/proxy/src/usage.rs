@@ -14,12 +14,12 @@ use serde_json::json;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tercet::client::{Patience, Route};
-use tercet::{Agreed, Error, import_source};
+use tercet::{Error, import_source};
 use tercet_core::billing::{METER, MeterSpec, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::cloudevents::SPEC_VERSION;
 use tercet_core::content::Content;
-use tercet_core::ids::{EventKey, Hash, TenantId};
+use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
 use tercet_core::time::WallMillis;
 
@@ -51,17 +51,14 @@ async fn report(
 }
 
 async fn refuse_imported(cluster: &Cluster, tenant: &TenantId, parsed: Parsed) -> Parsed {
-    let imported = imported(cluster, tenant, &parsed).await;
-    let accept = |event: Event| match imported.get(&event.content.key) {
-        Some(row) => Err(Failure::new(Code::IdReuse, format!("this usage is counted: it was imported as {row}"))),
-        None => Ok(event),
-    };
+    let refusals = imported(cluster, tenant, &parsed).await;
+    let accept = |event: Event| refusals.get(&event.content.key).cloned().map_or(Ok(event), Err);
     parsed.into_iter().map(|event| event.and_then(accept)).collect()
 }
 
-/// The events that a file has brought already, each with the key of its row: the same ID, customer, type and second. Only an event that
+/// The refusals of the events that a file has brought already: a row has the same ID, customer, type and second. Only an event that
 /// comes late can be one of them, so others cost no request.
-async fn imported(cluster: &Cluster, tenant: &TenantId, parsed: &Parsed) -> HashMap<EventKey, EventKey> {
+async fn imported(cluster: &Cluster, tenant: &TenantId, parsed: &Parsed) -> HashMap<EventKey, Failure> {
     let now = tercet::clock::now().0 / 1_000;
     let late = parsed
         .iter()
@@ -72,25 +69,29 @@ async fn imported(cluster: &Cluster, tenant: &TenantId, parsed: &Parsed) -> Hash
         let source = import_source(attribute(event, "type")?, &customer_name(attribute(event, "subject")?).ok()?);
         Some((event, EventKey::new(source, event.key.id()).ok().filter(|row| *row != event.key)?))
     }));
-    if rows.is_empty() {
-        return HashMap::new();
-    }
-    // A known key has a level for any content.
-    let asked = &Vec::from_iter(rows.iter().map(|(_, row)| (row, &Hash([0; 32]))));
-    let client = &cluster.client.with_patience(Patience::once(TURN));
-    let read = |route| async move {
-        Ok(Vec::from_iter(client.levels(&route, tenant, asked, client.patience()).await?.iter().map(Option::is_some)))
-    };
+    let keys = Vec::from_iter(rows.iter().flat_map(|(event, row)| [&event.key, row]));
     // Usage is accepted also while only one cloud answers.
-    let known = client.agreed("the imported usage", read).await.map(Agreed::into_inner).unwrap_or_default();
+    let taken = cluster.client.with_patience(Patience::once(TURN)).taken_keys(tenant, &keys).await.unwrap_or_default();
     let mut compared = Vec::new();
-    for ((event, row), _) in rows.iter().zip(known).filter(|(_, is_known)| *is_known) {
-        compared.push(async move {
-            let (proven, _) = cluster.certificate(tenant, row).await.ok()?;
-            (second(&proven.content) == second(event)).then(|| (event.key.clone(), row.clone()))
-        });
+    // An event whose own key is taken is a retry, which the clouds recognise.
+    for ((event, row), _) in rows.iter().zip(taken.chunks(2)).filter(|(_, taken)| *taken == [false, true]) {
+        compared.push(async move { Some((event.key.clone(), refusal(cluster, tenant, event, row).await?)) });
     }
     iter(compared).buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten().collect()
+}
+
+/// Compares an event with the imported row of the same ID, customer and type.
+async fn refusal(cluster: &Cluster, tenant: &TenantId, event: &Content, row: &EventKey) -> Option<Failure> {
+    let why = match cluster.certificate(tenant, row).await {
+        Ok((proven, _)) if second(&proven.content) != second(event) => return None,
+        Ok(_) => format!("this usage is counted: it was imported as {row}"),
+        Err(failure) if failure.0.retryable => return Some(failure),
+        Err(failure) => format!(
+            "usage with this ID was imported as {row}, and cannot be compared: {}. If this is other usage, give it another ID",
+            failure.0.detail
+        ),
+    };
+    Some(Failure::new(Code::IdReuse, why))
 }
 
 fn attribute<'a>(content: &'a Content, name: &str) -> Option<&'a str> {

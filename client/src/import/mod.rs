@@ -346,7 +346,7 @@ impl Run {
         self.polled = (0, 0);
         let cloud = self.next_cloud();
         for _ in 0..POLL_CHUNKS {
-            let asked = self.tracker.take_open(MAX_LEVELS);
+            let mut asked = self.tracker.take_open(MAX_LEVELS);
             if asked.is_empty() {
                 return;
             }
@@ -357,7 +357,11 @@ impl Run {
                 // Do not fail over: another cloud's answer would be recorded as this cloud's report.
                 let route = Route::Only(cloud.clone());
                 let patience = Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_TIMEOUT) };
-                let levels = client.levels(&route, &tenant, &events, patience).await.unwrap_or_default();
+                let answer = client.levels_with_erased(&route, &tenant, &events, patience).await;
+                let (levels, erased) = answer.map(|it| (it.known.levels, it.erased)).unwrap_or_default();
+                for at in erased {
+                    asked.get_mut(at).map(|event| event.erased_at.insert(cloud.clone()));
+                }
                 Done::Poll { cloud, asked, levels }
             });
         }
@@ -398,7 +402,19 @@ impl Run {
         for line in std::mem::take(&mut self.tracker.quarantined) {
             self.report_quarantined(line);
         }
+        std::mem::take(&mut self.tracker.erased).iter().for_each(|event| self.report_erased(event));
         Ok(())
+    }
+
+    /// Counts an accepted event as if its cloud had refused it at once.
+    fn report_erased(&self, event: &Tracked) {
+        (if event.is_new { &self.progress.new } else { &self.progress.existing }).fetch_sub(1, Relaxed);
+        if self.reuse == Reuse::Exists {
+            self.progress.existing.fetch_add(1, Relaxed);
+        } else {
+            let why = format!("id_reuse: event {} was erased, and its id cannot be used again", event.key);
+            self.fail(&BadLine { line: event.line, why });
+        }
     }
 
     fn report_quarantined(&self, line: u64) {
@@ -417,6 +433,7 @@ impl Run {
                 if first {
                     let count = if receipt.new { &self.progress.new } else { &self.progress.existing };
                     count.fetch_add(1, Relaxed);
+                    event.is_new = receipt.new;
                 }
                 self.tracker.accepted(event, receipt.origin_cloud, receipt.level, &self.progress);
             }

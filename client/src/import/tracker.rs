@@ -3,7 +3,7 @@
 use super::{BATCH_BYTES, Prepared, Progress};
 use crate::error::Problem;
 use crate::events::{BatchItem, Wait, is_final};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tercet_core::events::Level;
@@ -38,6 +38,10 @@ pub struct Tracked {
     counted: Counted,
     /// The level that each cloud reported last.
     reported: BTreeMap<CloudId, Level>,
+    /// The clouds that report it as erased.
+    pub erased_at: BTreeSet<CloudId>,
+    /// Whether it was counted as new.
+    pub is_new: bool,
     sent: Instant,
     /// The cloud that accepted the event.
     home: Option<CloudId>,
@@ -70,6 +74,8 @@ pub struct Tracker {
     rest: Vec<Rest>,
     /// The line numbers of events that were found QUARANTINED and are not reported yet.
     pub quarantined: Vec<u64>,
+    /// Accepted events whose ids turned out to be erased, and that are not reported yet. A cloud that is catching up accepts those.
+    pub erased: Vec<Tracked>,
 }
 
 /// An event that needs no more waiting, and is kept only to count its content's level in the summary.
@@ -93,6 +99,8 @@ impl Tracked {
             as_typed,
             counted: Counted::Nothing,
             reported: BTreeMap::new(),
+            erased_at: BTreeSet::new(),
+            is_new: false,
             sent: Instant::now(),
             home: None,
         }
@@ -249,6 +257,8 @@ impl Tracker {
                     let level = event.report(cloud, *level);
                     self.place(event, level, progress);
                 }
+                // A FINAL event has been erased by a short retention, and needs no more waiting.
+                Some(None) if event.erased_at.len() >= 2 => self.erased.extend(event.item.is_some().then_some(event)),
                 Some(None) if event.item.is_some() && now - event.sent >= self.lost_after(&event) => {
                     self.bytes += event.bytes();
                     self.queue(Later { at: now, cloud: Some(cloud.clone()), first: false, event });
@@ -326,6 +336,18 @@ mod tests {
         assert_eq!((tracker.unsettled(), progress.summary().finals), (1, 0));
         report(&mut tracker, &["azure"], Level::Final, &progress);
         assert_eq!((tracker.is_done(), progress.summary().finals, progress.summary().sealed), (true, 1, 0));
+    }
+
+    #[tokio::test]
+    async fn an_accepted_event_is_given_up_once_two_clouds_report_its_id_as_erased() {
+        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
+        for (cloud, erased) in [("aws", 0), ("aws", 0), ("azure", 1)] {
+            let (mut asked, cloud) = (tracker.take_open(10), CloudId::new(cloud).unwrap());
+            asked[0].erased_at.insert(cloud.clone());
+            tracker.learn(asked, &[None], &cloud, &progress);
+            assert_eq!((tracker.erased.len(), tracker.is_done()), (erased, erased == 1));
+        }
     }
 
     #[tokio::test]

@@ -445,4 +445,12 @@ fn usage_counts_once_whether_the_proxy_or_a_file_brings_it_first() {
     // The file's IDs may only number its rows.
     live("3", "10:00:00").ok("certificate");
     assert_eq!(live("1", "09:00:00.250").ok("certificate")["new"], false);
+
+    let listed = cli.json(&["event", "list", "--all"]);
+    let row = listed["events"].as_array().unwrap().iter().find(|event| event["id"] == "2").unwrap();
+    for id in ["2", "3"] {
+        cli.run(&["event", "erase", id, "--source", row["source"].as_str().unwrap()]).ok();
+    }
+    live("2", "09:01:00.500").refused("id_reuse", "was erased");
+    assert_eq!(live("3", "10:00:00").ok("certificate")["new"], false);
 }

@@ -1,8 +1,9 @@
 //! Erasure with real leaders: what the routes say before and after, and to whom.
 
-use super::fixture::{Answer, CLOUDS, Clouds, request};
+use super::fixture::{Answer, CLOUDS, Clouds, json_request, request};
 use super::rights::{declare, make, put};
 use axum::body::Body;
+use axum::http::Request;
 use serde_json::json;
 
 const EVENT: &str = "/v1/tenants/left/events/jane";
@@ -11,7 +12,10 @@ const VIEWER: &str = "a-1-0";
 const OTHER_TENANT: &str = "a-0-3";
 
 async fn get_as(clouds: &Clouds, token: &str, path: &str) -> Answer {
-    let mut call = request("GET", path).body(Body::empty()).unwrap();
+    call_as(clouds, token, request("GET", path).body(Body::empty()).unwrap()).await
+}
+
+async fn call_as(clouds: &Clouds, token: &str, mut call: Request<Body>) -> Answer {
     call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
     clouds.call("gcp-2", call).await
 }
@@ -54,7 +58,17 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
         (&before["tag"], &json!([]), &json!(false))
     );
 
-    for path in [&status, "/v1/tenants/left/erasure"] {
+    let levels = async |token, tenant: &str| {
+        let asked = json!({ "events": [{ "source": "", "id": "nobody" }, { "source": "", "id": "jane" }] });
+        call_as(&clouds, token, json_request("POST", &format!("/v1/tenants/{tenant}/events/levels"), &asked)).await
+    };
+    assert_eq!(levels(VIEWER, "left").await.expect(200).json(), json!({ "levels": [null, null], "erased": [1] }));
+    assert_eq!(levels(OTHER_TENANT, "right").await.expect(200).json(), json!({ "levels": [null, null] }));
+    levels(OTHER_TENANT, "left").await.expect(403);
+    let usage = "/v1/tenants/left/usage/events?from=0&to=100";
+    get_as(&clouds, VIEWER, usage).await.expect(403);
+
+    for path in [&status, "/v1/tenants/left/erasure", usage] {
         get_as(&clouds, OTHER_TENANT, path).await.expect(403);
     }
     for path in ["/v1/tenants/right/audit/log", "/v1/tenants/right/erasure", "/v1/objects"] {

@@ -173,15 +173,16 @@ fn summary(subject: &Subject<'_>, answers: &[Answer]) -> String {
         }
         Some(Answer::Tenant(tenant)) => {
             let keep = tenant.keep_ms.map(period_text);
-            let waiting =
-                answers.iter().filter_map(|it| if let Answer::Tenant(it) = it { Some(it.waiting) } else { None });
+            let all = || answers.iter().filter_map(|it| if let Answer::Tenant(it) = it { Some(it) } else { None });
             rows.extend([
                 ("retention", keep.unwrap_or_else(|| "none".into())),
                 ("erased", grouped(tenant.erased)),
-                ("waiting", grouped(waiting.max().unwrap_or(0))),
+                ("waiting", grouped(all().map(|it| it.waiting).max().unwrap_or(0))),
             ]);
             let unknown = |tag| ("unknown", format!("no event has the tag {tag}, so its request erased nothing"));
-            rows.extend(tenant.unknown_tag.map(unknown));
+            // One cloud may be behind, or lie.
+            let tags = || all().filter_map(|it| it.unknown_tag);
+            rows.extend(tags().find(|tag| tags().filter(|other| other == tag).count() >= 2).map(unknown));
         }
         _ => {}
     }
@@ -198,4 +199,23 @@ fn table(answers: &[Answer]) -> String {
         })
     });
     output::table(&["cloud", "node", "payload", "detail"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_is_called_unknown_only_if_two_clouds_say_so() {
+        let answer = |(cloud, erased, tag): (&str, u64, Option<&str>)| {
+            let unknown = tag.map(|digit| digit.repeat(64));
+            let fields = json!({ "cloud": cloud, "expiredBelow": 0, "erased": erased, "waiting": 0, "unknownTag": unknown, "nodes": [] });
+            Answer::Tenant(serde_json::from_value(fields).unwrap())
+        };
+        let subject = Subject { tenant: TenantId::new("shop").unwrap(), key: None, args: &TenantArgs { tenant: None } };
+        let shown =
+            |honest| summary(&subject, &[("aws", 9, Some("a")), ("azure", 1, honest), ("gcp", 1, honest)].map(answer));
+        assert!(!shown(None).contains("no event has"), "{}", shown(None));
+        assert!(shown(Some("b")).contains("no event has the tag bbbb"), "{}", shown(Some("b")));
+    }
 }

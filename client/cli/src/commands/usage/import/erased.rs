@@ -4,14 +4,11 @@ use super::events::Source;
 use super::overlap::{MAX_EXAMPLES, Match, Overlap, each_row, hash, is_beyond_chance};
 use crate::declared::Cluster;
 use crate::exit::Failure;
-use crate::session::DEFAULT_TIMEOUT;
 use std::collections::{BTreeMap, HashMap};
-use tercet::client::Patience;
-use tercet::events::MAX_LEVELS;
 use tercet_api::metering::ErasedUsage;
 use tercet_core::billing::{Day, MeterSpec};
 use tercet_core::content::Content;
-use tercet_core::ids::{EventKey, Hash, TenantId};
+use tercet_core::ids::{EventKey, TenantId};
 
 /// The number of erased events for each hash of a meter's reading.
 #[derive(Default)]
@@ -57,7 +54,8 @@ impl Erased {
             candidates.extend(found.map(|reading| Candidate { number, line, key: row.key.clone(), reading }));
         })?;
         // A row whose ID is taken is the erased event itself, and counts nothing. Those rows claim their readings first.
-        let mut rows = Vec::from_iter(are_known(cluster, tenant, &candidates).await?.into_iter().zip(candidates));
+        let taken = cluster.client.taken_keys(tenant, &Vec::from_iter(candidates.iter().map(|row| &row.key))).await?;
+        let mut rows = Vec::from_iter(taken.into_iter().zip(candidates));
         rows.sort_by_key(|(is_known, _)| !is_known);
         let mut likely = Vec::new();
         for (is_known, row) in rows {
@@ -82,27 +80,4 @@ impl Erased {
         let read = |(at, meter): (usize, &MeterSpec)| Some(reading(&ErasedUsage::new(at, meter.read(row).ok()??)));
         meters.iter().enumerate().filter_map(read).find(|reading| self.0.contains_key(reading))
     }
-}
-
-async fn are_known(cluster: &Cluster<'_>, tenant: &TenantId, rows: &[Candidate]) -> Result<Vec<bool>, Failure> {
-    let mut known = Vec::new();
-    for rows in rows.chunks(MAX_LEVELS) {
-        known.extend(are_taken(cluster, tenant, rows.iter().map(|row| &row.key)).await?);
-    }
-    Ok(known)
-}
-
-/// Whether an event has each of at most [`MAX_LEVELS`] keys, even an erased one.
-pub(super) async fn are_taken(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    keys: impl Iterator<Item = &EventKey>,
-) -> Result<Vec<bool>, Failure> {
-    let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
-    // A dummy content hash is enough, because a known key reports a level for any content.
-    let asked = &Vec::from_iter(keys.map(|key| (key, &Hash([0; 32]))));
-    let read = |route| async move {
-        Ok(Vec::from_iter(cluster.client.levels_with_erased(&route, tenant, asked, patience).await?.taken()))
-    };
-    Ok(cluster.client.agreed("the rows that were imported before", read).await?.into_inner())
 }

@@ -235,18 +235,13 @@ fn left_out(command: &Import, Overlap { mut certain, likely, examples, .. }: Ove
 /// Refuses a file that was imported before and has since gained a column. It looks up the keys that the rows had then,
 /// which works even for erased events.
 async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
-    for keys in rows.earlier_keys().chunks(MAX_LEVELS) {
-        let taken = erased::are_taken(cluster, tenant, keys.iter().map(|(key, _)| key)).await?;
-        if let Some(at) = taken.iter().position(|is_taken| *is_taken) {
-            let (_, added) = &keys[at];
-            let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
-            let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";
-            let why =
-                format!("rows of this file were imported before without {names}, and would count twice; {advice}");
-            return Err(Failure::new(REFUSED, why));
-        }
-    }
-    Ok(())
+    let keys = rows.earlier_keys();
+    let taken = cluster.client.taken_keys(tenant, &Vec::from_iter(keys.iter().map(|(key, _)| key))).await?;
+    let Some(((_, added), _)) = keys.iter().zip(taken).find(|(_, is_taken)| *is_taken) else { return Ok(()) };
+    let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
+    let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";
+    let why = format!("rows of this file were imported before without {names}, and would count twice; {advice}");
+    Err(Failure::new(REFUSED, why))
 }
 
 async fn send(
