@@ -135,14 +135,13 @@ fn normalize(spec: &mut Spec) {
 }
 
 fn meter_effects(change: &Transition<'_>) -> Vec<String> {
-    let effect = |spec: &Spec| {
-        match spec.get("replaces") {
+    const RECOUNTED: &str =
+        "earlier events of this type are counted again unless erased, and its prices charge them on the open invoice";
+    const NEW: &str =
+        "the audit log starts if it is off, and earlier events of this type are counted too unless erased";
+    let effect = |spec: &Spec| match spec.get("replaces") {
         Some(old) => format!("it counts from where meter {} stopped", super::text(old)),
-        None if spec.contains_key("recount") => {
-            "earlier events of this type are counted again unless erased, and its prices charge them on the open invoice".into()
-        }
-        None => "the audit log starts if it is off, and earlier events of this type are counted too unless erased".into(),
-    }
+        None => (if spec.contains_key("recount") { RECOUNTED } else { NEW }).into(),
     };
     change.after.filter(|_| change.before.is_none()).map(effect).into_iter().collect()
 }
