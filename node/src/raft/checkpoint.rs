@@ -13,6 +13,7 @@ pub use parts::{Parts, is_kept};
 
 use super::apply::Store;
 use super::boot::DAMAGED_LOG;
+use super::group::Group;
 use super::log_store::off_worker;
 use super::machine::Stored;
 use super::snapshot::{replace, with_rows};
@@ -29,6 +30,7 @@ use std::io::{self, BufReader, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tercet_core::codec;
+use tercet_core::ids::NodeId;
 use tercet_core::records::Broken;
 
 const NAME: &str = "checkpoint";
@@ -62,14 +64,14 @@ pub fn remove(dir: &Path) -> io::Result<()> {
 }
 
 /// Reads the whole checkpoint file and its parts, and checks every checksum. It then removes the parts that a crash has left.
-pub async fn verify(dir: &Path) -> io::Result<Verified> {
+pub async fn verify(dir: &Path, node: &NodeId) -> io::Result<Verified> {
     let reader = Reader::open(&dir.join(NAME))?;
     let listed = reader.parts.as_slice().to_vec();
-    let verified = verify_pieces(reader).await?;
+    let verified = verify_pieces(reader, node).await?;
     off_worker(true, || parts::remove_unlisted(&dir.join(PARTS), &listed)).map(|()| verified)
 }
 
-async fn verify_pieces(mut reader: Reader) -> io::Result<Verified> {
+async fn verify_pieces(mut reader: Reader, node: &NodeId) -> io::Result<Verified> {
     let mut bytes = 0;
     while let Some(piece) = off_worker(true, || reader.next_piece())? {
         off_worker(true, || with_rows(&piece, |_| ()))?;
@@ -77,12 +79,12 @@ async fn verify_pieces(mut reader: Reader) -> io::Result<Verified> {
         // Yield, so that shutdown can cancel the verification of a large checkpoint file.
         tokio::task::yield_now().await;
     }
-    Ok(Verified { index: reader.end()?.last_log_id.map_or(0, |id| id.index), bytes })
+    Ok(Verified { index: reader.end(node)?.last_log_id.map_or(0, |id| id.index), bytes })
 }
 
 /// Writes the state applied so far to a new checkpoint file, and returns the index of its last Raft entry. If writing
 /// fails, the previous checkpoint file stays.
-pub async fn write(store: &Arc<Store>, dir: &Path) -> io::Result<u64> {
+pub async fn write(store: &Arc<Store>, dir: &Path, node: &NodeId) -> io::Result<u64> {
     store.flush.flush_now(store).await;
     // An older program would not remove parts after an erasure, so there are none while it can still read the state.
     let has_parts = store.pages().map_err(io::Error::other)?.is_packing();
@@ -93,7 +95,7 @@ pub async fn write(store: &Arc<Store>, dir: &Path) -> io::Result<u64> {
         let listed = update.as_ref().map(Update::files).unwrap_or_default();
         write_pieces(store, session, &draft, &listed).await?;
         // The new parts were read back as they were written.
-        let verified = verify_pieces(Reader::open(&draft)?.without_parts()).await?;
+        let verified = verify_pieces(Reader::open(&draft)?.without_parts(), node).await?;
         fs::rename(&draft, dir.join(NAME))?;
         update.into_iter().for_each(Update::set_listed);
         off_worker(true, || {
@@ -159,7 +161,7 @@ fn sync_and_evict(file: &File) -> io::Result<()> {
 }
 
 /// Loads the checkpoint file into the storage engine, if the Raft log no longer reaches back to the engine's state.
-pub fn restore_if_needed(dir: &Path, engine: &Arc<dyn Engine>, log: &dyn Log) -> anyhow::Result<()> {
+pub fn restore_if_needed(dir: &Path, node: &NodeId, engine: &Arc<dyn Engine>, log: &dyn Log) -> anyhow::Result<()> {
     // An unreadable state is not reported here, but later by `Store::open`.
     let (Some(purged), Ok(stored)) = (log.state().purged, Stored::read(&**engine)) else { return Ok(()) };
     let applied = stored.filter(|stored| stored.complete).and_then(|stored| stored.applied);
@@ -168,7 +170,7 @@ pub fn restore_if_needed(dir: &Path, engine: &Arc<dyn Engine>, log: &dyn Log) ->
     }
     let path = dir.join(NAME);
     let lost = format!("the applied state is lost, and cannot be rebuilt from {}", path.display());
-    let meta = Reader::open(&path).and_then(Reader::end).map_err(|error| {
+    let meta = Reader::open(&path).and_then(|reader| reader.end(node)).map_err(|error| {
         let is_lost = is_damage(&error) || error.kind() == ErrorKind::NotFound;
         let advice = if is_lost { DAMAGED_LOG } else { "Fix the disk or the permissions, and start the node again" };
         anyhow!("{lost}: {error}. {advice}")
@@ -235,14 +237,20 @@ impl Reader {
         Ok(piece)
     }
 
-    /// Reads the rest of the checkpoint file, and returns the Raft log position that is stored at its end.
-    fn end(mut self) -> io::Result<SnapshotMeta> {
+    /// Reads the rest of the checkpoint file, and returns the Raft log position that is stored at its end. It fails if the
+    /// state is not that of a Raft group with this node.
+    fn end(mut self, node: &NodeId) -> io::Result<SnapshotMeta> {
         while !self.is_at_end {
             self.next_piece()?;
         }
-        match codec::decode::<(u64, SnapshotMeta)>(&spool::read(&mut self.file)?) {
-            Ok((pieces, meta)) if pieces == self.pieces => Ok(meta),
-            _ => Err(io::Error::new(ErrorKind::InvalidData, "some of its pieces are missing")),
+        let meta = match codec::decode::<(u64, SnapshotMeta)>(&spool::read(&mut self.file)?) {
+            Ok((pieces, meta)) if pieces == self.pieces => meta,
+            _ => return Err(io::Error::new(ErrorKind::InvalidData, "some of its pieces are missing")),
+        };
+        let members = Group::of(&meta.last_membership).ids;
+        match members.keys().next().filter(|_| !members.contains_key(node)) {
+            Some(other) => Err(io::Error::new(ErrorKind::InvalidData, format!("it belongs to node {other}"))),
+            None => Ok(meta),
         }
     }
 }

@@ -242,14 +242,14 @@ impl Replica {
                 .with_context(|| format!("cannot remove temporary files from {}", dir.display()))?;
         }
         let (genesis, cloud, region, engine) = (config.genesis, config.cloud, config.region, config.engine);
-        let blocks = engine.blocks();
+        let (blocks, node) = (engine.blocks(), known.node.clone());
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
             // A one-node cloud has no peer to repair its state from, so it keeps a second copy in a checkpoint file
             // (`checkpoint.rs`). A restore from that file is also tried after nodes were added, because they may not
             // have received the state yet. A failed restore is fatal only for a node that is alone.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
-                checkpoint::restore_if_needed(dir, &engine, &*log)
+                checkpoint::restore_if_needed(dir, &node, &engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
             }
             let store = Store::open(genesis, cloud, region, engine.clone(), log, sessions);

@@ -93,7 +93,7 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
     let (store, mut ages) = (&shared.store, Ages::default());
     let (mut applied, mut scrubs) = (store.applied.subscribe(), store.scrub.purge_upto.subscribe());
     let mut alone = match (is_alone, &store.sessions.spool_dir) {
-        (true, Some(dir)) => Some(Alone::open(store, dir).await),
+        (true, Some(dir)) => Some(Alone::open(shared, dir).await),
         // Without a directory, a one-node group has no place for a checkpoint file, so it never purges its Raft log.
         (true, None) => return std::future::pending().await,
         (false, _) => {
@@ -228,11 +228,12 @@ struct Alone<'a> {
 }
 
 impl<'a> Alone<'a> {
-    async fn open(store: &Store, dir: &'a Path) -> Self {
-        let verified = checkpoint::verify(dir).await.inspect_err(|error| {
+    async fn open(shared: &Shared, dir: &'a Path) -> Self {
+        let store = &shared.store;
+        let verified = checkpoint::verify(dir, &shared.known.node).await.inspect_err(|error| {
             // A missing checkpoint file causes no warning, because a node that was restored from a backup starts
             // without one.
-            if purged(store) > 0 && error.kind() != std::io::ErrorKind::NotFound {
+            if purged(store) > 0 && checkpoint::exists(dir) {
                 tracing::warn!(%error, "the checkpoint cannot be read; writing a new one");
             }
         });
@@ -257,11 +258,12 @@ impl<'a> Alone<'a> {
         self.is_due |= is_aged || (self.index <= purged(store) && self.index < applied && is_long());
         if self.is_due {
             let begun = Instant::now();
-            let written = checkpoint::write(store, self.dir).await;
+            let written = checkpoint::write(store, self.dir, &shared.known.node).await;
             *lock(&store.scrub.checkpoint_took) = begun.elapsed();
             let failure = written.as_ref().err().map(|error| {
                 format!("no checkpoint can be written to {}, so the Raft log grows: {error}", self.dir.display())
             });
+            failure.iter().for_each(|why| store.scrub.report(why));
             shared.alerts.set("node.raft-log", "checkpoint-fails", Severity::High, failure);
             match written {
                 Ok(index) => {

@@ -58,7 +58,7 @@ pub(super) struct Control {
 }
 
 impl Control {
-    fn report(&self, activity: impl Into<String>) {
+    pub fn report(&self, activity: impl Into<String>) {
         self.scrubbed.send_modify(|scrubbed| scrubbed.activity = Some(activity.into()));
     }
 }
@@ -142,7 +142,7 @@ impl Replica {
         let upto = self.propose_anywhere(None, nothing).await.context("cannot purge the Raft log")?.index;
         self.applied().wait_for(|applied| *applied >= upto).await?;
         control.purge_upto.send_replace(upto);
-        control.report("replacing the checkpoint file, which needs room for a copy of the state");
+        control.report("replacing the checkpoint file");
         control.checkpointed.subscribe().wait_for(|served| *served >= upto).await?;
         control.report(
             "purging the Raft log; a member that is catching up, or stopped less than 10 minutes ago, holds this up",

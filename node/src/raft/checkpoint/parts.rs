@@ -36,32 +36,36 @@ pub struct PartFile {
 impl PartFile {
     pub fn read(self, folder: &Path) -> io::Result<Vec<u8>> {
         let path = path(folder, self.number);
-        let named = |kind, why: &dyn std::fmt::Display| io::Error::new(kind, format!("{}: {why}", path.display()));
-        let piece = fs::read(&path).map_err(|error| named(error.kind(), &error))?;
+        let piece = fs::read(&path).map_err(|error| named(&path, &error))?;
         match crc32fast::hash(&piece) == self.checksum {
             true => Ok(piece),
-            false => Err(named(ErrorKind::InvalidData, &"its checksum does not match")),
+            false => Err(named(&path, &io::Error::new(ErrorKind::InvalidData, "its checksum does not match"))),
         }
     }
 
     fn write(folder: &Path, number: u64, piece: &[u8]) -> io::Result<Self> {
-        let mut file = File::create(path(folder, number))?;
-        file.write_all(piece)?;
-        super::sync_and_evict(&file)?;
+        let path = path(folder, number);
+        let write = |mut file: File| file.write_all(piece).and_then(|()| super::sync_and_evict(&file));
+        File::create(&path).and_then(write).map_err(|error| named(&path, &error))?;
         let part = Self { number, checksum: crc32fast::hash(piece) };
         part.read(folder).map(|_| part)
     }
+}
+
+fn named(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 fn path(folder: &Path, number: u64) -> PathBuf {
     folder.join(number.to_string())
 }
 
-/// The numbers of the files in the folder of parts.
+/// The numbers of the entries in the folder that are named like parts.
 fn numbers(folder: &Path) -> io::Result<BTreeSet<u64>> {
     let mut numbers = BTreeSet::new();
     for entry in fs::read_dir(folder)? {
-        numbers.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
+        let name = entry?.file_name();
+        numbers.extend(name.to_string_lossy().parse::<u64>().ok().filter(|number| name == *number.to_string()));
     }
     Ok(numbers)
 }
@@ -72,7 +76,9 @@ pub fn remove_unlisted(folder: &Path, listed: &[PartFile]) -> io::Result<()> {
         return Ok(());
     }
     let listed = listed.iter().map(|part| part.number).collect();
-    numbers(folder)?.difference(&listed).try_for_each(|number| fs::remove_file(path(folder, *number)))?;
+    for path in numbers(folder)?.difference(&listed).map(|number| path(folder, *number)).filter(|it| !it.is_dir()) {
+        fs::remove_file(&path).map_err(|error| named(&path, &error))?;
+    }
     File::open(folder)?.sync_all()
 }
 
@@ -130,8 +136,7 @@ impl Parts {
             }
             !(is_due && follows_due)
         });
-        let next = present.last().map_or(0, |last| last + 1);
-        Ok(Update { parts: self, folder, unread, written: next..next, is_listed: false })
+        Ok(Update { parts: self, folder, unread, present, written: Vec::new(), is_listed: false })
     }
 }
 
@@ -145,7 +150,9 @@ pub struct Update<'a> {
     parts: &'a Parts,
     folder: PathBuf,
     unread: Vec<Range<Vec<u8>>>,
-    written: Range<u64>,
+    /// The numbers that were in the folder at the start, and those of the new parts.
+    present: BTreeSet<u64>,
+    written: Vec<u64>,
     is_listed: bool,
 }
 
@@ -167,8 +174,12 @@ impl Update<'_> {
             return Ok(true);
         }
         let piece = pack(rows.iter().flat_map(|(key, value)| [key.as_slice(), value.as_slice()]));
-        self.written.end += 1;
-        let file = PartFile::write(&self.folder, self.written.end - 1, &piece)?;
+        let mut number = self.written.last().map_or(0, |last| last + 1);
+        while self.present.contains(&number) {
+            number += 1;
+        }
+        self.written.push(number);
+        let file = PartFile::write(&self.folder, number, &piece)?;
         lock(&self.parts.0).parts.entry(start).or_default().file = Some(file);
         Ok(true)
     }
@@ -189,7 +200,7 @@ impl Drop for Update<'_> {
         if !self.is_listed {
             self.parts.forget();
             // The next checkpoint removes whatever is left.
-            self.written.clone().for_each(|number| drop(fs::remove_file(path(&self.folder, number))));
+            self.written.iter().for_each(|number| drop(fs::remove_file(path(&self.folder, *number))));
         }
     }
 }
@@ -245,12 +256,12 @@ mod tests {
         }
 
         /// Writes a checkpoint with a commit after each step, and returns its parts and how many of them are new.
-        fn checkpoint(&self, mut commits: &[Vec<(u16, usize)>]) -> (Vec<PartFile>, u64) {
+        fn checkpoint(&self, mut commits: &[Vec<(u16, usize)>]) -> (Vec<PartFile>, usize) {
             let mut update = self.parts.update(self.folder.path().into()).unwrap();
             while update.step(&self.engine, PART_BYTES).unwrap() {
                 commits.split_off_first().into_iter().for_each(|changes| self.commit(changes));
             }
-            let (files, written) = (update.files(), update.written.end - update.written.start);
+            let (files, written) = (update.files(), update.written.len());
             update.set_listed();
             remove_unlisted(self.folder.path(), &files).unwrap();
             (files, written)
@@ -320,6 +331,18 @@ mod tests {
         assert_eq!(files[2].read(node.folder.path()).unwrap_err().kind(), ErrorKind::InvalidData);
         tokio::time::advance(MAX_AGE + Duration::from_secs(1)).await;
         node.assert_stored(&node.checkpoint(&[]).0);
+    }
+
+    #[test]
+    fn stray_entries_that_look_like_parts_block_no_checkpoint() {
+        let (node, _) = filled();
+        let folder = node.folder.path();
+        ["0077", "+78", &u64::MAX.to_string()].iter().for_each(|name| fs::write(folder.join(name), "x").unwrap());
+        fs::create_dir(path(folder, 50)).unwrap();
+        node.commit(&[(7, 1)]);
+        let (files, _) = node.checkpoint(&[]);
+        fs::remove_dir(path(folder, 50)).unwrap();
+        node.assert_stored(&files);
     }
 
     #[test]

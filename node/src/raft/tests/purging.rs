@@ -3,7 +3,7 @@
 use super::Group;
 use super::group::{disk, memory, on_disk, until};
 use crate::config::EngineKind;
-use crate::raft::{Retention, pages};
+use crate::raft::{Retention, checkpoint, pages};
 use crate::storage::refs;
 use crate::storage::wal::Log;
 use std::fs;
@@ -147,6 +147,8 @@ async fn a_state_in_pages_is_rebuilt_from_the_parts_of_its_checkpoint_unless_the
     let refused = format!("{:#}", group.try_start(0).await.unwrap_err());
     assert!(refused.contains("raft/checkpoint-parts") && refused.contains("backup"), "{refused}");
     fs::rename(&aside, &parts).unwrap();
+    let foreign = checkpoint::verify(&folder.join("raft"), &"aws-1".parse().unwrap()).await.map(drop);
+    assert_eq!(foreign.unwrap_err().to_string(), "it belongs to node gcp-1");
     group.start(0).await;
     assert!(group.knows(0, "early"));
     group.until_known(0, "late").await;
