@@ -110,14 +110,18 @@ pub async fn report(cluster: &Cluster<'_>, subject: &Subject<'_>, wait: bool) ->
     let (deadline, mut told) = (Instant::now() + globals.timeout.unwrap_or(DEFAULT_WAIT), Instant::now());
     let answers = loop {
         let mut answers = join_all(client.clouds().iter().map(|cloud| Answer::of(&client, cloud, subject))).await;
-        if answers.iter().all(|answer| matches!(answer, Answer::Missing { .. })) {
+        let is_waiting = wait && Instant::now() < deadline;
+        let may_pass = |answer: &Answer| matches!(answer, Answer::Missing { error, .. } if error.is_retryable());
+        if answers.iter().all(|it| matches!(it, Answer::Missing { .. }))
+            && !(is_waiting && answers.iter().all(may_pass))
+        {
             // Report a refusal in preference to a cloud that is down, since it is more informative.
             answers.sort_by_key(|answer| matches!(answer, Answer::Missing { error, .. } if error.code().is_some()));
             if let Some(Answer::Missing { error, .. }) = answers.pop() {
                 return Err((*error).into());
             }
         }
-        if !wait || answers.iter().all(Answer::is_gone) || Instant::now() >= deadline {
+        if !is_waiting || answers.iter().all(Answer::is_gone) {
             break answers;
         }
         if told.elapsed() >= TELL && !globals.is_json() {

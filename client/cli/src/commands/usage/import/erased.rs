@@ -34,7 +34,7 @@ impl Erased {
         }
     }
 
-    /// Adds the rows that repeat erased usage under a new ID to the likely ones.
+    /// Adds the rows that repeat erased usage to the certain ones, or under a new ID to the likely ones.
     pub async fn compare(
         mut self,
         cluster: &Cluster<'_>,
@@ -62,6 +62,7 @@ impl Erased {
             let left = self.0.entry(row.reading).or_default();
             if is_known {
                 matches.insert(row.number, Match::Key);
+                overlap.certain.extend((*left > 0).then_some(row.number));
             } else if *left > 0 {
                 matches.insert(row.number, Match::Values);
                 likely.push(row);
