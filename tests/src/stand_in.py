@@ -1,4 +1,4 @@
-"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads.
+"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads, except for the lie `ids-taken`.
 
 A lie of two lines, a regular expression and its replacement, applies to each request's path and each answer's body."""
 import hashlib, http.client, http.server, json, pathlib, re, ssl, sys, urllib.parse
@@ -53,19 +53,33 @@ def forged_backup(stream, lie):
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
+    def do_GET(self, request=None):
         real = http.client.HTTPSConnection(url.netloc, context=ssl.create_default_context(cafile=data / "ca/client.pem"))
         lie = (data / "lie").read_text()
         pattern, _, replacement = lie.encode().partition(b"\n")
         replaced = lambda text: re.sub(pattern, replacement, text) if replacement else text
-        real.request("GET", replaced(self.path.encode()).decode(), headers={"Authorization": self.headers["Authorization"]})
+        headers = {name: self.headers[name] for name in ["Authorization", "Content-Type"] if name in self.headers}
+        real.request(self.command, replaced(self.path.encode()).decode(), request, headers)
         answer = real.getresponse()
         body, media_type = replaced(answer.read()), answer.headers["Content-Type"]
         if lie.startswith("backup-") and "/backups/stream" in self.path and answer.status == 200:
             body = forged_backup(body, lie)
         if media_type == "application/json":
             body = json.dumps(tamper(json.loads(body), lie)).encode()
-        self.send_response(answer.status)
+        self.reply(answer.status, media_type, body)
+
+    def do_POST(self):
+        if (data / "lie").read_text() != "ids-taken":
+            return self.send_error(501)
+        request = self.rfile.read(int(self.headers["Content-Length"] or 0))
+        if "/events/batch" not in self.path:
+            return self.do_GET(request)
+        events = json.loads(request)["events"]
+        refusal = {"error": {"code": "id_reuse", "status": 409, "detail": "forged"}}
+        self.reply(200, "application/json", json.dumps({"results": [refusal] * len(events)}).encode())
+
+    def reply(self, status, media_type, body):
+        self.send_response(status)
         self.send_header("Content-Type", media_type)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

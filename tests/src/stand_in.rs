@@ -43,6 +43,11 @@ impl StandIn {
         self.process.output().lines().filter(|line| line.contains("\"GET ") && line.contains(part)).count()
     }
 
+    /// The number of batches of events that it has answered.
+    pub fn batches(&self) -> usize {
+        self.process.output().matches("/events/batch HTTP/1.1\" 200").count()
+    }
+
     /// Replaces a regular expression in each path and each answer.
     pub fn replace(&self, pattern: &str, replacement: &str) {
         self.tell(&format!("{pattern}\n{replacement}"));

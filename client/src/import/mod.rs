@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::events::Level;
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, TenantId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -319,9 +319,14 @@ impl Run {
         let patience =
             Patience::through_outages(self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())));
         self.in_flight += 1;
+        // In these cases `id_reuse` is not reported as a failure, so one cloud's word is not enough.
+        let needs_quorum = !first || self.reuse == Reuse::Exists;
         self.tasks.spawn(async move {
             let items: Vec<_> = events.iter().filter_map(|event| event.item.clone()).collect();
-            let result = client.submit_batch(&route, &signer, &items, None, patience).await;
+            let mut result = client.submit_batch(&route, &signer, &items, None, patience).await;
+            if let Some(results) = result.as_mut().ok().filter(|_| needs_quorum) {
+                confirm_reuse(&client, signer.tenant(), &events, results).await;
+            }
             Done::Batch { events, first, result }
         });
     }
@@ -406,9 +411,14 @@ impl Run {
         Ok(())
     }
 
+    /// Takes an accepted event out of the counts.
+    fn uncount(&self, event: &Tracked) {
+        (if event.is_new { &self.progress.new } else { &self.progress.existing }).fetch_sub(1, Relaxed);
+    }
+
     /// Counts an accepted event as if its cloud had refused it at once.
     fn report_erased(&self, event: &Tracked) {
-        (if event.is_new { &self.progress.new } else { &self.progress.existing }).fetch_sub(1, Relaxed);
+        self.uncount(event);
         if self.reuse == Reuse::Exists {
             self.progress.existing.fetch_add(1, Relaxed);
         } else {
@@ -451,7 +461,12 @@ impl Run {
             }
             Err(problem) if first => self.fail(&BadLine { line: event.line, why: problem.to_string() }),
             // The event was accepted once and is refused now: another content won the race for its key.
-            Err(problem) => self.tracker.accepted_elsewhere(event, &problem),
+            Err(problem) if problem.code == "id_reuse" => self.tracker.accepted_elsewhere(event, &problem),
+            // The cloud that accepted it may have dropped it.
+            Err(problem) => {
+                self.uncount(&event);
+                self.fail(&BadLine { line: event.line, why: problem.to_string() });
+            }
         }
         Ok(())
     }
@@ -487,6 +502,18 @@ impl Progress {
             sealed: self.sealed.load(Relaxed),
             failed: self.failed.load(Relaxed),
         }
+    }
+}
+
+/// Makes each `id_reuse` retryable unless a quorum knows the event's key. Otherwise one cloud could drop events, and have
+/// them counted as existing.
+async fn confirm_reuse(client: &Client, tenant: &TenantId, events: &[Tracked], results: &mut [ItemResult]) {
+    let refused = events.iter().zip(results).filter_map(|(event, result)| Some((&event.key, result.as_mut().err()?)));
+    let (keys, problems): (Vec<_>, Vec<_>) = refused.filter(|(_, problem)| problem.code == "id_reuse").unzip();
+    let taken = client.with_patience(Patience::interactive(POLL_TIMEOUT)).taken_keys(tenant, &keys).await;
+    let taken = taken.unwrap_or_default().into_iter().chain(std::iter::repeat(false));
+    for (problem, is_taken) in problems.into_iter().zip(taken) {
+        problem.retryable = !is_taken;
     }
 }
 

@@ -62,6 +62,23 @@ fn a_backup_that_is_not_encrypted_or_names_another_cloud_is_not_saved() {
 }
 
 #[test]
+fn one_cloud_cannot_drop_imported_usage_by_calling_it_counted() {
+    let cluster = Cluster::small();
+    let [meter, rows] = ["meter.toml", "usage.csv"].map(|name| cluster.scratch().join(name).display().to_string());
+    std::fs::write(&meter, "meter = [{ name = 'm', type = 'u', quantity = 'n' }]").unwrap();
+    cluster.cli().run(&["apply", "-f", &meter]).ok();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    liar.tell("ids-taken");
+    // Several batches, which go to the clouds in turn.
+    let count = 3 * tercet::import::DEFAULT_BATCH;
+    let lines = String::from_iter((1..=count).map(|n| format!("a,2024-03-03T09:00:00Z,{n}\n")));
+    std::fs::write(&rows, format!("customer,time,n\n{lines}")).unwrap();
+    let imported = liar.cli.json(&["usage", "import", &rows, "--type", "u"]);
+    assert!(liar.batches() > 0, "it does lie");
+    assert_eq!([&imported["new"], &imported["existing"]], [count, 0]);
+}
+
+#[test]
 fn one_cloud_forces_no_handover() {
     let cluster = Cluster::small();
     let cli = cluster.cli();

@@ -452,7 +452,7 @@ fn usage_counts_once_whether_the_proxy_or_a_file_brings_it_first() {
         cli.run(&["event", "erase", id, "--source", row["source"].as_str().unwrap()]).ok();
     }
     live("2", "09:01:00.500").refused("id_reuse", "was erased");
-    let again = with_file(&["usage", "import"], "gap.csv", rows);
-    assert_eq!([&again["existing"], &again["new"], &again["failed"]], [3, 0, 0]);
+    let again = with_file(&["usage", "import"], "gap.csv", rows.split_once("3,a").unwrap().0);
+    assert_eq!([&again["existing"], &again["new"], &again["failed"]], [2, 0, 0]);
     assert_eq!(live("3", "10:00:00").ok("certificate")["new"], false);
 }
