@@ -54,12 +54,7 @@ const CAUGHT_UP: u64 = 500;
 impl Cluster {
     /// Three clouds of one node each, ready.
     pub fn small() -> Self {
-        Self::small_in(slots::small())
-    }
-
-    /// As [`Self::small`], in the given slot.
-    pub fn small_in(slot: Slot) -> Self {
-        let mut cluster = Self::prepared(slot, &["--nodes-per-cloud", "1"]);
+        let mut cluster = Self::prepared(slots::small(), &["--nodes-per-cloud", "1"]);
         cluster.start();
         cluster
     }

@@ -37,8 +37,7 @@ pub fn large() -> Slot {
     lock_all((0..SLOTS).map(open).collect())
 }
 
-/// Tests in network namespaces, with containers or of stored examples mostly wait, so one of them at a time runs beside the
-/// other clusters.
+/// Tests in network namespaces mostly wait for minutes, so one of them at a time runs beside the other clusters.
 pub fn lab() -> Slot {
     lock_all(vec![file("lab")])
 }

@@ -35,7 +35,7 @@ impl Device {
             tercet_needs::Need::Busybox.skip("busybox is not installed");
             return None;
         }
-        let mut device = Self { engine: engine?, agent: None, cluster: Cluster::small_in(tercet_tests::slots::lab()) };
+        let mut device = Self { engine: engine?, agent: None, cluster: Cluster::small() };
         for folder in ["images", "root/bin", "root/www"] {
             std::fs::create_dir_all(device.path(folder)).unwrap();
         }

@@ -62,7 +62,7 @@ fn invoices_that_rules_8_closed_keep_their_bytes_also_at_a_renewed_cloud() {
 }
 
 fn unpacked(example: &Path) -> Cluster {
-    let cluster = Cluster::prepared(slots::lab(), &[]);
+    let cluster = Cluster::prepared(slots::small(), &[]);
     let dir = cluster.data_dir();
     std::fs::create_dir(&dir).unwrap();
     assert!(Command::new("tar").arg("-xJf").arg(example).arg("-C").arg(&dir).status().unwrap().success());
