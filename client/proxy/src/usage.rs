@@ -70,8 +70,14 @@ async fn imported(cluster: &Cluster, tenant: &TenantId, parsed: &Parsed) -> Hash
         Some((event, EventKey::new(source, event.key.id()).ok().filter(|row| *row != event.key)?))
     }));
     let keys = Vec::from_iter(rows.iter().flat_map(|(event, row)| [&event.key, row]));
-    // Usage is accepted also while only one cloud answers.
-    let taken = cluster.client.with_patience(Patience::once(TURN)).taken_keys(tenant, &keys).await.unwrap_or_default();
+    let taken = match cluster.client.with_patience(Patience::interactive(TURN)).taken_keys(tenant, &keys).await {
+        Ok(taken) => taken,
+        Err(error) => {
+            let mut failure = Failure::from(error);
+            failure.0.detail = format!("late usage cannot be compared with imported usage: {}", failure.0.detail);
+            return rows.iter().map(|(event, _)| (event.key.clone(), failure.clone())).collect();
+        }
+    };
     let mut compared = Vec::new();
     // An event whose own key is taken is a retry, which the clouds recognise.
     for ((event, row), _) in rows.iter().zip(taken.chunks(2)).filter(|(_, taken)| *taken == [false, true]) {

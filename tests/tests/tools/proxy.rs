@@ -421,7 +421,7 @@ fn a_lying_cloud_gets_nothing_past_the_proxy(cluster: &Cluster) {
 
 #[test]
 fn usage_counts_once_whether_the_proxy_or_a_file_brings_it_first() {
-    let cluster = Cluster::small();
+    let mut cluster = Cluster::small();
     let (cli, scratch) = (cluster.cli(), cluster.scratch());
     let with_file = |command: &[&str], name: &str, text: &str| {
         std::fs::write(scratch.join(name), text).unwrap();
@@ -455,4 +455,15 @@ fn usage_counts_once_whether_the_proxy_or_a_file_brings_it_first() {
     let again = with_file(&["usage", "import"], "gap.csv", rows.split_once("3,a").unwrap().0);
     assert_eq!([&again["existing"], &again["new"], &again["failed"]], [2, 0, 0]);
     assert_eq!(live("3", "10:00:00").ok("certificate")["new"], false);
+
+    // One cloud cannot tell whether a file has brought late usage. Current usage needs no such answer.
+    ["azure", "gcp"].into_iter().for_each(|cloud| cluster.kill_cloud(cloud));
+    let unconfirmed = |id: &str, time: &str| {
+        let usage = json!({ "id": id, "type": "u", "subject": "A", "time": time, "data": { "n": 1 } });
+        proxy.post("tenants/default/usage?wait=none", usage)
+    };
+    let late = unconfirmed("2", "2024-03-03T09:01:00Z");
+    late.refused("no_leader", "late usage cannot be compared");
+    assert!(late.head.contains("retry-after"), "{late:?}");
+    assert_eq!(unconfirmed("4", &tercet::clock::now().to_rfc3339()).ok("no")["new"], true);
 }
