@@ -25,8 +25,8 @@ const NUMBER_BITS: u32 = 40;
 
 #[derive(Default)]
 pub struct Cache {
-    bodies: Generations<BODIES_GENERATION_BYTES>,
-    others: Generations<GENERATION_BYTES>,
+    bodies: Generations,
+    others: Generations,
     numbers: Vec<u64>,
 }
 
@@ -37,8 +37,12 @@ fn slot(tag: &Tag) -> (usize, u64) {
 }
 
 impl Cache {
+    fn of(&mut self, id: PageId) -> &mut Generations {
+        if id.0 == Kind::Bodies { &mut self.bodies } else { &mut self.others }
+    }
+
     pub fn get(&mut self, id: PageId) -> Option<Arc<Page>> {
-        if id.0 == Kind::Bodies { self.bodies.get(id) } else { self.others.get(id) }
+        self.of(id).get(id)
     }
 
     pub fn insert(&mut self, id: PageId, page: Arc<Page>) {
@@ -47,7 +51,7 @@ impl Cache {
                 self.remember(tag, id.1 * EVENTS_PER_PAGE + at);
             }
         }
-        if id.0 == Kind::Bodies { self.bodies.keep(id, page) } else { self.others.keep(id, page) }
+        self.of(id).keep(id, page);
     }
 
     pub fn remember(&mut self, tag: &Tag, event: u64) {
@@ -69,18 +73,18 @@ impl Cache {
     }
 
     pub fn forget(&mut self, ids: &[PageId]) {
-        ids.iter().for_each(|id| if id.0 == Kind::Bodies { self.bodies.forget(id) } else { self.others.forget(id) });
+        ids.iter().for_each(|id| self.of(*id).forget(id));
     }
 }
 
 #[derive(Default)]
-struct Generations<const BYTES: usize> {
+struct Generations {
     current: HashMap<PageId, Arc<Page>, TagHashes>,
     current_bytes: usize,
     previous: HashMap<PageId, Arc<Page>, TagHashes>,
 }
 
-impl<const BYTES: usize> Generations<BYTES> {
+impl Generations {
     fn get(&mut self, id: PageId) -> Option<Arc<Page>> {
         if let Some(page) = self.current.get(&id) {
             return Some(page.clone());
@@ -91,7 +95,8 @@ impl<const BYTES: usize> Generations<BYTES> {
     }
 
     fn keep(&mut self, id: PageId, page: Arc<Page>) {
-        if self.current_bytes >= BYTES {
+        let limit = if id.0 == Kind::Bodies { BODIES_GENERATION_BYTES } else { GENERATION_BYTES };
+        if self.current_bytes >= limit {
             (self.previous, self.current_bytes) = (std::mem::take(&mut self.current), 0);
         }
         self.current_bytes += ENTRY_BYTES + page.size();

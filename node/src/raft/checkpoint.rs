@@ -20,7 +20,7 @@ use super::snapshot::{replace, with_rows};
 use super::types::{SnapshotMeta, position};
 use super::{pages, sessions, spool};
 use crate::storage::wal::{Log, is_damage};
-use crate::storage::{Engine, refs};
+use crate::storage::{Engine, refs, sync_dir};
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -98,9 +98,7 @@ pub async fn write(store: &Arc<Store>, dir: &Path, node: &NodeId) -> io::Result<
         let verified = verify_pieces(Reader::open(&draft)?.without_parts(), node).await?;
         fs::rename(&draft, dir.join(NAME))?;
         update.into_iter().for_each(Update::set_listed);
-        off_worker(true, || {
-            File::open(dir)?.sync_all().and_then(|()| parts::remove_unlisted(&dir.join(PARTS), &listed))
-        })?;
+        off_worker(true, || sync_dir(dir).and_then(|()| parts::remove_unlisted(&dir.join(PARTS), &listed)))?;
         Ok(verified.index)
     };
     let index = named.await.inspect_err(|_| drop(fs::remove_file(&draft)));
@@ -116,7 +114,7 @@ async fn write_parts<'a>(store: &'a Store, session: u64, dir: &Path) -> io::Resu
         let step = off_worker(true, || update.step(&*store.engine, store.engine.piece_bytes()));
         if !step.inspect_err(|error| store.fail_if_damaged(error))? {
             // The folder of the parts may be new.
-            return off_worker(true, || File::open(dir)?.sync_all()).map(|()| update);
+            return off_worker(true, || sync_dir(dir)).map(|()| update);
         }
         tokio::task::yield_now().await;
     }

@@ -165,7 +165,7 @@ fn recorded(dir: &Path) -> u64 {
 
 fn record(dir: &Path, serial: u64) -> io::Result<()> {
     // The deletion of the files with erased payloads must be durable before the erasure is recorded as done.
-    File::open(dir)?.sync_all()?;
+    crate::storage::sync_dir(dir)?;
     let mut file = File::create(dir.join(SCRUBBED))?;
     writeln!(file, "{serial}")?;
     file.sync_all()

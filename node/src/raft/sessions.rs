@@ -340,28 +340,12 @@ impl Reader {
     /// Returns the rows of the next snapshot chunk, and whether they are the last. A chunk holds at least one row,
     /// however large that row is.
     pub fn read(&mut self, engine: &dyn Engine) -> io::Result<(Vec<Row>, bool)> {
-        let (mut rows, mut bytes, piece_bytes) = (Vec::new(), 0, engine.piece_bytes());
+        let (mut read, piece_bytes) = (RowsRead::default(), engine.piece_bytes());
         let failed = |broken: Broken| io::Error::other(broken);
-        while let Some(from) = &mut self.from
-            && bytes < piece_bytes
-        {
-            let mut more = engine.scan(from, &[NODE_PREFIX], READ_ROWS).map_err(failed)?.into_iter();
-            let last = more.len() < READ_ROWS;
-            for (key, value) in more.by_ref() {
-                bytes += key.len() + value.len();
-                rows.push((key, value));
-                if bytes >= piece_bytes {
-                    break;
-                }
-            }
-            if last && more.len() == 0 {
-                self.from = None;
-            } else if let Some((key, _)) = rows.last() {
-                from.clone_from(key);
-                from.push(0);
-            }
+        if let Some(from) = &self.from {
+            self.from = read.scan(engine, from, &[NODE_PREFIX], piece_bytes).map_err(failed)?;
         }
-        while bytes < piece_bytes {
+        while read.bytes < piece_bytes {
             let Some(key) = self.again.next() else {
                 match self.changed.pop()? {
                     Some(keys) => {
@@ -370,17 +354,52 @@ impl Reader {
                         self.noted_bytes -= keys.iter().map(|key| key.len()).sum::<usize>();
                         self.again = keys.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>().into_iter();
                     }
-                    None => return Ok((rows, true)),
+                    None => return Ok((read.rows, true)),
                 }
                 continue;
             };
             let value = engine.get(&key).map_err(failed)?.unwrap_or_default();
             if !(value.is_empty() && mutant!(SnapshotOmitsDeletions)) {
-                bytes += key.len() + value.len();
-                rows.push((key, value));
+                read.push((key, value));
             }
         }
-        Ok((rows, false))
+        Ok((read.rows, false))
+    }
+}
+
+/// The rows of a snapshot chunk or a checkpoint part, while they are read.
+#[derive(Default)]
+pub struct RowsRead {
+    pub rows: Vec<Row>,
+    bytes: usize,
+}
+
+impl RowsRead {
+    fn push(&mut self, row: Row) {
+        self.bytes += row.0.len() + row.1.len();
+        self.rows.push(row);
+    }
+
+    /// Adds the rows of a range until it holds `limit` bytes, and returns the first key that is left.
+    pub fn scan(
+        &mut self,
+        engine: &dyn Engine,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Option<Vec<u8>>, Broken> {
+        let mut from = Some(from.to_vec());
+        while let Some(start) = from.filter(|from| from.as_slice() < to) {
+            let found = engine.scan(&start, to, READ_ROWS)?;
+            from = found.get(READ_ROWS - 1).map(|(last, _)| [last.as_slice(), &[0]].concat());
+            for row in found {
+                if self.bytes >= limit {
+                    return Ok(Some(row.0));
+                }
+                self.push(row);
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -23,6 +23,7 @@ mod split;
 mod suite;
 pub mod wal;
 
+pub use folder::sync_dir;
 pub use memory::MemoryEngine;
 pub use tercet_pages::RowRef;
 

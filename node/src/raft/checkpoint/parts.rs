@@ -7,7 +7,8 @@
 use crate::mutex::lock;
 use crate::raft::machine::NODE_PREFIX;
 use crate::raft::packed::pack;
-use crate::storage::{Engine, RowRef};
+use crate::raft::sessions::RowsRead;
+use crate::storage::{Engine, RowRef, sync_dir};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -23,8 +24,6 @@ use tokio::time::Instant;
 
 /// All parts are written again after this time, which repairs any that the disk has damaged, and merges small ones.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// Rows that are read from the storage engine at once.
-const READ_ROWS: usize = 256;
 
 /// A part, as the checkpoint file lists it. Its file is named by its number, and holds one piece of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +78,7 @@ pub fn remove_unlisted(folder: &Path, listed: &[PartFile]) -> io::Result<()> {
     for path in numbers(folder)?.difference(&listed).map(|number| path(folder, *number)).filter(|it| !it.is_dir()) {
         fs::remove_file(&path).map_err(|error| named(&path, &error))?;
     }
-    File::open(folder)?.sync_all()
+    sync_dir(folder)
 }
 
 /// Tracks which parts are out of date.
@@ -160,7 +159,7 @@ impl Update<'_> {
     /// Writes one part, of about `bytes` of rows. Returns false if none was left.
     pub fn step(&mut self, engine: &dyn Engine, bytes: usize) -> io::Result<bool> {
         let Some(Range { start, end }) = self.unread.pop() else {
-            return File::open(&self.folder)?.sync_all().map(|()| false);
+            return sync_dir(&self.folder).map(|()| false);
         };
         // The part counts as unchanged from before its rows are read, so that no change is missed.
         lock(&self.parts.0).parts.insert(start.clone(), Part::default());
@@ -207,23 +206,12 @@ impl Drop for Update<'_> {
 
 /// Reads about `bytes` of the rows from `start` to `end`, and returns them with the first key that is left.
 fn read(engine: &dyn Engine, start: &[u8], end: &[u8], bytes: usize) -> Result<(Vec<Row>, Option<Vec<u8>>), Broken> {
-    let (mut rows, mut size) = (Vec::new(), 0);
-    for (from, to) in [(start, end.min(INDEX_KEYS.start)), (start.max(INDEX_KEYS.end), end)] {
-        let mut from = from.to_vec();
-        while from.as_slice() < to {
-            let found = engine.scan(&from, to, READ_ROWS)?;
-            let Some((last, _)) = found.last() else { break };
-            from = [last.as_slice(), &[0]].concat();
-            for (key, value) in found {
-                if size >= bytes {
-                    return Ok((rows, Some(key)));
-                }
-                size += key.len() + value.len();
-                rows.push((key, value));
-            }
-        }
-    }
-    Ok((rows, None))
+    let mut read = RowsRead::default();
+    let rest = match read.scan(engine, start, end.min(INDEX_KEYS.start), bytes)? {
+        None => read.scan(engine, start.max(INDEX_KEYS.end), end, bytes)?,
+        rest => rest,
+    };
+    Ok((read.rows, rest))
 }
 
 #[cfg(test)]
