@@ -6,6 +6,10 @@ use clap::{Parser, Subcommand};
 use commands::NotShown;
 use std::process::ExitCode;
 
+/// The simulated nodes use the allocator of `tercetd`, which is faster than glibc's.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const NOT_SHOWN: u8 = 1;
 /// Also what wrong arguments end with.
 const COULD_NOT_RUN: u8 = 2;

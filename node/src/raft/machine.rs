@@ -149,7 +149,7 @@ impl Overlay {
 
     /// Sets the unflushed writes aside for a flush; they stay readable until [`Self::thaw`].
     pub fn freeze(&mut self) -> Arc<Rows> {
-        debug_assert!(self.frozen.is_empty(), "one flush at a time");
+        assert!(self.frozen.is_empty(), "one flush at a time");
         self.frozen = Arc::new(std::mem::take(&mut self.active));
         self.active_bytes = 0;
         self.frozen.clone()
@@ -201,7 +201,7 @@ impl Records for Overlay {
 
 impl RecordsMut for Overlay {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        debug_assert!(key.first() != Some(&NODE_PREFIX), "keys from 0xff on belong to the node");
+        assert!(key.first() != Some(&NODE_PREFIX), "keys from 0xff on belong to the node");
         self.active_bytes += ROW_BYTES + key.len() + value.len();
         self.active.insert(&key, value);
     }
