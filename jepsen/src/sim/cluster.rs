@@ -360,6 +360,7 @@ impl Cluster {
             place.running.take()
         });
         if let Some(running) = running {
+            self.with(seat, |place| place.disk.note_applied(*running.core.replica.applied().borrow()));
             running.gone.cancel();
         }
     }

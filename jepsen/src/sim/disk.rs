@@ -46,6 +46,8 @@ struct Inner {
     written: Image,
     unsynced: VecDeque<Step>,
     state: MemoryRecords,
+    /// The highest log index that an ended process had applied. The stored state may be behind it.
+    once_applied: u64,
     losses: Losses,
     piece_bytes: usize,
     deleted_in_snapshots: u64,
@@ -129,6 +131,7 @@ impl Disk {
             written: Image::default(),
             unsynced: VecDeque::new(),
             state: MemoryRecords::default(),
+            once_applied: 0,
             losses: Losses::default(),
             piece_bytes: PIECE_BYTES,
             deleted_in_snapshots: 0,
@@ -190,11 +193,21 @@ impl Disk {
         (inner.durable.entries.len(), inner.state.0.len())
     }
 
+    /// Records the log index that an ending process had applied.
+    pub fn note_applied(&self, index: u64) {
+        let mut inner = self.lock();
+        inner.once_applied = inner.once_applied.max(index);
+    }
+
+    pub fn once_applied(&self) -> u64 {
+        self.lock().once_applied
+    }
+
     /// Everything is gone: a new disk.
     pub fn wipe(&self) {
         let mut inner = self.lock();
         inner.mounted += 1;
-        (inner.durable, inner.written, inner.state) = Default::default();
+        (inner.durable, inner.written, inner.state, inner.once_applied) = Default::default();
         inner.unsynced.clear();
     }
 
@@ -215,7 +228,7 @@ impl Disk {
         inner.durable = backup.log.clone();
         inner.written = backup.log.clone();
         inner.unsynced.clear();
-        inner.state = backup.state.clone();
+        (inner.state, inner.once_applied) = (backup.state.clone(), 0);
     }
 
     /// The entry at an index, as the running process reads it.

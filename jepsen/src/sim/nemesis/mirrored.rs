@@ -15,7 +15,15 @@ const MAX_AHEAD_MS: u64 = 300_000;
 impl Nemesis {
     /// Both other clouds hold this cloud's whole log, of all its epochs, and no cloud lacks a body. Only then may the cloud lose its state.
     pub(super) fn is_mirrored(&self, cloud: &str) -> bool {
-        self.all_hold(cloud, |_, _| false)
+        self.has_current_leader(cloud) && self.all_hold(cloud, |_, _| false)
+    }
+
+    /// Whether the leader has applied all that any node of its cloud ever has. One that was just restarted has not.
+    fn has_current_leader(&self, cloud: &str) -> bool {
+        let applied = |seat: &Seat| self.cluster.running(seat).map_or(0, |it| *it.core.replica.applied().borrow());
+        let ever = |seat: &Seat| applied(seat).max(self.cluster.with(seat, |place| place.disk.once_applied()));
+        let seats = self.cluster.seats_of(cloud);
+        self.cluster.leader(&seats).is_some_and(|leader| seats.iter().all(|seat| ever(seat) <= applied(&leader)))
     }
 
     /// As [`Self::is_mirrored`], except for links that a cloud refuses until its clock reaches them. After clock steps, that can take
