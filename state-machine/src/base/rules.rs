@@ -85,7 +85,8 @@ pub const CORRECTIONS_SINCE: u32 = 9;
 /// From this version of the register rules, a QUARANTINED event can be erased.
 pub const QUARANTINED_SINCE: u32 = 9;
 /// From this version of the register rules, the hash of execution results that a block carries must be that of one of
-/// the block's ancestors, and not of a block on another branch of a fork.
+/// the block's ancestors, and not of a block on another branch of a fork. A writer also names no later results than
+/// the competing blocks do.
 pub const BRANCH_RESULTS_SINCE: u32 = 9;
 /// The version of the register rules that added root updates, and the replacement of clouds.
 pub const ROOT_UPDATES_SINCE: u32 = 9;

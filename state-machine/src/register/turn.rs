@@ -1,5 +1,5 @@
 //! Decides which cloud writes the next link, and its content. The writer of the last link continues at once. The others wait for
-//! staggered delays, so two rarely write at the same time. This affects only latency, with one exception: a
+//! staggered delays, so two rarely write at the same time. This affects only progress, with one exception: a
 //! renewed cloud writes nothing until it has its history back.
 
 use super::apply::{Register, Waiting, has_secrets};
@@ -9,7 +9,7 @@ use super::order::{Known, tip};
 use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, rules, values};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
-use crate::base::rules::RESTORED_SINCE;
+use crate::base::rules::{BRANCH_RESULTS_SINCE, RESTORED_SINCE};
 use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
@@ -30,6 +30,8 @@ pub(super) struct Turn {
     pub number: u64,
     tip: Place,
     changes: Vec<Hash>,
+    /// The greatest height whose results the block may name.
+    results_height: u64,
 }
 
 impl Register {
@@ -100,7 +102,21 @@ impl Register {
             }
         }
         let is_allowed = number <= base + MAX_JUMP && self.is_open_to_me(tx, number)?;
-        Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
+        let results_height = self.lowest_results(tx, tip, &above)?;
+        Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes, results_height }))
+    }
+
+    /// The lowest height whose results the competing children of the tip name. Their writers may be unable to execute
+    /// further, and cannot vote for later results (ordering.md, "Byzantine and renewed clouds").
+    fn lowest_results(&self, tx: &Tx<'_>, tip: Place, above: &[&Known]) -> Result<u64, Broken> {
+        let mut lowest = u64::MAX;
+        if rules::learnt(tx.records)? >= BRANCH_RESULTS_SINCE {
+            for rival in above.iter().filter(|link| link.parent == Some(tip)) {
+                let written = LINKS.get(tx.records, &key_of_link(&rival.place))?;
+                lowest = written.map_or(lowest, |it| it.link.results.height.min(lowest));
+            }
+        }
+        Ok(lowest)
     }
 
     /// Whether this cloud was renewed, and does not know yet that the block which named the administrators is sealed. A
@@ -161,11 +177,16 @@ impl Register {
         let parent = LINKS.get(tx.records, &key_of_link(&turn.tip))?.map(|written| written.link);
         let rules = rules::needed(tx, kinds, parent.as_ref().map_or(0, |parent| parent.rules), &turn.changes)?;
         let (height, time) = parent.map_or((0, WallMillis(0)), |parent| (parent.height, parent.time));
+        let mut results = self.results_on_branch(tx, turn.tip)?;
+        if results.height > turn.results_height {
+            let mut executed = self.recent.iter().map(|head| head.results);
+            results = executed.find(|it| it.height == turn.results_height).unwrap_or_default();
+        }
         Ok(Link {
             changes: turn.changes.clone(),
             height: height + 1,
             parent: turn.tip,
-            results: self.results_on_branch(tx, turn.tip)?,
+            results,
             rules,
             sealed: self.sealed,
             time: at.max(time),

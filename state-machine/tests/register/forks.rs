@@ -50,3 +50,36 @@ fn honest_clouds_go_on_when_the_tip_is_not_on_the_branch_that_they_executed() {
         }
     }
 }
+
+/// Returns a cluster in which gcp is convicted, azure has executed more than aws can, and aws has sealed more than azure can.
+fn each_ahead(nonce: u8) -> Register {
+    let mut register = Register { written: nonce, ..Register::default() };
+    NAMES.iter().for_each(|label| cluster::learn(&mut register, label, register::RULES));
+    let execute_without_aws = |register: &mut Register, account| {
+        run(register, &[Put { at: 1, account, right: 0 }]);
+        register.settle(&["azure", "gcp"]);
+    };
+    execute_without_aws(&mut register, 0);
+    register.clouds.send("gcp", "aws");
+    register.clouds.twin("gcp");
+    execute_without_aws(&mut register, 1);
+    // The twin passes over azure's last link, and azure convicts gcp before it learns of aws's audit.
+    let write = || Pass { at: 3, ms: 9_000 };
+    run(&mut register, &[Put { at: 3, account: 2, right: 0 }, write(), write(), Send { from: 3, to: 0 }]);
+    register.clouds.exchange(&["azure", "gcp-twin"]);
+    register.clouds.exchange(&["aws", "azure"]);
+    register
+}
+
+#[test]
+fn honest_clouds_go_on_when_one_has_executed_more_and_the_other_has_sealed_more() {
+    // The links' hashes decide which branch has the tip.
+    for nonce in 1..8 {
+        let mut register = each_ahead(nonce * 10);
+        let [aws, azure] = ["aws", "azure"].map(|label| register.clouds.clouds[label].1.register());
+        assert!(aws.sealed() > azure.sealed() && aws.head().results.height < azure.head().results.height);
+        register.settle(&["aws", "azure"]);
+        assert_eq!(table(&register, "aws"), table(&register, "azure"));
+        assert!((0..3).all(|account| register.object("aws", "account", &format!("a{account}")).is_some()));
+    }
+}
