@@ -90,7 +90,12 @@ impl Workload for Post {
                 .await
                 .into_iter()
                 .collect::<Result<(), _>>()?;
-            until(end, "homes or outages outlast their queues", || clear(world, first)).await
+            loop {
+                match clear(world, first).await {
+                    Err(_) if Instant::now() <= end.deadline() => sleep(POLL).await,
+                    cleared => return cleared,
+                }
+            }
         }
         .boxed()
     }
@@ -321,16 +326,21 @@ pub(crate) async fn declare(world: &World, at: &str, turn: usize) -> bool {
     listed.make(operations, &[SECRET]).await
 }
 
-/// Deletes queues and zone. Whether nothing is left of them.
-async fn clear(world: &World, at: &str) -> bool {
-    let Some(listed) = Listed::at(world, at).await else { return false };
+/// Deletes the queues and their zone. The error names an object that is still there.
+async fn clear(world: &World, at: &str) -> Result<(), String> {
+    let listed = Listed::at(world, at).await.ok_or_else(|| format!("{at} lists no objects"))?;
     if listed.spec("zone", ZONE).is_some() {
         let queues = QUEUES.map(|(name, ..)| listed.put("queue", name, &Value::Null));
         listed.make([&queues[..], &[listed.put("zone", ZONE, &Value::Null)]].concat(), &[]).await;
-        return false;
+        return Err("the queues cannot be deleted".into());
     }
-    let is_gone =
-        |kind, name: &str, what| listed.spec(kind, name).or(listed.spec("alert", &format!("{name}.{what}"))).is_none();
-    QUEUES.iter().all(|(name, ..)| is_gone("home", name, "away"))
-        && world.port.clouds().iter().all(|it| is_gone("outage", it, "down"))
+    let homes = QUEUES.map(|(name, ..)| ("home", name.to_owned(), "away"));
+    let outages = world.port.clouds().into_iter().map(|cloud| ("outage", cloud, "down"));
+    let objects = homes.into_iter().chain(outages);
+    let mut objects =
+        objects.flat_map(|(kind, name, alert)| [(kind, name.clone()), ("alert", format!("{name}.{alert}"))]);
+    match objects.find(|(kind, name)| listed.spec(kind, name).is_some()) {
+        Some((kind, name)) => Err(format!("{kind} {name} outlasts the queues")),
+        None => Ok(()),
+    }
 }

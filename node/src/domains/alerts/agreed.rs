@@ -12,10 +12,11 @@ use tercet_core::register;
 /// How many seconds a problem must be absent before its alert is resolved: the first time within an hour, the second
 /// time, and so on.
 const CALM_S: [u64; 4] = [5, 60, 300, 900];
-/// The alert suffixes for an outage of a cloud (`DOWN`) and of an endpoint (`FAILS`). These alerts resolve without a
-/// delay, because failback already has one.
+/// The alert suffixes for an outage of a cloud (`DOWN`), of an endpoint (`FAILS`) and of a queue's home (`AWAY`). These
+/// alerts resolve without a delay, because failback already has one.
 pub const DOWN: &str = "down";
 pub const FAILS: &str = "fails";
+pub const AWAY: &str = "away";
 const HOUR_MS: u64 = 3_600_000;
 /// How many versions of an object are searched for recent deletions.
 const VERSIONS: usize = 32;
@@ -62,7 +63,7 @@ fn raise_and_resolve(round: &mut Round<'_>) -> Result<(), Broken> {
         raised.insert(name);
     }
     for id in round.objects.of(ALERT).filter(|id| !raised.contains(&id.name)) {
-        let follows_outage = id.name.rsplit_once('.').is_some_and(|(_, what)| [DOWN, FAILS].contains(&what));
+        let follows_outage = id.name.rsplit_once('.').is_some_and(|(_, what)| [DOWN, FAILS, AWAY].contains(&what));
         let calm = if follows_outage { 0 } else { CALM_S[deletions(round, id, HOUR_MS)?.min(CALM_S.len() - 1)] };
         round.desired.push(Desired::delete(ALERT, &id.name, "resolved").after(Duration::from_secs(calm)));
     }

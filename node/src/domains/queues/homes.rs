@@ -1,6 +1,7 @@
 //! Proposes a new home for a queue while its home is down or convicted, and raises an alert that messages may be waiting there.
 
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
+use crate::domains::alerts::agreed;
 use tercet_core::alerts::Severity;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{HOME, HomeSpec, QUEUE};
@@ -45,7 +46,7 @@ fn choose_homes(round: &mut Round<'_>) -> Result<(), Broken> {
             if own != home && health(own) == Health::Down {
                 let says =
                     format!("the queue failed over to {home}; messages that only {own} holds wait until {own} is back");
-                round.alerts.push(Raised::new(&name, "away", Severity::Medium, says));
+                round.alerts.push(Raised::new(&name, agreed::AWAY, Severity::Medium, says));
             }
         }
         Ok(())

@@ -69,6 +69,19 @@ async fn a_queue_moves_under_a_new_token_says_what_waits_and_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_alert_of_a_queue_ends_with_the_outage_of_its_home_however_often_that_recurs() {
+    let clouds = declared("at-least-once").await;
+    for outage in 1..=3 {
+        clouds.isolate("gcp");
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(clouds.alerts("aws-1").await, ["gcp.down", "post/jobs.away"], "outage {outage}");
+        clouds.network.heal_all();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(clouds.alerts("aws-1").await, [""; 0], "outage {outage}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_and_copies_go_round_a_cut_link_as_far_as_hops_last() {
     let clouds = declared("broadcast").await;
     clouds.network.cut(&"aws-1".parse().unwrap(), &"gcp-1".parse().unwrap());
