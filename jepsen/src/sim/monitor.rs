@@ -2,17 +2,19 @@
 //! seconds it has `views.rs` check whole states.
 
 mod levels;
+mod shown;
 
 use super::cluster::{CLOUDS, Cluster, Running};
 use super::lane::Seat;
 use super::views::{Checks, EVALUATED, HonestViews};
 use crate::history::{Recorder, What};
+use crate::invariants::Broken;
 use crate::lock;
-use levels::Levels;
+use shown::{Shown, Standing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tercet_core::events::Level;
+use tercet_core::events::{EventRecord, Level};
 use tercet_core::fact::{Fact, LedgerFact};
 use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
 use tercet_core::records::Row;
@@ -57,23 +59,10 @@ struct Inner {
     entries: BTreeMap<(Group, Position), u64>,
     applied: BTreeMap<(Group, u64), Position>,
     checked: BTreeMap<Seat, u64>,
-    /// The levels that each cloud showed of each event since its log began, and its highest standing.
-    levels: BTreeMap<(Group, Event), Levels>,
-    standings: BTreeMap<(Group, Event), Standing>,
-    /// The content that each honest cloud called SEALED, or FINAL.
-    settled: BTreeMap<(Event, Level), BTreeMap<Hash, Group>>,
+    events: BTreeMap<Event, Shown>,
     convicted: BTreeSet<(Group, Hash)>,
     violations: BTreeSet<String>,
     watched: BTreeSet<Seat>,
-    conflicts: BTreeSet<Event>,
-}
-
-/// What a cloud showed of an event.
-#[derive(Clone)]
-struct Standing {
-    level: Level,
-    settled: Option<Hash>,
-    conflict: bool,
 }
 
 fn cloud(group: &str) -> &str {
@@ -163,7 +152,7 @@ impl Monitor {
 
     /// Events of which two contents are FINAL.
     pub fn conflicts(&self) -> usize {
-        self.inner().conflicts.len()
+        self.inner().events.values().filter(|shown| shown.has_conflict).count()
     }
 
     /// A cloud's disks are replaced: its new Raft group has nothing to do with the old one.
@@ -172,7 +161,7 @@ impl Monitor {
         inner.leaders.retain(|(group, _), _| group != cloud);
         inner.entries.retain(|(group, _), _| group != cloud);
         inner.applied.retain(|(group, _), _| group != cloud);
-        inner.levels.retain(|(group, _), _| group != cloud);
+        inner.events.values_mut().for_each(|shown| shown.forget_levels(cloud));
         drop(inner);
         let directory = self.cluster.directory();
         let epochs = directory.openings.iter().filter(|opening| opening.cloud.as_str() == cloud);
@@ -346,24 +335,27 @@ impl Monitor {
         let group = self.group(seat);
         let Some(running) = self.cluster.running(seat).filter(|_| self.is_honest(&group)) else { return };
         let read = running.core.replica.read(|view| {
-            let mut events = Vec::new();
+            let mut records = Vec::new();
             for tenant in view.state.tenants() {
                 let listed = view.state.events(view.records, &tenant.id, 0, usize::MAX)?;
-                events.extend(listed.into_iter().filter_map(|(_, record)| record.key));
+                records.extend(listed.into_iter().map(|(_, record)| record));
             }
             let evidence = view.state.evidence(view.records)?;
-            Ok((events, evidence.iter().map(|proof| (proof.cloud.clone(), proof.id())).collect::<Vec<_>>()))
+            Ok((
+                view.applied,
+                records,
+                evidence.iter().map(|proof| (proof.cloud.clone(), proof.id())).collect::<Vec<_>>(),
+            ))
         });
-        let Ok((events, evidence)) = read else { return };
-        events.iter().for_each(|event| self.look_at_event(seat, &group, event));
+        let Ok((applied, records, evidence)) = read else { return };
+        for record in &records {
+            record.key.iter().for_each(|event| self.look_at_record(seat, &group, event, record, applied));
+        }
         evidence.iter().for_each(|(of, id)| self.look_at_conviction(seat, &group, of.as_str(), id));
     }
 
     fn look_at_level(&self, seat: &Seat, group: &Group, event: &Event, level: Level, index: u64) {
-        let shown = self.inner().levels.entry((group.clone(), event.clone())).or_default().show(level, index);
-        if let Err(fell) = shown {
-            self.violated("FINAL never reverses", format!("{event:?} {fell}, seen at {seat}"));
-        }
+        self.show(seat, event, |shown| shown.show_level(group, level, index));
     }
 
     fn look_at_event(&self, seat: &Seat, group: &Group, event: &Event) {
@@ -372,50 +364,22 @@ impl Monitor {
             let found = view.state.event(view.records, &event.0, &event.1)?;
             Ok((view.applied, found))
         });
-        let Ok((applied, Some(found))) = read else { return };
-        let (level, settled) = (found.record.level, found.record.settled);
-        self.look_at_level(seat, group, event, level, applied);
-        let mut inner = self.inner();
-        let before = inner.standings.get(&(group.clone(), event.clone())).cloned();
-        let mut wrong = Vec::new();
-        let conflict = found.record.marks.conflict;
-        if let Some(Standing { level: was, settled: content, conflict: conflicted }) = &before
-            && *was >= Level::Final
-        {
-            // Also of a cloud that lost its log and was renewed: it may know less for a while, but neither
-            // does it quarantine what it called FINAL, nor has that another content without a conflict. Under a
-            // liar QUARANTINED may end in FINAL, so a replica that lags may show it: `Levels` judges that.
-            if level == Level::Quarantined && self.nobody_lied() {
-                wrong.push((
-                    "FINAL never reverses",
-                    format!("{event:?} was {was:?} at {group} and is {level:?} at {seat}"),
-                ));
-            }
-            if level >= Level::Final && *content != settled && !conflict && !conflicted {
-                wrong.push(("FINAL never reverses", format!("{event:?} changed its content at {seat}")));
-            }
+        if let Ok((applied, Some(found))) = read {
+            self.look_at_record(seat, group, event, &found.record, applied);
         }
-        if before.is_none_or(|before| (before.level, before.conflict) <= (level, conflict)) {
-            inner.standings.insert((group.clone(), event.clone()), Standing { level, settled, conflict });
+    }
+
+    fn look_at_record(&self, seat: &Seat, group: &Group, event: &Event, record: &EventRecord, applied: u64) {
+        let standing = Standing { level: record.level, settled: record.settled, conflict: record.marks.conflict };
+        self.show(seat, event, |shown| shown.show(group, standing, applied, || self.nobody_lied()));
+    }
+
+    /// Adds to what was shown of an event, and records the violations that this reveals.
+    fn show(&self, seat: &Seat, event: &Event, add: impl FnOnce(&mut Shown) -> Vec<Broken>) {
+        let broken = add(self.inner().events.entry(event.clone()).or_default());
+        for (invariant, why) in broken {
+            self.violated(invariant, format!("{event:?} {why}, seen at {seat}"));
         }
-        let reached = [Level::Final, Level::Sealed].into_iter().filter(|reached| level >= *reached);
-        for (reached, content) in reached.filter_map(|reached| Some((reached, settled?))) {
-            let contents = inner.settled.entry((event.clone(), reached)).or_default();
-            contents.entry(content).or_insert_with(|| group.clone());
-            if contents.len() > 1 {
-                let who: Vec<&Group> = contents.values().collect();
-                let why = format!("{event:?} has {} contents, at {who:?}", contents.len());
-                if reached == Level::Sealed {
-                    wrong.push(("SEALED never conflicts", why));
-                } else if self.nobody_lied() {
-                    wrong.push(("FINAL conflicts only under a liar", why));
-                } else {
-                    inner.conflicts.insert(event.clone());
-                }
-            }
-        }
-        drop(inner);
-        wrong.into_iter().for_each(|(invariant, why)| self.violated(invariant, why));
     }
 
     fn look_at_conviction(&self, seat: &Seat, group: &Group, of: &str, evidence: &Hash) {
@@ -439,26 +403,36 @@ impl Monitor {
     /// Replicas of an honest cloud that applied the same must be the same.
     pub fn compare_replicas(&self) {
         for cloud in CLOUDS.into_iter().filter(|cloud| self.is_honest(cloud)) {
-            let mut states: BTreeMap<u64, (Seat, Vec<Row>)> = BTreeMap::new();
+            let mut peers: BTreeMap<u64, Vec<(Seat, Arc<Running>)>> = BTreeMap::new();
             for seat in self.cluster.seats_of(cloud) {
                 let Some(running) = self.cluster.running(&seat) else { continue };
-                let read = running.core.replica.read(|view| {
-                    let mut rows = view.records.scan(&[0], &[0xff], usize::MAX)?;
-                    // What is written whole may have been flushed at one of them.
-                    rows.retain(|(key, _)| !WRITTEN_WHOLE.contains(&key[0]));
-                    let rows = BTreeMap::from_iter(rows.into_iter().chain(view.state.hot_rows()));
-                    Ok((view.applied, Vec::from_iter(rows)))
-                });
-                let Ok((applied, rows)) = read else { continue };
-                let (other, known) = states.entry(applied).or_insert_with(|| (seat.clone(), rows.clone()));
-                if *known != rows {
-                    let difference = difference(known, &rows);
-                    let why = format!("{other} and {seat} differ at log index {applied}: {difference}");
+                let Ok(applied) = running.core.replica.read(|view| Ok(view.applied)) else { continue };
+                peers.entry(applied).or_default().push((seat, running));
+            }
+            for (applied, peers) in peers.iter().filter(|(_, peers)| peers.len() > 1) {
+                let mut states = peers.iter().filter_map(|(seat, running)| Some((seat, rows(running)?)));
+                let Some((first, known)) = states.next() else { continue };
+                for (seat, rows) in states.filter(|(_, rows)| *rows != known) {
+                    let difference = difference(&known, &rows);
+                    let why = format!("{first} and {seat} differ at log index {applied}: {difference}");
                     self.violated("replicas agree", why);
                 }
             }
         }
     }
+}
+
+/// All rows of a replica, by key. Those in memory take the place of their stored versions.
+fn rows(running: &Running) -> Option<Vec<Row>> {
+    let read =
+        running.core.replica.read(|view| Ok((view.records.scan(&[0], &[0xff], usize::MAX)?, view.state.hot_rows())));
+    let (mut rows, hot) = read.ok()?;
+    let hot = BTreeMap::from_iter(hot);
+    // What is written whole may have been flushed at only one of the replicas.
+    rows.retain(|(key, _)| !WRITTEN_WHOLE.contains(&key[0]) && !hot.contains_key(key));
+    rows.extend(hot);
+    rows.sort();
+    Some(rows)
 }
 
 /// The first rows that differ, with the letter of their table.

@@ -42,7 +42,7 @@ async fn what_happened_before_a_replica_was_followed_is_known() {
     tokio::time::sleep(LOOK * 2).await;
     for cloud in CLOUDS {
         let inner = monitor.inner();
-        let standing = inner.standings.get(&(cloud.to_owned(), event("early")));
+        let standing = inner.events[&event("early")].clouds[cloud].highest;
         assert_eq!(standing.map(|standing| standing.level), Some(Level::Sealed), "at {cloud}");
     }
     monitor.finish().await;
