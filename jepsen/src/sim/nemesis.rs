@@ -226,7 +226,7 @@ impl Nemesis {
     // ---- targets ----
 
     fn plain_seats(&self) -> Vec<Seat> {
-        CLOUDS.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect()
+        self.cluster.seats_of_all(&CLOUDS)
     }
 
     /// A fault that hits a node which is down anyway proves nothing.

@@ -1,8 +1,9 @@
 //! Private files. They are written atomically (temporary file, sync, rename), so a crash leaves either the old file or
 //! the new one. Reading fails if other users have access to the file.
 
+use crate::storage::sync_dir;
 use nix::unistd::{Gid, getegid, geteuid};
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -54,21 +55,21 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    File::open(folder)?.sync_all()
+    sync_dir(folder)
 }
 
 /// Deletes a file durably, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<(), KeyError> {
     let removed = match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        removed => removed.and_then(|()| File::open(folder_of(path))?.sync_all()),
+        removed => removed.and_then(|()| sync_dir(folder_of(path))),
     };
     removed.map_err(|error| KeyError::Write { path: path.into(), error })
 }
 
 /// Renames a file durably, within its folder.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), KeyError> {
-    let renamed = fs::rename(from, to).and_then(|()| File::open(folder_of(to))?.sync_all());
+    let renamed = fs::rename(from, to).and_then(|()| sync_dir(folder_of(to)));
     renamed.map_err(|error| KeyError::Write { path: to.into(), error })
 }
 

@@ -141,7 +141,7 @@ impl Drafts {
             let folder = draft.parent().expect("it is in a node's folder");
             let moved =
                 [STATE_DIR, RAFT_DIR].iter().try_for_each(|name| fs::rename(draft.join(name), folder.join(name)));
-            let synced = moved.and_then(|()| File::open(folder)?.sync_all());
+            let synced = moved.and_then(|()| crate::storage::sync_dir(folder));
             synced.with_context(|| format!("cannot move the restored state into {}", folder.display()))?;
         }
         Ok(())

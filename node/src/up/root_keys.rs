@@ -73,9 +73,7 @@ pub(super) fn put_in_force(root: &Path, update: &RootUpdate) -> Result<()> {
 fn make_durable_dir(root: &Path, file: &Path) -> Result<()> {
     make_private_dir(file.parent().expect("it is below the cluster folder"))?;
     for dir in [&root.join(ROOTS), root] {
-        std::fs::File::open(dir)
-            .and_then(|dir| dir.sync_all())
-            .with_context(|| format!("cannot sync {}", dir.display()))?;
+        crate::storage::sync_dir(dir).with_context(|| format!("cannot sync {}", dir.display()))?;
     }
     Ok(())
 }

@@ -30,8 +30,8 @@ pub(super) struct Turn {
     pub number: u64,
     tip: Place,
     changes: Vec<Hash>,
-    /// The greatest height whose results the block may name.
-    results_height: u64,
+    /// The other blocks that extend the tip.
+    rivals: Vec<Place>,
 }
 
 impl Register {
@@ -102,17 +102,17 @@ impl Register {
             }
         }
         let is_allowed = number <= base + MAX_JUMP && self.is_open_to_me(tx, number)?;
-        let results_height = self.lowest_results(tx, tip, &above)?;
-        Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes, results_height }))
+        let rivals = above.iter().filter(|link| link.parent == Some(tip)).map(|link| link.place).collect();
+        Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes, rivals }))
     }
 
     /// The lowest height whose results the competing children of the tip name. Their writers may be unable to execute
     /// further, and cannot vote for later results (ordering.md, "Byzantine and renewed clouds").
-    fn lowest_results(&self, tx: &Tx<'_>, tip: Place, above: &[&Known]) -> Result<u64, Broken> {
+    fn lowest_results(&self, tx: &Tx<'_>, rivals: &[Place]) -> Result<u64, Broken> {
         let mut lowest = u64::MAX;
         if rules::learnt(tx.records)? >= BRANCH_RESULTS_SINCE {
-            for rival in above.iter().filter(|link| link.parent == Some(tip)) {
-                let written = LINKS.get(tx.records, &key_of_link(&rival.place))?;
+            for rival in rivals {
+                let written = LINKS.get(tx.records, &key_of_link(rival))?;
                 lowest = written.map_or(lowest, |it| it.link.results.height.min(lowest));
             }
         }
@@ -178,9 +178,10 @@ impl Register {
         let rules = rules::needed(tx, kinds, parent.as_ref().map_or(0, |parent| parent.rules), &turn.changes)?;
         let (height, time) = parent.map_or((0, WallMillis(0)), |parent| (parent.height, parent.time));
         let mut results = self.results_on_branch(tx, turn.tip)?;
-        if results.height > turn.results_height {
+        let lowest = self.lowest_results(tx, &turn.rivals)?;
+        if results.height > lowest {
             let mut executed = self.recent.iter().map(|head| head.results);
-            results = executed.find(|it| it.height == turn.results_height).unwrap_or_default();
+            results = executed.find(|it| it.height == lowest).unwrap_or_default();
         }
         Ok(Link {
             changes: turn.changes.clone(),

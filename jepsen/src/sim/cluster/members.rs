@@ -43,6 +43,11 @@ impl Cluster {
         lock(&self.places).iter().filter(is_member).map(|(seat, _)| seat.clone()).collect()
     }
 
+    /// The members of several clouds, cloud by cloud.
+    pub fn seats_of_all(&self, clouds: &[impl AsRef<str>]) -> Vec<Seat> {
+        clouds.iter().flat_map(|cloud| self.seats_of(cloud.as_ref())).collect()
+    }
+
     /// A new machine, as `tercetd join` leaves it. It has the original cluster.toml, and its operator's member lists.
     pub fn join(&self, cloud: &str) -> ListedNode {
         let number = self.seats().iter().filter(|seat| seat.starts_with(cloud) && !seat.ends_with("-twin")).count() + 1;

@@ -182,7 +182,7 @@ impl Nemesis {
     }
 
     async fn end_epochs(&self, clouds: &[&str], fault: Fault, restored: bool, storm: Duration) {
-        let seats: Vec<Seat> = clouds.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect();
+        let seats = self.cluster.seats_of_all(clouds);
         let (mut backups, mut keys) = (Vec::new(), Vec::new());
         for cloud in clouds {
             let of = |seat: &Seat| self.cluster.with(seat, |place| place.disk.backup());

@@ -4,7 +4,6 @@
 use super::{CLOUDS, Harm, LOOK, Nemesis, PATIENCE};
 use crate::lock;
 use crate::random::Random;
-use crate::sim::lane::Seat;
 use crate::sim::port::CALL_LIMIT;
 use crate::sim::swarm::{Lie, Replacing};
 use std::time::Duration;
@@ -130,7 +129,7 @@ impl Nemesis {
 
     /// Gives the latest root update and member lists to one running node of these clouds.
     async fn publish(&self, clouds: &[&str], random: &mut Random) {
-        let seats = || -> Vec<Seat> { clouds.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect() };
+        let seats = || self.cluster.seats_of_all(clouds);
         self.must(|| !self.running(seats()).is_empty(), "a node runs and takes a root update", &seats()).await;
         let (running, lists) = (self.running(seats()), self.cluster.latest_lists());
         if let Some(node) = running.get(random.below(running.len())).and_then(|seat| self.cluster.running(seat)) {

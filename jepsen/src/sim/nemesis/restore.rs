@@ -8,7 +8,6 @@ use crate::lock;
 use crate::random::Random;
 use crate::sim::backups::{self, Taken};
 use crate::sim::disk::Backup;
-use crate::sim::lane::Seat;
 use crate::sim::port::CALL_LIMIT;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ impl Nemesis {
         let lost = if fault == Fault::LostAll { CLOUDS.to_vec() } else { vec![cloud] };
         let taken: Vec<&str> = lost.iter().copied().filter(|cloud| self.take(cloud)).collect();
         if taken == lost && self.take_epoch() {
-            let seats: Vec<Seat> = lost.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect();
+            let seats = self.cluster.seats_of_all(&lost);
             let old = if fault == Fault::LostAll { None } else { self.old_backup(cloud, storm, random).await };
             self.port.keep_out(&seats);
             // Whoever was let in before has its answer by then.
@@ -95,7 +94,7 @@ impl Nemesis {
         (backup, disk): (Arc<Taken>, &Backup),
         storm: Duration,
     ) {
-        let seats: Vec<Seat> = lost.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect();
+        let seats = self.cluster.seats_of_all(&lost);
         lock(&self.ended).0 += lost.len();
         let (cloud, epoch) = (backup.cloud(), backup.summary.epoch);
         let mut harm = self.begin_loss(fault, lost, format!("{cloud} is restored from a backup of epoch {epoch}"));
