@@ -107,7 +107,7 @@ impl Nemesis {
             known.is_some_and(|known| known.into_iter().collect::<BTreeSet<_>>() == voters)
         };
         // Another cloud may be replaced meanwhile, and then has other nodes.
-        let all = || self.cluster.seats_of_all(&honest);
+        let all = || self.cluster.seats_of_all(honest);
         self.must(|| all().iter().all(knows), "every node learns a cloud's new members", &all()).await;
         let removed: Vec<Seat> = old.into_iter().collect();
         self.must(|| removed.iter().all(|seat| self.cluster.is_discarded(seat)), "a removed node stops", &removed)

@@ -94,7 +94,7 @@ impl Nemesis {
         (backup, disk): (Arc<Taken>, &Backup),
         storm: Duration,
     ) {
-        let seats = self.cluster.seats_of_all(&lost);
+        let seats = self.cluster.seats_of_all(lost);
         lock(&self.ended).0 += lost.len();
         let (cloud, epoch) = (backup.cloud(), backup.summary.epoch);
         let mut harm = self.begin_loss(fault, lost, format!("{cloud} is restored from a backup of epoch {epoch}"));
