@@ -156,7 +156,7 @@ impl Scenario {
             self.monitor.forget(cloud);
             self.cluster.renew(cloud);
         }
-        for seat in clouds.iter().flat_map(|cloud| self.cluster.seats_of(cloud)) {
+        for seat in self.cluster.seats_of_all(clouds) {
             self.cluster.start(&seat).await?;
         }
         Ok(())

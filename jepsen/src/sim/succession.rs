@@ -141,8 +141,7 @@ impl Succession<'_> {
     /// Whether this is true of the state of every node of the world's clouds.
     fn all_nodes(&self, world: &World, is: impl Fn(&State) -> bool) -> bool {
         let cluster = &self.nemesis.cluster;
-        let mut nodes =
-            world.clouds.iter().flat_map(|cloud| cluster.seats_of(cloud)).map(|seat| cluster.running(&seat));
+        let mut nodes = cluster.seats_of_all(&world.clouds).into_iter().map(|seat| cluster.running(&seat));
         nodes.all(|node| node.is_some_and(|it| it.core.replica.read(|view| Ok(is(view.state))).unwrap_or(false)))
     }
 }

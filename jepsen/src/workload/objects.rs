@@ -78,12 +78,7 @@ impl Workload for Objects {
                     tokio::time::sleep(POLL).await;
                 }
             }
-            while let Err(why) = same_table(world).await {
-                if Instant::now() > end.deadline() {
-                    return Err(why);
-                }
-                tokio::time::sleep(POLL).await;
-            }
+            until_ok(end, || same_table(world)).await?;
             self.tell_ends(world).await
         }
         .boxed()
@@ -204,12 +199,20 @@ pub(crate) async fn retry<T, F: Future<Output = Option<T>>>(
     otherwise: &str,
     attempt: impl Fn() -> F,
 ) -> Result<T, String> {
+    until_ok(end, || attempt().map(|result| result.ok_or_else(|| otherwise.into()))).await
+}
+
+/// Tries until an attempt succeeds. When time is over, returns the last attempt's error.
+pub(crate) async fn until_ok<T, F: Future<Output = Result<T, String>>>(
+    end: &End<'_>,
+    attempt: impl Fn() -> F,
+) -> Result<T, String> {
     loop {
         match attempt().await {
-            Some(result) => return Ok(result),
-            None if Instant::now() > end.deadline() => return Err(otherwise.into()),
-            None => tokio::time::sleep(POLL).await,
+            Err(_) if Instant::now() <= end.deadline() => {}
+            result => return result,
         }
+        tokio::time::sleep(POLL).await;
     }
 }
 

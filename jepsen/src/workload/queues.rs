@@ -6,7 +6,7 @@ mod check;
 
 pub use check::deliveries;
 
-use super::objects::{Listed, key, until};
+use super::objects::{Listed, key, until, until_ok};
 use super::placements::{ACCOUNT, SECRET};
 use crate::history::run::Invariant;
 use crate::lock;
@@ -90,12 +90,7 @@ impl Workload for Post {
                 .await
                 .into_iter()
                 .collect::<Result<(), _>>()?;
-            loop {
-                match clear(world, first).await {
-                    Err(_) if Instant::now() <= end.deadline() => sleep(POLL).await,
-                    cleared => return cleared,
-                }
-            }
+            until_ok(end, || clear(world, first)).await
         }
         .boxed()
     }
