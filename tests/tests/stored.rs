@@ -76,7 +76,7 @@ fn opens_whole(example: &Path) {
     // This node rebuilds its state from the old Raft log, and must reach the same result as the others.
     std::fs::remove_dir_all(dir.join("nodes/gcp-1/state")).unwrap();
     let said = |name: &str| serde_json::from_slice::<Value>(&std::fs::read(dir.join(name)).unwrap()).unwrap();
-    let is_in_pages = example.ends_with("2-rules-9-messages-fjall.tar.xz");
+    let is_in_pages = dir.join("nodes/aws-1/state/history").exists();
 
     cluster.start();
     let cli = cluster.cli();
@@ -108,9 +108,10 @@ fn opens_whole(example: &Path) {
         if said("objects.json").to_string().contains("shop/web") {
             assert!(cli.json(&["--cloud", "aws", "service", "compliance", "shop/web"])["guarantees"].is_object());
         }
-        let has_queue = said("objects.json").to_string().contains("shop/jobs");
-        if has_queue {
-            keeps_its_messages(&cluster);
+        if said("objects.json").to_string().contains("shop/jobs") {
+            for (id, stage) in [("done", "acknowledged"), ("dead", "dead"), ("waits", "waiting")] {
+                assert_eq!(cli.json(&["queue", "peek", "shop/jobs", id])["stage"], stage);
+            }
             assert_eq!(cli.json(&["queue", "consume", "shop/jobs", "--count", "1"])["payload"], 7);
         }
         if dir.join("example.backup").exists() {
@@ -122,15 +123,12 @@ fn opens_whole(example: &Path) {
         }
         // The account's key is the same one, and its history goes on.
         cli.run(&["account", "create", "ben"]).ok();
-        // That change has switched to the newest rules, under which nodes convert their events and messages to pages.
+        // That change has switched to the newest rules, under which nodes convert their events to pages.
         for cloud in CLOUDS.into_iter().filter(|_| !is_in_pages) {
             eventually("the stored events are converted", LIMIT, || {
                 let log = std::fs::read_to_string(dir.join(format!("nodes/{cloud}-1/log.txt"))).unwrap();
                 check(log.contains("all stored events are in pages"), || log)
             });
-        }
-        if has_queue {
-            keeps_its_messages(&cluster);
         }
     }
     let [certificate, trust] = ["order-1.cert", "trust.json"].map(|name| dir.join(name).display().to_string());
@@ -151,12 +149,6 @@ fn opens_whole(example: &Path) {
         cli.run(&["--cloud", cloud, "event", "confirm", "held", "--tenant", "shop"]).ok();
     }
     cli.run(&["role", "run", "primary", "--candidate", "cyd", "--", "true"]).ok();
-}
-
-fn keeps_its_messages(cluster: &Cluster) {
-    for (id, stage) in [("done", "acknowledged"), ("dead", "dead"), ("waits", "waiting")] {
-        assert_eq!(cluster.cli().json(&["queue", "peek", "shop/jobs", id])["stage"], stage);
-    }
 }
 
 /// A listing's objects. A cluster that was auditing goes on making cuts and snapshots, so its cut and newer snapshots are left out.

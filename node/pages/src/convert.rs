@@ -1,9 +1,9 @@
 //! Finds the plain rows that are left to pack. Packing a row deletes its plain form in the same write, so no progress
 //! is stored: after a crash, the search starts again and finds the rest.
 
+use crate::Store;
 use crate::layout::{BODIES, BY_TAG, LEAVES, Place, TILED};
 use crate::tile::Shape;
-use crate::{Store, slots};
 use std::collections::BTreeMap;
 use tercet_core::records::Broken;
 
@@ -19,8 +19,7 @@ pub struct Cursor {
 
 impl Default for Cursor {
     fn default() -> Self {
-        let tables = TILED.into_iter().chain([BODIES]).chain(BY_TAG.map(|it| it.0)).chain(slots::TABLES);
-        Self { tables: tables.collect(), from: vec![LEAVES] }
+        Self { tables: TILED.into_iter().chain([BODIES]).chain(BY_TAG.map(|it| it.0)).collect(), from: vec![LEAVES] }
     }
 }
 
@@ -34,10 +33,7 @@ impl Cursor {
                 Some((last, _)) => self.from = [last.as_slice(), &[0]].concat(),
                 None => {
                     self.tables.remove(0);
-                    self.from = match self.tables.first() {
-                        Some(&table) if slots::TABLES.contains(&table) => vec![table, slots::PLAIN],
-                        next => Vec::from_iter(next.copied()),
-                    };
+                    self.from = Vec::from_iter(self.tables.first().copied());
                 }
             }
             // An event's own rows go with its leaf. In the order of their tags, each would change another page.

@@ -1,7 +1,6 @@
 //! Where each of the state machine's rows is stored, and the keys of packed rows.
 
 use crate::bytes::damaged;
-use crate::slots;
 use tercet_core::records::{Broken, Prefix};
 
 pub type Tag = [u8; 32];
@@ -29,7 +28,7 @@ pub const EVENTS_PER_PAGE: u64 = 64;
 pub const BODIES_PER_PAGE: u64 = 16;
 /// A larger body has a row of its own, so that reading or erasing its neighbours does not copy it.
 pub const MAX_SHARED_BYTES: usize = 4 << 10;
-/// The cell of a body or a message that has a row of its own.
+/// The cell of a body that has a row of its own.
 pub const ELSEWHERE: &[u8] = &[0];
 /// The index is keyed by this many bytes of a tag. An event whose first bytes are taken is keyed by its whole tag.
 pub const PREFIX_BYTES: usize = 6;
@@ -95,15 +94,12 @@ pub enum Place<'a> {
     Tile,
     Event(Kind, &'a Tag),
     Body(Cell),
-    /// In a page of a queue's messages.
-    Slot,
 }
 
 impl<'a> Place<'a> {
     pub fn of(key: &'a [u8]) -> Self {
         match key {
             [table, ..] if TILED.contains(table) => Self::Tile,
-            _ if slots::is_slot(key) => Self::Slot,
             // A body's key holds the event's position in the cloud's list, and the index of the content.
             [BODIES, seq @ .., content] => match seq.try_into().map(u64::from_be_bytes) {
                 Ok(seq) if seq >> 56 == 0 => {
@@ -145,9 +141,7 @@ pub fn large_body_key(key: &[u8]) -> Vec<u8> {
 /// The key of the [`Header`]. It lies among the tenants, which every older program reads when it loads a state. That
 /// program does not know the header's format, and stops. Otherwise it would find no votes, and vote again.
 pub const HEADER: &[u8] = &[Prefix::Tenants as u8];
-const FORMAT: u8 = 0x81;
-/// The format in which the rows of queue messages were all plain.
-const FORMAT_WITHOUT_SLOTS: u8 = 0x80;
+const FORMAT: u8 = 0x80;
 
 /// The row that exists once a store packs its rows.
 #[derive(Clone, Copy, Default)]
@@ -164,12 +158,12 @@ impl Header {
     }
 
     pub fn decode(row: &[u8]) -> Result<Self, Broken> {
-        let [format @ (FORMAT | FORMAT_WITHOUT_SLOTS), is_converted, events @ ..] = row else {
+        let [FORMAT, is_converted, events @ ..] = row else {
             return Err(Broken(
                 "its pages have an unknown format; they may have been written by a newer version".into(),
             ));
         };
         let events = events.try_into().map_err(|_| damaged("the header has the wrong length"))?;
-        Ok(Self { events: u64::from_be_bytes(events), is_converted: *is_converted == 1 && *format == FORMAT })
+        Ok(Self { events: u64::from_be_bytes(events), is_converted: *is_converted == 1 })
     }
 }

@@ -3,8 +3,7 @@
 //! The state machine repeats an event's three hashes in three leaves, a record, a list and the audit log, and its tag
 //! in three keys. Here each event gets a number, and the hashes are stored once, in a page of consecutive numbers. The
 //! other rows refer to that number, or become cells of further pages. Whatever does not follow the usual pattern, such
-//! as a dissenting vote, is kept byte for byte, so this crate needs none of the rules of finality. The rows of
-//! queue messages share pages too (`slots.rs`).
+//! as a dissenting vote, is kept byte for byte, so this crate needs none of the rules of finality.
 //!
 //! A row is *plain* if it is stored as the state machine wrote it, and *packed* otherwise. Numbers depend on when a
 //! node flushes, so replicas differ in their pages, but never in the rows that they read.
@@ -19,7 +18,6 @@ mod layout;
 mod page;
 mod read;
 mod record;
-mod slots;
 mod tile;
 mod write;
 

@@ -4,7 +4,6 @@ use crate::bytes::{damaged, take_number};
 use crate::cache::Cache;
 use crate::layout::{self, BODIES, BODIES_PER_PAGE, BY_TAG, Cell, ELSEWHERE, HEADER, Kind, PageId, Place, TILED, Tag};
 use crate::page::Page;
-use crate::slots::{self, CONTENTS, METADATA};
 use crate::tile::{self, Shape};
 use crate::{Shared, Store, record};
 use std::collections::BTreeMap;
@@ -12,13 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLockReadGuard};
 use tercet_core::records::{Broken, Row};
 
 /// The ranges of keys that hold plain rows: all but the header and the packed rows.
-const PLAIN: [(&[u8], &[u8]); 5] = [
-    (&[], &[CONTENTS, slots::PAGE]),
-    (&[CONTENTS, slots::PLAIN], &[METADATA, slots::PAGE]),
-    (&[METADATA, slots::PLAIN], HEADER),
-    (&[HEADER[0], 0], &[layout::INDEX]),
-    (&[layout::PAYLOADS + 1], &[u8::MAX; 2]),
-];
+const PLAIN: [(&[u8], &[u8]); 3] =
+    [(&[], HEADER), (&[HEADER[0], 0], &[layout::INDEX]), (&[layout::PAYLOADS + 1], &[u8::MAX; 2])];
 
 /// A consistent view of the pages.
 pub struct View<'a> {
@@ -47,7 +41,6 @@ impl View<'_> {
             _ if header.is_none() => None,
             Place::Tile => self.tile(key)?,
             Place::Body(cell) => self.body(cell)?,
-            Place::Slot => slots::get(self, key)?,
             Place::Event(kind, tag) => match self.find(tag)? {
                 Lookup::Found(event, hashes) => self.row_of(kind, event, &hashes)?,
                 Lookup::Absent { .. } => None,
@@ -104,7 +97,7 @@ impl View<'_> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn packed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
+    fn packed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
         let staged = &self.shared.staged;
         let row = match staged.binary_search_by(|row| row.0.as_slice().cmp(key)) {
             Ok(at) => Some(staged[at].1.clone()),
@@ -164,13 +157,10 @@ impl View<'_> {
         for (table, kind) in BY_TAG.into_iter().filter(|(table, _)| covers(*table)) {
             packed.extend(self.all_of(table, kind, header.events)?);
         }
-        for table in slots::TABLES.into_iter().filter(|table| covers(*table)) {
-            packed.extend(slots::scan(self, table, (from, to), limit)?);
-        }
         let mut plain = Vec::new();
-        let is_in_packed_table = from.first() == to.first() && matches!(Place::of(from), Place::Tile | Place::Slot);
+        let is_in_tiles = from.first() == to.first() && matches!(Place::of(from), Place::Tile);
         for (from, to) in PLAIN.map(|(start, end)| (from.max(start), to.min(end))) {
-            if from < to && !(is_in_packed_table && header.is_converted) {
+            if from < to && !(is_in_tiles && header.is_converted) {
                 plain.extend(self.store.scan(from, to, limit - plain.len())?);
             }
         }
@@ -178,7 +168,7 @@ impl View<'_> {
         Ok(merge(plain, packed, limit))
     }
 
-    pub fn packed_rows(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
+    fn packed_rows(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
         let staged = &self.shared.staged;
         let staged = staged[staged.partition_point(|row| row.0.as_slice() < from)..].iter();
         let staged = staged.take_while(|row| row.0.as_slice() < to).take(limit).cloned().collect();

@@ -5,7 +5,7 @@ use crate::layout::{self, Cell, ELSEWHERE, EVENTS_PER_PAGE, Header, Kind, LEAVES
 use crate::page::{self, Page};
 use crate::read::{Lookup, View};
 use crate::tile::{Packer, Shape};
-use crate::{RowRef, record, slots};
+use crate::{RowRef, record};
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -32,7 +32,7 @@ pub fn pack<'a>(view: &View<'_>, rows: &[RowRef<'a>], header: Header) -> Result<
     // Leaves go first, so that events are numbered in the order of the logs, and have their hashes before another row
     // refers to them. Rows whose keys are tags come last, by number, which is faster than in the order of their keys.
     let (leaves, others): (Vec<RowRef<'_>>, Vec<_>) = rows.iter().partition(|(key, _)| key.first() == Some(&LEAVES));
-    let (mut numbered, mut messages) = (Vec::with_capacity(others.len()), Vec::new());
+    let mut numbered = Vec::with_capacity(others.len());
     for (key, value) in leaves.into_iter().chain(others) {
         match Place::of(key) {
             Place::Plain => {
@@ -41,7 +41,6 @@ pub fn pack<'a>(view: &View<'_>, rows: &[RowRef<'a>], header: Header) -> Result<
             }
             Place::Tile => batch.put_tile(key, value)?,
             Place::Body(cell) => batch.put_body(key, cell, value)?,
-            Place::Slot => messages.push((key, value)),
             Place::Event(kind, tag) => numbered.push((batch.number(tag)?, kind, value)),
         }
         batch.packed.plain.extend((!header.is_converted).then_some((key, &[][..])));
@@ -54,7 +53,6 @@ pub fn pack<'a>(view: &View<'_>, rows: &[RowRef<'a>], header: Header) -> Result<
         packed.rows.push((id.key(), page::encode(id.0, &cells)));
         packed.changed.push(id);
     }
-    slots::pack(view, messages, &mut packed.rows)?;
     packed.rows.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     Ok(packed)
 }

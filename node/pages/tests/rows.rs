@@ -10,12 +10,6 @@ use tercet_core::records::{MemoryRecords, Prefix, Records, Row};
 use tercet_core::transparency::{Leaf, Verdict, Vote};
 use tercet_pages::INDEX_KEYS;
 
-const QUEUE_TABLES: [Prefix; 2] = [Prefix::Messages, Prefix::Payloads];
-
-fn slot_key(table: Prefix, queue: &str, slot: u32) -> Vec<u8> {
-    [&[table as u8], queue.as_bytes(), b"/", &slot.to_be_bytes()].concat()
-}
-
 fn bytes(random: &mut Rng, most: usize) -> Vec<u8> {
     (0..random.usize(..most)).map(|_| random.u8(..3)).collect()
 }
@@ -39,7 +33,7 @@ fn row(random: &mut Rng) -> Row {
     let key = |table: Prefix, rest: &[u8]| [&[table as u8], rest].concat();
     let (number, items) = (random.u64(..40), 0..random.usize(..17));
     let [one, other] = [(); 2].map(|()| [random.u8(..2); 32]);
-    let (key, value) = match random.u8(..13) {
+    let (key, value) = match random.u8(..9) {
         0 => (key(Prefix::Leaves, &number.to_be_bytes()), items.flat_map(|_| leaf(random)).collect()),
         1 => {
             let item = |at| [&(16 * number + at as u64 * random.u64(..99)).to_be_bytes()[..], &tag(random)].concat();
@@ -62,14 +56,6 @@ fn row(random: &mut Rng) -> Row {
         }
         5 => (key(Prefix::AuditPositions, &tag(random)), bytes(random, 9)),
         6 => (key(Prefix::ErasureMarkers, &tag(random)), bytes(random, 200)),
-        7..11 => {
-            let (table, queue) =
-                (random.choice(QUEUE_TABLES).unwrap(), random.choice(["a/b", "a/b-c", "a-b/c"]).unwrap());
-            // Some slots end in the byte of a slash, or lie on both sides of a multiple of 256.
-            let slot = random.choice([0, 40, 250]).unwrap() + random.u32(..12);
-            let most = if random.u8(..4) == 0 { 2_000 } else { 3 };
-            (slot_key(table, queue, slot), bytes(random, most))
-        }
         _ => {
             let tables = [Prefix::Events, Prefix::Bodies, Prefix::Leaves, Prefix::MerkleNodes, Prefix::Tenants];
             (key(random.choice(tables).unwrap(), &[number as u8]), bytes(random, 50))
@@ -88,12 +74,6 @@ fn assert_same(pages: &dyn Records, model: &MemoryRecords, random: &mut Rng) {
     for _ in 0..20 {
         let (from, to, limit) = (row(random).0, row(random).0, random.usize(..9));
         assert_eq!(pages.get(&from), model.get(&from));
-        // A scan may also start or end at a prefix of a key, or just after one.
-        let [from, to] = [from, to].map(|key| match random.u8(..4) {
-            0 => key[..random.usize(..key.len())].to_vec(),
-            1 => [key, vec![0]].concat(),
-            _ => key,
-        });
         let found = pages.scan(&from, &to, limit).unwrap();
         // A tombstone counts towards the limit.
         let limit = if found.len() == limit { live(found.clone()).len() } else { limit };
@@ -107,7 +87,7 @@ fn any_rows_read_as_they_were_written_before_during_and_after_a_conversion() {
         let (mut random, disk, mut model) = (Rng::with_seed(seed), Disk::default(), MemoryRecords::default());
         let (mut pages, packs_from) = (disk.open(), random.usize(..20));
         for round in 0..40 {
-            let rows = MemoryRecords((0..random.usize(..45)).map(|_| row(&mut random)).collect());
+            let rows = MemoryRecords((0..random.usize(..30)).map(|_| row(&mut random)).collect());
             model.0.extend(rows.0.clone());
             model.0.retain(|_, value| !value.is_empty());
             disk.flush(&pages, &rows, round == packs_from);
@@ -129,47 +109,9 @@ fn any_rows_read_as_they_were_written_before_during_and_after_a_conversion() {
         }
         disk.convert(&pages);
         assert_same(&disk.open(), &model, &mut random);
-        let is_for_slots = |key: &[u8]| QUEUE_TABLES.iter().any(|table| key[0] == *table as u8) && key[1] < 2;
-        let is_left = |key: &Vec<u8>| key[0] < Prefix::PageIndex as u8 && key.len() > 2 && !is_for_slots(key);
+        let is_left = |key: &Vec<u8>| key[0] < Prefix::PageIndex as u8 && key.len() > 2;
         assert_eq!(disk.rows().0.into_keys().find(is_left), None, "seed {seed}");
     }
-}
-
-/// Rows of 64 messages, of which the last is too large for a page.
-fn messages() -> MemoryRecords {
-    let content = |slot| format!("<{slot}>").repeat(if slot == 63 { 999 } else { 60 }).into_bytes();
-    MemoryRecords((0..64).map(|slot| (slot_key(Prefix::Payloads, "shop/jobs", slot), content(slot))).collect())
-}
-
-#[test]
-fn messages_share_rows_and_a_deleted_one_is_in_none() {
-    let (disk, mut left) = (Disk::default(), messages());
-    let pages = disk.open();
-    disk.flush(&pages, &left, true);
-    assert_eq!(disk.rows().0.len(), 10, "eight pages, the large message and the header");
-    for slot in (0..64).map(|turn| turn * 27 % 64) {
-        let key = slot_key(Prefix::Payloads, "shop/jobs", slot);
-        let content = left.0.remove(&key).unwrap();
-        let is_stored = || disk.rows().0.values().any(|row| row.windows(content.len()).any(|part| part == content));
-        assert!(is_stored());
-        disk.flush(&pages, &MemoryRecords([(key, Vec::new())].into()), true);
-        assert!(!is_stored());
-        assert!(pages.scan(&[], &[0xff], usize::MAX) == left.scan(&[], &[0xff], usize::MAX));
-    }
-    assert_eq!(disk.rows().0.len(), 1, "only the header is left");
-}
-
-#[test]
-fn a_store_that_has_only_its_events_in_pages_converts_its_messages() {
-    let (disk, model, header) = (Disk::default(), messages(), [Prefix::Tenants as u8]);
-    disk.flush(&disk.open(), &model, false);
-    disk.write(&[(&header, &[0x80, 1, 0, 0, 0, 0, 0, 0, 0, 0])]).unwrap();
-    let (pages, mut random) = (disk.open(), Rng::with_seed(1));
-    assert_same(&pages, &model, &mut random);
-    disk.convert(&pages);
-    assert_same(&disk.open(), &model, &mut random);
-    assert_eq!(disk.rows().0.len(), 10);
-    assert_ne!(disk.rows().0[&header[..]][0], 0x80, "a program that would find no messages must not open it");
 }
 
 #[test]

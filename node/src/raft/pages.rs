@@ -66,7 +66,7 @@ pub async fn fill_filter(store: Arc<Store>) {
     }
 }
 
-/// Packs the events and queue messages that were stored before this cloud learned the rules that allow pages.
+/// Packs the events that were stored before this cloud learned the rules that allow pages.
 pub async fn convert(store: Arc<Store>) {
     let mut flushed = store.flush.flushed.subscribe();
     let is_converting = || store.pages().is_ok_and(|pages| pages.is_converting());
