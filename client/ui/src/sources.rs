@@ -25,7 +25,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
 /// An answer stops being current when the next one is this late.
 const LATE: Duration = Duration::from_secs(2);
-/// How long a page waits for the other healthy clouds once the first one has answered.
+/// For this long after polling starts, a page waits for a majority of the clouds, because one answer confirms nothing.
+const MAJORITY_WAIT: Duration = Duration::from_secs(1);
+/// How much longer a page that had no answer waits for the remaining healthy clouds.
 const GRACE: Duration = Duration::from_millis(100);
 /// How long a page waits for a new answer when it has an old one.
 const REFRESH_WAIT: Duration = Duration::from_millis(350);
@@ -47,7 +49,7 @@ pub struct Slot {
     pub answered: Option<Instant>,
     /// When the latest finished read began, and until when its result is current.
     latest: Option<(Instant, Instant)>,
-    is_polled: bool,
+    polled_since: Option<Instant>,
 }
 
 impl Slot {
@@ -102,18 +104,17 @@ impl Sources {
     ) -> Vec<Slot> {
         let source = self.source(key, expected.len());
         source.slots.send_if_modified(|slots| {
-            for (cloud, slot) in slots.iter_mut().enumerate().filter(|(_, slot)| !slot.is_polled) {
-                slot.is_polled = true;
+            for (cloud, slot) in slots.iter_mut().enumerate().filter(|(_, slot)| slot.polled_since.is_none()) {
+                slot.polled_since = Some(Instant::now());
                 tokio::spawn(poll(source.clone(), cloud, every, fetch.clone(), self.changed_at.subscribe()));
             }
             false
         });
         let (mut slots, since) = (source.slots.subscribe(), *self.changed_at.borrow());
         let all = |slots: &Vec<Slot>| slots.iter().zip(expected).all(|(slot, is)| !is || slot.is_settled(since));
-        let first = |slots: &Vec<Slot>| {
-            let has_answer = slots.iter().any(|slot| slot.is_settled(since) && slot.is_current());
-            has_answer || slots.iter().all(|slot| slot.is_settled(since))
-        };
+        let answers = |slots: &[Slot]| slots.iter().filter(|slot| slot.is_settled(since) && slot.is_current()).count();
+        let first = |slots: &Vec<Slot>| answers(slots) > 0 || slots.iter().all(|slot| slot.is_settled(since));
+        let majority = |slots: &Vec<Slot>| answers(slots) * 2 > slots.len() || all(slots);
         let is_renewed = |slots: &Vec<Slot>| slots.iter().zip(expected).all(|(slot, is)| !is || !slot.predates(since));
         if since.elapsed() < ACTION_WAIT {
             let _ = timeout_at(deadline.min(since + ACTION_WAIT), slots.wait_for(is_renewed)).await;
@@ -121,9 +122,12 @@ impl Sources {
         let has_old = slots.borrow().iter().any(|slot| slot.value.is_some());
         let is_hopeless = !expected.contains(&true);
         let limit = if has_old || is_hopeless { deadline.min(Instant::now() + REFRESH_WAIT) } else { deadline };
-        if !first(&slots.borrow()) {
-            let is_answered = timeout_at(limit, slots.wait_for(first)).await.is_ok();
-            if is_answered {
+        let had_answer = first(&slots.borrow());
+        let is_answered = timeout_at(limit, slots.wait_for(first)).await.is_ok();
+        if is_answered {
+            let polled_since = slots.borrow().iter().filter_map(|slot| slot.polled_since).max().unwrap_or(since);
+            let _ = timeout_at(deadline.min(polled_since + MAJORITY_WAIT), slots.wait_for(majority)).await;
+            if !had_answer {
                 let _ = timeout(GRACE, slots.wait_for(all)).await;
             }
         }
@@ -176,7 +180,7 @@ async fn poll(source: Arc<Source>, cloud: usize, every: Duration, fetch: Fetch, 
         let mut is_over = false;
         source.slots.send_if_modified(|slots| {
             is_over = is_closed || lock(&source.read_at).elapsed() > IDLE;
-            slots[cloud].is_polled = !is_over;
+            slots[cloud].polled_since.take_if(|_| is_over);
             false
         });
         if is_over {
@@ -188,19 +192,20 @@ async fn poll(source: Arc<Source>, cloud: usize, every: Duration, fetch: Fetch, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
     use tokio::time::sleep;
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Counts the reads of cloud 1, and answers with that count. Cloud 0 hangs, and cloud 2 is down.
+    /// Counts the reads of cloud 1, and answers with that count. Cloud 0 hangs, and cloud 2 answers too.
     fn clouds() -> (Fetch, Arc<AtomicUsize>) {
         let reads = Arc::new(AtomicUsize::new(0));
         let counted = reads.clone();
         let fetch: Fetch = Arc::new(move |cloud| match cloud {
             0 => Box::pin(std::future::pending()),
             1 => Box::pin(std::future::ready(Ok(Arc::new(counted.fetch_add(1, Relaxed)) as Value))),
-            _ => Box::pin(std::future::ready(Err(Error::NoQuorum("down".into())))),
+            _ => Box::pin(std::future::ready(Ok(Arc::new(0_usize) as Value))),
         });
         (fetch, reads)
     }
@@ -223,14 +228,38 @@ mod tests {
         assert_eq!(cost(100).await, cost(1).await);
     }
 
+    /// Checks which clouds are current in each of three pages, and returns how long the pages took together.
+    async fn three_pages(sources: &Sources, fetch: &Fetch, current: [bool; 3]) -> Duration {
+        let begun = Instant::now();
+        for _ in 0..3 {
+            assert_eq!(Vec::from_iter(read(sources, "a", fetch).await.iter().map(Slot::is_current)), current);
+        }
+        begun.elapsed()
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_cloud_that_hangs_costs_the_first_page_a_short_wait_and_later_ones_nothing() {
-        let (sources, (fetch, _), begun) = (Sources::new(), clouds(), Instant::now());
-        for _ in 0..3 {
-            let slots = read(&sources, "a", &fetch).await;
-            assert_eq!(slots.iter().map(Slot::is_current).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(three_pages(&Sources::new(), &clouds().0, [false, true, true]).await, GRACE);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_second_cloud_only_the_first_page_waits_for_one() {
+        let (others, _) = clouds();
+        let fetch: Fetch = Arc::new(move |cloud| match cloud {
+            2 => Box::pin(std::future::ready(Err(Error::NoQuorum("down".into())))),
+            _ => others(cloud),
+        });
+        assert_eq!(three_pages(&Sources::new(), &fetch, [false, true, false]).await, MAJORITY_WAIT + GRACE);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_second_cloud_is_awaited_on_the_first_visit_and_after_a_break() {
+        let (sources, delays) = (Sources::new(), [Duration::ZERO, SECOND / 2, SECOND * 9 / 10]);
+        let fetch: Fetch = Arc::new(move |cloud| Box::pin(sleep(delays[cloud]).map(|()| Ok(Arc::new(()) as Value))));
+        for _ in 0..2 {
+            assert_eq!(three_pages(&sources, &fetch, [true, true, false]).await, SECOND / 2 + GRACE);
+            sleep(SECOND * 60).await;
         }
-        assert_eq!(begun.elapsed(), GRACE);
     }
 
     #[tokio::test(start_paused = true)]

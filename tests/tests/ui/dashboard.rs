@@ -63,6 +63,15 @@ pub fn query(pairs: &[(&str, &str)]) -> String {
     reqwest::Url::parse_with_params("http://localhost", pairs).unwrap().query().unwrap().to_owned()
 }
 
+/// Whether each part follows the one before it.
+pub fn in_order(page: &str, parts: &[&str]) -> Result<(), String> {
+    let mut rest = page;
+    for part in parts {
+        rest = rest.split_once(part).ok_or_else(|| format!("no {part:?} here: {rest}"))?.1;
+    }
+    Ok(())
+}
+
 /// The lines that a process printed with `-o json` and that have this field, once there are `count` of them.
 pub fn printed(process: &Process, field: &str, count: usize) -> Vec<String> {
     eventually(&format!("the program prints its {field}"), LIMIT * 3, || {
@@ -103,9 +112,14 @@ impl Dashboard {
 
     /// Waits until the page contains this HTML, and returns the page.
     pub fn shows(&self, page: &str, wanted: &str) -> String {
-        eventually(&format!("{page:?} shows {wanted:?}"), LIMIT, || {
+        self.shows_in_order(page, &[wanted])
+    }
+
+    /// The same for several parts. The sections of a page are polled separately, so one can be newer than another.
+    pub fn shows_in_order(&self, page: &str, parts: &[&str]) -> String {
+        eventually(&format!("{page:?} shows {parts:?}"), LIMIT, || {
             let text = self.get(page).text;
-            if text.contains(wanted) { Ok(text) } else { Err(text) }
+            in_order(&text, parts).map(|()| text)
         })
     }
 

@@ -1,4 +1,4 @@
-use super::{HOSTILE, Shop, assert_escaped, assert_in_order, write};
+use super::{HOSTILE, Shop, assert_escaped, write};
 
 const ROLE: &str = "leaders?name=shop/db";
 
@@ -15,10 +15,19 @@ pub fn a_vacant_role_comes_first_and_a_held_one_can_be_handed_over(shop: &Shop) 
     shop.admin.shows(ROLE, "ann leads with token");
     let _second = start("bob");
     shop.admin.shows("leaders", "to=bob");
-    let list = shop.viewer.shows("leaders", "ann, token");
-    assert_in_order(
-        &list,
-        &["<tbody>", "shop/reports", "no holder", "shop/db", "held", "shop/zurich", "never reported", "shop/ann"],
+    shop.viewer.shows_in_order(
+        "leaders",
+        &[
+            "<tbody>",
+            "shop/reports",
+            "no holder",
+            "shop/db",
+            "held",
+            "ann, token",
+            "shop/zurich",
+            "never reported",
+            "shop/ann",
+        ],
     );
     shop.hides("leaders", "shop/db");
 
@@ -31,7 +40,8 @@ pub fn a_vacant_role_comes_first_and_a_held_one_can_be_handed_over(shop: &Shop) 
     assert!(shop.admin.confirm(&plan("bob"), HOSTILE).contains("bob now holds shop/db"));
     let shown = shop.cli.json(&["role", "show", "db", "--tenant", "shop"]);
     assert_eq!((&shown["holderIdentity"], &shown["preferredHolder"]), (&"bob".into(), &serde_json::Value::Null));
-    let role = shop.viewer.shows(ROLE, "bob leads with token");
-    assert_in_order(&role, &["Tenures", "ann, token", "bob, token", "History", "ann released it to bob"]);
+    shop.viewer.shows(ROLE, "bob leads with token");
+    let role =
+        shop.viewer.shows_in_order(ROLE, &["Tenures", "ann, token", "bob, token", "History", "ann released it to bob"]);
     assert_escaped(&role);
 }

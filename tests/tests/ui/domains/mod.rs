@@ -7,7 +7,7 @@ mod queues;
 mod services;
 mod traffic;
 
-use crate::dashboard::Dashboard;
+use crate::dashboard::{Dashboard, in_order};
 use std::path::PathBuf;
 use tercet::files::{Readers, replace};
 use tercet_tests::{Cli, Cluster};
@@ -82,10 +82,9 @@ fn write(cluster: &Cluster, name: &str, contents: &str) -> String {
     path.display().to_string()
 }
 
-/// Each part follows the one before it.
 #[track_caller]
 fn assert_in_order(page: &str, parts: &[&str]) {
-    parts.iter().fold(page, |rest, part| rest.split_once(part).unwrap_or_else(|| panic!("no {part:?} here: {rest}")).1);
+    assert_eq!(in_order(page, parts), Ok(()));
 }
 
 /// The page shows [`HOSTILE`], as text.

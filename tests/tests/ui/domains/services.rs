@@ -3,8 +3,9 @@ use super::{HOSTILE, Shop, assert_escaped, assert_in_order, write};
 const CATALOG: &str = "services?name=shop/catalog";
 
 pub fn problems_come_first_and_a_rollback_restores_a_version(shop: &Shop) {
-    let list = shop.admin.shows("services", ">tacoma<");
-    assert_in_order(&list, &["zurich", " is dead.", "shop/vault", "unplaced", "shop/catalog", "unmonitored"]);
+    shop.admin.shows("services", ">tacoma<");
+    shop.admin
+        .shows_in_order("services", &["zurich", " is dead.", "shop/vault", "unplaced", "shop/catalog", "unmonitored"]);
     assert_in_order(&shop.admin.get("services?tab=devices").text, &["<tbody>", "zurich", "dead", "albany", "AS64496"]);
     let filtered = shop.admin.get("services?q=Duluth").text;
     assert!(filtered.contains("shop/catalog") && !filtered.contains("shop/vault"), "{filtered}");
