@@ -101,11 +101,11 @@ pub async fn check_refusal(
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> io::Result<()> {
     let term = request.vote.leader_id.term;
-    if request.prev_log_id.is_none_or(|previous| previous.index >= shared.acknowledged.next(member, term)) {
-        return Ok(());
-    }
-    match call(&shared.peers, to, Method::RaftSnapshot, &MemberRequest::Rejoin, ASK_TIMEOUT).await {
+    let lost = request.prev_log_id.filter(|previous| previous.index < shared.acknowledged.next(member, term));
+    let Some(LogId { index, .. }) = lost else { return Ok(()) };
+    match report_loss(shared, to, index).await {
         Ok(MemberAnswer::Rejoining) => {}
+        Ok(MemberAnswer::Applied) => return Err(io::Error::other(format!("{to} has caught up since its refusal"))),
         Ok(_) => {
             return Err(io::Error::other(format!("{to} has lost entries that it acknowledged, and must be restarted")));
         }
@@ -119,6 +119,21 @@ pub async fn check_refusal(
     allowed.map_err(io::Error::other)?;
     lock(&shared.acknowledged.0).insert(member, Upto { term, next: 0 });
     Ok(())
+}
+
+/// Tells a member that it has lost the entry at `index`. A member that does not know that request gets the older one.
+async fn report_loss(shared: &Shared, to: &NodeId, index: u64) -> io::Result<MemberAnswer> {
+    let tell = async |request| call(&shared.peers, to, Method::RaftSnapshot, &request, ASK_TIMEOUT).await;
+    match tell(MemberRequest::Lacks { index }).await {
+        Err(error) if error.kind() == io::ErrorKind::Other => tell(MemberRequest::Rejoin).await,
+        answer => answer,
+    }
+}
+
+/// Whether this node has applied the entry at `index`. On a slow link, it can catch up before the leader's report of its
+/// loss arrives.
+pub fn has_applied(shared: &Shared, index: u64) -> bool {
+    shared.store.read().applied.is_some_and(|applied| applied.index >= index)
 }
 
 /// Handles the leader's report that this node has lost Raft entries that it acknowledged. The node records the loss

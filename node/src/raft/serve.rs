@@ -127,7 +127,10 @@ async fn transfer(replica: &Replica, from: NodeId, request: Bytes) -> Result<Byt
         }
         MemberRequest::CaughtUp { index } => Ok(group::answer_caught_up(shared, index).await),
         MemberRequest::Acknowledged => Ok(reverted::acknowledged(shared, &from)),
-        MemberRequest::Rejoin => reverted::rejoin(shared).await.map_err(|error| error.to_string()),
+        MemberRequest::Lacks { index } if reverted::has_applied(shared, index) => Ok(MemberAnswer::Applied),
+        MemberRequest::Lacks { .. } | MemberRequest::Rejoin => {
+            reverted::rejoin(shared).await.map_err(|error| error.to_string())
+        }
     };
     encode(answer)
 }

@@ -64,7 +64,7 @@ pub enum MemberRequest {
     Status,
     /// A starting member asks how much of the Raft log it has acknowledged, to detect lost entries.
     Acknowledged,
-    /// The leader tells a member that the member has lost Raft entries that it acknowledged.
+    /// [`Self::Lacks`] without an index, to or from a node of an older version.
     Rejoin,
     /// A member with an empty Raft log asks whether the leader knows it as a learner.
     Learner,
@@ -72,6 +72,8 @@ pub enum MemberRequest {
     Lists,
     /// The leader asks whether a member has applied the Raft entry at `index` and may vote in elections.
     CaughtUp { index: u64 },
+    /// The leader tells a member that the member has lost the Raft entry at `index`, which it acknowledged.
+    Lacks { index: u64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,6 +105,8 @@ pub enum MemberAnswer {
     Rejoining,
     Lists(Vec<MemberList>),
     CaughtUp(bool),
+    /// The member has applied the Raft entry that the leader reported as lost, so the report is outdated.
+    Applied,
 }
 
 /// Returns the storage engine's state as a Raft snapshot, or `None` if no entry has been flushed yet.

@@ -2,8 +2,11 @@
 
 use super::Group;
 use super::group::{Place, memory, until};
+use crate::raft::reverted::check_refusal;
+use crate::raft::types::{log_id, vote};
 use crate::storage::wal::MemoryLog;
 use crate::storage::{Engine, MemoryEngine, refs};
+use openraft::raft::AppendEntriesRequest;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,4 +74,29 @@ async fn a_member_that_nobody_warned_at_its_start_is_told_by_its_leader() {
     until("it has caught up", || group.takes_part(older)).await;
     assert!(group.knows(older, "acknowledged"));
     assert!(group.replica(leader).leadership().borrow().is_leader, "its leader goes on");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_caught_up_is_not_stopped_by_a_late_report_of_its_loss() {
+    let mut group = Group::started(3, memory(3)).await;
+    let leader = group.leader().await;
+    let wiped = (leader + 1) % 3;
+    group.put(leader, "acknowledged").await;
+    group.until_known(wiped, "acknowledged").await;
+    let shared = group.replica(leader).inner.shared.clone();
+    let state = shared.store.log.state();
+    let (vote, prev_log_id) = (vote(state.vote.unwrap()), state.last.map(log_id));
+    let refused = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+    group.kill(wiped).await;
+    group.wipe(wiped);
+    group.start(wiped).await;
+    until("it has caught up", || group.takes_part(wiped)).await;
+    group.put(leader, "later").await;
+    group.until_known(wiped, "later").await;
+
+    let handled = check_refusal(&shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
+    assert!(handled.unwrap_err().to_string().contains("has caught up"), "Raft must not see the refusal");
+    assert!(group.takes_part(wiped));
+    group.kill((leader + 2) % 3).await;
+    group.put(leader, "needs-its-acknowledgement").await;
 }
