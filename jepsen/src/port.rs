@@ -10,6 +10,7 @@ use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::Confirm;
+use tercet_core::time::WallMillis;
 
 /// The tenant whose events every cloud confirms by itself, and the one that waits for operators.
 pub const AUTO_TENANT: &str = "default";
@@ -129,6 +130,11 @@ pub trait Port: Send + Sync + 'static {
 
     /// Adds a signer set to the operator's files, from which a root update takes the statements that it keeps.
     fn keep_signer_set(&self, _set: &SignerSet) {}
+
+    /// Sets each node's wall clock that is more than `tolerance_ms` from `now` to that time. Returns whether there was one.
+    fn correct_clocks(&self, _now: WallMillis, _tolerance_ms: u64) -> bool {
+        false
+    }
 
     /// Whether a node's Raft log or stored state contains these bytes; `None` if this layer cannot look.
     fn disk_contains(&self, _node: &str, _bytes: &[u8]) -> Option<bool> {

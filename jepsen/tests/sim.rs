@@ -1,7 +1,9 @@
-//! The simulation's command line.
+//! The simulation and its command line.
 
+use jepsen::sim::run::{Options, Prepare, run};
 use serde_json::Value;
 use std::process::Command;
+use std::time::Duration;
 
 fn jepsen(args: &[&str]) -> (bool, String, String) {
     let folder = tempfile::tempdir().expect("the temporary folder is writable");
@@ -62,4 +64,20 @@ fn wrong_arguments_are_refused_with_an_example() {
         let (good, _, errors) = jepsen(&args);
         assert!(!good && errors.contains(hint), "{args:?}: {errors}");
     }
+}
+
+#[test]
+fn a_rollout_ends_once_the_clocks_that_kept_two_clouds_from_hearing_devices_are_corrected() {
+    let prepare: Prepare = Box::new(|cluster| {
+        for (cloud, by_ms) in [("aws", -1_200_000), ("gcp", 1_200_000)] {
+            cluster.seats_of(cloud).iter().for_each(|seat| cluster.with(seat, |place| place.wall.step(by_ms)));
+        }
+    });
+    let (trace, sim_time) = (tempfile::NamedTempFile::new().expect("a temporary file"), Duration::from_secs(40));
+    let file = Box::new(trace.reopen().expect("the file exists"));
+    // Seed 1 has rollouts.
+    let report =
+        run(Options { seed: 1, sim_time, trace: Some(file), frames: false, liar: None, prepare: Some(prepare) });
+    assert_eq!(jepsen::checker::failures(&report.history), []);
+    assert!(std::fs::read_to_string(trace.path()).expect("a trace is text").contains("and is corrected"));
 }

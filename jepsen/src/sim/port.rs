@@ -25,6 +25,8 @@ use tercet_core::events::{Level, Marks};
 use tercet_core::ids::TenantId;
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::{Confirm, Tenant};
+use tercet_core::time::WallMillis;
+use tercetd::env::WallClock as _;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
@@ -401,6 +403,19 @@ impl Port for SimPort {
 
     fn keep_signer_set(&self, set: &SignerSet) {
         self.cluster.keep_signer_set(set);
+    }
+
+    fn correct_clocks(&self, now: WallMillis, tolerance_ms: u64) -> bool {
+        let mut has_corrected = false;
+        for seat in self.cluster.seats() {
+            let off_ms = self.cluster.with(&seat, |place| place.wall.now().0 as i64 - now.0 as i64);
+            if off_ms.unsigned_abs() > tolerance_ms {
+                self.cluster.trace.note(|| format!("the clock of {seat} was off by {off_ms} ms, and is corrected"));
+                self.cluster.with(&seat, |place| place.wall.step(-off_ms));
+                has_corrected = true;
+            }
+        }
+        has_corrected
     }
 
     fn disk_contains(&self, node: &str, bytes: &[u8]) -> Option<bool> {

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::http::Call;
+use tercet_core::agents::REPORT_WINDOW_MS;
 use tercet_core::register::change::secret_content;
 
 const NAME: &str = "rollouts";
@@ -68,20 +69,16 @@ impl Workload for Rollouts {
         async move {
             let Some(first) = world.clouds.first().filter(|_| has_rollouts(world)) else { return Ok(()) };
             self.devices.heal();
-            let finish = async {
-                until(end, "the service is never declared", || declare(world, first)).await?;
-                until(end, "the rollout does not end", || rollout(world, first).map(is_over)).await?;
-                // A device learns within a second that it is to stop.
-                let _ = until(end, "", || std::future::ready(self.devices.images().len() == REPLICAS)).await;
-                world.note(NAME, &Note::Ended { images: self.devices.images() });
-                Ok(())
-            };
-            let finished = tokio::select! {
-                biased;
-                () = self.background(world) => Ok(()),
-                finished = finish => finished,
-            };
-            let cleared = until(end, "the rollout outlasts its service", || clear(world, first)).await;
+            let mut end = End { ..*end };
+            let mut finished = self.finish(world, &end, first).await;
+            // Clock steps add up and outlast the faults, and a node refuses the reports of devices whose time is far from its own.
+            // The clocks are corrected only now, so that most runs settle with wrong ones.
+            let correct = |now| world.port.correct_clocks(now, REPORT_WINDOW_MS);
+            if finished.is_err() && self.devices.now().is_some_and(correct) {
+                end.begun = tokio::time::Instant::now();
+                finished = self.finish(world, &end, first).await;
+            }
+            let cleared = until(&end, "the rollout outlasts its service", || clear(world, first)).await;
             finished.and(cleared)
         }
         .boxed()
@@ -105,6 +102,23 @@ impl Workload for Rollouts {
 }
 
 impl Rollouts {
+    /// Runs the devices until the rollout has ended at this cloud.
+    async fn finish(&self, world: &World, end: &End<'_>, at: &str) -> Result<(), String> {
+        let finish = async {
+            until(end, "the service is never declared", || declare(world, at)).await?;
+            until(end, "the rollout does not end", || rollout(world, at).map(is_over)).await?;
+            // A device learns within a second that it is to stop.
+            let _ = until(end, "", || std::future::ready(self.devices.images().len() == REPLICAS)).await;
+            world.note(NAME, &Note::Ended { images: self.devices.images() });
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            () = self.background(world) => Ok(()),
+            finished = finish => finished,
+        }
+    }
+
     /// Never returns.
     async fn background(&self, world: &World) {
         tokio::join!(self.devices.run(world), observe(world));

@@ -149,6 +149,11 @@ impl Devices {
             let tenant = world.port.call(cloud, Call::get(&["v1", "objects", "tenant", TENANT])).await.ok()?;
             lock(&self.clock).get_or_insert((tenant["time"].as_u64()?, Instant::now()));
         }
+        self.now()
+    }
+
+    /// The time by the devices' clock, once they have one.
+    pub fn now(&self) -> Option<WallMillis> {
         lock(&self.clock).map(|(time, read)| WallMillis(time + read.elapsed().as_millis() as u64))
     }
 }
