@@ -93,13 +93,15 @@ impl Sources {
         self.changed_at.send_replace(Instant::now());
     }
 
-    /// What each cloud said. `expected` says for each cloud whether it is worth waiting for.
+    /// What each cloud said. `expected` says for each cloud whether it is worth waiting for, and `credible` whether its answer counts
+    /// towards a majority.
     pub async fn read(
         &self,
         key: Key,
         every: Duration,
         fetch: Fetch,
         expected: &[bool],
+        credible: &[bool],
         deadline: Instant,
     ) -> Vec<Slot> {
         let source = self.source(key, expected.len());
@@ -112,9 +114,11 @@ impl Sources {
         });
         let (mut slots, since) = (source.slots.subscribe(), *self.changed_at.borrow());
         let all = |slots: &Vec<Slot>| slots.iter().zip(expected).all(|(slot, is)| !is || slot.is_settled(since));
-        let answers = |slots: &[Slot]| slots.iter().filter(|slot| slot.is_settled(since) && slot.is_current()).count();
-        let first = |slots: &Vec<Slot>| answers(slots) > 0 || slots.iter().all(|slot| slot.is_settled(since));
-        let majority = |slots: &Vec<Slot>| answers(slots) * 2 > slots.len() || all(slots);
+        let has_answered = |slot: &Slot| slot.is_settled(since) && slot.is_current();
+        let first =
+            |slots: &Vec<Slot>| slots.iter().any(has_answered) || slots.iter().all(|slot| slot.is_settled(since));
+        let votes = |slots: &[Slot]| slots.iter().zip(credible).filter(|(slot, is)| **is && has_answered(slot)).count();
+        let majority = |slots: &Vec<Slot>| votes(slots) * 2 > slots.len() || all(slots);
         let is_renewed = |slots: &Vec<Slot>| slots.iter().zip(expected).all(|(slot, is)| !is || !slot.predates(since));
         if since.elapsed() < ACTION_WAIT {
             let _ = timeout_at(deadline.min(since + ACTION_WAIT), slots.wait_for(is_renewed)).await;
@@ -212,7 +216,7 @@ mod tests {
 
     async fn read(sources: &Sources, key: &str, fetch: &Fetch) -> Vec<Slot> {
         let key = (key.to_owned(), TypeId::of::<usize>());
-        sources.read(key, SECOND, fetch.clone(), &[true; 3], Instant::now() + SECOND * 5).await
+        sources.read(key, SECOND, fetch.clone(), &[true; 3], &[true; 3], Instant::now() + SECOND * 5).await
     }
 
     #[tokio::test(start_paused = true)]
@@ -260,6 +264,15 @@ mod tests {
             assert_eq!(three_pages(&sources, &fetch, [true, true, false]).await, SECOND / 2 + GRACE);
             sleep(SECOND * 60).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_convicted_clouds_answer_does_not_end_the_wait_for_a_second_cloud() {
+        let delays = [Duration::ZERO, Duration::ZERO, SECOND / 2];
+        let fetch: Fetch = Arc::new(move |cloud| Box::pin(sleep(delays[cloud]).map(|()| Ok(Arc::new(()) as Value))));
+        let (key, deadline) = ((String::new(), TypeId::of::<()>()), Instant::now() + SECOND * 5);
+        let slots = Sources::new().read(key, SECOND, fetch, &[true; 3], &[false, true, true], deadline).await;
+        assert!(slots[2].is_current());
     }
 
     #[tokio::test(start_paused = true)]

@@ -197,10 +197,12 @@ impl View {
             let read = fetch(client.clone(), clouds[cloud].clone());
             read.map(|result| result.map(|value| Arc::new(value) as Value)).boxed()
         });
-        let states: Vec<_> = self.app.clouds.iter().map(|cloud| self.state_of(cloud)).collect();
+        let trust: Vec<_> =
+            self.app.clouds.iter().map(|it| self.state_of(it).map_or(Trust::Healthy, State::trust)).collect();
+        let credible: Vec<bool> = trust.iter().map(|trust| *trust > Trust::Convicted).collect();
         let expected: Vec<bool> = self.app.clouds.iter().map(|cloud| !self.is_lost(cloud)).collect();
         let key = (key.into(), TypeId::of::<T>());
-        let slots = self.app.sources.read(key, every, fetch, &expected, self.deadline).await;
+        let slots = self.app.sources.read(key, every, fetch, &expected, &credible, self.deadline).await;
         for (known, slot) in lock(&self.freshness).iter_mut().zip(&slots) {
             // A cloud that is only slower than the first one is not counted as silent.
             if slot.answered.is_none() && slot.error.is_none() {
@@ -212,7 +214,6 @@ impl View {
                 is_current: known.is_current && own.is_current,
             }));
         }
-        let trust = states.into_iter().map(|state| state.map_or(Trust::Healthy, State::trust));
         let slots = self.clouds().into_iter().zip(trust).zip(slots).map(|((cloud, trust), slot)| (cloud, trust, slot));
         Reads::new(slots, self.observers.clone())
     }
@@ -263,7 +264,7 @@ impl View {
         let fetch: Fetch =
             Arc::new(move |_| Confirmed::fetch(client.clone(), what.clone(), call.clone(), part).boxed());
         let expected = [self.app.actor.is_quorum(self.app.clouds.iter().filter(|cloud| !self.is_lost(cloud)))];
-        let slot = self.app.sources.read(key, EVERY, fetch, &expected, self.deadline).await.remove(0);
+        let slot = self.app.sources.read(key, EVERY, fetch, &expected, &[true], self.deadline).await.remove(0);
         let old = slot.answered.filter(|at| !slot.is_current() && at.elapsed() > DISAGREEMENT);
         match (slot.value.and_then(|value| value.downcast().ok()), slot.error) {
             (Some(confirmed), _) => {
