@@ -3,11 +3,15 @@
 
 use crate::process::Process;
 use crate::{eventually, programs, slots};
+use std::fs::File;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const INSIDE: &str = "TERCET_LAB";
+/// The file in the lab's folder with the panic of the test inside. The test outside repeats it, after the long logs.
+const PANIC: &str = "panic.txt";
 const NEEDED: [&str; 9] =
     ["busybox", "curl", "dig", "docker", "docker-registry", "dockerd", "ip", "iptables", "unbound"];
 pub const LIMIT: Duration = Duration::from_secs(180);
@@ -31,6 +35,11 @@ impl Lab {
     pub fn enter_needing(needed: &[&str]) -> Option<Self> {
         if let Some(folder) = std::env::var_os(INSIDE) {
             let lab = Self { folder: folder.into() };
+            let (usual, file) = (std::panic::take_hook(), lab.folder.join(PANIC));
+            std::panic::set_hook(Box::new(move |panic| {
+                usual(panic);
+                let _ = File::create_new(&file).and_then(|mut first| write!(first, "{panic}"));
+            }));
             lab.sh("ip link set lo up; mkdir -p /etc/docker; for it in /run /etc/docker /opt; do mount -t tmpfs none $it; done");
             return Some(lab);
         }
@@ -56,7 +65,8 @@ impl Lab {
             .env(INSIDE, folder.path())
             .env("TERCET_PROGRAMS", programs)
             .status();
-        assert!(status.unwrap().success(), "the test failed in its namespaces; its output is above");
+        let panic = std::fs::read_to_string(folder.path().join(PANIC)).unwrap_or_default();
+        assert!(status.unwrap().success(), "the test failed in its namespaces; its output is above\n{panic}");
         None
     }
 

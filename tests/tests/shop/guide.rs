@@ -84,16 +84,17 @@ fn a_browser_loses_no_page_and_the_database_no_order_in_the_guides_shop() {
     for update in [&update, "deploy 3", "deploy 4"] {
         shop.type_in(&format!("{deploy}{update}"));
     }
-    let holder = shop.placed("shop/db")[0];
-    let drained = shop.placed("shop/web").into_iter().find(|device| *device != holder).unwrap();
-    shop.type_in(&format!(
-        "tercet device drain {drained} --wait; test -z \"$(docker -H unix:///run/{drained}.sock ps -q)\""
-    ));
     let serial =
         "openssl s_client -connect www.shop.example:443 < /dev/null 2> /dev/null | openssl x509 -noout -serial";
     let before = lab.sh(serial);
     shop.type_in("acme/renew; tercet service rollout shop/web");
     assert_ne!(lab.sh(serial), before);
+    // The drain is last. For a minute after it, the browser may hold an answer with this device and only one other.
+    let holder = shop.placed("shop/db")[0];
+    let drained = shop.placed("shop/web").into_iter().find(|device| *device != holder).unwrap();
+    shop.type_in(&format!(
+        "tercet device drain {drained} --wait; test -z \"$(docker -H unix:///run/{drained}.sock ps -q)\""
+    ));
     drop(browser);
     let pages = lab.sh("uniq -c pages");
     println!("{pages}");
