@@ -2,8 +2,11 @@
 
 use super::Group;
 use super::group::{Place, memory, until};
+use crate::peer::{Handler, Method, PeerServer};
 use crate::raft::reverted::check_refusal;
-use crate::raft::types::{log_id, vote};
+use crate::raft::serve::{decode, encode};
+use crate::raft::snapshot::{MemberAnswer, MemberRequest};
+use crate::raft::types::{TypeConfig, log_id, vote};
 use crate::storage::wal::MemoryLog;
 use crate::storage::{Engine, MemoryEngine, refs};
 use openraft::raft::AppendEntriesRequest;
@@ -76,27 +79,51 @@ async fn a_member_that_nobody_warned_at_its_start_is_told_by_its_leader() {
     assert!(group.replica(leader).leadership().borrow().is_leader, "its leader goes on");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_member_that_has_caught_up_is_not_stopped_by_a_late_report_of_its_loss() {
+/// A follower loses its disk. Returns the leader, that follower, which does not run, and a request that it would refuse.
+async fn lose_disk() -> (Group, [usize; 2], AppendEntriesRequest<TypeConfig>) {
     let mut group = Group::started(3, memory(3)).await;
     let leader = group.leader().await;
     let wiped = (leader + 1) % 3;
     group.put(leader, "acknowledged").await;
     group.until_known(wiped, "acknowledged").await;
-    let shared = group.replica(leader).inner.shared.clone();
-    let state = shared.store.log.state();
+    let state = group.replica(leader).inner.shared.store.log.state();
     let (vote, prev_log_id) = (vote(state.vote.unwrap()), state.last.map(log_id));
     let refused = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
     group.kill(wiped).await;
     group.wipe(wiped);
+    (group, [leader, wiped], refused)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_caught_up_is_not_stopped_by_a_late_report_of_its_loss() {
+    let (mut group, [leader, wiped], refused) = lose_disk().await;
     group.start(wiped).await;
     until("it has caught up", || group.takes_part(wiped)).await;
     group.put(leader, "later").await;
     group.until_known(wiped, "later").await;
 
-    let handled = check_refusal(&shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
+    let shared = &group.replica(leader).inner.shared;
+    let handled = check_refusal(shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
     assert!(handled.unwrap_err().to_string().contains("has caught up"), "Raft must not see the refusal");
     assert!(group.takes_part(wiped));
     group.kill((leader + 2) % 3).await;
     group.put(leader, "needs-its-acknowledgement").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_of_an_older_version_is_told_of_its_loss_in_the_request_that_it_knows() {
+    let (group, [leader, wiped], refused) = lose_disk().await;
+    let older: Handler = Arc::new(|_, request| {
+        Box::pin(async move {
+            encode(match decode(&request)? {
+                MemberRequest::Rejoin => Ok(MemberAnswer::Working),
+                _ => Err("unknown request"),
+            })
+        })
+    });
+    let (env, methods) = (group.network.env(group.members[wiped].clone(), 0), vec![(Method::RaftSnapshot, older)]);
+    let _server = PeerServer::start(env, Arc::new(|_| true), methods, Arc::new(|_| Box::pin(async {})));
+    let shared = &group.replica(leader).inner.shared;
+    let handled = check_refusal(shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
+    assert!(handled.unwrap_err().to_string().contains("must be restarted"), "Raft must not see the refusal");
 }
