@@ -73,13 +73,18 @@ pub fn wait_erased(cluster: &Cluster, events: u64) -> Result<()> {
         let erased =
             (0..CLOUDS.len()).map(|at| status["clouds"][at]["erased"].as_u64().unwrap_or(0)).min().unwrap_or(0);
         (erased, erased >= events && status["gone"] == true)
-    })
+    })?;
+    Ok(())
 }
 
-/// Polls a count that grows, until `look` says that it is done.
-pub fn until(what: &str, look: impl Fn() -> (u64, bool)) -> Result<()> {
+/// Polls a count that grows, until `look` says that it is done. Returns the last count.
+pub fn until(what: &str, look: impl Fn() -> (u64, bool)) -> Result<u64> {
     let (mut last, mut since, mut told) = (0, Instant::now(), Instant::now());
-    while let (count, false) = look() {
+    loop {
+        let (count, is_done) = look();
+        if is_done {
+            return Ok(count);
+        }
         if std::mem::replace(&mut last, count) != count {
             since = Instant::now();
         }
@@ -90,7 +95,6 @@ pub fn until(what: &str, look: impl Fn() -> (u64, bool)) -> Result<()> {
         }
         std::thread::sleep(Duration::from_millis(500));
     }
-    Ok(())
 }
 
 fn state_at_rest(cluster: &Cluster) -> u64 {

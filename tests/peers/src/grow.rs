@@ -41,13 +41,20 @@ pub fn measure(cli: &Cli, events: u64, report: &mut Report) -> Result<()> {
     let measured = format!("{:.0} bytes, and {log:.0} in the Raft log and the checkpoint file", all - log);
     report.add(Row::plain("state of a node for each event, before it frees disk space", measured, "-"));
     report.add(restart(&mut cluster));
-    report.add(renew(&mut cluster, grown.sent, cli.keep.is_some())?);
+    let begun = renew(&mut cluster)?;
+    match cli.keep {
+        Some(_) => disk::wait_erased(&cluster, grown.sent)?,
+        None => report.add(fetch_payloads(&cluster, &grown)?),
+    }
+    let seconds = begun.elapsed().as_secs_f64();
+    let measured = format!("{seconds:.0} s, {:.0} events/s", grown.sent as f64 / seconds);
+    report.add(Row::plain("renewing a cloud with it", measured, "-"));
     report.growth = grown.course;
     Ok(())
 }
 
-/// How long a cloud that lost everything takes to get the events back, or the markers of the erased ones.
-fn renew(cluster: &mut Cluster, events: u64, are_erased: bool) -> Result<Row> {
+/// Deletes the state of a cloud and renews it. Returns the time at which the cluster was started again.
+fn renew(cluster: &mut Cluster) -> Result<Instant> {
     cluster.stop();
     for lost in ["raft", "state"] {
         std::fs::remove_dir_all(cluster.data_dir().join("nodes/gcp-1").join(lost))?;
@@ -58,17 +65,22 @@ fn renew(cluster: &mut Cluster, events: u64, are_erased: bool) -> Result<Row> {
     ensure!(renewed.status.success(), "{}", String::from_utf8_lossy(&renewed.stderr));
     let begun = Instant::now();
     cluster.start_until("gcp-1");
-    if are_erased {
-        disk::wait_erased(cluster, events)?;
-    } else {
+    Ok(begun)
+}
+
+/// Waits until the renewed cloud has every event. The rate leaves out the first tenth, which waits for the logs.
+fn fetch_payloads(cluster: &Cluster, grown: &Grown) -> Result<Row> {
+    let wait_for = |events| {
         disk::until("events are SEALED at the renewed cloud", || {
             let sealed = cluster.status("gcp-1").ok().and_then(|it| it["counts"]["sealed"].as_u64()).unwrap_or(0);
             (sealed, sealed >= events)
-        })?;
-    }
-    let seconds = begun.elapsed().as_secs_f64();
-    let measured = format!("{seconds:.0} s, {:.0} events/s", events as f64 / seconds);
-    Ok(Row::plain("renewing a cloud with it", measured, "-"))
+        })
+    };
+    let (first, begun) = (wait_for(grown.sent / 10)?, Instant::now());
+    let fetched = (wait_for(grown.sent)? - first) as f64 / begun.elapsed().as_secs_f64();
+    let accepted = grown.course.iter().map(|(_, rate)| rate).sum::<f64>() / grown.course.len() as f64;
+    let what = "A renewed cloud fetches payloads, against the rate at which the cluster accepted them";
+    Ok(Row::ratio("payloads_of_a_renewed_cloud", what.into(), (fetched, accepted, "/s"), 1.0))
 }
 
 /// Full load until the ledger holds so many events.
