@@ -229,6 +229,11 @@ impl Rewriting {
         self.rewrite_if_room(needed, is_cancelled)
     }
 
+    /// Whether the disk has room for a copy that is as large as the store.
+    pub fn has_room_for_copy(&self) -> bool {
+        self.disk().is_none_or(|disk| disk.free >= self.size_bytes() + RESERVE_BYTES)
+    }
+
     fn rewrite_if_room(&self, needed: u64, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let before = self.size_bytes();
         if let Some(Disk { free, .. }) = self.disk().filter(|disk| disk.free < needed + RESERVE_BYTES) {

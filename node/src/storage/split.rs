@@ -1,6 +1,7 @@
 //! Splits the state in three, so that an erasure need not rewrite the rows that grow with every event:
 //!
-//! - The *history* store has the pages of events (`tercet-pages`) that hold nothing erasable. It is never scrubbed.
+//! - The *history* store has the pages of events (`tercet-pages`) that hold nothing erasable and, after the first scrub,
+//!   the tables of the register and of billing (`permanent.rs`). It is never scrubbed.
 //! - Files (`payloads.rs`) have the pages with bodies and keys. The history store points into them.
 //! - The *main* store has all other rows. An erasure rewrites it whole.
 //!
@@ -8,6 +9,7 @@
 //! count: it includes a redo row with the history's changes and their generation, from which the next start completes
 //! an interrupted third step. Without a redo row there is no history.
 
+mod permanent;
 #[cfg(test)]
 mod tests;
 
@@ -17,18 +19,19 @@ use super::rewrite::Rewriting;
 use super::{Disk, Empty, Engine, GiveRows, RowRef, former, record, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
+use permanent::CURSOR_COPY;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use tercet_core::records::{Broken, Prefix, Row};
 
 /// The folders of the history store and of the payload files, in the main store's.
 pub const HISTORY: &str = "history";
 pub const PAYLOADS: &str = "payloads";
 
-/// The range of keys that are not in the main store. Those from `POINTERS` on have their values in files.
+/// The range of keys of pages, which are never in the main store. Those from `POINTERS` on have their values in files.
 const START: &[u8] = &[Prefix::PageIndex as u8];
 const POINTERS: &[u8] = &[Prefix::PayloadPages as u8];
 const END: &[u8] = &[Prefix::PayloadPages as u8 + 1];
@@ -48,8 +51,9 @@ pub struct Split {
     history: OnceLock<Rewriting>,
     folder: Folder,
     writer: Mutex<Writer>,
-    /// Held from reading a pointer until its value is read, so that the file is not removed meanwhile.
-    reading: RwLock<()>,
+    /// The key below which the permanent tables have moved. The lock is held during a read, so that no row moves and no
+    /// payload file is removed meanwhile.
+    cursor: RwLock<Vec<u8>>,
     /// Files that nothing refers to any more. The lock is held while they are removed.
     unused: Mutex<Vec<u64>>,
     /// Whether a payload file may be worth copying.
@@ -67,15 +71,16 @@ struct Writer {
     is_torn: bool,
 }
 
-fn is_history(key: &[u8]) -> bool {
-    (START..END).contains(&key)
+fn is_history(key: &[u8], cursor: &[u8]) -> bool {
+    if key >= START { key < END } else { permanent::moved(cursor).any(|(start, end)| (start..end).contains(&key)) }
 }
 
 /// Divides rows among the main store, the history store and the files.
-fn divide<'a>(rows: &[RowRef<'a>]) -> [Vec<RowRef<'a>>; 3] {
+fn divide<'a>(rows: &[RowRef<'a>], cursor: &[u8]) -> [Vec<RowRef<'a>>; 3] {
     let mut parts = [Vec::new(), Vec::new(), Vec::new()];
-    rows.iter()
-        .for_each(|row| parts[if is_history(row.0) { 1 + usize::from(row.0 >= POINTERS) } else { 0 }].push(*row));
+    for row in rows {
+        parts[if is_history(row.0, cursor) { 1 + usize::from(row.0 >= POINTERS) } else { 0 }].push(*row);
+    }
     parts
 }
 
@@ -105,19 +110,20 @@ impl Split {
             history: OnceLock::new(),
             folder: Folder { dir: dir.join(PAYLOADS), condemn, bytes: Arc::default() },
             writer: Mutex::default(),
-            reading: RwLock::default(),
+            cursor: RwLock::default(),
             unused: Mutex::default(),
             has_garbage: AtomicBool::new(false),
         };
         let at_open = |broken| split.folder.condemn.at_open(broken);
         // An older program stores all rows of a snapshot together, and only then refuses to load them.
-        if !split.main.keys(START, END, 1).map_err(at_open)?.is_empty() {
+        if !split.main.keys(&[CURSOR_COPY, &[0]].concat(), END, 1).map_err(at_open)?.is_empty() {
             return Err(OpenError::Damaged("an older program has stored pages of events in the wrong place".into()));
         }
         match split.main.get(REDO).map_err(at_open)? {
             Some(redo) => split.recover(&redo)?,
             None => [HISTORY, PAYLOADS].iter().try_for_each(|name| former::remove(&dir.join(name)))?,
         }
+        split.load_cursor()?;
         Ok(split)
     }
 
@@ -165,6 +171,10 @@ impl Split {
         self.folder.condemn.failed(error)
     }
 
+    fn cursor(&self) -> RwLockReadGuard<'_, Vec<u8>> {
+        self.cursor.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn writer(&self) -> Result<MutexGuard<'_, Writer>, Broken> {
         let writer = lock(&self.writer);
         if writer.is_torn { Err(self.failed("an earlier write failed")) } else { Ok(writer) }
@@ -176,7 +186,7 @@ impl Split {
             Empty::Deleted => self.main.commit(rows),
         };
         let writer = &mut *self.writer()?;
-        let [mut others, pages, payloads] = divide(rows);
+        let [mut others, pages, payloads] = divide(rows, &self.cursor());
         if pages.is_empty() && payloads.is_empty() {
             let redo = record::encode_redo(&refs(&numbered(writer.generation, Vec::new())));
             others.extend(writer.has_redo.then_some((REDO, redo.as_slice())));
@@ -252,7 +262,7 @@ impl Split {
     fn remove_unused(&self) -> Result<(), Broken> {
         let mut unused = lock(&self.unused);
         // Wait for the readers that may still have a pointer into them.
-        drop(self.reading.write());
+        drop(self.cursor.write());
         while let Some(file) = unused.last() {
             self.folder.remove(*file)?;
             unused.pop();
@@ -263,14 +273,17 @@ impl Split {
     /// Reads a range of keys in order, each part from its store.
     fn each_part<T>(
         &self,
+        cursor: &[u8],
         (from, to): (&[u8], &[u8]),
         limit: usize,
         read: impl Fn(&Rewriting, &[u8], &[u8], usize) -> Result<Vec<T>, Broken>,
     ) -> Result<Vec<T>, Broken> {
         let (main, after_redo, mut found) = (Some(&self.main), [REDO, &[0]].concat(), Vec::new());
-        let parts =
-            [(main, &[][..], START), (self.history.get(), START, END), (main, END, REDO), (main, &after_redo, to)];
-        for (store, start, end) in parts {
+        let mut gap = &[][..];
+        let parts = permanent::moved(cursor).chain([(START, END)]).flat_map(|(start, end)| {
+            [(main, std::mem::replace(&mut gap, end), start), (self.history.get(), start, end)]
+        });
+        for (store, start, end) in parts.chain([(main, END, REDO), (main, &after_redo[..], to)]) {
             let (from, to) = (from.max(start), to.min(end));
             if let Some(store) = store.filter(|_| from < to && found.len() < limit) {
                 found.extend(read(store, from, to, limit - found.len())?);
@@ -286,19 +299,19 @@ impl Split {
 
 impl Engine for Split {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
-        let Some(history) = self.history.get().filter(|_| is_history(key)) else { return self.main.get(key) };
-        let _reading = self.reading.read().unwrap_or_else(PoisonError::into_inner);
+        let cursor = self.cursor();
+        let Some(history) = self.history.get().filter(|_| is_history(key, &cursor)) else { return self.main.get(key) };
         history.get(key)?.map(|row| self.resolve(key, row)).transpose()
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        let _reading = self.reading.read().unwrap_or_else(PoisonError::into_inner);
-        let rows = self.each_part((from, to), limit, Rewriting::scan)?;
+        let cursor = self.cursor();
+        let rows = self.each_part(&cursor, (from, to), limit, Rewriting::scan)?;
         rows.into_iter().map(|(key, row)| self.resolve(&key, row).map(|value| (key, value))).collect()
     }
 
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Broken> {
-        self.each_part((from, to), limit, Rewriting::keys)
+        self.each_part(&self.cursor(), (from, to), limit, Rewriting::keys)
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
@@ -315,7 +328,7 @@ impl Engine for Split {
         let filled = self.main.fill(&mut |take_others| {
             history.fill(&mut |take_pages| {
                 rows(&mut |rows| {
-                    let [others, pages, payloads] = divide(rows);
+                    let [others, pages, payloads] = divide(rows, &self.cursor());
                     let mut pointers = Vec::new();
                     for (key, value) in payloads {
                         pointers
@@ -350,7 +363,8 @@ impl Engine for Split {
             let writer = &mut *self.writer()?;
             writer.is_torn = true;
             if let Some((history, files)) = self.history.get().zip(writer.files.as_mut()) {
-                self.main.commit(&[(REDO, &[])])?;
+                self.main.commit(&[(CURSOR_COPY, &[]), (REDO, &[])])?;
+                self.set_cursor(Vec::new());
                 history.clear()?;
                 lock(&self.unused).extend(files.clear());
             }
@@ -378,6 +392,7 @@ impl Engine for Split {
     }
 
     fn scrub(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        self.move_permanent(is_cancelled)?;
         Ok(self.copy_files(Usage::has_garbage, is_cancelled)? && self.main.scrub(is_cancelled)?)
     }
 

@@ -223,3 +223,143 @@ fn stray_files_are_ignored_and_a_stray_folder_that_the_engine_would_crash_at_is_
     let refused = format!("{:#}", open(EngineKind::Fjall, &dir).err().unwrap());
     assert!(refused.contains("lost+found does not belong to the store"), "{refused}");
 }
+
+/// Rows for more than two steps of a move, and one row in every table of the state machine.
+fn write_all_tables(engine: &dyn Engine, model: &mut Model, seed: u32) {
+    let counters = (0..2 * permanent::STEP_ROWS as u32 + 9).map(|n| key(Prefix::EarlierCounters, n));
+    let keys = counters.chain((1..START[0]).map(|table| vec![table, seed as u8]));
+    let rows = Vec::from_iter(keys.zip(seed << 16..).map(|(key, seed)| (key, noise(seed, 40))));
+    engine.commit(&refs(&rows)).unwrap();
+    model.extend(rows);
+}
+
+fn open_split(kind: EngineKind, dir: &Path) -> Split {
+    folder::open(dir, |dir, condemn| Split::open(kind, dir, condemn)).unwrap()
+}
+
+/// A store with pages, of which no permanent table has moved yet.
+fn unmoved(kind: EngineKind, dir: &Path) -> (Split, Model) {
+    let (engine, mut model) = (open_split(kind, dir), Model::new());
+    write(&engine, &mut model, 0);
+    write_all_tables(&engine, &mut model, 1);
+    (engine, model)
+}
+
+fn move_one_step(engine: &Split) {
+    let is_over = AtomicBool::new(false);
+    engine.move_permanent(&|| is_over.swap(true, Ordering::Relaxed)).unwrap();
+}
+
+#[track_caller]
+fn assert_holds(engine: &Split, model: &Model) {
+    assert!(engine.scan(&[], former::END, usize::MAX) == Ok(Vec::from_iter(model.clone())));
+    assert!(model.iter().all(|(key, value)| engine.get(key).unwrap().as_ref() == Some(value)));
+}
+
+fn rows_in_main(engine: &Split, table: Prefix) -> usize {
+    engine.main.keys(&[table as u8], &[table as u8 + 1], usize::MAX).unwrap().len()
+}
+
+#[test]
+fn later_scrubs_copy_no_billing_or_register_rows_and_still_remove_what_is_erasable() {
+    for kind in EngineKind::ALL {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("state");
+        let (engine, mut model) = unmoved(kind, &dir);
+        assert_eq!(engine.scrub(&|| false), Ok(true));
+        write_all_tables(&engine, &mut model, 2);
+        let in_main = BTreeSet::from_iter(all(&engine.main).unwrap().keys().map(|key| key[0]));
+        let moved = Vec::from_iter((1..START[0]).filter(|table| !in_main.contains(table)));
+        assert_eq!(moved, b"$%016DMUVWZcfopr", "the list of moved tables is part of the stored format");
+
+        let erasable = [Prefix::MalformedUsage, Prefix::InMemory, Prefix::Payloads, Prefix::FinishedMessages];
+        let erased = erasable.map(|table| model.remove_entry(&vec![table as u8, 1]).unwrap());
+        engine.commit(&erased.each_ref().map(|(key, _)| (&key[..], &[][..]))).unwrap();
+        assert_eq!(engine.scrub(&|| false), Ok(true));
+        drop(engine);
+        assert_holds(&open_split(kind, &dir), &model);
+        assert_eq!(erased.map(|(_, value)| holders(&dir, &value)), [0; 4]);
+    }
+}
+
+#[test]
+fn no_table_moves_while_an_older_program_can_open_the_state() {
+    let folder = tempfile::tempdir().unwrap();
+    let engine = open_split(EngineKind::Fjall, &folder.path().join("state"));
+    engine.fill(&mut |take| take(&[(&key(Prefix::Objects, 0), b"kept")])).unwrap();
+    assert_eq!(engine.scrub(&|| false), Ok(true));
+    assert_eq!(rows_in_main(&engine, Prefix::Objects), 1);
+}
+
+#[test]
+fn a_crash_in_a_move_loses_no_row_and_brings_back_no_old_one() {
+    for kind in EngineKind::ALL {
+        let folder = tempfile::tempdir().unwrap();
+        let [dir, crashed] = ["state", "crashed"].map(|name| folder.path().join(name));
+        let (engine, model) = unmoved(kind, &dir);
+        drop(engine);
+        for _ in 0..3 {
+            copy(&dir, &crashed);
+            move_one_step(&open_split(kind, &dir));
+            // The history store has the step, and the main store still has its rows.
+            former::remove(&crashed.join(HISTORY)).unwrap();
+            copy(&dir.join(HISTORY), &crashed.join(HISTORY));
+            let (engine, mut model) = (open_split(kind, &crashed), model.clone());
+            assert_holds(&engine, &model);
+            write_all_tables(&engine, &mut model, 2);
+            for deleted in (0..3).map(|step| key(Prefix::EarlierCounters, step * permanent::STEP_ROWS as u32)) {
+                engine.commit(&[(&deleted, &[])]).unwrap();
+                model.remove(&deleted);
+            }
+            engine.move_permanent(&|| false).unwrap();
+            assert_holds(&engine, &model);
+            assert_eq!(rows_in_main(&engine, Prefix::EarlierCounters), 0);
+            drop(engine);
+            fs::remove_dir_all(&crashed).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_history_store_that_lost_a_step_of_a_move_is_set_aside() {
+    let folder = tempfile::tempdir().unwrap();
+    let [dir, older] = ["state", "older"].map(|name| folder.path().join(name));
+    drop(unmoved(EngineKind::Fjall, &dir));
+    copy(&dir.join(HISTORY), &older);
+    move_one_step(&open_split(EngineKind::Fjall, &dir));
+    former::remove(&dir.join(HISTORY)).unwrap();
+    copy(&older, &dir.join(HISTORY));
+    assert_holds(&open_split(EngineKind::Fjall, &dir), &Model::new());
+    assert!(dir.with_extension("broken-1").exists());
+}
+
+#[test]
+fn a_snapshot_that_is_installed_between_two_steps_of_a_move_stays_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("state");
+    let ((engine, model), steps) = (unmoved(EngineKind::Fjall, &dir), std::cell::Cell::new(0));
+    let install_before_second_step = || {
+        if steps.replace(steps.get() + 1) == 1 {
+            engine.clear().unwrap();
+            engine.fill(&mut |take| take(&refs(&Vec::from_iter(model.clone())))).unwrap();
+        }
+        false
+    };
+    engine.move_permanent(&install_before_second_step).unwrap();
+    assert_eq!((steps.get(), rows_in_main(&engine, Prefix::EarlierCounters)), (4, 0));
+    drop(engine);
+    assert_holds(&open_split(EngineKind::Fjall, &dir), &model);
+}
+
+#[test]
+fn readers_find_every_row_while_tables_move() {
+    let folder = tempfile::tempdir().unwrap();
+    let (engine, model) = unmoved(EngineKind::Fjall, &folder.path().join("state"));
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| engine.move_permanent(&|| false).unwrap());
+        while !moving.is_finished() {
+            assert_holds(&engine, &model);
+        }
+    });
+    assert_holds(&engine, &model);
+}
