@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 use tercet_core::certificate::Certificate;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::transparency::Verdict;
+use tercet_core::{command, register};
 
 struct Script(Clouds);
 
@@ -127,6 +128,11 @@ impl goldenscript::Runner for Script {
                 let (from, to) = (next("who is asked")?, next("who asks")?);
                 clouds.send_testimony(&from, &to);
             }
+            // rules CLOUD VERSION: it adopts that version of the register rules.
+            "rules" => {
+                let (cloud, rules) = (next("a cloud")?, next("a version")?.parse()?);
+                clouds.must(&cloud, command::Command::Register(register::Command::Learn { rules }));
+            }
             // twin CLOUD: a second copy with the same keys, named with -twin.
             "twin" => clouds.twin(&next("a cloud")?),
             // lose CLOUD: all its state and keys; it comes back, with a new epoch not open yet.
@@ -190,6 +196,7 @@ scenarios!(
     the_same_content_at_two_clouds,
     operators_confirm_and_reject,
     three_different_votes_are_quarantined,
+    an_unaudited_vote_causes_no_quarantine,
     a_cloud_votes_twice,
     a_cloud_forks_its_log,
     a_fork_goes_on_while_it_is_proven,

@@ -18,6 +18,7 @@ pub mod genesis;
 mod hex_digits;
 #[macro_use]
 pub mod ids;
+pub(crate) mod learnt;
 pub mod limits;
 pub mod opening;
 pub(crate) mod prefix;

@@ -93,3 +93,6 @@ pub const ROOT_UPDATES_SINCE: u32 = 9;
 /// From this version of the register rules, a node stores events in pages, which no older program can read, and erases
 /// expired events in the order of those pages.
 pub const PAGES_SINCE: u32 = 9;
+/// From this version of the register rules, a cloud's own vote makes an event QUARANTINED only once another cloud has
+/// audited that vote.
+pub const AUDITED_QUARANTINE_SINCE: u32 = 9;

@@ -4,9 +4,11 @@
 
 use crate::base::genesis::{CloudSet, Genesis};
 use crate::base::ids::{CloudId, EpochId, EventKey, FedId, Hash, Tag, TenantId};
+use crate::base::learnt::learnt;
 use crate::base::opening::{Closing, Opening};
 use crate::base::records::{Broken, ByTag, Records, RecordsMut};
 use crate::base::roots::Roots;
+use crate::base::rules::AUDITED_QUARANTINE_SINCE;
 use crate::base::time::Millis;
 use crate::base::transparency::{Audit, NoteBody, Origin, Verdict};
 use crate::domains::scope::Cloud;
@@ -375,7 +377,7 @@ impl<'a> Tx<'a> {
         for tag in touched {
             let Some((mut record, changed)) = self.take_record(&tag)? else { continue };
             let heard = self.record_branch_audits(&mut record);
-            let judged = self.judge(&record, flagged.union(self.ledger.excluded_from(&record)));
+            let judged = self.judge(&record, flagged.union(self.ledger.excluded_from(&record)))?;
             self.want_testimony(&record, judged.level);
             if (judged.level, judged.marks, judged.settled) == (record.level, record.marks, record.settled) {
                 if heard || changed {
@@ -409,23 +411,32 @@ impl<'a> Tx<'a> {
 
     /// Computes an event's level. While this cloud recovers from lost data, its own old votes raise no level, because
     /// they may still turn out void (PROTOCOL.md section 7). The events are re-evaluated once the new epoch is open.
-    fn judge(&self, record: &EventRecord, flagged: CloudSet) -> events::Judgement {
+    ///
+    /// Nor does its own vote cause a quarantine before another cloud has audited it. This cloud may lose that vote, or
+    /// run on an old copy of its disks, and a different vote of it may then make the event FINAL.
+    fn judge(&self, record: &EventRecord, flagged: CloudSet) -> Result<events::Judgement, Broken> {
         let genesis = &self.ledger.genesis;
         let mut votes = self.vote_facts(record);
         let judged = events::judge(genesis, &votes, flagged);
-        if !self.ledger.is_recovering() || judged.level <= record.level {
-            return judged;
+        if judged.level <= record.level {
+            return Ok(judged);
         }
-        let me = genesis.position(&self.ledger.me);
-        votes.retain(|vote| Some(vote.cloud) != me);
+        let is_foreign = |vote: &events::VoteFact| Some(vote.cloud) != genesis.position(&self.ledger.me);
+        if self.ledger.is_recovering() {
+            votes.retain(|vote| is_foreign(vote));
+        } else if judged.level == Level::Quarantined && learnt(self.records)? >= AUDITED_QUARANTINE_SINCE {
+            votes.retain(|vote| is_foreign(vote) || !vote.audited_by.is_empty());
+        } else {
+            return Ok(judged);
+        }
         let sure = events::judge(genesis, &votes, flagged);
-        if sure.level == judged.level {
+        Ok(if sure.level == judged.level {
             judged
         } else if sure.level >= record.level {
             sure
         } else {
             events::Judgement { level: record.level, marks: record.marks, settled: record.settled }
-        }
+        })
     }
 
     /// For each of an event's votes that lies in a branch of a forked log, records which clouds have audited that

@@ -17,33 +17,21 @@ use super::{CHANGES, Kinds, MAX_JUMP, RULES, SYSTEM, VALIDATED_SINCE, credential
 use crate::base::content::Content;
 use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::Hash;
+use crate::base::learnt::{LEARNT, Learnt};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rules::SERVICES_SINCE;
-use crate::base::table::{Prefix, Record, Table};
 use crate::domains::traffic::records_since;
 use crate::finality::ledger::Tx;
-use serde::{Deserialize, Serialize};
 
-/// The version of the register rules that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
-pub(super) const LEAST: u32 = SERVICES_SINCE;
+pub(crate) use crate::base::learnt::{LEAST, learnt};
+
 /// The highest version of the register rules that a cloud may use without first recording its adoption in the Raft log
 /// (a `Learn` entry). A change that needs a later version is accepted only after that entry. Otherwise a node that is
 /// not upgraded could put the change into a block of older rules, which would refuse it.
 const UNASKED: u32 = motion::SINCE;
 
-const LEARNT: Table<Learnt> = Table::new(Prefix::Rules);
 /// The key of the row that holds the highest version of the register rules under which any block was executed. The row
 /// exists from version 5 on.
 const EXECUTED: &[u8] = b"executed";
-
-#[derive(Serialize, Deserialize)]
-struct Learnt(u32);
-
-impl Record for Learnt {}
-
-pub(crate) fn learnt(records: &dyn Records) -> Result<u32, Broken> {
-    Ok(LEARNT.get(records, &[])?.map_or(LEAST, |learnt| learnt.0))
-}
 
 pub(super) fn learn(records: &mut dyn RecordsMut, rules: u32) -> Result<(), Broken> {
     if rules > RULES {

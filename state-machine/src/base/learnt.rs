@@ -1,0 +1,20 @@
+//! The stored rules version of this cloud, which every layer may read. Only `register/rules.rs` changes it.
+
+use crate::base::records::{Broken, Records};
+use crate::base::rules::SERVICES_SINCE;
+use crate::base::table::{Prefix, Record, Table};
+use serde::{Deserialize, Serialize};
+
+/// The version of the register rules that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
+pub(crate) const LEAST: u32 = SERVICES_SINCE;
+
+pub(crate) const LEARNT: Table<Learnt> = Table::new(Prefix::Rules);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Learnt(pub u32);
+
+impl Record for Learnt {}
+
+pub(crate) fn learnt(records: &dyn Records) -> Result<u32, Broken> {
+    Ok(LEARNT.get(records, &[])?.map_or(LEAST, |learnt| learnt.0))
+}
