@@ -430,7 +430,8 @@ impl Run {
     fn report_quarantined(&self, line: u64) {
         self.progress.quarantined.fetch_add(1, Relaxed);
         let why =
-            "QUARANTINED: other contents were submitted under this id, and this one can reach no quorum".to_owned();
+            "QUARANTINED: the clouds rejected it or voted for other contents under this id, so it can reach no quorum"
+                .to_owned();
         (self.report)(&BadLine { line, why });
     }
 

@@ -58,7 +58,9 @@ pub enum Obstacle {
     BodyMissing,
     #[error("this cloud has not listed all of the audit log yet")]
     NotListed,
-    #[error("its queue still holds the message; consume or purge it")]
+    #[error(
+        "its queue still holds the message; consume or purge it, and give the other clouds a moment to learn of that"
+    )]
     InQueue,
     #[error("a rollout still has a replica or a fallback that uses the secret")]
     InRollout,

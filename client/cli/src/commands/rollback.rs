@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use tercet_api::kinds;
 use tercet_api::objects::MAX_OBJECTS;
 use tercet_core::declared::ObjectId;
+use tercet_core::erasure::ERASURE;
 use tercet_core::services::kind::SERVICE;
 
 #[derive(Debug, Args)]
@@ -49,6 +50,7 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
     let versions = cluster.client.agreed_history(&id, limit.min(MAX_OBJECTS)).await?;
     let Some(wanted) = versions.iter().find(|object| object.version == to) else {
         let why = match now.version {
+            1 if id.kind == ERASURE => format!("{id} cannot be undone"),
             1 if kinds::find(&id.kind).is_some_and(|kind| kind.is_by_clouds) => format!("{id} has only one version"),
             1 => {
                 format!("{id} has only one version; `tercet delete {} {}` removes it", id.kind, id.name)

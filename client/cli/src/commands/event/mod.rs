@@ -128,8 +128,7 @@ fn command(globals: &Globals, tenant: &TenantArgs, verb: &str, key: &EventKey) -
 /// Returns the error for a wait that ended before the event reached the wanted level.
 fn missed(globals: &Globals, tenant: &TenantArgs, wait: Wait, level: Level, key: &EventKey) -> Failure {
     if level == Level::Quarantined {
-        let why =
-            "this content is QUARANTINED: other contents were submitted under the same ID, so it cannot reach a quorum";
+        let why = "this content is QUARANTINED: the clouds rejected it or voted for other contents under the same ID, so it cannot reach a quorum";
         return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, tenant, "get", key)));
     }
     let end = if level == Level::Final { "which needs all three clouds" } else { "when the timeout expired" };
