@@ -211,6 +211,11 @@ impl Phases<'_> {
     fn execute(&mut self, command: &Command) -> Result<Result<Reply, Rejection>, Broken> {
         let from = self.facts.len();
         let reply = reply(command.execute(self.domains, &mut self.tx, &mut self.facts))?;
+        if let Command::Queues(command) = command
+            && self.domains.erasure.serial() > 0
+        {
+            self.domains.queues.note_erased(&mut self.tx, command)?;
+        }
         self.facts[from..].iter().try_for_each(|fact| follow(&mut self.tx, fact))?;
         Ok(reply)
     }

@@ -76,6 +76,9 @@ fn deleted_at(view: &View<'_>, Subject { tenant, key }: &Subject) -> Result<Resu
         return Ok(Err((Stage::Unknown, Some("its cloud is still recovering".into()))));
     }
     let Some(key) = key else {
+        if view.state.queues().holds_erased(tenant) {
+            return Ok(waiting(Some(Obstacle::InQueue)));
+        }
         let summary = erasure::summary(state, view.records, tenant)?;
         let is_done = summary.waiting == 0 && summary.processed >= summary.expired_below;
         return Ok(if is_done { Ok(summary.serial) } else { waiting(summary.obstacle) });

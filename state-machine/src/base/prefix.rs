@@ -1,7 +1,7 @@
 //! The list of all table prefixes. A prefix is the first byte of every key in its table. It is stored on disk, so it
 //! never changes and is never reused. The compiler refuses two variants with the same byte.
 //!
-//! To add a table, append a variant with the next unused byte from `0x80` on, as in `Reminders = 0x85`, and pass it to
+//! To add a table, append a variant with the next unused byte from `0x80` on, as in `Reminders = 0x86`, and pass it to
 //! `Table::new`. The bytes up to `0xfe` are free; keys that start with `0xff` belong to the node.
 
 #[derive(Clone, Copy)]
@@ -123,6 +123,7 @@ pub enum Prefix {
     /// The table of the time at which the retention scan of a queue first saw each finished message, whose id it
     /// deletes later.
     QueueSweeps = b'#',
+    ErasedMessages = 0x85,
 
     // Operations
     SignerSets = b'x',

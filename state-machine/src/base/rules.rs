@@ -96,3 +96,6 @@ pub const PAGES_SINCE: u32 = 9;
 /// From this version of the register rules, a cloud's own vote makes an event QUARANTINED only once another cloud has
 /// audited that vote.
 pub const AUDITED_QUARANTINE_SINCE: u32 = 9;
+/// From this version of the register rules, nodes scrub their files again after a queue message brought back the payload
+/// of an erased event.
+pub const ERASED_MESSAGES_SINCE: u32 = 9;

@@ -12,6 +12,7 @@ mod clock;
 #[doc(hidden)]
 pub mod copies;
 mod declared;
+mod erased;
 #[doc(hidden)]
 pub mod forget;
 mod line;

@@ -3,6 +3,7 @@
 use super::clock::{CLOCK, Clock, MAX_POSTPONED, Readings};
 use super::copies::{JOURNAL, Journal, Mark, Parcel};
 use super::declared::{Declaration, HOME, QUEUE};
+use super::erased::ERASED;
 use super::forget::{QUEUE_RETENTION, has_ever_forgotten};
 use super::line::{Line, Stage};
 use super::message::{Key, QueueName};
@@ -37,6 +38,8 @@ pub struct Queues {
     /// The queues that may have forgotten the ids of ended messages, because they have or had a `queue-retention`
     /// object.
     forgetting: BTreeSet<QueueName>,
+    /// The held messages whose event is erased, each with the event's tag.
+    pub(super) erased: BTreeMap<(QueueName, Key), Tag>,
     /// The number of messages held in all queues.
     held: usize,
 }
@@ -47,7 +50,8 @@ type Applying<'a, 't> = (&'a mut Tx<'t>, &'a mut dyn Facts<Fact>);
 impl Queues {
     pub(super) fn rebuild(records: &dyn Records) -> Result<Self, Broken> {
         let (journal, clock) = (Journal::load(records)?, CLOCK.get(records, &[])?);
-        let mut queues = Self { journal, clock, ..Self::default() };
+        let erased = ERASED.all(records, usize::MAX)?.into_iter().collect();
+        let mut queues = Self { journal, clock, erased, ..Self::default() };
         for kind in [QUEUE, QUEUE_RETENTION] {
             for (id, _) in objects(records, Some(kind), None, usize::MAX)? {
                 queues.declare(records, &id)?;
@@ -263,6 +267,7 @@ impl Queues {
             self.journal.write(tx.records, (name, line), &news, known_by, tx.ledger.now());
             JOURNAL.put(tx.records, &[], &self.journal);
         }
+        self.release_erased(tx, name, &news);
         done
     }
 }

@@ -63,7 +63,9 @@ impl Script {
         clouds.clouds.insert("restarted".into(), (cloud, state));
         let replies = [at, "restarted"].map(|label| clouds.must(label, command.clone()));
         let rows = |label: &str| {
-            Vec::from_iter(clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJKP".contains(&key[0])))
+            Vec::from_iter(
+                clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJKP@\x85".contains(&key[0])),
+            )
         };
         assert_eq!((&replies[0], rows(at)), (&replies[1], rows("restarted")));
         clouds.clouds.remove("restarted");
@@ -223,6 +225,22 @@ impl goldenscript::Runner for Script {
             ("sweep", [at]) => {
                 let sweep = tercet_core::erasure::Command::ForgetIds { queue: jobs(), after: None };
                 self.register.clouds.must(at, Command::Erasure(sweep));
+            }
+            // Orders the events of these messages to be erased, and lets every cloud erase what is due.
+            ("erase", messages) => {
+                for message in messages {
+                    let key = EventKey::new(jobs().source(), *message)?;
+                    let tag = self.register.clouds.clouds["aws"].1.tag(&jobs().tenant, &key).ok_or("no tenant")?;
+                    self.register.put("aws", "ann", "erasure", &format!("post/{tag}"), json!({}));
+                }
+                crate::erasure::work_everywhere(&mut self.register);
+            }
+            // The serial up to which a cloud's nodes must scrub their files before the tenant's payloads are gone.
+            ("scrubs", [at]) => {
+                let ((cloud, state), tenant) = (&self.register.clouds.clouds[*at], jobs().tenant);
+                let serial = tercet_core::erasure::summary((state, state.queues()), &cloud.records, &tenant)?.serial;
+                said = format!("{at}: scrub {serial}");
+                said.extend(state.queues().holds_erased(&tenant).then_some(", and a queue holds an erased payload"));
             }
             // How many rows of message metadata, payloads, journal pages and tombstones a cloud stores.
             ("rows", [at]) => {
@@ -409,6 +427,7 @@ scripts!(
     a_group_goes_in_order_and_one_at_a_time,
     a_late_acknowledgement_is_refused,
     limits_refuse_by_name,
+    a_message_of_an_erased_event_causes_another_scrub,
     a_new_home_goes_on_from_its_copies,
     a_renewed_home_gets_its_messages_back,
     a_renewed_home_recovers_from_trimmed_journals,
