@@ -9,7 +9,7 @@ use super::{END, START, Split};
 use crate::storage::folder::OpenError;
 use crate::storage::{Engine, refs};
 use std::sync::PoisonError;
-use tercet_core::records::{Broken, Prefix};
+use tercet_core::records::{Broken, Prefix, Row};
 
 /// The start and end of each table, in key order. This list is part of the stored format: the rows of a table that was
 /// added below a stored cursor would not be found.
@@ -37,8 +37,11 @@ const CURSOR: &[u8] = b"\xffmoved";
 /// The key of the cursor's copy in the main store, which reveals a history store that has lost a step. It lies among
 /// the keys of pages, so a program that does not know it rebuilds the state, and does not run without the moved rows.
 pub(super) const CURSOR_COPY: &[u8] = START;
-/// The most rows that one step moves. Writes wait for one step at a time.
+/// A step ends at this many rows or bytes. Writes wait for one step at a time.
 pub(super) const STEP_ROWS: usize = 1024;
+const STEP_BYTES: usize = 4 << 20;
+/// Rows that are read at once.
+const READ_ROWS: usize = 64;
 
 const fn bounds(table: Prefix) -> [[u8; 1]; 2] {
     [[table as u8], [table as u8 + 1]]
@@ -67,8 +70,15 @@ impl Split {
     /// Moves rows for as long as the disk keeps room for a copy of the main store. The next scrub continues.
     pub(super) fn move_permanent(&self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Broken> {
         let mut next = Some(Vec::new());
-        while let Some(from) = next.filter(|_| !is_cancelled() && self.main.has_room_for_copy()) {
-            next = self.move_rows(&from)?;
+        while let Some(from) = next.filter(|_| !is_cancelled()) {
+            if !self.main.has_room_for_copy() {
+                tracing::info!("the disk is nearly full, so no rows move to the history store now");
+                break;
+            }
+            // The next flush stops the node, and knows only that an earlier write failed.
+            next = self
+                .move_rows(&from)
+                .inspect_err(|why| tracing::error!("cannot move rows to the history store: {why}"))?;
         }
         Ok(())
     }
@@ -83,11 +93,7 @@ impl Split {
         }
         // Installing a snapshot resets the cursor, which may have happened since the last step.
         let before = self.cursor().clone();
-        let (from, mut rows) = (from.min(&before[..]), Vec::new());
-        for [start, end] in TABLES.iter().filter(|[_, end]| from < &end[..]) {
-            rows.extend(self.main.scan(from.max(&start[..]), end, STEP_ROWS - rows.len())?);
-        }
-        let next = rows.get(STEP_ROWS - 1).map(|(last, _)| [last.as_slice(), &[0]].concat());
+        let (rows, next) = self.rows_to_move(from.min(&before[..]))?;
         let cursor = next.as_deref().unwrap_or(START).max(&before[..]);
         if rows.is_empty() && cursor == before {
             return Ok(None);
@@ -100,5 +106,25 @@ impl Split {
         self.main.commit(&Vec::from_iter(deleted.chain([(CURSOR_COPY, cursor)])))?;
         writer.is_torn = false;
         Ok(next)
+    }
+
+    /// Reads one step's rows from the main store, and the key of the next row if there is one.
+    fn rows_to_move(&self, from: &[u8]) -> Result<(Vec<Row>, Option<Vec<u8>>), Broken> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for [start, end] in TABLES {
+            let mut next = Some(from.max(&start[..]).to_vec());
+            while let Some(from) = next {
+                let found = self.main.scan(&from, end, READ_ROWS)?;
+                next = found.get(READ_ROWS - 1).map(|(last, _)| [last.as_slice(), &[0]].concat());
+                for (key, value) in found {
+                    if rows.len() == STEP_ROWS || bytes >= STEP_BYTES {
+                        return Ok((rows, Some(key)));
+                    }
+                    bytes += value.len();
+                    rows.push((key, value));
+                }
+            }
+        }
+        Ok((rows, None))
     }
 }

@@ -352,6 +352,16 @@ fn a_snapshot_that_is_installed_between_two_steps_of_a_move_stays_whole() {
 }
 
 #[test]
+fn a_step_of_a_move_takes_few_rows_if_they_are_large() {
+    let folder = tempfile::tempdir().unwrap();
+    let engine = open_split(EngineKind::Fjall, &folder.path().join("state"));
+    write(&engine, &mut Model::new(), 0);
+    engine.commit(&refs(&Vec::from_iter((0..6).map(|n| (key(Prefix::Invoices, n), noise(n, 1 << 20)))))).unwrap();
+    move_one_step(&engine);
+    assert_eq!(rows_in_main(&engine, Prefix::Invoices), 2);
+}
+
+#[test]
 fn readers_find_every_row_while_tables_move() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, model) = unmoved(EngineKind::Fjall, &folder.path().join("state"));
