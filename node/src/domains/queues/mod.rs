@@ -230,6 +230,7 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         });
     })?;
     let (name, limit) = (request.queue.clone(), request.task.limit());
+    let published = quorum::published(shared, &request)?;
     // Stop waiting for a home cloud that hangs once the queue has failed over to another.
     let mut agreed = shared.replica.agreed();
     let moved = async {
@@ -248,8 +249,10 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
             format!("cloud {next} did not answer; it is safe to retry with the same ids"),
         ))
     })?;
-    if let Found::Received { messages, .. } = &mut served.found {
-        quorum::keep_confirmed(shared, &name, messages).await?;
+    match &mut served.found {
+        Found::Published { results, .. } => quorum::check_accepted(shared, &name, published, results).await?,
+        Found::Received { messages, .. } => quorum::keep_confirmed(shared, &name, messages).await?,
+        _ => {}
     }
     Ok(served)
 }

@@ -1,16 +1,17 @@
 //! Queues across clouds, over HTTP.
 
 use super::fixture::{Answer, Clouds, json_request, request};
-use crate::domains::queues::quorum::keep_confirmed;
-use crate::domains::queues::{ForwardedRequest, Found, Task, Waiting};
+use crate::domains::queues::quorum::{check_accepted, keep_confirmed, published};
+use crate::domains::queues::{ForwardedRequest, Found, Published, Task, Waiting};
 use axum::body::Body;
 use futures::StreamExt;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tercet_core::canonical;
 use tercet_core::content::Content;
 use tercet_core::ids::EventKey;
-use tercet_core::queues::Request;
 use tercet_core::queues::route::{HOPS, Route};
+use tercet_core::queues::{QueueName, Request};
 use tercet_core::register::change::secret_content;
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
@@ -155,6 +156,25 @@ async fn a_cloud_passes_on_only_messages_whose_quorum_it_has_seen() {
     assert_eq!(answer, [real]);
     let refusal = keep_confirmed(&federation.shared, &jobs, &mut lies.into()).await.unwrap_err();
     assert!(refusal.to_string().contains("sees no quorum"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cloud_reports_a_message_as_accepted_only_if_it_has_seen_its_quorum() {
+    let clouds = declared("global-quorum").await;
+    let (shared, jobs) = (&clouds.nodes["aws-1"].api.federation.shared, "post/jobs".parse::<QueueName>().unwrap());
+    let sent = [("late", 1), ("real", 2), ("real", 1), ("dropped", 1)].map(|(id, n)| json!({ "id": id, "payload": n }));
+    assert!(clouds.post("aws-1", MESSAGES, &sent[2]).await.status.is_success());
+    let messages = sent.map(|it| jobs.read(canonical::parse(it.to_string().as_bytes()).unwrap(), String::new).unwrap());
+    let publish = Request::Publish { messages: messages.into(), signature: None, timeout_ms: None };
+    let request =
+        ForwardedRequest { queue: jobs.clone(), route: Route::new(HOPS), task: Task::Do(publish, Waiting::default()) };
+
+    let timed_out = Published::TimedOut { voted: Default::default(), missing: Default::default() };
+    let accepted = Published::Accepted { new: true };
+    let mut answer = [&timed_out, &accepted, &accepted, &accepted].map(|it| Ok(it.clone()));
+    check_accepted(shared, &jobs, published(shared, &request).unwrap(), &mut answer).await.unwrap();
+    let told = answer.map(|result| result.map_err(|refusal| refusal.code().as_str()));
+    assert_eq!(told, [Ok(timed_out), Err("outcome_unknown"), Ok(accepted), Err("outcome_unknown")]);
 }
 
 #[tokio::test(start_paused = true)]
