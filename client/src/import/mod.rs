@@ -197,7 +197,8 @@ async fn import_chunks(
         reuse,
         tracker: Tracker::new(options.wait),
         tasks: JoinSet::new(),
-        turn: 0,
+        batch_turn: 0,
+        poll_turn: 0,
         polling: 0,
         poll_pause: POLL_PAUSE_MIN,
         poll_at: Instant::now(),
@@ -223,8 +224,9 @@ struct Run {
     reuse: Reuse,
     tracker: Tracker,
     tasks: JoinSet<Done>,
-    /// The round-robin counter that chooses the cloud for batches and polls.
-    turn: usize,
+    /// Round-robin counters that choose the cloud. With a shared one, polls could take all the turns of one cloud.
+    batch_turn: usize,
+    poll_turn: usize,
     polling: usize,
     poll_pause: Duration,
     poll_at: Instant,
@@ -301,14 +303,14 @@ impl Run {
         (self.report)(bad);
     }
 
-    fn next_cloud(&mut self) -> CloudId {
-        self.turn += 1;
+    fn cloud_at(&self, turn: usize) -> CloudId {
         let clouds = self.client.clouds();
-        clouds[self.turn % clouds.len()].name.clone()
+        clouds[turn % clouds.len()].name.clone()
     }
 
     fn next_route(&mut self) -> Route {
-        Route::Prefer(self.options.prefer.clone().unwrap_or_else(|| self.next_cloud()))
+        self.batch_turn += 1;
+        Route::Prefer(self.options.prefer.clone().unwrap_or_else(|| self.cloud_at(self.batch_turn)))
     }
 
     fn submit(&mut self, events: Vec<Tracked>, route: Route, first: bool) {
@@ -349,7 +351,8 @@ impl Run {
             return;
         }
         self.polled = (0, 0);
-        let cloud = self.next_cloud();
+        self.poll_turn += 1;
+        let cloud = self.cloud_at(self.poll_turn);
         for _ in 0..POLL_CHUNKS {
             let mut asked = self.tracker.take_open(MAX_LEVELS);
             if asked.is_empty() {

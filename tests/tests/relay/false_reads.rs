@@ -74,7 +74,7 @@ fn one_cloud_cannot_drop_imported_usage_by_calling_it_counted() {
     let lines = String::from_iter((1..=count).map(|n| format!("a,2024-03-03T09:00:00Z,{n}\n")));
     std::fs::write(&rows, format!("customer,time,n\n{lines}")).unwrap();
     let imported = liar.cli.json(&["usage", "import", &rows, "--type", "u"]);
-    assert!(liar.batches() > 0, "it does lie");
+    eventually("the stand-in logs a false answer", LIMIT, || check(liar.batches() > 0, || imported.to_string()));
     assert_eq!([&imported["new"], &imported["existing"]], [count, 0]);
 }
 
