@@ -17,7 +17,7 @@ use super::spool::Spool;
 use super::types::SnapshotMeta;
 use crate::env::Entropy;
 use crate::mutex::lock;
-use crate::storage::{Engine, RowRef};
+use crate::storage::{Engine, RowRef, range};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
@@ -388,16 +388,12 @@ impl RowsRead {
         to: &[u8],
         limit: usize,
     ) -> Result<Option<Vec<u8>>, Broken> {
-        let mut from = Some(from.to_vec());
-        while let Some(start) = from.filter(|from| from.as_slice() < to) {
-            let found = engine.scan(&start, to, READ_ROWS)?;
-            from = found.get(READ_ROWS - 1).map(|(last, _)| [last.as_slice(), &[0]].concat());
-            for row in found {
-                if self.bytes >= limit {
-                    return Ok(Some(row.0));
-                }
-                self.push(row);
+        for row in range(engine, from, to, READ_ROWS) {
+            let row = row?;
+            if self.bytes >= limit {
+                return Ok(Some(row.0));
             }
+            self.push(row);
         }
         Ok(None)
     }

@@ -39,6 +39,28 @@ pub fn refs(rows: &[Row]) -> Vec<RowRef<'_>> {
     rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())).collect()
 }
 
+/// Iterates over the rows of a range, and reads `at_once` of them at a time. An error is the last item.
+pub(crate) fn range(
+    engine: &dyn Engine,
+    from: &[u8],
+    to: &[u8],
+    at_once: usize,
+) -> impl Iterator<Item = Result<Row, Broken>> {
+    let (mut next, mut rows) = (Some(from.to_vec()), Vec::new().into_iter());
+    std::iter::from_fn(move || {
+        if rows.as_slice().is_empty() {
+            let from = next.take().filter(|from| from.as_slice() < to)?;
+            let found = match engine.scan(&from, to, at_once) {
+                Ok(found) => found,
+                Err(broken) => return Some(Err(broken)),
+            };
+            next = found.get(at_once - 1).map(|(last, _)| [last.as_slice(), &[0]].concat());
+            rows = found.into_iter();
+        }
+        rows.next().map(Ok)
+    })
+}
+
 /// A source of rows, which passes them to a callback one piece at a time.
 pub type GiveRows<'a> = dyn FnMut(&mut TakeRows<'_>) -> Result<(), Broken> + 'a;
 pub type TakeRows<'a> = dyn FnMut(&[RowRef<'_>]) -> Result<(), Broken> + 'a;

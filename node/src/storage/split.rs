@@ -16,7 +16,7 @@ mod tests;
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::payloads::{Files, Folder, Pointer, Usage};
 use super::rewrite::Rewriting;
-use super::{Disk, Empty, Engine, GiveRows, RowRef, former, record, refs};
+use super::{Disk, Empty, Engine, GiveRows, RowRef, former, range, record, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
 use permanent::CURSOR_COPY;
@@ -344,10 +344,8 @@ impl Engine for Split {
         filled?;
         writer.is_torn = true;
         files.sync().map_err(|error| self.failed(error))?;
-        let mut from = POINTERS.to_vec();
-        while let rows @ [.., (last, _)] = history.scan(&from, END, READ_ROWS)?.as_slice() {
-            rows.iter().try_for_each(|(_, row)| Pointer::decode(row).map(|at| files.retain(at)))?;
-            from = [last.as_slice(), &[0]].concat();
+        for row in range(history, POINTERS, END, READ_ROWS) {
+            files.retain(Pointer::decode(&row?.1)?);
         }
         let usage = files.usage.iter().map(|(file, usage)| usage_row(*file, Some(usage)));
         let rows = numbered(writer.generation + 1, usage.collect());

@@ -7,7 +7,7 @@
 
 use super::{END, START, Split};
 use crate::storage::folder::OpenError;
-use crate::storage::{Engine, refs};
+use crate::storage::{Engine, range, refs};
 use std::sync::PoisonError;
 use tercet_core::records::{Broken, Prefix, Row};
 
@@ -111,19 +111,13 @@ impl Split {
     /// Reads one step's rows from the main store, and the key of the next row if there is one.
     fn rows_to_move(&self, from: &[u8]) -> Result<(Vec<Row>, Option<Vec<u8>>), Broken> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        for [start, end] in TABLES {
-            let mut next = Some(from.max(&start[..]).to_vec());
-            while let Some(from) = next {
-                let found = self.main.scan(&from, end, READ_ROWS)?;
-                next = found.get(READ_ROWS - 1).map(|(last, _)| [last.as_slice(), &[0]].concat());
-                for (key, value) in found {
-                    if rows.len() == STEP_ROWS || bytes >= STEP_BYTES {
-                        return Ok((rows, Some(key)));
-                    }
-                    bytes += value.len();
-                    rows.push((key, value));
-                }
+        for row in TABLES.iter().flat_map(|[start, end]| range(&self.main, from.max(&start[..]), end, READ_ROWS)) {
+            let (key, value) = row?;
+            if rows.len() == STEP_ROWS || bytes >= STEP_BYTES {
+                return Ok((rows, Some(key)));
             }
+            bytes += value.len();
+            rows.push((key, value));
         }
         Ok((rows, None))
     }
