@@ -197,8 +197,7 @@ async fn import_chunks(
         reuse,
         tracker: Tracker::new(options.wait),
         tasks: JoinSet::new(),
-        batch_turn: 0,
-        poll_turn: 0,
+        turn: 0,
         polling: 0,
         poll_pause: POLL_PAUSE_MIN,
         poll_at: Instant::now(),
@@ -224,9 +223,8 @@ struct Run {
     reuse: Reuse,
     tracker: Tracker,
     tasks: JoinSet<Done>,
-    /// Round-robin counters that choose the cloud. With a shared one, polls could take all the turns of one cloud.
-    batch_turn: usize,
-    poll_turn: usize,
+    /// The round-robin counter for batches. Polls must not advance it, or every resend could go to the same cloud.
+    turn: usize,
     polling: usize,
     poll_pause: Duration,
     poll_at: Instant,
@@ -303,14 +301,14 @@ impl Run {
         (self.report)(bad);
     }
 
-    fn cloud_at(&self, turn: usize) -> CloudId {
+    fn next_cloud(&mut self) -> CloudId {
+        self.turn += 1;
         let clouds = self.client.clouds();
-        clouds[turn % clouds.len()].name.clone()
+        clouds[self.turn % clouds.len()].name.clone()
     }
 
     fn next_route(&mut self) -> Route {
-        self.batch_turn += 1;
-        Route::Prefer(self.options.prefer.clone().unwrap_or_else(|| self.cloud_at(self.batch_turn)))
+        Route::Prefer(self.options.prefer.clone().unwrap_or_else(|| self.next_cloud()))
     }
 
     fn submit(&mut self, events: Vec<Tracked>, route: Route, first: bool) {
@@ -351,8 +349,8 @@ impl Run {
             return;
         }
         self.polled = (0, 0);
-        self.poll_turn += 1;
-        let cloud = self.cloud_at(self.poll_turn);
+        let clouds = self.client.clouds();
+        let cloud = clouds[self.tracker.start_poll(clouds.len())].name.clone();
         for _ in 0..POLL_CHUNKS {
             let mut asked = self.tracker.take_open(MAX_LEVELS);
             if asked.is_empty() {

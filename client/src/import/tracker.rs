@@ -38,6 +38,8 @@ pub struct Tracked {
     counted: Counted,
     /// The level that each cloud reported last.
     reported: BTreeMap<CloudId, Level>,
+    /// The position of the cloud that was last asked about it.
+    polled_at: Option<usize>,
     /// The clouds that report it as erased.
     pub erased_at: BTreeSet<CloudId>,
     /// Whether it was counted as new.
@@ -64,6 +66,8 @@ pub struct Tracker {
     open_final: VecDeque<Tracked>,
     /// The number of events that polls in flight have taken out of the open queues.
     asked: usize,
+    /// The position of the cloud that the latest poll asks.
+    poll_cloud: usize,
     /// The events to send again, sorted by the time at which they are due.
     again: VecDeque<Later>,
     /// The total size of the JSON held for resending.
@@ -99,6 +103,7 @@ impl Tracked {
             as_typed,
             counted: Counted::Nothing,
             reported: BTreeMap::new(),
+            polled_at: None,
             erased_at: BTreeSet::new(),
             is_new: false,
             sent: Instant::now(),
@@ -221,12 +226,23 @@ impl Tracker {
         Some((cloud, first, events))
     }
 
+    /// Returns the position of the cloud to poll next. It skips the cloud that was last asked about the oldest event.
+    /// Otherwise, if the open events fill exactly three polls, each would only ever get one cloud's report.
+    pub fn start_poll(&mut self, clouds: usize) -> usize {
+        let next = (self.poll_cloud + 1) % clouds;
+        let oldest = self.open.front().or(self.open_final.front());
+        let is_repeated = oldest.is_some_and(|event| event.polled_at == Some(next));
+        self.poll_cloud = (next + usize::from(is_repeated)) % clouds;
+        self.poll_cloud
+    }
+
     /// Takes the oldest open events for a poll. The caller hands them back through `learn`.
     pub fn take_open(&mut self, max: usize) -> Vec<Tracked> {
         let count = max.min(self.open.len());
         let mut events: Vec<Tracked> = self.open.drain(..count).collect();
         let count = (max - count).min(self.open_final.len());
         events.extend(self.open_final.drain(..count));
+        events.iter_mut().for_each(|event| event.polled_at = Some(self.poll_cloud));
         self.asked += events.len();
         events
     }
@@ -336,6 +352,25 @@ mod tests {
         assert_eq!((tracker.unsettled(), progress.summary().finals), (1, 0));
         report(&mut tracker, &["azure"], Level::Final, &progress);
         assert_eq!((tracker.is_done(), progress.summary().finals, progress.summary().sealed), (true, 1, 0));
+    }
+
+    #[tokio::test]
+    async fn any_number_of_events_is_confirmed_after_an_outage_even_if_one_cloud_stays_silent() {
+        const PER_POLL: usize = 4;
+        let clouds = ["aws", "azure", "gcp"].map(|name| CloudId::new(name).unwrap());
+        for (count, silent) in (1..=100).flat_map(|count| [None, Some(0), Some(1), Some(2)].map(|at| (count, at))) {
+            let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+            (0..count).for_each(|_| tracker.accepted(event("a"), gcp(), Level::Pending, &progress));
+            for level in [Level::Pending, Level::Final] {
+                for _ in 0..3 * count {
+                    let at = tracker.start_poll(clouds.len());
+                    let asked = tracker.take_open(PER_POLL);
+                    let levels = vec![Some(level); if silent == Some(at) { 0 } else { asked.len() }];
+                    tracker.learn(asked, &levels, &clouds[at], &progress);
+                }
+            }
+            assert_eq!((progress.summary().finals, tracker.is_done()), (count, true), "silent: {silent:?}");
+        }
     }
 
     #[tokio::test]
