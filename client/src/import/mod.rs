@@ -4,6 +4,7 @@
 //! When waiting for FINAL, the importer keeps each event until some cloud reports it FINAL. If the cloud that accepted it fails first,
 //! the event is submitted to another cloud.
 
+mod chunks;
 mod lines;
 mod texts;
 mod tracker;
@@ -15,6 +16,7 @@ use crate::error::{Error, Problem};
 use crate::events::{ItemResult, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Wait};
 use crate::lock;
 use crate::sign::Signer;
+use chunks::Chunks;
 use lines::Chunk;
 use serde::Serialize;
 use std::io::{BufReader, Read};
@@ -23,7 +25,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, TenantId};
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracker::{Tracked, Tracker};
@@ -65,6 +66,12 @@ pub struct Options {
     pub timeout: Option<Duration>,
     /// The cloud that is asked first for every batch. Without it, batches are spread over the clouds.
     pub prefer: Option<CloudId>,
+}
+
+impl Options {
+    fn batch_size(&self) -> usize {
+        self.batch.clamp(1, MAX_BATCH_EVENTS)
+    }
 }
 
 /// The import's live counters, for a progress display.
@@ -154,7 +161,7 @@ pub async fn import(
     report: Box<Report>,
 ) -> Ended {
     let mut lines = Lines::new(BufReader::with_capacity(1 << 16, input), signer.tenant().clone());
-    let chunks = read_chunks(move |batch| lines.chunk(batch, BATCH_BYTES), &options);
+    let chunks = chunks::read_stream(move || lines.chunk(1, BATCH_BYTES), options.batch_size());
     import_chunks(client, signer, chunks, Reuse::Fails, options, progress, report).await
 }
 
@@ -179,14 +186,15 @@ pub async fn import_events(
     progress: Arc<Progress>,
     report: Box<Report>,
 ) -> Ended {
-    let chunks = read_chunks(move |batch| Chunk::of(&mut events, batch, BATCH_BYTES), &options);
+    let batch = options.batch_size();
+    let chunks = chunks::read(move || Chunk::of(&mut events, batch, BATCH_BYTES), MAX_IN_FLIGHT);
     import_chunks(client, signer, chunks, reuse, options, progress, report).await
 }
 
 async fn import_chunks(
     client: Arc<Client>,
     signer: Signer,
-    chunks: mpsc::Receiver<std::io::Result<Chunk>>,
+    chunks: Chunks,
     reuse: Reuse,
     options: Options,
     progress: Arc<Progress>,
@@ -246,7 +254,7 @@ impl Run {
     }
 
     /// Reads, submits and polls until every event has reached the wanted level, or the deadline passes.
-    async fn drive(&mut self, mut chunks: mpsc::Receiver<std::io::Result<Chunk>>) -> Result<(), Error> {
+    async fn drive(&mut self, mut chunks: Chunks) -> Result<(), Error> {
         let (deadline, limited) = (self.deadline.unwrap_or_else(Instant::now), self.deadline.is_some());
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -334,7 +342,7 @@ impl Run {
     /// Resubmits the events that are due: those with a retryable refusal, and those that a polled cloud does not know.
     fn send_again(&mut self) {
         while self.in_flight < MAX_IN_FLIGHT {
-            let Some((cloud, first, events)) = self.tracker.due(self.options.batch.clamp(1, MAX_BATCH_EVENTS)) else {
+            let Some((cloud, first, events)) = self.tracker.due(self.options.batch_size()) else {
                 return;
             };
             self.progress.again.fetch_add(events.len() as u64, Relaxed);
@@ -523,25 +531,6 @@ async fn confirm_reuse(client: &Client, tenant: &TenantId, events: &[Tracked], r
 fn pause_after(problem: &Problem) -> Duration {
     let named = problem.extra.get("retryAfterS").and_then(serde_json::Value::as_u64);
     named.map_or(RESEND_PAUSE, |seconds| Duration::from_secs(seconds).min(RESEND_PAUSE_MAX))
-}
-
-/// Reads and parses the input on a blocking thread, because parsing and hashing would stall the async runtime.
-fn read_chunks(
-    mut next: impl FnMut(usize) -> std::io::Result<Option<Chunk>> + Send + 'static,
-    options: &Options,
-) -> mpsc::Receiver<std::io::Result<Chunk>> {
-    let (out, chunks) = mpsc::channel(MAX_IN_FLIGHT);
-    let batch = options.batch.clamp(1, MAX_BATCH_EVENTS);
-    tokio::task::spawn_blocking(move || {
-        while let Some(chunk) = next(batch).transpose() {
-            let failed = chunk.is_err();
-            // The receiver is gone once the import ended early.
-            if out.blocking_send(chunk).is_err() || failed {
-                return;
-            }
-        }
-    });
-    chunks
 }
 
 #[cfg(test)]
