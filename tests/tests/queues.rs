@@ -46,6 +46,12 @@ fn what_gcp_took_is_consumed_at_aws_after_gcp_died_and_has_its_certificate() {
     cluster.kill_cloud("azure");
     cli.run(&["queue", "publish", "shop/jobs", "alone", "--id", "b", "--quorum-timeout", "200ms"]).expect(4);
     assert_eq!(cli.json(&["queue", "peek", "shop/jobs", "b"])["missing"], json!(["azure", "gcp"]));
+
+    // Every line that needs a new id is named.
+    let lines = String::from_iter((1..=30).map(|n| format!("{}\n", json!({ "id": n.to_string(), "payload": n }))));
+    let file = written(&cluster, "late.ndjson", &lines);
+    let late = cli.run(&["queue", "publish", "shop/jobs", "--messages", &file, "--quorum-timeout", "200ms"]).expect(3);
+    assert_eq!(late.stderr.matches("with a new id").count(), 30, "{}", late.stderr);
 }
 
 #[test]

@@ -431,9 +431,15 @@ impl Run {
         if self.reuse == Reuse::Exists {
             self.progress.existing.fetch_add(1, Relaxed);
         } else {
-            let why = format!("id_reuse: event {} was erased, and its id cannot be used again", event.key);
-            self.fail(&BadLine { line: event.line, why });
+            self.fail_as_erased(event);
         }
+    }
+
+    /// Leaves out the server's advice to use a new id, because the erased event may have come from this same line.
+    fn fail_as_erased(&self, event: &Tracked) {
+        let advice = "if this import or an earlier one stored it, a new id would duplicate it";
+        let why = format!("id_reuse: event {} was erased, and its id cannot be used again; {advice}", event.key);
+        self.fail(&BadLine { line: event.line, why });
     }
 
     fn report_quarantined(&self, line: u64) {
@@ -468,6 +474,9 @@ impl Run {
             Err(problem) if event.was_sent_as_typed(&problem) => self.tracker.later(vec![event], first, Duration::ZERO),
             Err(problem) if first && problem.code == "id_reuse" && self.reuse == Reuse::Exists => {
                 self.progress.existing.fetch_add(1, Relaxed);
+            }
+            Err(problem) if first && problem.code == "id_reuse" && problem.to_string().contains(" was erased, ") => {
+                self.fail_as_erased(&event);
             }
             Err(problem) if first => self.fail(&BadLine { line: event.line, why: problem.to_string() }),
             // The event was accepted once and is refused now: another content won the race for its key.

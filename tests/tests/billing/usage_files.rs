@@ -98,6 +98,19 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
 }
 
 #[test]
+fn an_import_advises_no_new_id_for_an_erased_event() {
+    let cluster = billing_cluster();
+    let cli = cluster.cli();
+    let file = write(&cluster, "a.ndjson", r#"{"specversion": "1.0", "id": "a", "source": "/s", "type": "t"}"#);
+    cli.run(&["event", "import", &file, "--wait", "sealed"]).ok();
+    cli.run(&["event", "erase", "a", "--source", "/s"]).ok();
+    for (command, advice) in [("event", "a new id would duplicate it"), ("usage", "Import the same file again")] {
+        let error = cli.run(&[command, "import", &file]).expect(3).stderr;
+        assert!(error.contains(advice) && !error.contains("the others"), "{error}");
+    }
+}
+
+#[test]
 fn rows_that_repeat_erased_usage_are_recognised_with_the_same_ids_and_with_others() {
     let cluster = billing_cluster();
     let keep =

@@ -27,8 +27,9 @@ const TELL: Duration = Duration::from_secs(10);
   tercet event import events.ndjson --wait final --timeout 10m -o json
   zcat events.ndjson.gz | tercet event import - --batch 500
 
-After an interruption, run the same command again: existing events are counted, not duplicated.
-Without --timeout, the import keeps retrying through outages. Rejected lines are reported and counted as failed.
+After an interruption, run the same command again: existing events are counted, not duplicated. Erased ones are rejected.
+A node must answer at the start. Without --timeout, the import then keeps retrying through outages.
+Rejected lines are reported and counted as failed.
 Numbers are doubles (RFC 8785). A number that a double cannot represent, such as 99999999999999.9999, is rejected; write it as a string.")]
 pub struct Import {
     /// CloudEvents in JSON: one per line, pretty-printed, or in an array; - means stdin
@@ -100,7 +101,8 @@ fn finish(globals: &Globals, command: &Import, ended: Ended, took: Duration) -> 
     }
     if summary.failed > 0 {
         let lines = if summary.failed == 1 { "line" } else { "lines" };
-        return Err(Failure::new(REFUSED, format!("{} {lines} failed; the others were imported", summary.failed)));
+        let others = if summary.failed < summary.total { "; the others were imported" } else { "" };
+        return Err(Failure::new(REFUSED, format!("{} {lines} failed{others}", summary.failed)));
     }
     if summary.total == 0 {
         tercet::tell!("note: {} contains no events", command.file.display());

@@ -19,7 +19,8 @@ use tercet_core::quote::option;
 use tercet_core::{canonical, text};
 use tokio::sync::mpsc;
 
-/// How many failed lines are printed. Further ones are only counted.
+/// How many failed lines are printed. Further ones are only counted, unless they missed their quorum: each of those
+/// needs a new id, and nothing in the file tells which they are.
 const MAX_SHOWN: u64 = 20;
 const MAX_FILE_BYTES: u64 = 2 << 20;
 
@@ -190,14 +191,15 @@ async fn many(globals: &Globals, queue: &Queue, file: &Path, how: Publishing) ->
         std::io::Result::Ok(())
     });
     let (mut summary, mut batch, mut stopped) = (Summary::default(), Vec::new(), None);
-    let fail = |summary: &mut Summary, line: u64, why: &str| {
+    let fail = |summary: &mut Summary, line: u64, why: &str, code: Option<&str>| {
         summary.failed += 1;
-        if summary.failed <= MAX_SHOWN {
+        if summary.failed <= MAX_SHOWN || code == Some("timeout_exceeded") {
             bar.suspend(|| tercet::tell!("line {line}: {why}"));
         }
     };
     while stopped.is_none() && read.recv_many(&mut batch, MAX_BATCH).await > 0 {
-        let sound = batch.drain(..).filter_map(|it| it.map_err(|bad| fail(&mut summary, bad.line, &bad.why)).ok());
+        let sound =
+            batch.drain(..).filter_map(|it| it.map_err(|bad| fail(&mut summary, bad.line, &bad.why, None)).ok());
         let (numbers, messages): (Vec<u64>, Vec<Outgoing>) = sound.unzip();
         let told =
             super::slowly(queue.publish_all(&messages, how)).await.map_err(|error| stopped = Some((numbers[0], error)));
@@ -208,7 +210,7 @@ async fn many(globals: &Globals, queue: &Queue, file: &Path, how: Publishing) ->
                     summary.missing.extend(accepted.missing);
                 }
                 Err(error) if error.is_retryable() => stopped = stopped.or(Some((line, error))),
-                Err(error) => fail(&mut summary, line, &error.to_string()),
+                Err(error) => fail(&mut summary, line, &error.to_string(), error.code()),
             }
         }
         bar.set_message(format!("{} published", grouped(summary.new + summary.existing)));

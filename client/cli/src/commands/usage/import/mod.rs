@@ -42,6 +42,8 @@ const REDRAW: Duration = Duration::from_millis(200);
 const MAX_NAMED: usize = 5;
 const ID_REUSED: &str = "its ID was imported before with other values, and those stay counted. \
                          If the IDs only number the rows, leave out their column with --ignore";
+const ID_ERASED: &str = "its ID was imported before with other values, or a retention erased it during this import. \
+                         Import the same file again: if the row is counted, it is then reported as existing";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -261,6 +263,7 @@ async fn send(
     };
     // Replace the server's advice to use a new ID, which would count the row twice.
     let report = move |bad: &BadLine| match bad.why.starts_with("id_reuse") {
+        true if bad.why.contains(" was erased, ") => report(&BadLine { line: bad.line, why: ID_ERASED.into() }),
         true => report(&BadLine { line: bad.line, why: ID_REUSED.into() }),
         false => report(bad),
     };
