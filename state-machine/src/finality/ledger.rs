@@ -417,7 +417,11 @@ impl<'a> Tx<'a> {
     fn judge(&self, record: &EventRecord, flagged: CloudSet) -> Result<events::Judgement, Broken> {
         let genesis = &self.ledger.genesis;
         let mut votes = self.vote_facts(record);
-        let judged = events::judge(genesis, &votes, flagged);
+        let mut judged = events::judge(genesis, &votes, flagged);
+        if judged.level == Level::Pending && self.ledger.has_retired_vote(record) {
+            votes = self.ledger.usable_votes(record);
+            judged = events::judge(genesis, &votes, flagged);
+        }
         if judged.level <= record.level {
             return Ok(judged);
         }

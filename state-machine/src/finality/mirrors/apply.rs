@@ -423,7 +423,17 @@ fn advance(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (u64, H
         return Ok(());
     }
     log.audits.insert(by.clone(), head);
-    touch(tx, at, (before, head.0), &mut { PAGE as u64 })
+    let mut room = PAGE as u64;
+    touch(tx, at, (before, head.0), &mut room)?;
+    // The first audit of a successor's log shows that `by` will audit no more of the predecessor's votes.
+    if before == 0 && *by != at.0 && tx.ledger.replacements_before(&at.1) > 0 {
+        let logs = tx.ledger.memory.logs.iter().filter(|(it, log)| it.0 == at.0 && log.audited(by) < log.size());
+        let retired = logs.filter(|(it, _)| tx.ledger.is_retired(&tx.ledger.epoch_in(&it.1)));
+        for (at, unaudited) in Vec::from_iter(retired.map(|(at, log)| (at.clone(), (log.audited(by), log.size())))) {
+            touch(tx, &at, unaudited, &mut room)?;
+        }
+    }
+    Ok(())
 }
 
 /// Marks the events in a range of leaves for re-evaluation of their level. At most `room` leaves are handled now, and

@@ -3,8 +3,8 @@
 use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::records::{Broken, Records};
-use crate::base::transparency::{Leaf, Predecessor, SignedNote};
-use crate::finality::events::{EventRecord, RecordedVote};
+use crate::base::transparency::{Leaf, Predecessor, SignedNote, Verdict};
+use crate::finality::events::{EventRecord, Level, PerVote, RecordedVote, VoteFact};
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::StoredNodes;
 
@@ -36,6 +36,40 @@ impl Ledger {
         };
         let retired = record.votes.iter().filter(|vote| self.is_retired(&vote.epoch));
         self.genesis.set(retired.filter(is_excluded).map(|vote| &vote.cloud))
+    }
+
+    /// The votes on an undecided event. One that can join no quorum counts as a rejection, or the event would stay PENDING for ever.
+    pub(crate) fn usable_votes(&self, record: &EventRecord) -> PerVote<VoteFact> {
+        let usable = |vote: &RecordedVote| {
+            let verdict = if self.cannot_join_quorum(record, vote) { Verdict::RejectOperator } else { vote.verdict() };
+            Some(VoteFact { verdict, ..self.vote_fact(vote)? })
+        };
+        record.votes.iter().filter_map(usable).collect()
+    }
+
+    /// Whether a replaced cloud's vote can never be part of a quorum, whose members must audit each other. That is so once
+    /// every other cloud has voted differently, or has finished with the retired log without auditing the vote.
+    fn cannot_join_quorum(&self, record: &EventRecord, vote: &RecordedVote) -> bool {
+        if self.is_recovering() || self.retired_size(&vote.epoch).is_none() {
+            return false;
+        }
+        let auditors = self.audited_by(vote);
+        let may_audit = |other: &RecordedVote| {
+            // The checkpoints of a second replaced cloud can arrive after its successor's, so they must not be ruled out.
+            let may_be_late = self.is_retired(&other.epoch) && record.level == Level::Pending;
+            auditors.holds_all(self.genesis.set([&other.cloud]))
+                || may_be_late
+                || !self.has_audited_successor(&other.cloud, vote)
+        };
+        let mut agreeing = record.votes.iter().filter(|it| it.cloud != vote.cloud && it.says_the_same(vote));
+        self.genesis.clouds().all(|cloud| record.has_vote_of(cloud)) && !agreeing.any(may_audit)
+    }
+
+    /// Whether cloud `by` has audited a successor of this vote's cloud. The checkpoint that said so also had its last audit
+    /// of the retired log.
+    fn has_audited_successor(&self, by: &CloudId, vote: &RecordedVote) -> bool {
+        let mut audited = self.memory.logs.iter().filter(|(at, log)| at.0 == vote.cloud && log.audited(by) > 0);
+        audited.any(|(at, _)| self.replacements_before(&at.1) > self.replacements_before(&vote.epoch))
     }
 
     /// Whether a replaced cloud voted on this event, so that its successor never will.

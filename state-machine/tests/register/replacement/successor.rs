@@ -199,3 +199,41 @@ fn nobody_waits_for_a_body_that_only_the_predecessor_voted_for_and_a_retry_still
     assert!(!has_voted(&clouds, "gcp", "shop", "lost"));
     assert_eq!(NAMES.map(|label| level(&clouds, label, "shop", "lost")), ["SEALED"; 3]);
 }
+
+/// aws and gcp vote for one content of an event, and azure for another. Only azure has audited gcp's vote.
+fn contested() -> Clouds {
+    let mut clouds = Clouds::default();
+    clouds.exchange(&NAMES);
+    for (label, payload) in [("aws", "A"), ("azure", "B"), ("gcp", "A")] {
+        clouds.submit(label, "shop", "contested", payload).unwrap();
+    }
+    clouds.exchange(&PEERS);
+    clouds.exchange(&["gcp", "azure"]);
+    clouds
+}
+
+#[test]
+fn an_event_is_quarantined_if_its_quorum_lacks_an_audit_of_the_predecessor() {
+    let mut clouds = contested();
+    let levels = |clouds: &Clouds| NAMES.map(|label| level(clouds, label, "shop", "contested"));
+    replace(&mut clouds, "gcp");
+    assert_eq!(levels(&clouds), ["QUARANTINED"; 3]);
+    for label in NAMES {
+        clouds.renew(label);
+        clouds.exchange(&NAMES);
+        assert_eq!(levels(&clouds), ["QUARANTINED"; 3], "after renewing {label}");
+    }
+}
+
+#[test]
+fn an_event_is_not_quarantined_while_an_audit_of_the_predecessor_may_still_arrive() {
+    let mut clouds = contested();
+    clouds.send("gcp", "aws");
+    clouds.replace("gcp");
+    open_unheard(&mut clouds);
+    clouds.send_log(&id("gcp"), "gcp", "azure");
+    assert!(!state(&clouds, "azure").awaits_successor(&id("gcp")));
+    assert_eq!(level(&clouds, "azure", "shop", "contested"), "PENDING");
+    clouds.exchange(&NAMES);
+    assert_eq!(NAMES.map(|label| level(&clouds, label, "shop", "contested")), ["SEALED dissent"; 3]);
+}
