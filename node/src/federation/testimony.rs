@@ -4,11 +4,12 @@
 use super::Shared;
 use super::frames::{Answer, MAX_ASKED_TAGS, Question};
 use super::peer_status::Link;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::command::Command;
 use tercet_core::evidence::{self, Statement};
-use tercet_core::ids::Tag;
+use tercet_core::ids::{EpochId, Hash, Tag};
 use tercet_core::mirrors::{self, LogChunk};
 use tercet_core::state::MAX_TESTIMONY;
 use tercet_core::transparency::SignedNote;
@@ -24,10 +25,17 @@ const NOTES_PAUSE: Duration = Duration::from_secs(5);
 /// Maximum statements and notes accepted from one answer.
 const MAX_STATEMENTS: usize = 2 * MAX_ASKED_TAGS;
 const MAX_STRAYS: usize = 64;
+/// The maximum size of a [`Stored`] set. A full set is cleared.
+const MAX_STORED: usize = 16 * MAX_TESTIMONY;
+
+/// The statements that this task has committed, by epoch, root and leaf index. An event can stay on the wanted list for ever, and
+/// every round then fetches its statements again.
+type Stored = BTreeSet<(EpochId, Hash, u64)>;
 
 pub(super) async fn run(shared: Arc<Shared>) {
     let (mut due, mut pause, mut asked) = (Instant::now(), PAUSE, (0, Vec::new()));
     let (mut applied, mut notes_due, mut seen) = (shared.replica.applied(), Instant::now(), Vec::new());
+    let mut stored = Stored::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         applied.mark_unchanged();
@@ -61,7 +69,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             // Ask at least once, even without tags, because the answer also carries notes.
             let (first, more) = wanted.split_at(wanted.len().min(MAX_ASKED_TAGS));
             for tags in std::iter::once(first).chain(more.chunks(MAX_ASKED_TAGS)) {
-                ask(&shared, &link, tags.to_vec()).await;
+                ask(&shared, &link, tags.to_vec(), &mut stored).await;
             }
         }
         (due, notes_due) = (Instant::now() + pause, Instant::now() + NOTES_PAUSE);
@@ -69,10 +77,16 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn ask(shared: &Shared, link: &Link, tags: Vec<Tag>) {
+pub(super) async fn ask(shared: &Shared, link: &Link, tags: Vec<Tag>, stored: &mut Stored) {
+    if stored.len() >= MAX_STORED {
+        stored.clear();
+    }
     let (statements, strays) = answer(shared, link, tags).await;
     for statement in statements.into_iter().take(MAX_STATEMENTS) {
-        testify(shared, statement).await;
+        let key = (statement.note.body.origin.epoch, statement.note.body.root, statement.index);
+        if !stored.contains(&key) && testify(shared, statement).await {
+            stored.insert(key);
+        }
     }
     for note in strays.into_iter().take(MAX_STRAYS) {
         keep(shared, note).await;
@@ -101,12 +115,14 @@ async fn answer(shared: &Shared, link: &Link, tags: Vec<Tag>) -> (Vec<Statement>
     }
 }
 
-async fn testify(shared: &Shared, statement: Statement) {
+/// Returns whether the statement was stored.
+async fn testify(shared: &Shared, statement: Statement) -> bool {
     let openings = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
     if let Err(error) = statement.verify(&shared.directory.genesis, &openings) {
-        return tracing::warn!("testimony was dropped: {error}");
+        tracing::warn!("testimony was dropped: {error}");
+        return false;
     }
-    propose(shared, Command::Evidence(evidence::Command::Testify(Box::new(statement)))).await;
+    propose(shared, Command::Evidence(evidence::Command::Testify(Box::new(statement)))).await
 }
 
 /// Stores a signed note that matches no local mirror. Once its cloud is convicted, the note's audits of the other logs
@@ -134,9 +150,8 @@ pub(super) async fn keep(shared: &Shared, note: SignedNote) {
     propose(shared, Command::Mirrors(ingest)).await;
 }
 
-/// Proposes a command once. If that fails, a later round fetches the testimony again.
-async fn propose(shared: &Shared, command: Command) {
-    if let Err(error) = shared.replica.propose(None, command).await {
-        tracing::debug!("testimony waits: {error}");
-    }
+/// Proposes a command once, and returns whether it was accepted. If not, a later round fetches the testimony again.
+async fn propose(shared: &Shared, command: Command) -> bool {
+    let committed = shared.replica.propose(None, command).await;
+    committed.inspect_err(|error| tracing::debug!("testimony waits: {error}")).is_ok_and(|it| it.reply.is_ok())
 }
