@@ -189,10 +189,11 @@ impl Tracker {
         self.place(event, if self.wait.is_some() { Level::Pending } else { level }, progress);
     }
 
-    /// Records that a resend of an accepted event was refused. Its level is read once more at the end.
-    pub fn accepted_elsewhere(&mut self, event: Tracked, problem: &Problem) {
+    /// Records that a resend of an accepted event was refused. It stays open until two clouds report what became of it.
+    pub fn accepted_elsewhere(&mut self, mut event: Tracked, problem: &Problem) {
         tracing::debug!(line = event.line, %problem, "refused when sent again");
-        self.rest.push(event.rest());
+        event.sent = Instant::now();
+        self.reopen(event);
     }
 
     /// Schedules these events to be sent again after a pause.
@@ -383,6 +384,16 @@ mod tests {
             tracker.learn(asked, &[None], &cloud, &progress);
             assert_eq!((tracker.erased.len(), tracker.is_done()), (erased, erased == 1));
         }
+    }
+
+    #[tokio::test]
+    async fn an_event_whose_resend_meets_another_content_stays_open_until_it_is_decided() {
+        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        tracker.accepted_elsewhere(event("a"), &serde_json::from_str(r#"{"code":"id_reuse"}"#).unwrap());
+        report(&mut tracker, &["gcp", "aws"], Level::Pending, &progress);
+        assert!(!tracker.is_done());
+        report(&mut tracker, &["gcp", "aws"], Level::Quarantined, &progress);
+        assert_eq!((tracker.is_done(), tracker.quarantined), (true, vec![1]));
     }
 
     #[tokio::test]
