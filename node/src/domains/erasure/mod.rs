@@ -21,6 +21,7 @@ use tercet_core::queues::QueueName;
 use tercet_core::queues::forget::{self, Sweep};
 use tercet_core::records::Broken;
 use tercet_core::rules::PAGES_SINCE;
+use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -32,6 +33,9 @@ const PAGE_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AFTER: Duration = Duration::from_secs(1);
 const MAX_ASK_AFTER: Duration = Duration::from_secs(16);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Retention pauses for this long after markers were adopted. Otherwise a renewed cloud would put every event whose marker it still
+/// lacks on the waiting list, which is slow to work off. Each event gets one marker, so the pause ends.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(3);
 /// The commands that expire events or adopt markers, and are proposed together. With one at a time, erasure falls behind busy clients.
 const AT_ONCE: usize = 4;
 /// How often a queue's ids are swept within the time for which it remembers them.
@@ -57,8 +61,13 @@ impl CloudRequest for AskHoldings {
 }
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
+    let expire_from = watch::Sender::new(Instant::now());
     // These tasks end only when the replica stops, and the replica reports the reason.
-    let _ = tokio::join!(erase(&shared), adopt_markers(&shared), forget_ids(&shared));
+    let _ = tokio::join!(
+        erase(&shared, expire_from.subscribe()),
+        adopt_markers(&shared, &expire_from),
+        forget_ids(&shared)
+    );
 }
 
 /// Returns whether the command was committed.
@@ -73,7 +82,7 @@ async fn propose(shared: &Shared, command: erasure::Command) -> bool {
     failure.is_none()
 }
 
-async fn erase(shared: &Shared) -> Result<(), Broken> {
+async fn erase(shared: &Shared, expire_from: watch::Receiver<Instant>) -> Result<(), Broken> {
     let replica = &shared.replica;
     let (mut agreed, mut applied) = (replica.agreed(), replica.applied());
     while !replica.read(|view| Ok(view.state.erasure().is_used()))? {
@@ -91,7 +100,9 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
         }
         let due = replica.read(|view| erasure::due((view.state, view.state.queues()), view.records, &mut cursor))?;
         let mut has_advanced = false;
-        for command in due.into_iter().chain(replica.read(|view| erasure::expiring(view.records))?) {
+        let is_paused = Instant::now() < *expire_from.borrow();
+        let expiring = if is_paused { Vec::new() } else { replica.read(|view| erasure::expiring(view.records))? };
+        for command in due.into_iter().chain(expiring) {
             let mut commands = match &command {
                 erasure::Command::Expire { tenant } => {
                     ahead.entry(tenant.clone()).or_default().next(shared, tenant).await?
@@ -107,7 +118,7 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
             continue;
         }
         sleep(if cursor.is_some() { PAGE_PAUSE } else { PAUSE }).await;
-        if cursor.is_none() && !std::mem::take(&mut has_failed) && applied.changed().await.is_err() {
+        if cursor.is_none() && !is_paused && !std::mem::take(&mut has_failed) && applied.changed().await.is_err() {
             return Ok(());
         }
     }
@@ -145,7 +156,7 @@ impl Ahead {
 
 /// Adopts the other clouds' erasure markers for events whose bodies are missing here. It runs even if this cloud knows
 /// no erasure order, because a renewed cloud may not have the register yet.
-async fn adopt_markers(shared: &Shared) -> Result<(), Broken> {
+async fn adopt_markers(shared: &Shared, expire_from: &watch::Sender<Instant>) -> Result<(), Broken> {
     let (mut applied, mut pause) = (shared.replica.applied(), ASK_AFTER);
     loop {
         applied.mark_unchanged();
@@ -164,7 +175,10 @@ async fn adopt_markers(shared: &Shared) -> Result<(), Broken> {
             }
             let adopted =
                 try_join_all(pages.iter().filter(|tags| !tags.is_empty()).map(|tags| adopt(shared, tags))).await?;
-            has_adopted |= adopted.contains(&Some(true));
+            if adopted.contains(&Some(true)) {
+                has_adopted = true;
+                expire_from.send_replace(Instant::now() + EXPIRY_PAUSE);
+            }
             if cursor.is_none() || adopted.contains(&None) {
                 break;
             }
@@ -174,7 +188,7 @@ async fn adopt_markers(shared: &Shared) -> Result<(), Broken> {
     }
 }
 
-/// Adopts the markers on which the other clouds agree, and returns whether there were any. `None` unless each cloud answered.
+/// Adopts the markers on which the other clouds agree, and returns whether any was stored. `None` unless each cloud answered.
 async fn adopt(shared: &Shared, tags: &[Tag]) -> Result<Option<bool>, Broken> {
     let mut others = shared.other_clouds();
     shared.replica.read(|view| {
@@ -190,7 +204,14 @@ async fn adopt(shared: &Shared, tags: &[Tag]) -> Result<Option<bool>, Broken> {
         erasure::agreed_marker(answers.iter().map(|answer| &answer.0[at])).map(|marker| (*tag, marker.clone()))
     };
     let markers: Vec<_> = tags.iter().enumerate().filter_map(agreed).collect();
-    Ok(Some(!markers.is_empty() && propose(shared, erasure::Command::Adopt { markers }).await))
+    if markers.is_empty() || !propose(shared, erasure::Command::Adopt { markers }).await {
+        return Ok(Some(false));
+    }
+    // The state machine may refuse a lying cloud's marker, which must not pause retention again and again.
+    shared.replica.read(|view| {
+        let stored = tags.iter().find_map(|tag| erasure::marker(view.records, tag).transpose());
+        Ok(Some(stored.transpose()?.is_some()))
+    })
 }
 
 async fn forget_ids(shared: &Shared) -> Result<(), Broken> {
