@@ -16,6 +16,8 @@ const EVENTS: u64 = 114_000;
 const REST: Duration = Duration::from_secs(190);
 /// Waiting for the clouds fails once they have made no progress for this long.
 const STALLED: Duration = Duration::from_secs(600);
+/// The time added for each counted event, because a renewed cloud passes over the audit log after its count has stopped growing.
+const STALLED_US_PER_EVENT: u64 = 200;
 const YEAR_S: u64 = 365 * 86_400;
 
 pub fn measure(cli: &Cli, report: &mut Report) -> Result<()> {
@@ -88,7 +90,8 @@ pub fn until(what: &str, look: impl Fn() -> (u64, bool)) -> Result<u64> {
         if std::mem::replace(&mut last, count) != count {
             since = Instant::now();
         }
-        ensure!(since.elapsed() < STALLED, "only {count} {what}");
+        let limit = STALLED + Duration::from_micros(count * STALLED_US_PER_EVENT);
+        ensure!(since.elapsed() < limit, "only {count} {what}");
         if told.elapsed().as_secs() >= 10 {
             progress(&format!("{count} {what}"));
             told = Instant::now();
