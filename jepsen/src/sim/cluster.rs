@@ -269,6 +269,8 @@ impl Cluster {
         };
         let started = Core::start_with_keys(directory.clone(), keys, config, log, env.clone()).await;
         let core = match started {
+            // It was killed after the last time that its start used the disk.
+            Ok(_) if mount.is_gone() => return Ok(()),
             Ok(core) => core,
             Err(error) => {
                 let why = format!("{seat} does not start: {error:#}");
