@@ -104,7 +104,7 @@ pub fn expect_not_erased(context: &Context, tenant: &TenantId, key: &EventKey, c
         Code::CertificateGone => "it gets no new certificate, but those issued before remain valid",
         _ => "only its tag and its votes are left",
     };
-    Err(Problem::new(code, format!("event {key} was erased {cause} at {time}; {rest}")))
+    Err(Problem::new(code, format!("event {key} was erased {cause} (ordered at {time}); {rest}")))
 }
 
 /// The marker of an entry of the audit log whose body is not here, in the form that pages of the log list it.
