@@ -64,6 +64,17 @@ fn stages(status: &Value) -> Vec<&str> {
     nodes.map(|node| node["stage"].as_str().unwrap()).collect()
 }
 
+fn renew_azure(cluster: &mut Cluster) {
+    assert!(cluster.stop().success());
+    for lost in ["raft", "state"] {
+        std::fs::remove_dir_all(cluster.data_dir().join("nodes/azure-1").join(lost)).unwrap();
+    }
+    let mut renew = Command::new(programs::tercetd());
+    let renewed = renew.args(["renew", "--cloud", "azure", "--config"]).arg(cluster.data_dir().join("cluster.toml"));
+    assert!(renewed.output().unwrap().status.success());
+    cluster.start();
+}
+
 fn erases_without_a_trace(cluster: &mut Cluster) {
     let (cli, file) = (cluster.cli(), |name: &str| cluster.scratch().join(name).display().to_string());
     let (certificate, bundle) = (file("jane.cert"), file("jane.bundle"));
@@ -128,14 +139,7 @@ fn erases_without_a_trace(cluster: &mut Cluster) {
     assert_eq!(cli.run(&["audit", "log"]).ok().text().matches("erased").count(), 3);
     cli.run(&["event", "certificate", "jane", "--out", &certificate]).expect(REFUSED);
 
-    assert!(cluster.stop().success());
-    for lost in ["raft", "state"] {
-        std::fs::remove_dir_all(cluster.data_dir().join("nodes/azure-1").join(lost)).unwrap();
-    }
-    let mut renew = Command::new(programs::tercetd());
-    let renewed = renew.args(["renew", "--cloud", "azure", "--config"]).arg(cluster.data_dir().join("cluster.toml"));
-    assert!(renewed.output().unwrap().status.success());
-    cluster.start();
+    renew_azure(cluster);
     cluster.wait_level("azure", "kept", "SEALED", LIMIT);
     for id in ["first", "jane", "john"] {
         assert_eq!(cli.json(&["event", "erasure", id, "--wait"])["gone"], true);
@@ -154,6 +158,32 @@ fn an_erased_payload_is_in_no_file_with_fjall_also_after_a_renewal() {
 #[test]
 fn an_erased_payload_is_in_no_file_with_sled_also_after_a_renewal() {
     erases_without_a_trace(&mut start("sled", 1).0);
+}
+
+#[test]
+fn a_renewed_cloud_resumes_its_retention_once_it_has_adopted_the_markers() {
+    let mut cluster = Cluster::small();
+    let (cli, file) = (cluster.cli(), cluster.scratch().join("keep.toml"));
+    std::fs::write(&file, "retention = [{ name = 'default/events', keep = '1s', allow_short = true }]").unwrap();
+    cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+    let wait_until_expired = |cluster: &Cluster, id: &str| {
+        for cloud in CLOUDS {
+            eventually("the event has expired", LIMIT, || {
+                let refusal = cluster.event(cloud, id).err().unwrap_or_default();
+                check(refusal.contains("erased by its tenant's retention"), || format!("{cloud}: {refusal}"))
+            });
+        }
+    };
+    let submit_and_expire = |cluster: &Cluster, id: &str| {
+        cluster.submit("azure", id, &json!(trace(id))).ok();
+        wait_until_expired(cluster, id);
+    };
+    submit_and_expire(&cluster, "before");
+    renew_azure(&mut cluster);
+    wait_until_expired(&cluster, "before");
+    submit_and_expire(&cluster, "after");
+    assert_eq!(cli.json(&["event", "erasure", "--wait"])["gone"], true);
+    assert_eq!(found(&cluster, ["before", "after"]), [[], []]);
 }
 
 #[test]
