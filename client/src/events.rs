@@ -27,7 +27,7 @@ use tercet_api::events::{PlainEvent, Reached};
 use tercet_core::cloudevents;
 use tercet_core::content::Content;
 use tercet_core::events::{Level, Marks};
-use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
+use tercet_core::ids::{CloudId, EventKey, Hash, Tag, TenantId};
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
 
@@ -382,13 +382,30 @@ impl Client {
 
     /// For each key, whether a quorum of clouds knows an event with it, even an erased one.
     pub async fn taken_keys(&self, tenant: &TenantId, keys: &[&EventKey]) -> Result<Vec<bool>, Error> {
+        self.agreed_for_keys(tenant, keys, |answer| answer.taken().collect()).await
+    }
+
+    /// As [`Self::taken_keys`], with the tag of each event that is erased.
+    pub async fn taken_keys_with_erased(
+        &self,
+        tenant: &TenantId,
+        keys: &[&EventKey],
+    ) -> Result<Vec<(bool, Option<Tag>)>, Error> {
+        self.agreed_for_keys(tenant, keys, |answer| answer.taken().zip(answer.tags_if_erased()).collect()).await
+    }
+
+    async fn agreed_for_keys<T: PartialEq + Clone>(
+        &self,
+        tenant: &TenantId,
+        keys: &[&EventKey],
+        part: fn(LevelsAnswer) -> Vec<T>,
+    ) -> Result<Vec<T>, Error> {
         let mut taken = Vec::with_capacity(keys.len());
         for keys in keys.chunks(MAX_LEVELS) {
             // A known key has a level for any content.
             let asked = &Vec::from_iter(keys.iter().map(|key| (*key, &Hash([0; 32]))));
-            let read = |route| async move {
-                Ok(Vec::from_iter(self.levels_with_erased(&route, tenant, asked, self.patience()).await?.taken()))
-            };
+            let read =
+                |route| async move { self.levels_with_erased(&route, tenant, asked, self.patience()).await.map(part) };
             taken.extend(self.agreed("the ids that are in use", read).await?.into_inner());
         }
         Ok(taken)

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use tercet_core::events::{Level, MAX_SUBMIT, Marks};
-use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
+use tercet_core::ids::{CloudId, EventKey, Hash, Tag, TenantId};
 use tercet_core::signature::{PublicKey, Signature};
 use tercet_core::tenants::TenantSignature;
 use tercet_core::transparency::Verdict;
@@ -317,11 +317,21 @@ pub struct LevelsAnswer {
     /// The indexes of the events whose level is null because they are erased, in ascending order. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erased: Vec<usize>,
+    /// The tags of those events, in the same order.
+    #[serde(default, rename = "erasedTags", skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<HashHex>))]
+    pub erased_tags: Vec<Tag>,
 }
 
 impl LevelsAnswer {
-    pub fn new(levels: Vec<Option<Level>>, erased: Vec<usize>) -> Self {
-        Self { known: Levels { levels }, erased }
+    pub fn new(levels: Vec<Option<Level>>, erased: Vec<(usize, Tag)>) -> Self {
+        let (erased, erased_tags) = erased.into_iter().unzip();
+        Self { known: Levels { levels }, erased, erased_tags }
+    }
+
+    /// For each event, its tag if it is erased.
+    pub fn tags_if_erased(&self) -> impl Iterator<Item = Option<Tag>> {
+        (0..self.known.levels.len()).map(|at| self.erased_tags.get(self.erased.binary_search(&at).ok()?).copied())
     }
 
     /// For each event, whether its key is taken.

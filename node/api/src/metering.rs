@@ -1,7 +1,10 @@
 //! How far usage is counted, the events that could not be counted, and whether a customer is within its limits.
 
+#[cfg(feature = "schemas")]
+use crate::schemas::HashHex;
 use serde::{Deserialize, Serialize};
 use tercet_core::billing::{Day, Malformed, MeterSpec, Money, Month, Quantity, Usage};
+use tercet_core::ids::Tag;
 use tercet_core::time::WallMillis;
 
 /// The longest page of malformed events.
@@ -79,7 +82,7 @@ pub struct UsageEvents {
     pub events: Vec<UsageEvent>,
     /// How many of the tenant's events are left out because they are erased.
     pub erased: u64,
-    /// What is left of those erased events that one of `meters` had read.
+    /// What each of `meters` had read from those erased events. An event's required quantities come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erased_usage: Vec<ErasedUsage>,
     /// The `from` of the next page.
@@ -91,6 +94,9 @@ pub struct UsageEvents {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct ErasedUsage {
+    /// The event's tag.
+    #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
+    pub tag: Tag,
     /// The meter's index in `meters`.
     pub meter: usize,
     pub customer: String,
@@ -102,8 +108,8 @@ pub struct ErasedUsage {
 }
 
 impl ErasedUsage {
-    pub fn new(meter: usize, Usage { customer, day, dimensions, quantity, .. }: Usage) -> Self {
-        Self { meter, customer, day, dimensions, quantity }
+    pub fn new(tag: Tag, meter: usize, Usage { customer, day, dimensions, quantity, .. }: Usage) -> Self {
+        Self { tag, meter, customer, day, dimensions, quantity }
     }
 }
 

@@ -137,6 +137,50 @@ fn rows_that_repeat_erased_usage_are_recognised_with_the_same_ids_and_with_other
 }
 
 #[test]
+fn changed_and_repeated_ids_get_the_same_result_before_and_after_an_erasure() {
+    let cluster = billing_cluster();
+    let file = |rows: &str| {
+        let rows = rows.split(' ').map(|row| format!("2023-11-16 18:00:00,{row}\n"));
+        format!("time,id,ContextTokens,GeneratedTokens\n{}", String::from_iter(rows))
+    };
+    import(&cluster, &file("a,100000,1 b,200000,2 c,200000,2"), &[]).ok();
+    let billed = revenue(&cluster);
+    let event = |tokens: u64| {
+        json!({ "specversion": "1.0", "id": "a", "source": "/gateway", "type": "llm.request", "subject": "code",
+                "time": "2023-11-16T18:00:00Z", "data": { "model": "gpt-4o", "ContextTokens": tokens, "GeneratedTokens": 1 } })
+    };
+    let events = write(&cluster, "events.json", format!("{}\n{}\n", event(100_000), event(700_000)));
+    let check_all = || {
+        for (rows, existing, rejected_lines) in [
+            ("a,100000,1 a,100000,1 b,200000,2", 3, &[][..]),
+            // The second meter's quantity has changed.
+            ("a,100000,9 b,200000,2", 1, &[2]),
+            // A row now has the values of another row.
+            ("a,200000,2 b,200000,2 c,200000,2", 2, &[2]),
+            ("a,200000,2 b,100000,1", 0, &[2, 3]),
+            // The same usage has other IDs, which repeat.
+            ("x,100000,1 x,100000,1 y,200000,2 y,200000,2 z,200000,2", 5, &[]),
+        ] {
+            for flags in [&["--skip-counted", "--dry-run"][..], &["--skip-counted"]] {
+                let output = import(&cluster, &file(rows), flags).expect(if rejected_lines.is_empty() { 0 } else { 3 });
+                assert_eq!(counts(&output), json!([0, existing, rejected_lines.len()]), "{rows}");
+                for line in rejected_lines {
+                    assert!(output.stderr.contains(&format!("line {line}: its ID")), "{rows}: {}", output.stderr);
+                }
+            }
+        }
+        let output = cluster.cli().run(&["usage", "import", &events, "--skip-counted", "-o", "json"]).expect(3);
+        assert!(output.stderr.contains("line 2: its ID is in an earlier event"), "{}", output.stderr);
+        assert_eq!((counts(&output), &revenue(&cluster)), (json!([0, 1, 1]), &billed));
+    };
+    check_all();
+    for id in ["a", "b", "c"] {
+        cluster.cli().run(&["event", "erase", id, "--source", "/usage/llm.request/code"]).ok();
+    }
+    check_all();
+}
+
+#[test]
 fn a_misspelled_model_is_named_by_the_import_and_leaves_no_trace_once_it_is_cancelled() {
     let cluster = billing_cluster();
     let cli = cluster.cli();

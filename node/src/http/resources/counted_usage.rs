@@ -23,9 +23,11 @@ use utoipa::IntoParams;
 
 /// How many entries are read under one lock of the applied state.
 const READ_RUN: u64 = 64;
-/// A page ends after this many entries of all tenants, or with the run that brings it to this many bytes of data.
+/// A page ends after this many entries of all tenants, or with the run that brings it to this many bytes of data
+/// or readings of erased events.
 const PAGE_ENTRIES: u64 = 4_096;
 const PAGE_BYTES: usize = 1 << 20;
+const PAGE_READINGS: usize = 4_096;
 
 pub fn routes() -> Routes {
     routes![positions(Operator), events(Operator): [NotFinal]]
@@ -107,7 +109,10 @@ pub async fn events(
     (names, page.meters) = meters.into_iter().filter(|(_, meter)| meter.tenant == tenant).unzip();
     page.next = from;
     let end = to.min(from.saturating_add(PAGE_ENTRIES));
-    while page.next < end && page.events.iter().map(|event| event.data.len()).sum::<usize>() < PAGE_BYTES {
+    while page.next < end
+        && page.events.iter().map(|event| event.data.len()).sum::<usize>() < PAGE_BYTES
+        && page.erased_usage.len() < PAGE_READINGS
+    {
         let read = || replica.read(|view| read_run(&view, (&tenant, &names), end, &mut page));
         if !context.walks.take_turn(replica, read).await? {
             let detail = format!("this cloud does not hold the event at position {} yet; try again", page.next);
@@ -130,13 +135,15 @@ fn read_run(
             Found::Unwanted => {}
             Found::Missing => match tercet_core::erasure::marker(view.records, &entry.tag)? {
                 Some(marker) if marker.tenant == *tenant => {
-                    let numbered =
-                        |(name, usage)| Some(ErasedUsage::new(meters.iter().position(|it| *it == name)?, usage));
-                    let readings = billing::erased_usage(&marker)?.into_iter().filter_map(numbered);
+                    let numbered = |(name, usage)| {
+                        Some(ErasedUsage::new(entry.tag, meters.iter().position(|it| *it == name)?, usage))
+                    };
+                    let mut readings = Vec::from_iter(billing::erased_usage(&marker)?.into_iter().filter_map(numbered));
                     // A quantity that every event must have tells events apart best.
                     let rank =
                         |it: &ErasedUsage| (page.meters[it.meter].optional, page.meters[it.meter].quantity.is_none());
-                    page.erased_usage.extend(readings.min_by_key(rank));
+                    readings.sort_by_key(rank);
+                    page.erased_usage.extend(readings);
                     page.erased += 1;
                 }
                 Some(_) => {}

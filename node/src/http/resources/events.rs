@@ -353,7 +353,7 @@ pub async fn levels(
                 let level = tag.map_or(Ok(None), |tag| state.level_of(records, &tag, content.as_ref()))?;
                 if level.is_none() && tercet_core::erasure::is_erased((state, state.erasure()), records, &tenant, key)?
                 {
-                    erased.push(levels.len());
+                    erased.extend(tag.map(|tag| (levels.len(), tag)));
                 }
                 levels.push(level);
             }

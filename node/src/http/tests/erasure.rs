@@ -62,7 +62,10 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
         let asked = json!({ "events": [{ "source": "", "id": "nobody" }, { "source": "", "id": "jane" }] });
         call_as(&clouds, token, json_request("POST", &format!("/v1/tenants/{tenant}/events/levels"), &asked)).await
     };
-    assert_eq!(levels(VIEWER, "left").await.expect(200).json(), json!({ "levels": [null, null], "erased": [1] }));
+    assert_eq!(
+        levels(VIEWER, "left").await.expect(200).json(),
+        json!({ "levels": [null, null], "erased": [1], "erasedTags": [before["tag"]] })
+    );
     assert_eq!(levels(OTHER_TENANT, "right").await.expect(200).json(), json!({ "levels": [null, null] }));
     levels(OTHER_TENANT, "left").await.expect(403);
     let usage = "/v1/tenants/left/usage/events?from=0&to=100";

@@ -1,7 +1,7 @@
 //! `tercet event import`.
 
 use super::WaitArg;
-use crate::exit::{Failure, REFUSED, TIMED_OUT};
+use crate::exit::{Failure, REFUSED, TIMED_OUT, USAGE};
 use crate::output::{self, grouped};
 use crate::session::{Globals, SignArgs};
 use clap::Args;
@@ -80,6 +80,15 @@ pub fn reporter(bar: &ProgressBar) -> impl Fn(&BadLine) + Send + Sync + use<> {
     }
 }
 
+/// Adds to the error that stopped an import how to continue it.
+pub fn with_resume_advice(mut failure: Failure) -> Failure {
+    failure.message += match failure.code {
+        REFUSED | USAGE => "\nthe import stopped; once that is corrected, import the file again to resume it",
+        _ => "\nthe import stopped; run the same command again to resume it",
+    };
+    failure
+}
+
 fn finish(globals: &Globals, command: &Import, ended: Ended, took: Duration) -> Result<(), Failure> {
     let Ended { summary, quarantined, timed_out, refusal, stopped } = ended;
     if globals.is_json() {
@@ -90,9 +99,7 @@ fn finish(globals: &Globals, command: &Import, ended: Ended, took: Duration) -> 
     let rate = (summary.new + summary.existing) as f64 / took.as_secs_f64().max(0.001);
     tercet::tell!("{:.1} s, {} events/s", took.as_secs_f64(), grouped(rate as u64));
     if let Some(error) = stopped {
-        let mut failure = Failure::from(error);
-        failure.message = format!("{}\nthe import stopped; run the same command again to resume it", failure.message);
-        return Err(failure);
+        return Err(with_resume_advice(error.into()));
     }
     if timed_out {
         let why = "the timeout expired before every event was done; run the same command again to resume";

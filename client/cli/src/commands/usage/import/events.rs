@@ -1,9 +1,10 @@
 //! The events of a usage file, whatever its format. Each is read as the meters will read it, so that malformed usage is rejected while
 //! it can still be corrected.
 
+use super::overlap::hash;
 use super::rows::Rows;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, BufRead};
 use std::sync::{Arc, Mutex};
 use tercet::import::{BadLine, Lines, Prepared};
@@ -35,6 +36,8 @@ pub struct Events {
     pub source: Source,
     /// The numbers of the rows that are counted already, from 0. They are left out.
     pub counted: HashSet<u64>,
+    /// For JSON, the hash of each key's first content, by the key's hash. [`Rows`] checks the IDs of CSV.
+    pub first_contents: HashMap<u64, u64>,
     /// How many rows have been read.
     pub read: u64,
     pub tenant: TenantId,
@@ -78,7 +81,7 @@ impl Iterator for Events {
 }
 
 impl Events {
-    fn prepare(&self, line: u64, text: &str) -> Result<Prepared, BadLine> {
+    fn prepare(&mut self, line: u64, text: &str) -> Result<Prepared, BadLine> {
         let prepared = Prepared::new(&self.tenant, line, text)?;
         let bad = |why| BadLine { line, why };
         let content = cloudevents::from_structured(&self.tenant, text.as_bytes()).map_err(|it| bad(it.to_string()))?;
@@ -86,6 +89,13 @@ impl Events {
         for (name, meter) in &self.meters {
             let usage = meter.read(&content).map_err(|why| bad(format!("the meter {name} cannot read it: {why}")))?;
             usages.extend(usage.map(|usage| (name, usage)));
+        }
+        // The cluster cannot refuse it: the first event may be left out as counted, or still be on its way to another cloud.
+        let values = hash(&prepared.item.content.0);
+        if matches!(self.source, Source::Json(_))
+            && *self.first_contents.entry(hash(&prepared.key)).or_insert(values) != values
+        {
+            return Err(bad("its ID is in an earlier event of the file with other values".into()));
         }
         let mut totals = tercet::lock(&self.totals);
         totals.unmetered += u64::from(usages.is_empty());

@@ -11,7 +11,7 @@ mod tests;
 
 pub use columns::parse_pair;
 
-use crate::commands::event::import::{bar, draw, reporter};
+use crate::commands::event::import::{bar, draw, reporter, with_resume_advice};
 use crate::commands::invoice::lines::item;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
@@ -24,7 +24,7 @@ use events::{Events, Source, Totals};
 use overlap::Overlap;
 use rows::{Layout, Rows};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -116,7 +116,15 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     };
     let reuse = if csv.as_ref().is_some_and(|csv| csv.id_column.is_none()) { Reuse::Exists } else { Reuse::Fails };
     let known = meters.clone().unwrap_or_default();
-    let events = Events { source, counted, read: 0, tenant, meters: known, totals: totals.clone() };
+    let events = Events {
+        source,
+        counted,
+        first_contents: HashMap::new(),
+        read: 0,
+        tenant,
+        meters: known,
+        totals: totals.clone(),
+    };
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
     let sent = match command.dry_run {
@@ -268,13 +276,12 @@ async fn send(
         false => report(bad),
     };
     let ended = import_events(cluster.client.clone(), signer, events, reuse, options, progress, Box::new(report)).await;
-    let mut failure = match ended.stopped {
+    let failure = match ended.stopped {
         Some(error) => Failure::from(error),
         None if ended.timed_out => Failure::new(TIMED_OUT, "the timeout expired before every row was FINAL"),
         None => return Ok(()),
     };
-    failure.message += "\nthe import stopped; run the same command again to resume it";
-    Err(failure)
+    Err(with_resume_advice(failure))
 }
 
 /// Counts what [`send`] would count, by asking which events the cluster has.

@@ -204,7 +204,7 @@ impl Counted {
     /// doubtful match counts only if half of the rows match, or a consecutive run does, as when two exports overlap.
     pub(super) fn compare(mut self, source: Source, tenant: &TenantId) -> Result<Overlap, Failure> {
         let (mut overlap, mut doubtful, mut matches) = (Overlap::default(), Overlap::default(), Vec::new());
-        let mut repeated = HashSet::new();
+        let mut first_rows = HashMap::new();
         each_row(source, tenant, |number, line, content| {
             let Some(row) = Usage::of(content, &self.meters) else { return };
             let values = hash(&(row.kind, row.time, &row.readings));
@@ -213,24 +213,26 @@ impl Counted {
                 return overlap.certain.extend((*counted == values).then_some(number));
             }
             // A second row with the same key is the same event, so it is classified like the first.
-            if repeated.contains(&(hash(&row.key), true)) {
-                return overlap.certain.extend([number]);
-            } else if repeated.contains(&(hash(&row.key), false)) {
-                return overlap.likely.extend([number]);
+            if let Some(first) = first_rows.get(&hash(&row.key)) {
+                for rows in [&mut overlap.certain, &mut overlap.likely, &mut doubtful.likely] {
+                    if rows.contains(first) {
+                        rows.insert(number);
+                    }
+                }
+                return;
             }
             let event = self.take_match(&row);
             matches.push(if event.is_some() { Match::Values } else { Match::None });
             let Some(event) = event else { return };
+            first_rows.insert(hash(&row.key), number);
             let has_ids = !is_derived(row.key.id()) && !is_derived(event.key.id());
             let has_same_id = has_ids && row.key.id() == event.key.id();
             let is_other = |(name, value): &(u64, u64)| event.fields.iter().any(|it| it.0 == *name && it.1 != *value);
             let differs = row.time != event.time || row.fields.iter().any(is_other);
             if has_same_id && !differs && row.readings == event.readings {
-                repeated.insert((hash(&row.key), true));
                 return overlap.certain.extend([number]);
             }
             let is_doubtful = !has_same_id && (differs || has_ids);
-            repeated.extend((!is_doubtful).then(|| (hash(&row.key), false)));
             let found = if is_doubtful { &mut doubtful } else { &mut overlap };
             found.likely.insert(number);
             if found.examples.len() < MAX_EXAMPLES {
