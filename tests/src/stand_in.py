@@ -1,4 +1,4 @@
-"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads, except for the lie `ids-taken`.
+"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads, except for the lies `ids-taken` and `tags-swapped`.
 
 A lie of two lines, a regular expression and its replacement, applies to each request's path and each answer's body."""
 import hashlib, http.client, http.server, json, pathlib, re, ssl, sys, urllib.parse
@@ -64,15 +64,18 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body, media_type = replaced(answer.read()), answer.headers["Content-Type"]
         if lie.startswith("backup-") and "/backups/stream" in self.path and answer.status == 200:
             body = forged_backup(body, lie)
+        if lie == "tags-swapped":
+            body = re.sub(rb'("erasedTags":\[)("\w+"),("\w+")', rb"\1\3,\2", body)
         if media_type == "application/json":
             body = json.dumps(tamper(json.loads(body), lie)).encode()
         self.reply(answer.status, media_type, body)
 
     def do_POST(self):
-        if (data / "lie").read_text() != "ids-taken":
+        lie = (data / "lie").read_text()
+        if lie not in ["ids-taken", "tags-swapped"]:
             return self.send_error(501)
         request = self.rfile.read(int(self.headers["Content-Length"] or 0))
-        if "/events/batch" not in self.path:
+        if lie != "ids-taken" or "/events/batch" not in self.path:
             return self.do_GET(request)
         events = json.loads(request)["events"]
         refusal = {"error": {"code": "id_reuse", "status": 409, "detail": "forged"}}

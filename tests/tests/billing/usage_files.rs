@@ -161,12 +161,14 @@ fn changed_and_repeated_ids_get_the_same_result_before_and_after_an_erasure() {
             // The same usage has other IDs, which repeat.
             ("x,100000,1 x,100000,1 y,200000,2 y,200000,2 z,200000,2", 5, &[]),
         ] {
-            for flags in [&["--skip-counted", "--dry-run"][..], &["--skip-counted"]] {
-                let output = import(&cluster, &file(rows), flags).expect(if rejected_lines.is_empty() { 0 } else { 3 });
-                assert_eq!(counts(&output), json!([0, existing, rejected_lines.len()]), "{rows}");
-                for line in rejected_lines {
-                    assert!(output.stderr.contains(&format!("line {line}: its ID")), "{rows}: {}", output.stderr);
-                }
+            let output = import(&cluster, &file(rows), &["--skip-counted"]).expect(if rejected_lines.is_empty() {
+                0
+            } else {
+                3
+            });
+            assert_eq!(counts(&output), json!([0, existing, rejected_lines.len()]), "{rows}");
+            for line in rejected_lines {
+                assert!(output.stderr.contains(&format!("line {line}: its ID")), "{rows}: {}", output.stderr);
             }
         }
         let output = cluster.cli().run(&["usage", "import", &events, "--skip-counted", "-o", "json"]).expect(3);

@@ -79,6 +79,31 @@ fn one_cloud_cannot_drop_imported_usage_by_calling_it_counted() {
 }
 
 #[test]
+fn one_cloud_cannot_pass_off_changed_rows_as_erased_usage() {
+    let mut cluster = Cluster::small();
+    let [meter, rows] = ["meter.toml", "usage.csv"].map(|name| cluster.scratch().join(name).display().to_string());
+    let import = ["usage", "import", &rows, "--type", "u", "--customer", "c", "-o", "json"];
+    std::fs::write(&meter, "meter = [{ name = 'm', type = 'u', quantity = 'n' }]").unwrap();
+    std::fs::write(&rows, "id,time,n\na,2024-03-03,1\nb,2024-03-03,2\n").unwrap();
+    cluster.cli().run(&["apply", "-f", &meter]).ok();
+    cluster.cli().run(&import).ok();
+    for id in ["a", "b"] {
+        cluster.cli().run(&["event", "erase", id, "--source", "/usage/u/c"]).ok();
+    }
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    liar.tell("tags-swapped");
+    std::fs::write(&rows, "id,time,n\na,2024-03-03,2\nb,2024-03-03,1\n").unwrap();
+    assert_eq!(liar.cli.run(&import).expect(3).json()["failed"], 2);
+
+    cluster.kill_cloud("azure");
+    eventually("the other two clouds disagree", LIMIT, || {
+        let done = liar.cli.run(&[&import[..], &["--timeout", "5s"]].concat());
+        assert_ne!(done.code, 0);
+        check(done.stderr.contains("the ids that are in use"), || done.stderr.clone())
+    });
+}
+
+#[test]
 fn one_cloud_forces_no_handover() {
     let cluster = Cluster::small();
     let cli = cluster.cli();

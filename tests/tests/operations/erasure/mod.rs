@@ -175,7 +175,20 @@ fn a_renewed_cloud_resumes_its_retention_once_it_has_adopted_the_markers() {
         }
     };
     let submit_and_expire = |cluster: &Cluster, id: &str| {
-        cluster.submit("azure", id, &json!(trace(id))).ok();
+        cli.run(&[
+            "event",
+            "submit",
+            "--cloud",
+            "azure",
+            "--id",
+            id,
+            "--payload",
+            &json!(trace(id)).to_string(),
+            "--wait",
+            "sealed",
+        ])
+        .ok();
+        cli.run(&["audit", "log", "--cut"]).ok();
         wait_until_expired(cluster, id);
     };
     submit_and_expire(&cluster, "before");
