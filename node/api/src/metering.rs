@@ -82,14 +82,18 @@ pub struct UsageEvents {
     pub events: Vec<UsageEvent>,
     /// How many of the tenant's events are left out because they are erased.
     pub erased: u64,
-    /// What each of `meters` had read from those erased events. An event's required quantities come first.
+    /// What is left of those erased events that a meter had read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erased_usage: Vec<ErasedUsage>,
+    /// Every meter that the tenant ever had, oldest first. Absent if `erasedUsage` is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub all_meters: Vec<MeterSpec>,
     /// The `from` of the next page.
     pub next: u64,
 }
 
-/// What a meter read from an event that is now erased.
+/// What the meters read from an event that is now erased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -97,19 +101,31 @@ pub struct ErasedUsage {
     /// The event's tag.
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub tag: Tag,
-    /// The meter's index in `meters`.
-    pub meter: usize,
     pub customer: String,
     #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub day: Day,
+    /// How many of `allMeters` were declared when the erasure was ordered. The others never read the event.
+    pub meters: usize,
+    pub readings: Vec<MeterReading>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MeterReading {
+    /// The meter's index in `allMeters`.
+    pub meter: usize,
     pub dimensions: std::collections::BTreeMap<String, String>,
     #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub quantity: Quantity,
 }
 
 impl ErasedUsage {
-    pub fn new(tag: Tag, meter: usize, Usage { customer, day, dimensions, quantity, .. }: Usage) -> Self {
-        Self { tag, meter, customer, day, dimensions, quantity }
+    /// `read` has each usage with its meter's index. Returns `None` if it is empty.
+    pub fn new(tag: Tag, meters: usize, read: Vec<(usize, Usage)>) -> Option<Self> {
+        let (customer, day) = read.first().map(|(_, usage)| (usage.customer.clone(), usage.day))?;
+        let reading = |(meter, Usage { dimensions, quantity, .. })| MeterReading { meter, dimensions, quantity };
+        Some(Self { tag, customer, day, meters, readings: read.into_iter().map(reading).collect() })
     }
 }
 

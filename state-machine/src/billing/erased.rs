@@ -92,6 +92,14 @@ pub(crate) fn is_countable(marker: &Marker) -> bool {
     })
 }
 
+/// Every meter that a tenant ever had, oldest first: its name, its spec and the height of its declaration.
+pub fn all_meters_of(records: &dyn Records, tenant: &TenantId) -> Result<Vec<(String, MeterSpec, u64)>, Broken> {
+    let AllMeters(mut meters) = AllMeters::read(records)?;
+    meters.retain(|(_, meter, _)| meter.tenant == *tenant);
+    meters.sort_by_key(|(_, _, height)| *height);
+    Ok(meters)
+}
+
 /// Every meter that was ever declared, with the height of its first version. A meter never changes.
 pub(crate) struct AllMeters(Vec<(String, MeterSpec, u64)>);
 

@@ -26,7 +26,7 @@ pub use counters::{counters, customers_with_usage, malformed, total};
 pub use counters::{counters_at, malformed_of, months_with_usage, positions};
 pub use declared::{BILLING, CUSTOMER, MAX_CUSTOMERS, MAX_PRICES, PRICE, SETTINGS};
 pub use declared::{BillingSpec, CustomerSpec, Overage, PriceSpec};
-pub use erased::erased_usage;
+pub use erased::{all_meters_of, erased_usage};
 pub use layer::{Command, Fact, MAX_PAGE, Metering, Work, work};
 pub use meter::{Dimensions, MAX_FIELD_BYTES, MAX_METERS, METER, MeterSpec, SERVICE_HOURS, Usage, customer_name};
 pub use money::{Money, Quantity, mul_div, mul_div_rem};

@@ -104,7 +104,7 @@ fn an_import_advises_no_new_id_for_an_erased_event() {
     let file = write(&cluster, "a.ndjson", r#"{"specversion": "1.0", "id": "a", "source": "/s", "type": "t"}"#);
     cli.run(&["event", "import", &file, "--wait", "sealed"]).ok();
     cli.run(&["event", "erase", "a", "--source", "/s"]).ok();
-    for (command, advice) in [("event", "a new id would duplicate it"), ("usage", "Import the same file again")] {
+    for (command, advice) in [("event", "a new id would duplicate it"), ("usage", "those stay counted")] {
         let error = cli.run(&[command, "import", &file]).expect(3).stderr;
         assert!(error.contains(advice) && !error.contains("the others"), "{error}");
     }
@@ -180,6 +180,37 @@ fn changed_and_repeated_ids_get_the_same_result_before_and_after_an_erasure() {
         cluster.cli().run(&["event", "erase", id, "--source", "/usage/llm.request/code"]).ok();
     }
     check_all();
+}
+
+#[test]
+fn erased_usage_is_compared_by_all_the_meters_of_its_time() {
+    let cluster = Cluster::small();
+    let cli = cluster.cli();
+    let declare =
+        |meters: &str| cli.run(&["apply", "-f", &write(&cluster, "meters.toml", format!("meter = [{meters}]"))]).ok();
+    let run = |row: &str| {
+        let file = format!("time,id,in,out,cached\n2023-11-16,{row}\n");
+        counts(&import(&cluster, &file, &["--type", "u", "--skip-counted"]))
+    };
+    declare(
+        "{ name = 'in', type = 'u', quantity = 'in' }, { name = 'out', type = 'u', quantity = 'out' },
+         { name = 'cached', type = 'u', quantity = 'cached', optional = true }",
+    );
+    assert_eq!(run("a,100,10,"), json!([1, 0, 0]));
+    cli.run(&["event", "erase", "a", "--source", "/usage/u/code"]).ok();
+    for old in ["in", "out"] {
+        declare(&format!("{{ name = '{old}2', type = 'u', quantity = '{old}', replaces = '{old}' }}"));
+        cli.run(&["delete", "meter", old]).ok();
+    }
+    for (row, expected) in [
+        ("a,100,10,", [0, 1, 0]),
+        ("a,100,10,7", [0, 0, 1]),
+        ("a,999,10,", [0, 0, 1]),
+        ("x,100,10,", [0, 1, 0]),
+        ("y,100,11,", [1, 0, 0]),
+    ] {
+        assert_eq!(run(row), json!(expected), "{row}");
+    }
 }
 
 #[test]

@@ -105,19 +105,22 @@ pub async fn events(
 ) -> Result<Json<UsageEvents>, Problem> {
     let (replica, mut page) = (&context.api.replica, UsageEvents::default());
     let meters = replica.read(|view| billing::specs_at::<MeterSpec>(view.records, METER, None, MAX_METERS, NOW))?;
-    let names: Vec<String>;
-    (names, page.meters) = meters.into_iter().filter(|(_, meter)| meter.tenant == tenant).unzip();
+    page.meters = meters.into_iter().map(|(_, meter)| meter).filter(|meter| meter.tenant == tenant).collect();
+    let all_meters = replica.read(|view| billing::all_meters_of(view.records, &tenant))?;
     page.next = from;
     let end = to.min(from.saturating_add(PAGE_ENTRIES));
     while page.next < end
         && page.events.iter().map(|event| event.data.len()).sum::<usize>() < PAGE_BYTES
-        && page.erased_usage.len() < PAGE_READINGS
+        && page.erased_usage.iter().map(|usage| usage.readings.len()).sum::<usize>() < PAGE_READINGS
     {
-        let read = || replica.read(|view| read_run(&view, (&tenant, &names), end, &mut page));
+        let read = || replica.read(|view| read_run(&view, (&tenant, &all_meters), end, &mut page));
         if !context.walks.take_turn(replica, read).await? {
             let detail = format!("this cloud does not hold the event at position {} yet; try again", page.next);
             return Err(Problem::new(Code::NotFinal, detail));
         }
+    }
+    if !page.erased_usage.is_empty() {
+        page.all_meters = all_meters.into_iter().map(|(_, meter, _)| meter).collect();
     }
     Ok(Json(page))
 }
@@ -125,7 +128,7 @@ pub async fn events(
 /// Appends the tenant's next usage events to a page. Returns false if it stops at an event whose body this cloud lacks.
 fn read_run(
     view: &View<'_>,
-    (tenant, meters): (&TenantId, &[String]),
+    (tenant, meters): (&TenantId, &[(String, MeterSpec, u64)]),
     end: u64,
     page: &mut UsageEvents,
 ) -> Result<bool, Broken> {
@@ -135,15 +138,10 @@ fn read_run(
             Found::Unwanted => {}
             Found::Missing => match tercet_core::erasure::marker(view.records, &entry.tag)? {
                 Some(marker) if marker.tenant == *tenant => {
-                    let numbered = |(name, usage)| {
-                        Some(ErasedUsage::new(entry.tag, meters.iter().position(|it| *it == name)?, usage))
-                    };
-                    let mut readings = Vec::from_iter(billing::erased_usage(&marker)?.into_iter().filter_map(numbered));
-                    // A quantity that every event must have tells events apart best.
-                    let rank =
-                        |it: &ErasedUsage| (page.meters[it.meter].optional, page.meters[it.meter].quantity.is_none());
-                    readings.sort_by_key(rank);
-                    page.erased_usage.extend(readings);
+                    let numbered = |(name, usage)| Some((meters.iter().position(|it| it.0 == name)?, usage));
+                    let read = billing::erased_usage(&marker)?.into_iter().filter_map(numbered).collect();
+                    let declared = meters.partition_point(|(_, _, height)| *height <= marker.order.height);
+                    page.erased_usage.extend(ErasedUsage::new(entry.tag, declared, read));
                     page.erased += 1;
                 }
                 Some(_) => {}

@@ -1,50 +1,60 @@
 //! Finds the rows of a file that repeat erased usage. Only its tag, its customer, its day and what the meters read are left to compare.
 
 use super::events::Source;
-use super::overlap::{MAX_EXAMPLES, Match, Overlap, each_row, hash, is_beyond_chance};
+use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
 use crate::declared::Cluster;
 use crate::exit::Failure;
-use std::collections::{BTreeMap, HashMap, HashSet};
-use tercet_api::metering::ErasedUsage;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use tercet_api::metering::UsageEvents;
 use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity};
 use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, Tag, TenantId};
 
+/// The index of each meter that reads an event, in ascending order, with the hash of what it reads.
+type Readings = Vec<(usize, u64)>;
+
 #[derive(Default)]
 pub(super) struct Erased {
-    /// The hashes of what the meters read from each event.
-    readings: BTreeMap<Tag, Vec<u64>>,
-    /// The number of events that no row has matched, by their first reading.
-    unmatched: HashMap<u64, u64>,
+    /// Every meter that the tenant ever had, oldest first.
+    meters: Vec<MeterSpec>,
+    events: BTreeMap<Tag, Event>,
 }
 
-/// A row with the first reading of an erased event.
+struct Event {
+    /// How many of the meters were declared before its erasure.
+    meters: usize,
+    readings: Readings,
+}
+
+/// A row that shares a reading with an erased event.
 struct Candidate {
     number: u64,
     line: u64,
     key: EventKey,
-    readings: Vec<u64>,
+    readings: Readings,
 }
 
-fn reading(meter: usize, customer: &str, day: Day, dimensions: &Dimensions, quantity: Quantity) -> u64 {
-    hash(&(meter, customer, day.0, dimensions, quantity.0))
+fn reading(customer: &str, day: Day, dimensions: &Dimensions, quantity: Quantity) -> u64 {
+    hash(&(customer, day.0, dimensions, quantity.0))
 }
 
-fn readings(meters: &[MeterSpec], row: &Content) -> Vec<u64> {
-    let read = meters.iter().enumerate().filter_map(|(at, meter)| Some((at, meter.read(row).ok()??)));
-    read.map(|(at, it)| reading(at, &it.customer, it.day, &it.dimensions, it.quantity)).collect()
+fn values(readings: &Readings, meters: &[usize]) -> u64 {
+    hash(&(meters, Vec::from_iter(readings.iter().filter(|(meter, _)| meters.contains(meter)))))
 }
 
 impl Erased {
-    /// Adds usage, if the file has rows of its customer around its day.
-    pub fn add(&mut self, days: &BTreeMap<String, (Day, Day)>, usage: &ErasedUsage) {
-        if days.get(&usage.customer).is_some_and(|(first, last)| (*first..=*last).contains(&usage.day)) {
-            let reading = reading(usage.meter, &usage.customer, usage.day, &usage.dimensions, usage.quantity);
-            let readings = self.readings.entry(usage.tag).or_default();
-            if readings.is_empty() {
-                *self.unmatched.entry(reading).or_default() += 1;
+    /// Adds a page's erased usage, if the file has rows of its customer around its day.
+    pub fn add(&mut self, days: &BTreeMap<String, (Day, Day)>, page: &UsageEvents) {
+        self.meters.extend(page.all_meters.iter().skip(self.meters.len()).cloned());
+        for usage in &page.erased_usage {
+            if days.get(&usage.customer).is_some_and(|(first, last)| (*first..=*last).contains(&usage.day)) {
+                let read = usage.readings.iter();
+                let mut readings = Vec::from_iter(
+                    read.map(|it| (it.meter, reading(&usage.customer, usage.day, &it.dimensions, it.quantity))),
+                );
+                readings.sort_unstable();
+                self.events.insert(usage.tag, Event { meters: usage.meters, readings });
             }
-            readings.push(reading);
         }
     }
 
@@ -53,57 +63,85 @@ impl Erased {
         mut self,
         cluster: &Cluster<'_>,
         tenant: &TenantId,
-        meters: &[MeterSpec],
         open: impl Fn() -> Result<Source, Failure>,
         overlap: &mut Overlap,
     ) -> Result<(), Failure> {
-        if self.readings.is_empty() {
+        if self.events.is_empty() {
             return Ok(());
         }
+        let erased: HashSet<_> = self.events.values().flat_map(|event| &event.readings).copied().collect();
         let (mut candidates, mut matches) = (Vec::new(), BTreeMap::new());
         each_row(open()?, tenant, |number, line, row| {
             let is_counted = overlap.certain.contains(&number) || overlap.likely.contains(&number);
             matches.insert(number, if is_counted { Match::Key } else { Match::None });
-            let readings = readings(meters, row);
-            if !is_counted && readings.iter().any(|reading| self.unmatched.contains_key(reading)) {
+            let readings = self.read(row);
+            if !is_counted && readings.iter().any(|reading| erased.contains(reading)) {
                 candidates.push(Candidate { number, line, key: row.key.clone(), readings });
             }
         })?;
         let keys = Vec::from_iter(candidates.iter().map(|row| &row.key));
         let taken = cluster.client.taken_keys_with_erased(tenant, &keys).await?;
-        // A row whose ID is taken counts nothing. Those rows match their own events first.
-        let (known, unknown): (Vec<_>, Vec<_>) = candidates.iter().zip(taken).partition(|(_, (is_taken, _))| *is_taken);
-        let (mut matched_keys, mut likely) = (HashSet::new(), Vec::new());
-        for (row, (_, tag)) in known {
+        let mut new_rows = Vec::new();
+        for (row, (is_taken, tag)) in candidates.into_iter().zip(&taken) {
+            if !is_taken {
+                new_rows.push(row);
+                continue;
+            }
             matches.insert(row.number, Match::Key);
-            let Some(stored) = tag.and_then(|tag| self.readings.get(&tag)) else { continue };
-            // The row may have more readings, from meters that were declared after the erasure.
-            if stored.iter().all(|reading| row.readings.contains(reading)) {
+            if let Some(event) = tag.and_then(|tag| self.events.get(&tag))
+                && row.readings.iter().filter(|(meter, _)| *meter < event.meters).eq(&event.readings)
+            {
                 overlap.certain.insert(row.number);
             }
-            if matched_keys.insert(&row.key) {
-                self.take_match(stored[0]);
-            }
         }
-        for (row, _) in unknown {
-            if matched_keys.contains(&row.key) || row.readings.iter().any(|reading| self.take_match(*reading)) {
-                matched_keys.insert(&row.key);
-                matches.insert(row.number, Match::Values);
-                likely.push(row);
-            }
+        // An event whose ID is in the file matches no other row.
+        for tag in taken.iter().filter_map(|(_, tag)| *tag) {
+            self.events.remove(&tag);
         }
+        let likely = self.match_by_values(new_rows);
+        matches.extend(likely.iter().map(|row| (row.number, Match::Values)));
         if is_beyond_chance(&Vec::from_iter(matches.into_values())) {
-            let example = |row: &Candidate| format!("line {}: erased usage of that day had these quantities", row.line);
+            let example = |row: &Candidate| {
+                format!("line {}: erased usage of that day had these quantities; its time is unknown", row.line)
+            };
             overlap.likely.extend(likely.iter().map(|row| row.number));
-            overlap.examples.extend(likely.into_iter().take(MAX_EXAMPLES - overlap.examples.len()).map(example));
+            overlap.examples.extend(likely.iter().take(MAX_EXAMPLES - overlap.examples.len()).map(example));
         }
         Ok(())
     }
 
-    /// Marks one event with this first reading as matched. Returns false if none is left.
-    fn take_match(&mut self, reading: u64) -> bool {
-        let Some(left @ 1..) = self.unmatched.get_mut(&reading) else { return false };
-        *left -= 1;
-        true
+    fn read(&self, row: &Content) -> Readings {
+        let read = self.meters.iter().enumerate().filter_map(|(at, meter)| Some((at, meter.read(row).ok()??)));
+        read.map(|(at, it)| (at, reading(&it.customer, it.day, &it.dimensions, it.quantity))).collect()
+    }
+
+    /// Returns the rows that have the values of an event. Each event matches one key.
+    fn match_by_values(&self, mut rows: Vec<Candidate>) -> Vec<Candidate> {
+        // The file may lack the column of a deleted meter.
+        let readable: HashSet<_> = rows.iter().flat_map(|row| &row.readings).map(|(meter, _)| *meter).collect();
+        let (mut compared, mut unmatched) = (BTreeSet::new(), HashMap::<u64, u64>::new());
+        for event in self.events.values() {
+            let read = event.readings.iter().map(|(meter, _)| *meter).filter(|meter| readable.contains(meter));
+            let meters = compared_meters(&self.meters, read);
+            if !meters.is_empty() {
+                *unmatched.entry(values(&event.readings, &meters)).or_default() += 1;
+                compared.insert(meters);
+            }
+        }
+        let mut take_match = |values: u64| {
+            let Some(left @ 1..) = unmatched.get_mut(&values) else { return false };
+            *left -= 1;
+            true
+        };
+        let mut keys = HashSet::new();
+        for row in &rows {
+            // In reverse, a set of meters comes before the same set without its latest ones, so the closest match is taken.
+            if !keys.contains(&row.key) && compared.iter().rev().any(|meters| take_match(values(&row.readings, meters)))
+            {
+                keys.insert(row.key.clone());
+            }
+        }
+        rows.retain(|row| keys.contains(&row.key));
+        rows
     }
 }

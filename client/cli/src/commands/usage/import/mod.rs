@@ -42,8 +42,8 @@ const REDRAW: Duration = Duration::from_millis(200);
 const MAX_NAMED: usize = 5;
 const ID_REUSED: &str = "its ID was imported before with other values, and those stay counted. \
                          If the IDs only number the rows, leave out their column with --ignore";
-const ID_ERASED: &str = "its ID was imported before with other values, or a retention erased it during this import. \
-                         Import the same file again: if the row is counted, it is then reported as existing";
+const ID_ERASED: &str = "its ID was imported before with other values, and those stay counted. \
+                         If instead a retention erased the row during this import, --dry-run now reports it as existing";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -232,7 +232,7 @@ fn left_out(command: &Import, Overlap { mut certain, likely, examples, .. }: Ove
         certain.extend(likely);
     } else if !likely.is_empty() && !command.count_again {
         let why = format!(
-            "{} of the rows have the customer, time and quantities of counted usage, and would count twice; nothing was imported\n  {}\n\
+            "{} of the rows look like counted usage, and would count twice; nothing was imported\n  {}\n\
              pass --skip-counted if they are that usage, or --count-again if they are other usage",
             grouped(likely.len() as u64),
             examples.join("\n  ")

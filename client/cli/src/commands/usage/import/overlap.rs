@@ -116,18 +116,17 @@ pub async fn find(
         while from < to {
             let read = |route| async move { client.usage_events(&route, tenant, from, to).await };
             let page = client.agreed("the usage that is counted", read).await?.into_inner();
+            erased_usage.add(&survey.days, &page);
             if counted.meters.is_empty() {
                 counted.meters = page.meters;
             }
             page.events.into_iter().filter_map(|it| content(tenant, it)).for_each(|it| counted.add(&survey, &it));
-            page.erased_usage.iter().for_each(|it| erased_usage.add(&survey.days, it));
             (from, erased) = (page.next, erased + page.erased);
         }
     }
     let is_empty = counted.same_key.is_empty() && counted.events.is_empty();
-    let meters = counted.meters.clone();
     let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
-    erased_usage.compare(cluster, tenant, &meters, open, &mut overlap).await?;
+    erased_usage.compare(cluster, tenant, open, &mut overlap).await?;
     Ok(Overlap { is_incomplete: erased > 0, ..overlap })
 }
 
@@ -186,10 +185,8 @@ impl Counted {
         }
         let times = BTreeSet::from(event.coarsened(PRECISIONS[survey.precision.unwrap_or(0)]));
         let has_id = !is_derived(event.key.id()) && survey.marks.contains(&event.id());
-        // Compare by the required meters where there are any, because every valid row has their quantities.
         let read = (0..self.meters.len()).filter(|at| event.readings[*at].is_some());
-        let required = Vec::from_iter(read.clone().filter(|at| !self.meters[*at].optional));
-        let meters = if required.is_empty() { read.collect() } else { required };
+        let meters = compared_meters(&self.meters, read);
         if meters.is_empty() || !(has_id || times.iter().any(|time| survey.marks.contains(&event.minute(*time)))) {
             return;
         }
@@ -269,6 +266,12 @@ impl Counted {
         }
         None
     }
+}
+
+/// Chooses among the meters that `read` an event: the required ones if there are any, because every valid row has their quantities.
+pub(super) fn compared_meters(meters: &[MeterSpec], read: impl Iterator<Item = usize>) -> Vec<usize> {
+    let (optional, required): (Vec<_>, Vec<_>) = read.partition(|at| meters[*at].optional);
+    if required.is_empty() { optional } else { required }
 }
 
 /// Whether the rows that match counted events are too many, or too close together, to be a coincidence.
