@@ -104,7 +104,7 @@ fn an_import_advises_no_new_id_for_an_erased_event() {
     let file = write(&cluster, "a.ndjson", r#"{"specversion": "1.0", "id": "a", "source": "/s", "type": "t"}"#);
     cli.run(&["event", "import", &file, "--wait", "sealed"]).ok();
     cli.run(&["event", "erase", "a", "--source", "/s"]).ok();
-    for (command, advice) in [("event", "a new id would duplicate it"), ("usage", "those stay counted")] {
+    for (command, advice) in [("event", "a new id would duplicate it"), ("usage", "a retention erased the row")] {
         let error = cli.run(&[command, "import", &file]).expect(3).stderr;
         assert!(error.contains(advice) && !error.contains("the others"), "{error}");
     }
