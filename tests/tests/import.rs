@@ -89,6 +89,26 @@ fn bad_lines_are_named_and_the_rest_is_imported(cluster: &Cluster) {
     assert!(done.stderr.contains("line 2") && done.stderr.contains("line 4"), "{}", done.stderr);
 }
 
+#[test]
+fn the_first_content_of_a_repeated_id_is_imported_and_counts_as_new_once() {
+    let cluster = Cluster::small();
+    // Each value fills one batch, and consecutive batches go to different clouds.
+    let batches = |source: &str, values: [u8; 3]| {
+        let event = |id: usize, value: u8| json!({ "specversion": "1.0", "id": id.to_string(), "source": source, "type": "test", "data": value });
+        Vec::from_iter(values.iter().flat_map(|value| (0..256).map(|id| event(id, *value).to_string()))).join("\n")
+    };
+    let file = cluster.scratch().join("versions.ndjson");
+    std::fs::write(&file, batches("/versions", [1, 2, 3])).unwrap();
+    let done = cluster.cli().run(&["event", "import", file.to_str().unwrap(), "--wait", "sealed", "-o", "json"]);
+    let done = done.expect(3);
+    assert_eq!(["new", "sealed", "failed"].map(|name| done.json()[name].clone()), [256, 256, 512]);
+    assert!(done.stderr.contains("line 257: id_reuse: line 1 already uses"), "{}", done.stderr);
+    assert_eq!(counts(&cluster, batches("/versions", [1, 1, 1]).as_bytes()), [768, 0, 768, 0]);
+
+    let copies = batches("/first", [1, 1, 1]) + "\n" + &batches("/second", [2, 2, 2]);
+    assert_eq!(counts(&cluster, copies.as_bytes()), [1536, 512, 1024, 0]);
+}
+
 /// Imports a file with these bytes; total, new, existing and failed.
 fn counts(cluster: &Cluster, bytes: &[u8]) -> [u64; 4] {
     let file = cluster.scratch().join("some.json");

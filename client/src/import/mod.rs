@@ -6,10 +6,12 @@
 
 mod chunks;
 mod lines;
+mod seen;
 mod texts;
 mod tracker;
 
 pub use lines::{BadLine, Lines, MAX_LINE_BYTES, MAX_SKIPPED_BYTES, Prepared};
+pub use seen::SeenIds;
 
 use crate::client::{Client, Patience, Route};
 use crate::error::{Error, Problem};
@@ -169,10 +171,10 @@ pub async fn import(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reuse {
-    /// The event fails.
+    /// The event fails. If the input has both contents, only the first is sent.
     Fails,
     /// The event counts as existing: its ID is derived from its meaning, so the other content is another spelling of
-    /// it.
+    /// it. The input should not repeat an ID.
     Exists,
 }
 
@@ -203,6 +205,7 @@ async fn import_chunks(
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut run = Run {
         reuse,
+        seen: SeenIds::default(),
         tracker: Tracker::new(options.wait),
         tasks: JoinSet::new(),
         turn: 0,
@@ -229,6 +232,7 @@ async fn import_chunks(
 
 struct Run {
     reuse: Reuse,
+    seen: SeenIds,
     tracker: Tracker,
     tasks: JoinSet<Done>,
     /// The round-robin counter for batches. Polls must not advance it, or every resend could go to the same cloud.
@@ -291,11 +295,19 @@ impl Run {
         }
     }
 
-    fn accept(&mut self, chunk: Chunk) {
+    fn accept(&mut self, mut chunk: Chunk) {
         self.progress.bytes.fetch_add(chunk.bytes, Relaxed);
         let bad = chunk.bad.len() as u64 + chunk.unreadable;
         self.progress.total.fetch_add(chunk.events.len() as u64 + bad, Relaxed);
         self.progress.failed.fetch_add(chunk.unreadable, Relaxed);
+        if self.reuse == Reuse::Fails {
+            chunk.events.retain(|event| {
+                let Some(first) = self.seen.conflict(event) else { return true };
+                let why = format!("id_reuse: line {first} already uses id {} for different content", event.key);
+                chunk.bad.push(BadLine { line: event.line, why });
+                false
+            });
+        }
         for bad in &chunk.bad {
             self.fail(bad);
         }
@@ -420,14 +432,14 @@ impl Run {
         Ok(())
     }
 
-    /// Takes an accepted event out of the counts.
-    fn uncount(&self, event: &Tracked) {
-        (if event.is_new { &self.progress.new } else { &self.progress.existing }).fetch_sub(1, Relaxed);
+    /// The counter that includes an accepted event.
+    fn counter(&self, event: &Tracked) -> &AtomicU64 {
+        if event.is_new { &self.progress.new } else { &self.progress.existing }
     }
 
     /// Counts an accepted event as if its cloud had refused it at once.
     fn report_erased(&self, event: &Tracked) {
-        self.uncount(event);
+        self.counter(event).fetch_sub(1, Relaxed);
         if self.reuse == Reuse::Exists {
             self.progress.existing.fetch_add(1, Relaxed);
         } else {
@@ -457,9 +469,8 @@ impl Run {
                 // its time.
                 event.content = receipt.content_hash;
                 if first {
-                    let count = if receipt.new { &self.progress.new } else { &self.progress.existing };
-                    count.fetch_add(1, Relaxed);
-                    event.is_new = receipt.new;
+                    event.is_new = receipt.new && self.seen.count_as_new(&event.key);
+                    self.counter(&event).fetch_add(1, Relaxed);
                 }
                 self.tracker.accepted(event, receipt.origin_cloud, receipt.level, &self.progress);
             }
@@ -483,7 +494,7 @@ impl Run {
             Err(problem) if problem.code == "id_reuse" => self.tracker.accepted_elsewhere(event, &problem),
             // The cloud that accepted it may have dropped it.
             Err(problem) => {
-                self.uncount(&event);
+                self.counter(&event).fetch_sub(1, Relaxed);
                 self.fail(&BadLine { line: event.line, why: problem.to_string() });
             }
         }

@@ -106,19 +106,25 @@ fn finish(globals: &Globals, command: &Import, ended: Ended, took: Duration) -> 
         let last = refusal.map_or_else(String::new, |refusal| format!(". The last error: {refusal}"));
         return Err(Failure::new(TIMED_OUT, format!("{why} (file {}){last}", command.file.display())));
     }
-    if summary.failed > 0 {
-        let lines = if summary.failed == 1 { "line" } else { "lines" };
-        let others = if summary.failed < summary.total { "; the others were imported" } else { "" };
-        return Err(Failure::new(REFUSED, format!("{} {lines} failed{others}", summary.failed)));
-    }
     if summary.total == 0 {
         tercet::tell!("note: {} contains no events", command.file.display());
     }
+    rejections(&summary, quarantined).map_or(Ok(()), |why| Err(Failure::new(REFUSED, why)))
+}
+
+/// Says how many events were not imported, if any.
+fn rejections(summary: &Summary, quarantined: u64) -> Option<String> {
+    let mut parts = Vec::new();
+    if summary.failed > 0 {
+        let lines = if summary.failed == 1 { "line" } else { "lines" };
+        parts.push(format!("{} {lines} failed", summary.failed));
+    }
     if quarantined > 0 {
         let why = "see the lines reported above; `tercet event get ID` shows what each cloud voted for";
-        return Err(Failure::new(REFUSED, format!("{quarantined} events are QUARANTINED: {why}")));
+        parts.push(format!("{quarantined} events are QUARANTINED: {why}"));
     }
-    Ok(())
+    let others = if summary.failed + quarantined < summary.total { "; the others were imported" } else { "" };
+    (!parts.is_empty()).then(|| parts.join(", and ") + others)
 }
 
 fn show(summary: &Summary) -> Result<(), Failure> {
@@ -197,4 +203,17 @@ fn line(progress: &Progress, elapsed: Duration) -> String {
         text = format!("{text} ({})", refusal.split(':').next().unwrap_or_default());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quarantined_events_are_not_called_imported_when_lines_failed_too() {
+        let summary = Summary { total: 3, new: 2, failed: 1, ..Summary::default() };
+        assert_eq!(rejections(&summary, 0).unwrap(), "1 line failed; the others were imported");
+        let both = rejections(&summary, 2).unwrap();
+        assert!(both.starts_with("1 line failed, and 2 events are QUARANTINED") && !both.contains("imported"));
+    }
 }

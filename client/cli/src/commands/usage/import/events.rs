@@ -1,13 +1,12 @@
 //! The events of a usage file, whatever its format. Each is read as the meters will read it, so that malformed usage is rejected while
 //! it can still be corrected.
 
-use super::overlap::hash;
 use super::rows::Rows;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, BufRead};
 use std::sync::{Arc, Mutex};
-use tercet::import::{BadLine, Lines, Prepared};
+use tercet::import::{BadLine, Lines, Prepared, SeenIds};
 use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity};
 use tercet_core::cloudevents;
 use tercet_core::ids::TenantId;
@@ -36,8 +35,8 @@ pub struct Events {
     pub source: Source,
     /// The numbers of the rows that are counted already, from 0. They are left out.
     pub counted: HashSet<u64>,
-    /// For JSON, the hash of each key's first content, by the key's hash. [`Rows`] checks the IDs of CSV.
-    pub first_contents: HashMap<u64, u64>,
+    /// The IDs of JSON. [`Rows`] checks those of CSV.
+    pub seen: SeenIds,
     /// How many rows have been read.
     pub read: u64,
     pub tenant: TenantId,
@@ -90,11 +89,8 @@ impl Events {
             let usage = meter.read(&content).map_err(|why| bad(format!("the meter {name} cannot read it: {why}")))?;
             usages.extend(usage.map(|usage| (name, usage)));
         }
-        // The cluster cannot refuse it: the first event may be left out as counted, or still be on its way to another cloud.
-        let values = hash(&prepared.item.content.0);
-        if matches!(self.source, Source::Json(_))
-            && *self.first_contents.entry(hash(&prepared.key)).or_insert(values) != values
-        {
+        // The importer's own check misses a first event that is left out as counted, and a dry run does not reach it.
+        if matches!(self.source, Source::Json(_)) && self.seen.conflict(&prepared).is_some() {
             return Err(bad("its ID is in an earlier event of the file with other values".into()));
         }
         let mut totals = tercet::lock(&self.totals);

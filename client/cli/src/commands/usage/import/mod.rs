@@ -24,14 +24,14 @@ use events::{Events, Source, Totals};
 use overlap::Overlap;
 use rows::{Layout, Rows};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::events::{MAX_LEVELS, Wait};
-use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, import_events};
+use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, SeenIds, import_events};
 use tercet_core::billing::rating::PriceBook;
 use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
 use tercet_core::events::Level;
@@ -116,15 +116,8 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     };
     let reuse = if csv.as_ref().is_some_and(|csv| csv.id_column.is_none()) { Reuse::Exists } else { Reuse::Fails };
     let known = meters.clone().unwrap_or_default();
-    let events = Events {
-        source,
-        counted,
-        first_contents: HashMap::new(),
-        read: 0,
-        tenant,
-        meters: known,
-        totals: totals.clone(),
-    };
+    let events =
+        Events { source, counted, seen: SeenIds::default(), read: 0, tenant, meters: known, totals: totals.clone() };
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
     let sent = match command.dry_run {
