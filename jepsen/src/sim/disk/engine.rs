@@ -16,7 +16,8 @@ impl Disk {
         let inner = self.lock();
         let entries = inner.written.entries.values().map(|(_, entry)| &entry[..]);
         let mut all = entries.chain(inner.state.0.values().map(Vec::as_slice));
-        all.any(|stored| stored.windows(bytes.len()).any(|part| part == bytes))
+        let finder = memchr::memmem::Finder::new(bytes);
+        all.any(|stored| finder.find(stored).is_some())
     }
 
     /// How many rows this disk received in a snapshot that later deleted them.
