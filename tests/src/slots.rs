@@ -17,9 +17,12 @@ pub struct Slot {
     _held: Vec<File>,
 }
 
-/// A cluster of one node a cloud.
+/// A cluster of one node a cloud. A test that .config/nextest.toml puts into the group `lab` prefers the slot of [`lab`].
 pub fn small() -> Slot {
-    let files: Vec<File> = (0..SLOTS).map(open).collect();
+    let mut files: Vec<File> = (0..SLOTS).map(open).collect();
+    if std::env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group == "lab") {
+        files.push(file("lab"));
+    }
     loop {
         // From the last one: large clusters queue at the first.
         for file in files.iter().rev() {

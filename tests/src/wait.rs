@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at.
-const POLL: Duration = Duration::from_millis(25);
+/// The pause between two checks is a tenth of the wait so far, within these bounds. Many checks start a program, so a long
+/// wait at the shortest pause would take much of a core.
+const MIN_PAUSE: Duration = Duration::from_millis(25);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// A look that takes longer than this was held up, or waits for something by itself.
 const LONGEST_LOOK: Duration = Duration::from_secs(5);
@@ -25,7 +27,7 @@ pub fn try_eventually<T>(limit: Duration, look: &mut dyn FnMut() -> Result<T, St
         match look() {
             Ok(found) => return Ok(found),
             Err(last) if used >= limit => return Err(last),
-            Err(_) => std::thread::sleep(POLL),
+            Err(_) => std::thread::sleep((used / 10).clamp(MIN_PAUSE, MAX_PAUSE)),
         }
         used += begun.elapsed().min(LONGEST_LOOK);
     }
