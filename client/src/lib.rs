@@ -30,81 +30,43 @@ macro_rules! tell {
     ($($arg:tt)*) => { $crate::terminal::tell(&::std::format!($($arg)*)) };
 }
 
-mod accounts;
-mod addresses;
 pub mod agent;
-pub mod agreed;
-mod anchors;
-pub mod audit_log;
-mod backpressure;
-pub mod backups;
-mod batcher;
+mod audit;
+mod base;
+mod billing;
+mod cluster;
+mod connection;
+mod domains;
+mod finality;
+mod process;
+pub mod queues;
+mod register;
+
+// The folders group the modules for contributors. Users find each module at the top.
+pub use agreed::Agreed;
+pub use audit::audit_log;
+pub use billing::metering::import_source;
+pub use billing::pricing;
+pub use client::Client;
+pub use cluster::{backups, status};
+pub use connection::{agreed, client, context, error, http};
+pub use context::Context;
+pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic};
+pub use error::Error;
+pub use finality::{contents, events, evidence, exports, import, sign, verify, watch};
+pub use register::{objects, plan};
+
+#[doc(hidden)]
+pub use base::{clock, duration, files, loopback, terminal};
 #[cfg(feature = "economics")]
 #[doc(hidden)]
-pub mod books;
+pub use billing::{what_if, what_if as books};
 #[doc(hidden)]
-pub mod certificates;
+pub use connection::certificates;
 #[doc(hidden)]
-pub mod cgroup;
-pub mod client;
+pub use process::{cgroup, descendants, program};
 #[doc(hidden)]
-pub mod clock;
-mod compliance;
-pub mod contents;
-pub mod context;
-mod credentials;
-mod dashboard;
-#[doc(hidden)]
-pub mod descendants;
-mod dry_runs;
-#[doc(hidden)]
-pub mod duration;
-mod erasure;
-pub mod error;
-pub mod events;
-pub mod evidence;
-pub mod exports;
-#[doc(hidden)]
-pub mod files;
-pub mod http;
-pub mod import;
-mod invoices;
-#[doc(hidden)]
-pub mod kept;
-pub mod leases;
-pub mod logs;
-#[doc(hidden)]
-pub mod loopback;
-mod members;
-mod metering;
-mod node_name;
-mod notifications;
-pub mod objects;
-pub mod picker;
-pub mod plan;
-pub mod pricing;
-#[doc(hidden)]
-pub mod program;
-pub mod queues;
-pub mod secrets;
-pub mod services;
-pub mod sign;
-mod signers;
-mod snapshots;
-pub mod status;
-pub mod tenants;
-#[doc(hidden)]
-pub mod terminal;
-pub mod tokens;
-pub mod traffic;
-pub mod verify;
-pub mod watch;
-
-pub use agreed::Agreed;
-pub use client::Client;
-pub use context::Context;
-pub use error::Error;
-pub use metering::import_source;
+pub use process::{supervised, supervised as kept};
 #[cfg(feature = "bench")]
 #[doc(hidden)]
 pub use tercet_bench::{load, plot, usage};

@@ -8,12 +8,12 @@ pub use publish::{Accepted, Outgoing, Publishing};
 pub use tercet_api::queues::{Guarantee, Message, NewMessage, QueueStats, Stage};
 pub use tercet_core::queues::{MAX_BATCH, QueueName};
 
-use crate::batcher::{Batcher, Limits};
-use crate::client::{Client, Patience, Route};
-use crate::context::Context;
-use crate::error::{Error, Problem};
-use crate::http::{ATTEMPT_TIMEOUT, Call};
-use crate::sign::Signer;
+use crate::base::batcher::{Batcher, Limits};
+use crate::connection::client::{Client, Patience, Route};
+use crate::connection::context::Context;
+use crate::connection::error::{Error, Problem};
+use crate::connection::http::{ATTEMPT_TIMEOUT, Call};
+use crate::finality::sign::Signer;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::Method;
 use serde::Serialize;

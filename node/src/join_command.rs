@@ -5,9 +5,9 @@ use clap::Subcommand;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use tercet_core::ids::NodeId;
+use tercetd::admin;
 use tercetd::config::Address;
 use tercetd::env::Os;
-use tercetd::up;
 
 pub const HELP: &str = "\
 Examples:
@@ -120,17 +120,19 @@ pub enum Join {
 impl Join {
     pub async fn run(self) -> Result<()> {
         if let Self::Approve { config, .. } | Self::Local { config, .. } = &self {
-            up::refresh_folder(config).await?;
+            admin::refresh_folder(config).await?;
         }
         let text = match self {
             Self::Request { node, peer_addr, client_addr, listen, data_dir } => {
-                up::request_join(&data_dir, &node, [peer_addr, client_addr], listen, &Os)
+                admin::request_join(&data_dir, &node, [peer_addr, client_addr], listen, &Os)
             }
-            Self::Approve { request, config } => up::approve_join(&config, &request),
-            Self::Export { node, config } => return up::export_node(&config, &node, std::io::stdout()).await,
-            Self::Accept { approval, data_dir, replace_state } => up::accept_input(&data_dir, &approval, replace_state),
-            Self::Local { node, config } => up::join_locally(&config, &node, &Os),
+            Self::Approve { request, config } => admin::approve_join(&config, &request),
+            Self::Export { node, config } => return admin::export_node(&config, &node, std::io::stdout()).await,
+            Self::Accept { approval, data_dir, replace_state } => {
+                admin::accept_input(&data_dir, &approval, replace_state)
+            }
+            Self::Local { node, config } => admin::join_locally(&config, &node, &Os),
         };
-        text.map(|text| up::say(&text))
+        text.map(|text| admin::say(&text))
     }
 }

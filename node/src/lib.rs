@@ -4,6 +4,8 @@
 //! To embed a node, load its [`config::Config`] and [`keys::NodeKeys`], and call [`node::run`]. Only these three modules are meant for
 //! users. The hidden ones are public for the `tercetd` program and for fault injection.
 
+#[doc(hidden)]
+pub mod admin;
 mod batcher;
 pub mod config;
 mod controllers;
@@ -25,15 +27,15 @@ mod mutex;
 pub mod node;
 #[doc(hidden)]
 pub mod peer;
+mod quotas;
 #[doc(hidden)]
 pub mod raft;
-mod shares;
 #[doc(hidden)]
 pub mod storage;
 mod systemd;
-#[doc(hidden)]
-pub mod up;
 
 // The paths of earlier releases.
+#[doc(hidden)]
+pub use admin as up;
 #[doc(hidden)]
 pub use domains::{alerts::local as local_alerts, queues};

@@ -13,7 +13,7 @@ use tercet_core::ids::{CloudId, NodeId};
 use tercetd::config::Config;
 use tercetd::log_fields::EscapedFields;
 use tercetd::log_file::LogFile;
-use tercetd::{node, up};
+use tercetd::{admin, node};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -49,13 +49,13 @@ enum Command {
     Join(join_command::Join),
     /// Recover a cloud that permanently lost its state, or replace one that is convicted or distrusted
     #[command(after_help = RENEW_HELP)]
-    Renew(up::Renew),
+    Renew(admin::Renew),
     /// Manage the nodes' TLS certificates, which name each node's address and expire after ten years
     #[command(subcommand)]
     Certificates(Certificates),
     /// Replace the TLS authorities, the cluster token or a root key while the cluster runs
     #[command(after_help = ROTATE_HELP)]
-    Rotate(up::Rotate),
+    Rotate(admin::Rotate),
     /// Print a shell completion script
     Completions { shell: clap_complete::Shell },
     /// Write the manual pages to a directory
@@ -218,20 +218,20 @@ fn main() -> ExitCode {
         let done = runtime.block_on(async {
             match cli.command {
                 Command::Run(run) => run_node(run, log_file).await,
-                Command::Up(args) => up::up(args.options(log)).await,
+                Command::Up(args) => admin::up(args.options(log)).await,
                 Command::Create(args) => {
-                    up::say(&up::create_for_machines(&args.config, &args.data_dir, &tercetd::env::Os)?);
+                    admin::say(&admin::create_for_machines(&args.config, &args.data_dir, &tercetd::env::Os)?);
                     Ok(())
                 }
                 Command::Join(join) => join.run().await,
-                Command::Renew(args) => args.run(&tercetd::env::Os).await.map(|text| up::say(&text)),
+                Command::Renew(args) => args.run(&tercetd::env::Os).await.map(|text| admin::say(&text)),
                 Command::Certificates(Certificates::Renew(args)) => {
-                    up::refresh_folder(&args.config).await?;
-                    up::say(&up::renew_certificates(&args.config)?);
+                    admin::refresh_folder(&args.config).await?;
+                    admin::say(&admin::renew_certificates(&args.config)?);
                     Ok(())
                 }
                 Command::Rotate(args) => {
-                    up::say(&up::rotate(&args, &tercetd::env::Os).await?);
+                    admin::say(&admin::rotate(&args, &tercetd::env::Os).await?);
                     Ok(())
                 }
                 Command::Completions { shell } => {
@@ -243,7 +243,7 @@ fn main() -> ExitCode {
                     Ok(clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), folder)?)
                 }
                 Command::Context(args) => {
-                    up::say(&up::context(&args.config)?);
+                    admin::say(&admin::context(&args.config)?);
                     Ok(())
                 }
             }
@@ -272,9 +272,9 @@ fn allow_open_files() {
 }
 
 async fn run_node(run: Run, log: Option<Arc<LogFile>>) -> Result<()> {
-    up::die_with_parent()?;
+    admin::die_with_parent()?;
     let in_terminal = log.is_none() && std::io::stderr().is_terminal();
-    up::check_not_removed(&run.config, &run.node)?;
+    admin::check_not_removed(&run.config, &run.node)?;
     let (config, keys) = Config::load(&run.config, &run.node)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -297,8 +297,8 @@ async fn run_node(run: Run, log: Option<Arc<LogFile>>) -> Result<()> {
 }
 
 impl Up {
-    fn options(self, log: Option<String>) -> up::Options {
-        up::Options {
+    fn options(self, log: Option<String>) -> admin::Options {
+        admin::Options {
             config: self.config,
             data_dir: self.data_dir,
             nodes_per_cloud: self.nodes_per_cloud.map(usize::from),

@@ -7,9 +7,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use tempfile::TempDir;
+use tercetd::admin::create::{Template, create};
 use tercetd::config::{Address, ClusterFile};
 use tercetd::env::Os;
-use tercetd::up::create::{Template, create};
 
 fn tercetd() -> Command {
     Command::new(env!("CARGO_BIN_EXE_tercetd"))

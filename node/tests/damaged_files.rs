@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 use tercet_core::ids::NodeId;
+use tercetd::admin::create::{Template, create};
 use tercetd::config::Config;
 use tercetd::env::Os;
-use tercetd::up::create::{Template, create};
 
 /// What a node takes from its files.
 fn loaded(dir: &Path) -> Option<String> {

@@ -315,7 +315,7 @@ mod tests {
     /// New code has to write through this module or `tell!`, so that it cannot forget to escape.
     #[test]
     fn no_other_code_writes_to_stdout_or_stderr() {
-        const WRITERS: [&str; 3] = ["cli/src/output.rs", "cli/src/main.rs", "src/terminal.rs"];
+        const WRITERS: [&str; 3] = ["cli/src/output.rs", "cli/src/main.rs", "src/base/terminal.rs"];
         const WRITES: [&str; 6] = ["print!(", "println!(", ".println(", "stdout()", "stderr()", "output::bytes("];
         const HARMLESS: [&str; 6] =
             ["is_terminal()", "is_closed(", "ProgressDrawTarget", "let stdout = ", "bytes(&script)", "bytes(&payload"];

@@ -5,10 +5,10 @@
 use super::container::revision_of_spec;
 use super::host::Host;
 use super::replica::Order;
-use crate::client::{Patience, Route};
-use crate::error::Error;
-use crate::files::{self, Readers};
-use crate::http::Call;
+use crate::base::files::{self, Readers};
+use crate::connection::client::{Patience, Route};
+use crate::connection::error::Error;
+use crate::connection::http::Call;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Reads and validates `agent.toml`.
 
-use crate::context::{ContextError, read_bounded};
-use crate::{duration, program};
+use crate::connection::context::{ContextError, read_bounded};
+use crate::{base::duration, process::program};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -2,9 +2,9 @@
 //! counts later.
 
 use super::{Shared, try_once};
-use crate::client::Route;
-use crate::http::Call;
-use crate::{clock, lock};
+use crate::connection::client::Route;
+use crate::connection::http::Call;
+use crate::{base::clock, lock};
 use futures::future::join_all;
 use reqwest::Method;
 use std::collections::BTreeMap;

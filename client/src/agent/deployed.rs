@@ -7,9 +7,9 @@
 
 use super::config::check_image;
 use super::{Shared, grant};
-use crate::client::{Patience, Route};
-use crate::error::Error;
-use crate::http::Call;
+use crate::connection::client::{Patience, Route};
+use crate::connection::error::Error;
+use crate::connection::http::Call;
 use crate::lock;
 use futures::future::join_all;
 use reqwest::Method;

@@ -1,6 +1,6 @@
 //! Runs hooks. A hook is a program with arguments; it runs without a shell and with a timeout.
 
-use crate::kept::Kept;
+use crate::process::supervised::Kept;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Mutex;

@@ -8,7 +8,7 @@ use super::placed::Containers;
 use super::probe::Prober;
 use super::secrets::Secrets;
 use super::{EngineError, Shared};
-use crate::error::Error;
+use crate::connection::error::Error;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tercet_api::agents::report_keys;

@@ -5,13 +5,13 @@
 //! another tenant uses `agents/TENANT/NAME.json`, so two tenants never share a secret. Earlier versions did not record the tenant: such a
 //! file is still read for an existing agent, but never given to a new one.
 
-use crate::client::Client;
-use crate::clock;
-use crate::context::{Context, ContextError, read_signing_key};
-use crate::error::Error;
-use crate::files::{self, Readers};
-use crate::http::Call;
-use crate::tenants::write_secret;
+use crate::base::clock;
+use crate::base::files::{self, Readers};
+use crate::connection::client::Client;
+use crate::connection::context::{Context, ContextError, read_signing_key};
+use crate::connection::error::Error;
+use crate::connection::http::Call;
+use crate::domains::tenants::write_secret;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -113,7 +113,7 @@ impl AgentKey {
 
     /// Reads an agent's key file, which only its owner may be able to read.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
-        let bytes = crate::context::read_secret(path)?;
+        let bytes = crate::connection::context::read_secret(path)?;
         let invalid = |why: String| ContextError::Invalid { path: path.to_owned(), why };
         let text = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
         serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))

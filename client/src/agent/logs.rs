@@ -5,7 +5,7 @@
 mod frames;
 
 use super::secrets::Secrets;
-use crate::files::{self, Readers};
+use crate::base::files::{self, Readers};
 use crate::lock;
 use frames::Decoder;
 use serde::{Deserialize, Serialize};
@@ -190,7 +190,9 @@ impl Logs {
                 let mut response =
                     engine.logs(&live.container, tail, since_ns).await.map_err(|error| error.to_string())?;
                 let mut decoder = Decoder::new(&redactor, live.revision.version);
-                while let Some(chunk) = response.chunk().await.map_err(|error| crate::http::cause(&error))? {
+                while let Some(chunk) =
+                    response.chunk().await.map_err(|error| crate::connection::http::cause(&error))?
+                {
                     decoder.push(&chunk)?;
                 }
                 Ok::<_, String>(decoder.finish())

@@ -50,8 +50,8 @@ pub use role::variables;
 pub use socket::Error as EngineError;
 pub use tercet_core::services::standing_name;
 
-use crate::client::{Client, Patience};
-use crate::error::Error;
+use crate::connection::client::{Client, Patience};
+use crate::connection::error::Error;
 use crate::lock;
 use key::Secret;
 use std::collections::BTreeMap;

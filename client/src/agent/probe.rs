@@ -1,8 +1,8 @@
 //! HTTP, HTTPS and TCP health probes of a container. A published port is probed at the device's address, where clients
 //! reach it.
 
-use crate::error::Error;
-use crate::http;
+use crate::connection::error::Error;
+use crate::connection::http;
 use reqwest::header::HOST;
 use reqwest::redirect::Policy;
 use reqwest::tls::TlsInfo;
@@ -92,7 +92,7 @@ impl Prober {
         match client.execute(request).await {
             Ok(answer) if answer.status().is_success() || answer.status().is_redirection() => {
                 let certificate = answer.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
-                Ok(certificate.and_then(|certificate| expires_soon(certificate, crate::clock::now())))
+                Ok(certificate.and_then(|certificate| expires_soon(certificate, crate::base::clock::now())))
             }
             Ok(answer) => Err(Failure::not_ready(format!("{url} answers {}", answer.status()))),
             Err(error) => Err(Failure::fatal(format!("{url} does not answer: {}", http::cause(&error)))),

@@ -7,7 +7,7 @@ use super::engine::{Container, SERVICE};
 use super::fetch;
 use super::host::Host;
 use super::replica::Order;
-use crate::files::{self, Readers};
+use crate::base::files::{self, Readers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

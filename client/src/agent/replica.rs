@@ -14,7 +14,7 @@ use super::host::Host;
 use super::probe::Failure;
 use super::replaced::Replaced;
 use super::secrets::Resolved;
-use crate::{clock, lock};
+use crate::{base::clock, lock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 
 use super::config::MOST_OFTEN;
 use super::{Shared, try_once};
-use crate::client::Route;
-use crate::clock;
-use crate::http::Call;
+use crate::base::clock;
+use crate::connection::client::Route;
+use crate::connection::http::Call;
 use futures::future::join_all;
 use reqwest::Method;
 use std::sync::Arc;

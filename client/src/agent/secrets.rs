@@ -10,10 +10,10 @@ pub(super) use redact::Redactor;
 
 use super::Shared;
 use super::key::Secret;
-use crate::client::{Patience, Route};
-use crate::error::Error;
-use crate::http::{Answer, Call};
-use crate::{clock, lock};
+use crate::connection::client::{Patience, Route};
+use crate::connection::error::Error;
+use crate::connection::http::{Answer, Call};
+use crate::{base::clock, lock};
 use assemble::{Value, assemble};
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;

@@ -3,7 +3,7 @@
 
 use super::config::check_image;
 use super::{Deployment, Shared, try_once};
-use crate::error::Error;
+use crate::connection::error::Error;
 use crate::lock;
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};

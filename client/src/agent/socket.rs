@@ -1,7 +1,7 @@
 //! A client for the Docker API on a Unix socket, which Podman also serves. It uses the API version that the engine reports; the calls
 //! that agents make are the same in all versions.
 
-use crate::{http, lock};
+use crate::{connection::http, lock};
 use reqwest::{Method, Response, Url};
 use serde::Deserialize;
 use serde_json::Value;

@@ -4,9 +4,9 @@
 
 use super::hooks::{self, Hooks};
 use super::tenure::{Promoted, Tenure};
-use crate::descendants::take_name;
-use crate::kept::this_program;
-use crate::leases::boottime;
+use crate::domains::leases::boottime;
+use crate::process::descendants::take_name;
+use crate::process::supervised::this_program;
 use std::io::ErrorKind;
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The counts of many queues. Only a queue's home knows which messages are in flight, so each home is asked once for all of its queues.
 
 use super::QueueStats;
-use crate::client::{Client, Patience, Route};
-use crate::error::Error;
+use crate::connection::client::{Client, Patience, Route};
+use crate::connection::error::Error;
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;

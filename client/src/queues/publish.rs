@@ -1,9 +1,9 @@
 //! Publishing. Every message gets its id before it is sent, so a retry at any cloud is idempotent.
 
 use super::{Guarantee, MAX_BATCH, NewMessage, Queue, millis};
-use crate::client::Route;
-use crate::error::Error;
-use crate::http::ATTEMPT_TIMEOUT;
+use crate::connection::client::Route;
+use crate::connection::error::Error;
+use crate::connection::http::ATTEMPT_TIMEOUT;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};

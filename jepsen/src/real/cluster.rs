@@ -23,8 +23,8 @@ use tercet::http::Call;
 use tercet_core::ids::NodeId;
 use tercet_tests::process::{self, Reaper};
 use tercet_tests::programs;
+use tercetd::admin::create::{Addresses, Template, create};
 use tercetd::env::Os;
-use tercetd::up::create::{Addresses, Template, create};
 
 pub const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
 const NODES_PER_CLOUD: usize = 3;

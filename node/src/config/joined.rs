@@ -81,7 +81,7 @@ impl ClusterFile {
         let stored_in = |dir: &Path| read_lists(dir).unwrap_or_default();
         // The list of a renewal counts once its nodes have started. A client then stores it beside cluster.toml.
         let is_pending = |list: &MemberList| {
-            crate::up::pending::epochs(self.root(), &list.cloud)
+            crate::admin::pending::epochs(self.root(), &list.cloud)
                 .unwrap_or_default()
                 .iter()
                 .any(|it| it.number == list.epoch)

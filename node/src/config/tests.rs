@@ -1,6 +1,6 @@
 use super::*;
+use crate::admin::create::{Template, create};
 use crate::env::Os;
-use crate::up::create::{Template, create};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use tempfile::TempDir;

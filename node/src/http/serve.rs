@@ -7,7 +7,7 @@ mod heads;
 use super::Stopping;
 use super::error::Problem;
 use super::resources::watch;
-use crate::shares::{Files, Shares, host};
+use crate::quotas::{Files, Shares, host};
 use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 pub use guests::Guest;

@@ -115,8 +115,8 @@ mod tests {
     use super::super::credentials::reload_certificates;
     use super::super::{Authority, KeyError, PEER_CERT, PEER_KEY, Plane, load_identities};
     use super::*;
+    use crate::admin::create::{Template, create};
     use crate::env::Os;
-    use crate::up::create::{Template, create};
     use tercet_core::ids::{FedId, NodeId};
 
     #[test]

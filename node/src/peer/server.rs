@@ -6,7 +6,7 @@ use super::{
 };
 use crate::env::{Connection, Env, FrameSink};
 use crate::members::Members;
-use crate::shares::Shares;
+use crate::quotas::Shares;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::io;

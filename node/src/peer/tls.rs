@@ -8,7 +8,7 @@ use crate::env::{Connection, FrameSink, FrameSource, MAX_FRAME_BYTES, PeerNetwor
 use crate::keys::certificates::peer_uri;
 use crate::keys::{CertificateEnd, Certificates, Shown};
 use crate::members::Members;
-use crate::shares::{Shares, host};
+use crate::quotas::{Shares, host};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, SinkExt, StreamExt};

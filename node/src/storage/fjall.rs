@@ -97,7 +97,7 @@ impl FjallEngine {
             false => None,
         };
         // A node has two stores (`split.rs`).
-        let tables = crate::shares::Files::allowed().tables / 2;
+        let tables = crate::quotas::Files::allowed().tables / 2;
         let builder = Database::builder(&path).cache_size(CACHE_BYTES).max_cached_files(Some(tables));
         let database = builder.max_journaling_size(JOURNAL_BYTES).worker_threads(WORKERS).open().map_err(open_error)?;
         let options = || {

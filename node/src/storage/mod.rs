@@ -10,9 +10,9 @@
 
 #[cfg(test)]
 pub mod damage;
+mod engine_change;
 mod fjall;
 mod folder;
-mod former;
 mod memory;
 mod payloads;
 mod record;

@@ -8,8 +8,8 @@
 #[cfg(test)]
 mod tests;
 
+use super::engine_change::{self, END};
 use super::folder::{Condemn, OpenError, remove_leftovers, sync_dir};
-use super::former::{self, END};
 use super::split::{HISTORY, PAYLOADS};
 use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
 use crate::config::EngineKind;
@@ -71,9 +71,9 @@ impl Rewriting {
     pub fn open(kind: EngineKind, dir: &Path, condemn: Condemn) -> Result<Self, OpenError> {
         let number = keep_newest(dir)?;
         let path = path(dir, number);
-        former::prepare(&path, kind)?;
+        engine_change::prepare(&path, kind)?;
         let engine = open_one(kind, &path, condemn.clone())?;
-        former::take_over(&path, kind, &*engine, &condemn)?;
+        engine_change::take_over(&path, kind, &*engine, &condemn)?;
         Ok(Self {
             kind,
             dir: dir.to_path_buf(),
@@ -340,7 +340,7 @@ fn path(dir: &Path, number: u64) -> PathBuf {
 }
 
 fn create_incomplete(path: &Path) -> io::Result<()> {
-    former::remove(path)?;
+    engine_change::remove(path)?;
     fs::create_dir(path)?;
     File::create(path.join(INCOMPLETE))?.sync_all()?;
     sync_dir(path)?;
@@ -369,7 +369,7 @@ fn keep_newest(dir: &Path) -> io::Result<u64> {
 /// marker.
 fn remove(dir: &Path, number: u64) -> io::Result<()> {
     let path = path(dir, number);
-    EngineKind::ALL.iter().try_for_each(|kind| former::remove(&path.join(kind.as_str())))?;
+    EngineKind::ALL.iter().try_for_each(|kind| engine_change::remove(&path.join(kind.as_str())))?;
     if number > 0 && path.exists() {
         sync_dir(&path)?;
         fs::remove_dir_all(&path)?;

@@ -16,7 +16,7 @@ mod tests;
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::payloads::{Files, Folder, Pointer, Usage};
 use super::rewrite::Rewriting;
-use super::{Disk, Empty, Engine, GiveRows, RowRef, former, range, record, refs};
+use super::{Disk, Empty, Engine, GiveRows, RowRef, engine_change, range, record, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
 use permanent::CURSOR_COPY;
@@ -121,7 +121,7 @@ impl Split {
         }
         match split.main.get(REDO).map_err(at_open)? {
             Some(redo) => split.recover(&redo)?,
-            None => [HISTORY, PAYLOADS].iter().try_for_each(|name| former::remove(&dir.join(name)))?,
+            None => [HISTORY, PAYLOADS].iter().try_for_each(|name| engine_change::remove(&dir.join(name)))?,
         }
         split.load_cursor()?;
         Ok(split)

@@ -4,7 +4,7 @@ use super::Role;
 use crate::agent::config::ContainerConfig;
 use crate::agent::engine::Engine;
 use crate::agent::{Deployment, grant};
-use crate::leases::Held;
+use crate::domains::leases::Held;
 
 impl Role {
     /// The container's configuration, with the currently deployed image.

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn all(engine: &dyn Engine) -> Result<Model, Broken> {
-    Ok(engine.scan(&[], former::END, usize::MAX)?.into_iter().collect())
+    Ok(engine.scan(&[], engine_change::END, usize::MAX)?.into_iter().collect())
 }
 
 fn key(table: Prefix, number: u32) -> Vec<u8> {
@@ -51,7 +51,7 @@ fn a_crash_at_any_step_of_a_write_leaves_all_of_it_or_nothing() {
             // The state as it was, with the parts that the write had reached.
             for (main, expected) in [(&before, &earlier), (&dir, &model)] {
                 copy(main, &crashed);
-                [HISTORY, PAYLOADS].iter().for_each(|name| former::remove(&crashed.join(name)).unwrap());
+                [HISTORY, PAYLOADS].iter().for_each(|name| engine_change::remove(&crashed.join(name)).unwrap());
                 copy(&dir.join(PAYLOADS), &crashed.join(PAYLOADS));
                 if round > 0 {
                     copy(&before.join(HISTORY), &crashed.join(HISTORY));
@@ -252,7 +252,7 @@ fn move_one_step(engine: &Split) {
 
 #[track_caller]
 fn assert_holds(engine: &Split, model: &Model) {
-    assert!(engine.scan(&[], former::END, usize::MAX) == Ok(Vec::from_iter(model.clone())));
+    assert!(engine.scan(&[], engine_change::END, usize::MAX) == Ok(Vec::from_iter(model.clone())));
     assert!(model.iter().all(|(key, value)| engine.get(key).unwrap().as_ref() == Some(value)));
 }
 
@@ -302,7 +302,7 @@ fn a_crash_in_a_move_loses_no_row_and_brings_back_no_old_one() {
             copy(&dir, &crashed);
             move_one_step(&open_split(kind, &dir));
             // The history store has the step, and the main store still has its rows.
-            former::remove(&crashed.join(HISTORY)).unwrap();
+            engine_change::remove(&crashed.join(HISTORY)).unwrap();
             copy(&dir.join(HISTORY), &crashed.join(HISTORY));
             let (engine, mut model) = (open_split(kind, &crashed), model.clone());
             assert_holds(&engine, &model);
@@ -327,7 +327,7 @@ fn a_history_store_that_lost_a_step_of_a_move_is_set_aside() {
     drop(unmoved(EngineKind::Fjall, &dir));
     copy(&dir.join(HISTORY), &older);
     move_one_step(&open_split(EngineKind::Fjall, &dir));
-    former::remove(&dir.join(HISTORY)).unwrap();
+    engine_change::remove(&dir.join(HISTORY)).unwrap();
     copy(&older, &dir.join(HISTORY));
     assert_holds(&open_split(EngineKind::Fjall, &dir), &Model::new());
     assert!(dir.with_extension("broken-1").exists());

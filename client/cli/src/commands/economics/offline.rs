@@ -9,7 +9,7 @@ use crate::output::{listed, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use tercet::books::{Builder, Objects};
+use tercet::what_if::{Builder, Objects};
 use tercet_api::kinds::units::parse_duration;
 use tercet_core::billing::pricing::Factors;
 use tercet_core::billing::rating::{PriceBook, Used, rate};

@@ -8,7 +8,7 @@ use crate::session::{Globals, parse_duration};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use tercet::books::{self, Objects};
+use tercet::what_if::{self, Objects};
 use tercet_core::billing::economics::{ALL, Change, Item, ScenarioSpec, Totals};
 use tercet_core::billing::{Money, Month, Quantity};
 use tercet_core::quote::{shown, word};
@@ -118,7 +118,7 @@ pub async fn run(globals: &Globals, command: &Simulate) -> Result<(), Failure> {
         }
         let objects = Objects::of_cluster(&client, &route).await?;
         let scenario = command.scenario.over(&objects)?;
-        (books::of_cluster(&client, &route, &objects, command.month, &scenario).await?, scenario)
+        (what_if::of_cluster(&client, &route, &objects, command.month, &scenario).await?, scenario)
     } else {
         let (objects, books) = offline::read(&command.files, command.month)?;
         (books, command.scenario.over(&objects)?)

@@ -5,9 +5,9 @@ use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use serde::Serialize;
 use serde_json::json;
-use tercet::books::{self, Objects};
 use tercet::client::Route;
 use tercet::pricing::Update;
+use tercet::what_if::{self, Objects};
 use tercet::{Agreed, Client, Error};
 use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_api::pricing::{PricingEntry, PricingProposals};
@@ -58,7 +58,7 @@ pub async fn proposals(client: &Client, route: &Route, assessed: &PricingProposa
         if latest.as_ref().is_some_and(is_recent) {
             continue;
         }
-        let books = books::of_cluster(client, route, &objects, month, &spec).await?;
+        let books = what_if::of_cluster(client, route, &objects, month, &spec).await?;
         // A scenario that matches none of this month's usage suggests nothing.
         let Ok(analysis) = tercet_economics::analyse(&books, &spec, &assumptions, &mut |_| {}) else { continue };
         let (change, shifts) = (analysis.changes.routing.join(" "), analysis.changes.shifts);

@@ -4,8 +4,8 @@ use super::{margin_meter, margin_tone};
 use crate::prelude::*;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tercet::books::{self, Objects};
 use tercet::error::OperationError;
+use tercet::what_if::{self, Objects};
 use tercet_api::billing::UsageReports;
 use tercet_core::billing::Month;
 use tercet_core::billing::economics::{ALL, Change, ScenarioSpec};
@@ -78,7 +78,7 @@ async fn simulate(view: &View, month: Month, scenario: ScenarioSpec) -> Result<R
 async fn read(client: Client, cloud: CloudId, month: Month, scenario: ScenarioSpec) -> Result<Books, tercet::Error> {
     let route = Route::Only(cloud.clone());
     let books = async {
-        books::of_cluster(&client, &route, &Objects::of_cluster(&client, &route).await?, Some(month), &scenario).await
+        what_if::of_cluster(&client, &route, &Objects::of_cluster(&client, &route).await?, Some(month), &scenario).await
     };
     books.await.map_err(|error| match error {
         OperationError::Call(error) => error,

@@ -1,0 +1,5 @@
+//! The audit log, its snapshots and their anchors.
+
+pub(crate) mod anchors;
+pub mod audit_log;
+pub(crate) mod snapshots;

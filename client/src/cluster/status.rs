@@ -1,0 +1,508 @@
+//! The status of the cluster, merged from each node's own report. Nodes that do not answer are listed as unreachable.
+
+mod alerts;
+mod clocks;
+mod replaced;
+mod verdict;
+
+use crate::connection::client::{Client, Cloud, Node};
+use crate::connection::http::{Call, Failure, Missed};
+pub use alerts::ClusterAlerts;
+pub use clocks::Clock;
+use futures::future::join_all;
+pub use replaced::AWAITS_SUCCESSOR;
+use replaced::Replaced;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+use tercet_api::health::NO_SIGNING_KEY;
+pub use tercet_api::status::{CertificateEnd, Disk, Finality};
+use tercet_core::ids::{CloudId, NodeId};
+pub use verdict::CloudState;
+
+/// How long one node may take to answer before it counts as unreachable.
+pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// One node's own view, from `/v1/status`. Unlike `tercet_api::status::Status`, it has names and hashes as strings,
+/// which callers rely on, and tolerates missing fields.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeStatus {
+    /// The federation's id in hexadecimal, which is the same on all nodes of a cluster.
+    pub fed_id: String,
+    /// The node's Raft role: `leader` or `follower`.
+    pub role: String,
+    /// The Raft leader of the node's cloud, if the node knows one.
+    pub leader: Option<String>,
+    /// The node's Raft term.
+    #[serde(default)]
+    pub term: u64,
+    /// The index up to which the node has applied the Raft log.
+    #[serde(default)]
+    pub applied: u64,
+    /// The node's view of each cloud's log, including its own.
+    #[serde(default)]
+    pub clouds: Vec<CloudSeen>,
+    /// The other nodes of the cloud. Only a leader lists them.
+    #[serde(default)]
+    pub members: Vec<MemberSeen>,
+    /// The number of tenants that the cloud knows, which can differ between clouds.
+    #[serde(default)]
+    pub tenants: u64,
+    /// The number of events under `events`, and by level under `pending`, `quarantined`, `final` and `sealed`.
+    #[serde(default)]
+    pub counts: BTreeMap<String, u64>,
+    /// The size of the cloud's log in its latest checkpoint; `None` on a follower.
+    pub signed_size: Option<u64>,
+    /// The reasons why the node's cloud refuses to sign, if it does.
+    #[serde(default)]
+    pub refusals: Vec<String>,
+    /// The condition that the node waits for before it accepts submissions.
+    pub waits_for: Option<String>,
+    /// The node's process id on its own machine.
+    pub pid: Option<u32>,
+    /// The address at which clients reach the node.
+    pub addr: Option<String>,
+    /// The time on the node's wall clock.
+    pub now: Option<String>,
+    /// The disk that holds the node's state; `None` if the state is in memory.
+    pub disk: Option<Disk>,
+    /// When the node's TLS certificates expire.
+    #[serde(default)]
+    pub certificates: Vec<CertificateEnd>,
+    /// How long the node's clients wait for FINAL. Older nodes do not report it.
+    pub finality: Option<Finality>,
+}
+
+/// A node as the leader of its cloud sees it.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberSeen {
+    /// The name of another node in the leader's cloud.
+    pub node: NodeId,
+    /// The time since the node last answered its leader; `None` if it has not in this term.
+    pub heard_ms_ago: Option<u64>,
+}
+
+/// A cloud as one node sees it.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CloudSeen {
+    /// The cloud whose log the other fields describe.
+    pub cloud: CloudId,
+    /// The weight of the cloud's vote in a quorum.
+    #[serde(default)]
+    pub weight: u64,
+    /// The epoch of the cloud's log, if the node knows one.
+    pub epoch: Option<String>,
+    /// The number of leaves that the node has of this log.
+    #[serde(default)]
+    pub size: u64,
+    /// The Merkle root of those leaves, in hexadecimal.
+    pub root: Option<String>,
+    /// How far each other cloud has audited this log, by that cloud's name.
+    #[serde(default)]
+    pub audited: BTreeMap<String, Value>,
+    /// Whether the cloud is convicted: evidence proves that it signed contradictory statements.
+    #[serde(default)]
+    pub flagged: bool,
+    /// Whether a stream from the cloud is up. Only a leader has such streams; it is true for the node's own cloud.
+    #[serde(default)]
+    pub connected: bool,
+    /// Whether the other clouds form a quorum without this one.
+    #[serde(default)]
+    pub lives_without: bool,
+    /// Whether two conflicting contents cannot both become FINAL, even if this cloud is Byzantine.
+    #[serde(default)]
+    pub safe_if_it_lies: bool,
+}
+
+/// The whole cluster.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterStatus {
+    /// The federation's id in hexadecimal; `None` if no node reports its status.
+    pub fed_id: Option<String>,
+    /// Every cloud of the context, including those that do not answer.
+    pub clouds: Vec<CloudStatus>,
+    /// The number of events by level, from the ready cloud with the fewest SEALED, ignoring clouds that lack tenants.
+    /// If no cloud is ready, they come from the one with the most events.
+    pub counts: BTreeMap<String, u64>,
+    /// This machine's clock, compared with that of most nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock: Option<Clock>,
+}
+
+/// One cloud, as its own nodes and the other clouds report it.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CloudStatus {
+    /// The cloud's name in the context.
+    pub cloud: CloudId,
+    /// Whether the cloud has a ready leader and enough nodes that can sign, and is not convicted.
+    pub ready: bool,
+    /// The cloud's Raft leader, if a node that answers knows one.
+    pub leader: Option<String>,
+    /// The epoch of the log that `size` and `root` describe.
+    pub epoch: Option<String>,
+    /// The size of the cloud's log. If the cloud does not answer, it is that of the longest mirror.
+    pub size: Option<u64>,
+    /// The Merkle root of the log at `size`, in hexadecimal.
+    pub root: Option<String>,
+    /// The weight of the cloud's vote in a quorum; `None` if no node reports on this cloud.
+    pub weight: Option<u64>,
+    /// Whether the other clouds form a quorum without this one.
+    pub lives_without: Option<bool>,
+    /// Whether two conflicting contents cannot both become FINAL, even if this cloud is Byzantine.
+    pub safe_if_it_lies: Option<bool>,
+    /// Whether the cloud is convicted. JSON has it as `convicted`, and under its former name `flagged`.
+    #[serde(flatten, serialize_with = "convicted")]
+    pub flagged: bool,
+    /// The other clouds' mirrors of this cloud's log, and how far they have audited them.
+    pub mirrors: Vec<MirrorStatus>,
+    /// The number of tenants that the cloud knows.
+    pub tenants: Option<u64>,
+    /// The cloud's events by level, as in [`NodeStatus::counts`]. It is empty if no node of the cloud answers.
+    pub counts: BTreeMap<String, u64>,
+    /// Every node of the cloud, including those that do not answer.
+    pub nodes: Vec<NodeLine>,
+}
+
+fn convicted<S: serde::Serializer>(is_convicted: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("convicted", is_convicted), ("flagged", is_convicted)])
+}
+
+/// Another cloud's copy of a cloud's log.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MirrorStatus {
+    /// The cloud that holds the copy.
+    pub by: CloudId,
+    /// The number of leaves in the copy.
+    pub size: u64,
+    /// The Merkle root of the copy, in hexadecimal.
+    pub root: Option<String>,
+    /// The size up to which the holder of the copy has audited the log.
+    pub audited: Option<u64>,
+    /// Whether the holder of the copy has a stream from the log's cloud.
+    pub connected: bool,
+}
+
+/// The status of one node, or the reason why it reports none.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeLine {
+    /// The node's name in the context or in its cloud's member list.
+    pub id: NodeId,
+    /// The node's Raft role, `leader` or `follower`; `None` if it reports no status.
+    pub role: Option<String>,
+    /// The URL at which the node was asked.
+    pub address: String,
+    /// The index up to which the node has applied the Raft log.
+    pub applied: Option<u64>,
+    /// The node's process id on its own machine.
+    pub pid: Option<u32>,
+    /// Whether the node answered the status request, with its status or with a retryable refusal.
+    pub reachable: bool,
+    /// Whether the node's `/readyz` succeeded.
+    pub ready: bool,
+    /// The time since the node last answered its leader. It is absent for the leader itself, and if no leader answers.
+    pub heard_ms_ago: Option<u64>,
+    /// Whether the node accepts connections. One that does but is not `reachable` is slow, hangs, or refuses the status
+    /// request.
+    pub listens: bool,
+    /// A readable reason why the node is not reachable or not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// The error code if the node refuses the status request, such as `unauthenticated` for a wrong token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// The node's clock, compared with that of most nodes and of this machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock: Option<Clock>,
+    /// The free and the total space of the disk that holds the node's state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Disk>,
+    /// When the node's TLS certificates expire.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<CertificateEnd>,
+    /// How long the node's clients wait for FINAL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finality: Option<Finality>,
+}
+
+struct Asked<'a> {
+    node: &'a Node,
+    status: Result<NodeStatus, String>,
+    refusal: Option<String>,
+    clock: Option<Clock>,
+    listens: bool,
+    /// Whether the node returned its status, or a retryable refusal.
+    answers: bool,
+    ready: bool,
+    replaced: Replaced,
+}
+
+impl CloudStatus {
+    /// Whether every listening node of the cloud refuses the status request. The cloud may still be healthy.
+    pub fn is_untold(&self) -> bool {
+        let mut answering = self.nodes.iter().filter(|node| node.listens).peekable();
+        answering.peek().is_some() && answering.all(|node| node.refusal.is_some())
+    }
+
+    /// Whether another cloud knows more tenants. This cloud refuses the events of the tenants that it lacks.
+    pub fn lacks_tenants(&self, clouds: &[Self]) -> bool {
+        self.tenants.is_some() && self.tenants < clouds.iter().filter_map(|cloud| cloud.tenants).max()
+    }
+
+    /// Whether this cloud and at least one other are ready, but this one exchanges logs with no ready cloud.
+    pub fn is_cut_off(&self, clouds: &[Self]) -> bool {
+        let hears = |by: &Self, of: &Self| of.mirrors.iter().any(|mirror| mirror.by == by.cloud && mirror.connected);
+        let mut others = clouds.iter().filter(|other| other.ready && other.cloud != self.cloud).peekable();
+        self.ready && others.peek().is_some() && !others.any(|other| hears(self, other) && hears(other, self))
+    }
+}
+
+impl Client {
+    /// Asks every node of every cloud at the same time.
+    pub async fn cluster_status(&self) -> ClusterStatus {
+        self.cluster_status_within(NODE_TIMEOUT).await
+    }
+
+    /// Like `cluster_status`, but a node that takes longer than `timeout` counts as unreachable.
+    pub async fn cluster_status_within(&self, timeout: Duration) -> ClusterStatus {
+        let before = self.clouds();
+        let mut clouds = join_all(before.iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
+        // Ask again if an answer announced a change of members.
+        if !std::ptr::eq(before, self.clouds()) {
+            clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
+        }
+        let clock = compare_clocks(clouds.iter_mut().flatten());
+        let views: Vec<(CloudId, NodeStatus)> = self
+            .clouds()
+            .iter()
+            .zip(&clouds)
+            .filter_map(|(cloud, nodes)| best(nodes).map(|status| (cloud.name.clone(), status.clone())))
+            .collect();
+        let fed_id = views.first().map(|(_, status)| status.fed_id.clone());
+        let replaced = Vec::from_iter(clouds.iter().filter_map(|nodes| Some(speaker(nodes)?.0.replaced.clone())));
+        let merge = |(cloud, nodes): (&Cloud, Vec<Asked<'_>>)| merge(&cloud.name, nodes, &views);
+        let mut clouds: Vec<CloudStatus> = self.clouds().iter().zip(clouds).map(merge).collect();
+        clouds.iter_mut().for_each(|cloud| cloud.apply_replaced(&replaced));
+        ClusterStatus { fed_id, counts: counts(&clouds), clouds, clock }
+    }
+
+    async fn ask_cloud<'a>(&self, cloud: &'a Cloud, timeout: Duration) -> Vec<Asked<'a>> {
+        join_all(cloud.nodes.iter().map(async |node| {
+            let (status, ready) = (Call::get(&["v1", "status"]), Call::get(&["readyz"]));
+            let id = node.id.as_str();
+            let timed = async {
+                let (asked, begun) = (SystemTime::now(), Instant::now());
+                let status = self.transport().attempt_noting(id, &node.url, &status, timeout).await;
+                (status, asked, begun.elapsed())
+            };
+            let ((status, asked, took), ready) =
+                futures::join!(timed, self.transport().attempt(id, &node.url, &ready, timeout));
+            self.follow_members(cloud, node).await;
+            let listens = !matches!(status, Err(Missed { failure: Failure::Unsent(_), untrusted: false }));
+            let status = status.map_err(|missed| missed.failure);
+            let answers = match &status {
+                Ok(_) => true,
+                Err(Failure::Refused { problem, .. }) => problem.retryable,
+                Err(_) => false,
+            };
+            let refusal = match &status {
+                // A 5xx answer, as from a node that is starting, describes the node's state and is not a refusal.
+                Err(Failure::Refused { problem, .. }) if problem.status < 500 => Some(problem.code.clone()),
+                _ => None,
+            };
+            let replaced = status.as_ref().ok().and_then(|answer| answer.json().ok()).unwrap_or_default();
+            let status: Result<NodeStatus, String> = match status {
+                Ok(answer) => answer.json().map_err(|error| error.to_string()),
+                Err(Failure::Unsent(why) | Failure::Lost(why)) => Err(why),
+                Err(Failure::Refused { problem, .. }) => Err(problem.to_string()),
+            };
+            let clock = status.as_ref().ok().and_then(|status| Clock::read(status.now.as_deref()?, asked, took));
+            Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok(), replaced }
+        }))
+        .await
+    }
+}
+
+/// Compares each node's clock with that of most nodes, and returns the result for this machine's clock.
+fn compare_clocks<'a, 'n: 'a>(nodes: impl Iterator<Item = &'a mut Asked<'n>>) -> Option<Clock> {
+    let mut nodes: Vec<_> = nodes.collect();
+    let mut clocks: Vec<Option<Clock>> = nodes.iter().map(|asked| asked.clock).chain([Some(Clock::OWN)]).collect();
+    clocks::compare(&mut clocks);
+    for (asked, clock) in nodes.iter_mut().zip(&clocks) {
+        asked.clock = *clock;
+    }
+    clocks.pop().flatten()
+}
+
+fn counts(clouds: &[CloudStatus]) -> BTreeMap<String, u64> {
+    let of = |cloud: &&CloudStatus, name| cloud.counts.get(name).copied();
+    let ready = clouds
+        .iter()
+        .filter(|cloud| cloud.ready && !cloud.lacks_tenants(clouds))
+        .min_by_key(|cloud| (of(cloud, "sealed"), of(cloud, "final")));
+    let shown = ready.or_else(|| clouds.iter().max_by_key(|cloud| of(cloud, "events")));
+    shown.map(|cloud| cloud.counts.clone()).unwrap_or_default()
+}
+
+/// The node status that represents a cloud: that of its leader with the latest term, else the most advanced one.
+fn best<'a>(nodes: &'a [Asked<'_>]) -> Option<&'a NodeStatus> {
+    speaker(nodes).map(|(_, status)| status)
+}
+
+fn speaker<'a, 'n>(nodes: &'a [Asked<'n>]) -> Option<(&'a Asked<'n>, &'a NodeStatus)> {
+    let answered = nodes.iter().filter_map(|asked| Some((asked, asked.status.as_ref().ok()?)));
+    answered.max_by_key(|(_, status)| (status.role == "leader", status.term, status.applied))
+}
+
+fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]) -> CloudStatus {
+    let own = best(&nodes);
+    let seen_by = |status: &NodeStatus| status.clouds.iter().find(|seen| seen.cloud == *cloud).cloned();
+    let mirrors: Vec<(CloudId, CloudSeen)> = views
+        .iter()
+        .filter(|(by, _)| by != cloud)
+        .filter_map(|(by, status)| seen_by(status).map(|seen| (by.clone(), seen)))
+        .collect();
+    let longest = || mirrors.iter().map(|(_, seen)| seen).max_by_key(|seen| seen.size).cloned();
+    let head = own.and_then(seen_by).or_else(longest);
+    // A leader without its key still collects the others' signatures.
+    let only_lacks_key = |asked: &Asked<'_>| {
+        let lacks_key =
+            |status: &NodeStatus| status.waits_for.as_ref().is_some_and(|why| why.starts_with(NO_SIGNING_KEY));
+        asked.status.as_ref().is_ok_and(|status| lacks_key(status) && status.refusals.is_empty())
+    };
+    let leads = |asked: &Asked<'_>| asked.status.as_ref().is_ok_and(|status| status.role == "leader");
+    let leader_ready = nodes.iter().any(|asked| leads(asked) && (asked.ready || only_lacks_key(asked)));
+    let can_sign =
+        !nodes.iter().any(only_lacks_key) || 2 * nodes.iter().filter(|asked| asked.ready).count() > nodes.len();
+    let line = |asked: &Asked<'_>| NodeLine {
+        id: asked.node.id.clone(),
+        role: asked.status.as_ref().ok().map(|status| status.role.clone()),
+        address: asked.node.url.as_str().trim_end_matches('/').to_owned(),
+        applied: asked.status.as_ref().ok().map(|status| status.applied),
+        pid: asked.status.as_ref().ok().and_then(|status| status.pid),
+        reachable: asked.answers,
+        ready: asked.ready,
+        heard_ms_ago: own.and_then(|status| {
+            status.members.iter().find(|member| member.node == asked.node.id).and_then(|member| member.heard_ms_ago)
+        }),
+        listens: asked.listens,
+        why: match &asked.status {
+            Ok(status) => status.refusals.first().or(status.waits_for.as_ref()).filter(|_| !asked.ready).cloned(),
+            Err(why) => Some(why.clone()),
+        },
+        refusal: asked.refusal.clone(),
+        clock: asked.clock,
+        disk: asked.status.as_ref().ok().and_then(|status| status.disk),
+        certificates: asked.status.as_ref().map_or_else(|_| Vec::new(), |status| status.certificates.clone()),
+        finality: asked.status.as_ref().ok().and_then(|status| status.finality),
+    };
+    let audited_by = |by: &CloudId, seen: &CloudSeen| audited_size(seen.audited.get(by.as_str()));
+    let flagged = views.iter().filter_map(|(_, status)| seen_by(status)).any(|seen| seen.flagged);
+    CloudStatus {
+        cloud: cloud.clone(),
+        ready: leader_ready && can_sign && !flagged,
+        leader: own.and_then(|status| status.leader.clone()),
+        epoch: head.as_ref().and_then(|seen| seen.epoch.clone()),
+        size: head.as_ref().map(|seen| seen.size),
+        root: head.as_ref().and_then(|seen| seen.root.clone()),
+        weight: head.as_ref().map(|seen| seen.weight),
+        lives_without: head.as_ref().map(|seen| seen.lives_without),
+        safe_if_it_lies: head.as_ref().map(|seen| seen.safe_if_it_lies),
+        flagged,
+        mirrors: mirrors
+            .iter()
+            .map(|(by, seen)| MirrorStatus {
+                by: by.clone(),
+                size: seen.size,
+                root: seen.root.clone(),
+                audited: audited_by(by, seen),
+                connected: seen.connected,
+            })
+            .collect(),
+        tenants: own.map(|status| status.tenants),
+        counts: own.map(|status| status.counts.clone()).unwrap_or_default(),
+        nodes: nodes.iter().map(line).collect(),
+    }
+}
+
+fn audited_size(value: Option<&Value>) -> Option<u64> {
+    let value = value?;
+    value.as_u64().or_else(|| value.get("size").and_then(Value::as_u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    pub(super) fn node(id: &str) -> Node {
+        Node { id: NodeId::new(id).unwrap(), url: "https://127.0.3.1:1".parse().unwrap() }
+    }
+
+    pub(super) fn status(role: &str, term: u64, size: u64) -> NodeStatus {
+        serde_json::from_value(serde_json::json!({
+            "fedId": "ab", "cloud": "gcp", "node": "gcp-1", "role": role, "leader": "gcp-1", "term": term, "applied": 9,
+            "clouds": [{"cloud": "gcp", "weight": 1, "epoch": "e0", "size": size, "root": "r", "audited": {"aws": size},
+                "flagged": false, "connected": true, "livesWithout": true, "safeIfItLies": false}],
+            "tenants": 1, "counts": {"events": 3}, "signedSize": size, "pid": 7, "addr": "127.0.3.1:1"
+        }))
+        .unwrap()
+    }
+
+    pub(super) fn asked(node: &Node, status: Result<NodeStatus, String>, ready: bool) -> Asked<'_> {
+        let up = status.is_ok();
+        Asked {
+            node,
+            status,
+            refusal: None,
+            clock: None,
+            listens: up,
+            answers: up,
+            ready,
+            replaced: Replaced::default(),
+        }
+    }
+
+    #[test]
+    fn the_leader_of_the_latest_term_speaks_for_its_cloud() {
+        let (one, two) = (node("gcp-1"), node("gcp-2"));
+        let nodes = vec![asked(&one, Ok(status("leader", 1, 5)), true), asked(&two, Ok(status("leader", 2, 6)), true)];
+        let merged = merge(&CloudId::new("gcp").unwrap(), nodes, &[]);
+        assert_eq!((merged.size, merged.ready), (Some(6), true));
+    }
+
+    #[test]
+    fn a_cloud_that_lost_its_state_does_not_hide_what_the_others_hold() {
+        let cloud = |name: &str, ready, events: u64| {
+            let node = node("gcp-1");
+            let mut status = status("leader", 1, 5);
+            status.counts = [("events", events), ("sealed", events)].map(|(name, n)| (name.to_owned(), n)).into();
+            status.refusals = vec!["its state is old".into()];
+            merge(&CloudId::new(name).unwrap(), vec![asked(&node, Ok(status), ready)], &[])
+        };
+        let [lost, aws, gcp] = [cloud("azure", false, 0), cloud("aws", true, 7), cloud("gcp", true, 8)];
+        assert_eq!(lost.nodes[0].why.as_deref(), Some("its state is old"));
+        assert_eq!(aws.nodes[0].why, None);
+        assert_eq!(counts(&[lost.clone(), aws, gcp])["sealed"], 7);
+        assert_eq!(counts(&[lost, cloud("aws", false, 9)])["events"], 9);
+        let renewed = CloudStatus { tenants: Some(0), ..cloud("azure", true, 0) };
+        assert_eq!(counts(&[renewed, cloud("aws", true, 9)])["sealed"], 9);
+    }
+
+    #[test]
+    fn a_cloud_that_is_down_is_known_by_its_mirrors() {
+        let one = node("gcp-1");
+        let nodes = vec![asked(&one, Err("refused".into()), false)];
+        let views = [(CloudId::new("aws").unwrap(), status("leader", 1, 5))];
+        let merged = merge(&CloudId::new("gcp").unwrap(), nodes, &views);
+        assert_eq!((merged.size, merged.ready, merged.leader), (Some(5), false, None));
+        assert_eq!(merged.mirrors[0].audited, Some(5));
+        assert!(!merged.nodes[0].reachable);
+    }
+}

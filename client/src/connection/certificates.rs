@@ -1,0 +1,92 @@
+//! Explains TLS certificate errors from a node: what is wrong with the certificate, and how to fix it.
+
+use rustls::CertificateError as Bad;
+use rustls::pki_types::UnixTime;
+use std::error::Error;
+use std::io;
+use tercet_core::time::WallMillis;
+
+/// The words with which every explanation begins.
+pub const SUBJECT: &str = "its certificate";
+
+/// The start of the explanation if the client or the node has missed a rotation of the TLS authorities.
+pub const OTHER_AUTHORITY: &str = "its certificate is not signed by the authority that this client has";
+
+/// The start of the explanation if the certificate is for another host than the one in the address.
+pub const OTHER_HOST: &str = "its certificate does not name";
+
+const RENEW: &str =
+    "run `tercetd certificates renew` where the cluster was created; nodes load new certificates without a restart";
+
+/// Explains the certificate error behind this failure; `None` if it is not a certificate error.
+pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
+    let mut next = Some(error);
+    while let Some(error) = next {
+        if let Some(rustls::Error::InvalidCertificate(bad)) = error.downcast_ref() {
+            return Some(describe(bad));
+        }
+        // `io::Error::source` skips the error that it wraps, so unwrap that one explicitly.
+        let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        next = held.map(|held| held as &(dyn Error + 'static)).or_else(|| error.source());
+    }
+    None
+}
+
+fn describe(bad: &Bad) -> String {
+    match bad {
+        Bad::ExpiredContext { time, not_after } => {
+            format!("its certificate expired on {} (today is {}): {RENEW}", date(*not_after), date(*time))
+        }
+        Bad::Expired => format!("its certificate has expired: {RENEW}"),
+        Bad::NotValidYetContext { time, not_before } => format!(
+            "its certificate is valid from {}, but this machine's clock says {}: correct this clock, or the issuing machine's",
+            date(*not_before),
+            date(*time)
+        ),
+        Bad::NotValidYet => "its certificate is not valid yet: check this machine's clock".to_owned(),
+        Bad::NotValidForNameContext { expected, .. } => format!(
+            "{OTHER_HOST} {}; if the address in cluster.toml is right, {RENEW}; if not, correct it there and run \
+             `tercetd context`",
+            expected.to_str()
+        ),
+        Bad::UnknownIssuer => {
+            "its certificate is from another cluster's authority; check that you use the right context, or write it \
+             again with `tercetd context`"
+                .to_owned()
+        }
+        // A rotated authority keeps the name of the old one, so a missed rotation shows up as a bad signature.
+        Bad::BadSignature => format!(
+            "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to this \
+             client, or the current certificates to the node"
+        ),
+        Bad::ApplicationVerificationFailure => crate::connection::node_name::OTHER_NODE.to_owned(),
+        other => format!("its certificate cannot be used: {other}"),
+    }
+}
+
+fn date(time: UnixTime) -> String {
+    let time = WallMillis(time.as_secs().saturating_mul(1000)).to_rfc3339();
+    time.split('T').next().unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_certificate_that_ended_is_found_beneath_other_errors() {
+        let day = |days: u64| UnixTime::since_unix_epoch(Duration::from_secs(days * 24 * 60 * 60));
+        let ended = rustls::Error::InvalidCertificate(Bad::ExpiredContext { time: day(101), not_after: day(100) });
+        let beneath = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, ended));
+        let text = explain(&beneath).unwrap();
+        assert!(text.contains("expired on 1970-04-11 (today is 1970-04-12)"), "{text}");
+        assert_eq!(explain(&io::Error::other("refused")), None);
+    }
+
+    #[test]
+    fn a_client_that_missed_a_rotation_is_told_which_file_to_copy() {
+        let text = explain(&rustls::Error::InvalidCertificate(Bad::BadSignature)).unwrap();
+        assert!(text.starts_with(SUBJECT) && text.contains("copy the current ca/client.pem"), "{text}");
+    }
+}

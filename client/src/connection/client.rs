@@ -1,0 +1,745 @@
+//! Routing and retries: which cloud and node receive a call, when it is repeated, and when the client gives up. Every call is
+//! idempotent (events are deduplicated by key, commands by request id), so it is repeated until it is answered or times out. The final
+//! error tells the caller whether the call may have taken effect. Calls go to the nodes that `addresses.rs` names.
+
+use crate::connection::addresses::Addresses;
+use crate::connection::context::{CloudAddress, Context};
+use crate::connection::credentials::{Bound, Files};
+use crate::connection::error::{Error, Outcome, Problem, follows_a_lost_attempt};
+use crate::connection::http::{Answer, Call, Failure, Missed, Transport};
+use crate::finality::backpressure::Backpressure;
+use crate::finality::events::Lanes;
+use futures::FutureExt;
+use futures::future::{join_all, select_ok};
+use reqwest::{Method, Url};
+use serde::de::DeserializeOwned;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+use tercet_api::health::UNLESS_CUT_OFF_HEADER;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::register::roots::Pass;
+use tercet_core::signature::SigningKey;
+use tokio::time::{Instant, timeout};
+
+/// The first and the longest pause between rounds over the clouds.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// A cloud that refused connections is asked last for this long.
+const COOL_DOWN: Duration = Duration::from_secs(2);
+/// A cloud that accepted a request and did not answer is asked last for this long. Finding that out again costs more
+/// time than a refused connection.
+const COOL_DOWN_SILENT: Duration = Duration::from_secs(10);
+/// The most leader hints followed in one visit to a cloud.
+const MAX_HINTS: usize = 3;
+/// A failed attempt that took this long suggests that the cloud's other nodes hang too, so another cloud is asked next.
+const SILENT: Duration = Duration::from_secs(1);
+/// The shortest attempt worth starting.
+const ATTEMPT_MIN: Duration = Duration::from_millis(50);
+
+/// The clouds that may answer a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Route {
+    /// Any cloud, in this client's order of preference.
+    Any,
+    /// This cloud first, another if it does not answer.
+    Prefer(CloudId),
+    /// This cloud alone.
+    Only(CloudId),
+}
+
+/// A retry policy: how long to keep trying a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Patience {
+    /// The overall timeout; `None` retries forever.
+    pub total: Option<Duration>,
+    /// A shorter timeout for the case that no node has accepted a connection, which suggests that the cluster is not
+    /// running.
+    pub nobody_listens: Option<Duration>,
+    /// Whether to start another round after all nodes were tried.
+    pub again: bool,
+}
+
+impl Patience {
+    /// A policy for interactive use: gives up early if no node accepts connections.
+    pub fn interactive(total: Duration) -> Self {
+        Self { total: Some(total), nobody_listens: Some(Duration::from_millis(1500)), again: true }
+    }
+
+    /// A policy that retries through outages, until the total timeout.
+    pub fn through_outages(total: Option<Duration>) -> Self {
+        Self { total, nobody_listens: None, again: true }
+    }
+
+    /// This policy with `elapsed` subtracted from its total timeout.
+    #[must_use]
+    pub(crate) fn after(self, elapsed: Duration) -> Self {
+        Self { total: self.total.map(|total| total.saturating_sub(elapsed)), ..self }
+    }
+
+    /// A policy that tries each node once, for a caller with its own retry loop.
+    pub fn once(total: Duration) -> Self {
+        Self { total: Some(total), nobody_listens: None, again: false }
+    }
+}
+
+/// One node, as the context or a member list names it.
+#[derive(Debug)]
+pub struct Node {
+    /// The node's name, by which leader hints and error messages refer to it.
+    pub id: NodeId,
+    /// The base URL of the node's client listener.
+    pub url: Url,
+}
+
+/// One cloud: its nodes, and the client's routing state for it.
+#[derive(Debug)]
+pub struct Cloud {
+    /// The name by which a [`Route`] selects this cloud.
+    pub name: CloudId,
+    /// The context's nodes that were not removed, followed by those that have joined since.
+    pub nodes: Vec<Node>,
+    /// Index of the node that answered last or that is the leader.
+    first: AtomicUsize,
+    /// Until when this cloud is asked last, in milliseconds since the client was made.
+    cooling_until_ms: AtomicU64,
+    pub(crate) backpressure: Backpressure,
+}
+
+/// A client of one cluster. It is cheap to clone and safe to use concurrently. Clones share their routing state.
+#[derive(Debug, Clone)]
+pub struct Client {
+    transport: Transport,
+    pub(crate) addresses: Arc<Addresses>,
+    /// The batchers that combine concurrent event submissions.
+    pub(crate) lanes: Arc<Lanes>,
+    patience: Patience,
+    born: Instant,
+    /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
+    start: usize,
+}
+
+/// The outcome of trying one cloud's nodes without getting an answer.
+#[derive(Default)]
+struct Miss {
+    /// Whether some node accepted the connection.
+    listened: bool,
+    /// Whether some node may have acted on the call.
+    unknown: bool,
+    /// Whether the last node showed a certificate that cannot be used.
+    untrusted: bool,
+    why: String,
+    retry_after: Option<Duration>,
+    problem: Option<Box<Problem>>,
+}
+
+impl Client {
+    /// Reads the context's certificate authority and token, and reads them again whenever they are refused. `preferred` is asked first.
+    pub fn new(context: &Context, preferred: Option<&CloudId>, patience: Patience) -> Result<Self, Error> {
+        let files = Files { context: context.clone(), token: true };
+        Self::connect(files, &context.token()?, preferred, patience)
+    }
+
+    /// Like `new`, but with a fixed token instead of the context's.
+    pub fn with_token(
+        context: &Context,
+        token: &str,
+        preferred: Option<&CloudId>,
+        patience: Patience,
+    ) -> Result<Self, Error> {
+        Self::connect(Files { context: context.clone(), token: false }, token, preferred, patience)
+    }
+
+    /// Like `new`, but authenticated by the root keys of a quorum of clouds, for five minutes. Each cloud gets a pass
+    /// that is valid only there, so it cannot reuse the pass at another cloud.
+    pub fn with_root_keys(
+        context: &Context,
+        roots: &[(CloudId, SigningKey)],
+        preferred: Option<&CloudId>,
+        patience: Patience,
+    ) -> Result<Self, Error> {
+        let (fed, now) = (context.trust_bundle()?.genesis.fed_id(), crate::base::clock::now());
+        let (client, roots) = (Self::with_token(context, "", preferred, patience)?, roots.to_vec());
+        client.transport.bind(Bound::new(move |cloud, replacements| {
+            Some(Pass::sign_for(&fed, cloud, replacements, now, &roots).to_text())
+        }));
+        Ok(client)
+    }
+
+    fn connect(files: Files, token: &str, preferred: Option<&CloudId>, patience: Patience) -> Result<Self, Error> {
+        let addresses = Arc::new(Addresses::new(&files.context)?);
+        let clouds = addresses.clouds();
+        let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
+        let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
+        Ok(Self { transport, addresses, lanes: Arc::default(), patience, born: Instant::now(), start })
+    }
+
+    /// The clouds with their current nodes. A later call may return other nodes.
+    pub fn clouds(&self) -> &[Cloud] {
+        self.addresses.clouds()
+    }
+
+    /// The cloud that is asked first.
+    pub fn preferred(&self) -> &CloudId {
+        &self.clouds()[self.start].name
+    }
+
+    /// The transport, which sends one request to one node.
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    /// How long, and whether, a call retries by default.
+    pub fn patience(&self) -> Patience {
+        self.patience
+    }
+
+    /// A client with the same connections and another retry policy.
+    #[must_use]
+    pub fn with_patience(&self, patience: Patience) -> Self {
+        Self { patience, ..self.clone() }
+    }
+
+    /// The cloud with this name. It fails if the context has none.
+    pub fn cloud(&self, name: &CloudId) -> Result<&Cloud, Error> {
+        let clouds = self.clouds();
+        Ok(&clouds[position_of(clouds, name)?])
+    }
+
+    /// The cloud that gave this answer.
+    pub fn cloud_of(&self, answer: &Answer) -> &CloudId {
+        self.addresses.cloud_of(&answer.node).expect("only nodes of these clouds are asked")
+    }
+
+    /// Sends the call with this client's own retry policy.
+    pub async fn send(&self, route: &Route, call: &Call) -> Result<Answer, Error> {
+        self.send_for(route, call, self.patience).await
+    }
+
+    /// Like `send`, and parses the answer. The refusal `not_found` becomes `None`.
+    pub(crate) async fn find<T: DeserializeOwned>(&self, route: &Route, call: &Call) -> Result<Option<T>, Error> {
+        match self.send(route, call).await {
+            Err(error) if error.code() == Some("not_found") => Ok(None),
+            answer => answer?.json().map(Some),
+        }
+    }
+
+    /// Tries each cloud once, all at the same time, and returns the answers of those that gave one within `limit`.
+    pub(crate) async fn ask_each<T: DeserializeOwned>(&self, call: &Call, limit: Duration) -> Vec<T> {
+        let ask = |route| async move { self.send_for(&route, call, Patience::once(limit)).await.ok()?.json().ok() };
+        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(Route::Only(cloud.name.clone()))).collect();
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Sends the call until it is answered, gets a refusal that is not retryable, or times out.
+    pub async fn send_for(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
+        let begun = Instant::now();
+        let deadline = patience.total.map(|total| begun + total);
+        let has_time = || deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline);
+        let (mut unknown, mut ever_listened, mut backoff) = (false, false, BACKOFF_MIN);
+        // The time that must be left to start another round. A cloud without a quorum takes seconds to refuse, and
+        // abandoning a request before that refusal would leave its outcome unknown.
+        let (mut needed, mut has_asked_others) = (ATTEMPT_MIN, false);
+        let mut call = std::borrow::Cow::Borrowed(call);
+        'rounds: loop {
+            let (mut pause, clouds, mut met_cut_off) = (None, self.clouds(), false);
+            let (mut last, mut denial) = (None, None);
+            let refused = |mut refusal: Box<Problem>, lost: bool| {
+                if lost && call.method != Method::GET {
+                    follows_a_lost_attempt(&mut refusal);
+                }
+                Error::Refused(refusal)
+            };
+            let mut turns: VecDeque<_> =
+                self.order(route)?.into_iter().map(|cloud| (cloud, cloud.nodes_in_order())).collect();
+            while let Some((cloud, mut queue)) = turns.pop_front() {
+                let asked = Instant::now();
+                match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(Ok((refusal, lost))) if self.may_have_new_value(&refusal, clouds) && has_time() => {
+                        unknown |= lost;
+                        continue 'rounds;
+                    }
+                    Err(Ok((refusal, lost))) if needs_second_cloud(&refusal, cloud, &denial) => {
+                        unknown |= lost;
+                        denial = Some((cloud.name.clone(), refusal));
+                    }
+                    Err(Ok((refusal, lost))) => return Err(refused(refusal, unknown || lost)),
+                    Err(Err(miss)) => {
+                        tracing::debug!(cloud = %cloud.name, why = %miss.why, "no answer");
+                        if !queue.is_empty() {
+                            turns.push_back((cloud, queue));
+                        }
+                        if miss.problem.is_some() {
+                            needed = needed.max(asked.elapsed());
+                        }
+                        met_cut_off |= miss.problem.as_ref().is_some_and(|problem| problem.text("stale").is_some());
+                        unknown |= miss.unknown;
+                        ever_listened |= miss.listened;
+                        pause = pause.max(miss.retry_after);
+                        // Prefer a refusal as the reported error: it explains more than a cloud that does not answer.
+                        let refused = last.as_ref().is_some_and(|(_, last): &(CloudId, Miss)| last.problem.is_some());
+                        if !refused || miss.problem.is_some() {
+                            last = Some((cloud.name.clone(), miss));
+                        }
+                    }
+                }
+                if !has_time() {
+                    break;
+                }
+            }
+            // A retryable refusal from another cloud means that the token may be valid.
+            if let Some((_, denial)) = denial.filter(|_| last.as_ref().is_none_or(|(_, miss)| miss.problem.is_none())) {
+                return Err(refused(denial, unknown));
+            }
+            // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
+            if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
+                call.to_mut().headers.remove(at);
+                if has_time() {
+                    continue;
+                }
+            }
+            // Another program may have learned of new nodes while this one was idle.
+            self.addresses.read_file();
+            if let Route::Only(cloud) = route
+                && patience.again
+                && !ever_listened
+                && !std::mem::replace(&mut has_asked_others, true)
+            {
+                self.ask_for_members(cloud).await;
+            }
+            if !std::ptr::eq(clouds, self.clouds()) && has_time() {
+                continue;
+            }
+            let sleep = jittered(backoff).max(pause.unwrap_or_default());
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+            let resumed = Instant::now() + sleep;
+            let idle = !ever_listened && patience.nobody_listens.is_some_and(|limit| begun.elapsed() >= limit);
+            if !patience.again || idle || deadline.is_some_and(|deadline| resumed + needed >= deadline) {
+                return Err(give_up(route, begun.elapsed(), unknown, ever_listened, last));
+            }
+            tokio::time::sleep_until(resumed).await;
+        }
+    }
+
+    /// Asks the other clouds for newer member lists. Only they know the nodes of a cloud's successor.
+    pub(crate) async fn ask_for_members(&self, of: &CloudId) {
+        // The body is ignored: the answer's header announces the versions of the member lists.
+        let (call, deadline) =
+            (&Call::get(&["livez"]), Some(Instant::now() + crate::connection::addresses::FETCH_TIMEOUT));
+        let ask =
+            |cloud| async move { self.visit(cloud, &mut Cloud::nodes_in_order(cloud), false, call, deadline).await };
+        join_all(Vec::from_iter(self.clouds().iter().filter(|cloud| cloud.name != *of).map(ask))).await;
+    }
+
+    /// A hedged `send_for`, for calls that cannot wait for a dead connection to time out. If no answer arrives within
+    /// `silence`, the call is sent a second time, without reusing connections that have been silent since the first.
+    /// The first answer wins.
+    pub async fn send_in_time(
+        &self,
+        route: &Route,
+        call: &Call,
+        patience: Patience,
+        silence: Duration,
+    ) -> Result<Answer, Error> {
+        let begun = Instant::now();
+        let send = || Box::pin(self.send_for(route, call, patience).map(refusal_as_answer));
+        let mut first = send();
+        if let Ok(answer) = timeout(silence, &mut first).await {
+            return answer?;
+        }
+        self.transport.forget_silent(begun);
+        select_ok([first, send()]).await?.0
+    }
+
+    /// Tries one cloud's nodes from the end of `queue`, and follows leader hints. If `others` says that more clouds
+    /// remain, it stops at the first slow node and leaves the rest in `queue`. A final refusal is returned with a flag
+    /// that says whether an earlier node may have executed the call.
+    async fn visit(
+        &self,
+        cloud: &Cloud,
+        queue: &mut Vec<usize>,
+        others: bool,
+        call: &Call,
+        deadline: Option<Instant>,
+    ) -> Result<Answer, Result<(Box<Problem>, bool), Miss>> {
+        let mut miss = Miss::default();
+        let (mut hints, mut silent) = (0, false);
+        while let Some(index) = queue.pop() {
+            let remaining = deadline.map_or(call.attempt_timeout, |deadline| deadline - Instant::now());
+            if remaining < ATTEMPT_MIN {
+                break;
+            }
+            // Use only half of the remaining time, so that a node that hangs leaves time for another cloud.
+            let share = if others { remaining / 2 } else { remaining };
+            let (node, timeout) = (&cloud.nodes[index], call.attempt_timeout.min(share));
+            let asked = Instant::now();
+            let attempt = || self.transport.attempt_noting(node.id.as_str(), &node.url, call, timeout);
+            let attempt = cloud.backpressure.send(call, attempt).await;
+            self.follow_members(cloud, node).await;
+            let failure = match attempt {
+                Ok(answer) => {
+                    cloud.first.store(index, Ordering::Relaxed);
+                    cloud.cooling_until_ms.store(0, Ordering::Relaxed);
+                    return Ok(answer);
+                }
+                Err(Missed { failure, untrusted }) => {
+                    miss.untrusted = untrusted;
+                    failure
+                }
+            };
+            match failure {
+                // Keep an earlier node's refusal as the reason: it explains more than a failed connection.
+                Failure::Unsent(_) if miss.problem.is_some() => {}
+                Failure::Unsent(why) => miss.why = format!("{}: {why}", node.id),
+                Failure::Lost(why) => {
+                    miss.listened = true;
+                    miss.unknown = true;
+                    miss.why = format!("{}: {why}", node.id);
+                }
+                Failure::Refused { problem, retry_after } => {
+                    miss.listened = true;
+                    let leader = problem.text("leader").and_then(|id| cloud.index_of(id));
+                    if problem.status == 421 || problem.code == "not_leader" {
+                        if let Some(leader) = leader.filter(|leader| *leader != index && hints < MAX_HINTS) {
+                            hints += 1;
+                            queue.retain(|other| *other != leader);
+                            queue.push(leader);
+                        }
+                    } else if !problem.retryable {
+                        return Err(Ok((problem, miss.unknown)));
+                    }
+                    miss.unknown |= problem.outcome == Outcome::Unknown;
+                    miss.why = format!("{}: {problem}", node.id);
+                    miss.retry_after = miss.retry_after.max(retry_after);
+                    // The cloud's other nodes would give the same refusal, so they are skipped.
+                    let same = matches!(
+                        problem.code.as_str(),
+                        "overloaded"
+                            | "quota_exceeded"
+                            | "not_final"
+                            | "lease_held"
+                            | "lease_frozen"
+                            | "home_unreachable"
+                    );
+                    miss.problem = Some(problem);
+                    if same {
+                        queue.clear();
+                    }
+                }
+            }
+            // Move on to another cloud after a slow failure: a cloud without a quorum takes seconds to refuse at each
+            // of its nodes.
+            if others && asked.elapsed() >= SILENT.min(timeout) {
+                silent = true;
+                cloud.first.store(index + 1, Ordering::Relaxed);
+                break;
+            }
+        }
+        if !miss.listened || miss.unknown || silent {
+            let until = self.born.elapsed() + if miss.unknown || silent { COOL_DOWN_SILENT } else { COOL_DOWN };
+            cloud.cooling_until_ms.store(until.as_millis() as u64, Ordering::Relaxed);
+        }
+        Err(Err(miss))
+    }
+
+    /// The clouds in the order in which they are asked.
+    pub(crate) fn order(&self, route: &Route) -> Result<Vec<&Cloud>, Error> {
+        let start = match route {
+            Route::Only(name) => return Ok(vec![self.cloud(name)?]),
+            Route::Prefer(name) => position_of(self.clouds(), name).unwrap_or(self.start),
+            Route::Any => self.start,
+        };
+        let count = self.clouds().len();
+        let now_ms = self.born.elapsed().as_millis() as u64;
+        let mut order: Vec<&Cloud> = (0..count).map(|step| &self.clouds()[(start + step) % count]).collect();
+        // The sort is stable: clouds that recently failed move to the end, and the rest keep their order.
+        order.sort_by_key(|cloud| cloud.cooling_until_ms.load(Ordering::Relaxed) > now_ms);
+        Ok(order)
+    }
+}
+
+impl Cloud {
+    pub(crate) fn new(address: &CloudAddress) -> Result<Self, Error> {
+        let nodes = address.nodes.iter().map(|node| {
+            let url = Url::parse(&node.url).map_err(|error| Error::Invalid(format!("url of {}: {error}", node.id)))?;
+            Ok(Node { id: node.id.clone(), url })
+        });
+        Ok(Self {
+            name: address.name.clone(),
+            nodes: nodes.collect::<Result<_, Error>>()?,
+            first: AtomicUsize::new(0),
+            cooling_until_ms: AtomicU64::new(0),
+            backpressure: Backpressure::default(),
+        })
+    }
+
+    /// This cloud after a membership change. It keeps its routing state, and leaves out a node whose address is not a
+    /// URL.
+    pub(crate) fn with_nodes(&self, address: &CloudAddress) -> Self {
+        let nodes =
+            address.nodes.iter().filter_map(|node| Some(Node { id: node.id.clone(), url: node.url.parse().ok()? }));
+        let nodes: Vec<Node> = nodes.collect();
+        let first =
+            self.nodes_in_order().last().and_then(|first| nodes.iter().position(|it| it.id == self.nodes[*first].id));
+        let cooling_until_ms = self.cooling_until_ms.load(Ordering::Relaxed).into();
+        let (first, backpressure) = (first.unwrap_or(0).into(), Backpressure::default());
+        Self { name: self.name.clone(), nodes, first, cooling_until_ms, backpressure }
+    }
+
+    /// The indexes of the nodes as a stack: the node to try first, usually the one that answered last, is at the end.
+    fn nodes_in_order(&self) -> Vec<usize> {
+        let (count, first) = (self.nodes.len(), self.first.load(Ordering::Relaxed));
+        (0..count).rev().map(|step| (first + step) % count).collect()
+    }
+
+    fn index_of(&self, node: &str) -> Option<usize> {
+        self.nodes.iter().position(|other| other.id.as_str() == node)
+    }
+}
+
+fn position_of(clouds: &[Cloud], name: &CloudId) -> Result<usize, Error> {
+    let known = || clouds.iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
+    let found = clouds.iter().position(|cloud| cloud.name == *name);
+    found.ok_or_else(|| Error::Invalid(format!("cloud {name} is not in the context; it names {}", known())))
+}
+
+/// Whether `cloud` refused the token before it did any work, and `earlier` is no such refusal by another cloud. A cloud
+/// that lies or lags may refuse a valid token, so a second cloud is then asked.
+pub(crate) fn needs_second_cloud(problem: &Problem, cloud: &Cloud, earlier: &Option<(CloudId, Box<Problem>)>) -> bool {
+    let denies_token = problem.code == "unauthenticated" && problem.outcome != Outcome::Unknown;
+    denies_token && earlier.as_ref().is_none_or(|(by, _)| *by == cloud.name)
+}
+
+/// Wraps a refusal in `Ok` like a success, so that a hedged call returns it without waiting for the other attempt.
+fn refusal_as_answer(answer: Result<Answer, Error>) -> Result<Result<Answer, Error>, Error> {
+    match answer {
+        Err(error) if !matches!(error, Error::Refused(_)) => Err(error),
+        answer => Ok(answer),
+    }
+}
+
+fn give_up(
+    route: &Route,
+    waited: Duration,
+    unknown: bool,
+    ever_listened: bool,
+    last: Option<(CloudId, Miss)>,
+) -> Error {
+    let waited = format!("{:.1} s", waited.as_secs_f32());
+    let (why, problem, untrusted) = match last {
+        Some((cloud, miss)) => (format!("cloud {cloud}, node {}", miss.why), miss.problem, miss.untrusted),
+        None => ("no attempt was possible".to_owned(), None, false),
+    };
+    if unknown {
+        return Error::OutcomeUnknown(format!(
+            "no definite answer within {waited}, so the request may have taken effect; it is safe to repeat. Last error: {why}"
+        ));
+    }
+    if !ever_listened {
+        let whom = match route {
+            Route::Only(cloud) => format!("no node of cloud {cloud} answers"),
+            _ => "no node of any cloud answers".to_owned(),
+        };
+        let advice = match untrusted {
+            // The node is running but its certificate was rejected, and that error carries its own advice.
+            true => "see `tercet status`.",
+            false => "is it running? Start it with `tercetd up`, or see `tercet status`.",
+        };
+        return Error::NoQuorum(format!("{whom} (tried for {waited}); {advice} Last error: {why}"));
+    }
+    match problem {
+        Some(problem) if problem.code == "not_leader" => Error::NotLeader(problem),
+        // These codes mean that the cloud cannot act, and become `NoQuorum`. Any other refusal is returned as it is.
+        Some(problem)
+            if !problem.code.is_empty()
+                && !matches!(
+                    problem.code.as_str(),
+                    "no_leader" | "epoch_not_open" | "home_unreachable" | "loop_detected"
+                ) =>
+        {
+            Error::Refused(problem)
+        }
+        _ => Error::NoQuorum(format!("nothing was done within {waited}; see `tercet status`. Last error: {why}")),
+    }
+}
+
+/// A random time between half and all of `pause`, so that clients that failed together do not retry together.
+fn jittered(pause: Duration) -> Duration {
+    let mut random = [0; 2];
+    // If the system has no random bytes, the pause merely lacks jitter.
+    let _ = getrandom::fill(&mut random);
+    let half = pause / 2;
+    half + half * u32::from(u16::from_le_bytes(random)) / u32::from(u16::MAX)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::connection::context::NodeAddress;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    /// Of clouds where nobody listens.
+    pub(crate) fn client() -> Client {
+        client_of([&[1], &[1], &[1]])
+    }
+
+    fn client_of(ports: [&[u16]; 3]) -> Client {
+        client_at("https", ports)
+    }
+
+    fn client_at(scheme: &str, ports: [&[u16]; 3]) -> Client {
+        let node = |port: &u16| NodeAddress {
+            id: NodeId::new(format!("node-{port}")).unwrap(),
+            url: format!("{scheme}://127.0.0.1:{port}"),
+        };
+        let clouds = ["aws", "azure", "gcp"].into_iter().zip(ports).map(|(name, ports)| CloudAddress {
+            name: CloudId::new(name).unwrap(),
+            nodes: ports.iter().map(node).collect(),
+        });
+        Client {
+            transport: Transport::new(b"", "token").unwrap(),
+            addresses: Arc::new(Addresses::fixed(clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect())),
+            lanes: Arc::default(),
+            patience: Patience::interactive(Duration::from_secs(5)),
+            born: Instant::now(),
+            start: 2,
+        }
+    }
+
+    /// The same over plain HTTP, for nodes that `node` plays.
+    pub(crate) fn client_of_played(ports: [&[u16]; 3]) -> Client {
+        Client { transport: Transport::plain(), ..client_at("http", ports) }
+    }
+
+    /// Answers every request after a while, or hangs up if there is no answer.
+    pub(crate) async fn node(after: Duration, answer: Option<(u16, &str)>) -> u16 {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let answer = answer.map_or_else(String::new, |(status, body)| {
+            let head = "content-type: application/problem+json\r\nconnection: close";
+            format!("HTTP/1.1 {status} x\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+        });
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let _ = stream.read(&mut [0; 4096]).await;
+                tokio::time::sleep(after).await;
+                let _ = stream.write_all(answer.as_bytes()).await;
+            }
+        });
+        port
+    }
+
+    fn names(order: &[&Cloud]) -> String {
+        order.iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[tokio::test]
+    async fn the_preferred_cloud_is_asked_first_and_a_failed_one_last() {
+        let client = client();
+        assert_eq!(names(&client.order(&Route::Any).unwrap()), "gcp aws azure");
+        let azure = CloudId::new("azure").unwrap();
+        assert_eq!(names(&client.order(&Route::Prefer(azure.clone())).unwrap()), "azure gcp aws");
+        client.clouds()[2].cooling_until_ms.store(60_000, Ordering::Relaxed);
+        assert_eq!(names(&client.order(&Route::Any).unwrap()), "aws azure gcp");
+        assert_eq!(names(&client.order(&Route::Only(azure)).unwrap()), "azure");
+        assert!(client.order(&Route::Only(CloudId::new("mars").unwrap())).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_does_not_run_is_given_up_early() {
+        let patience =
+            Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(Duration::from_secs(60)) };
+        let error = client().send_for(&Route::Any, &Call::get(&["v1", "status"]), patience).await.unwrap_err();
+        assert!(matches!(error, Error::NoQuorum(_)), "{error}");
+        assert!(error.to_string().contains("tercetd up"), "{error}");
+        assert_eq!(error.outcome(), Outcome::None);
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_was_only_slow_is_used_again() {
+        use axum::extract::ConnectInfo;
+        use std::net::SocketAddr;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let client = client_of_played([&[port]; 3]);
+        let transport = client.transport.clone();
+        let answer = move |ConnectInfo(from): ConnectInfo<SocketAddr>| {
+            transport.forget_silent(Instant::now());
+            async move { from.port().to_string() }
+        };
+        let node = axum::Router::new().fallback(answer).into_make_service_with_connect_info::<SocketAddr>();
+        tokio::spawn(axum::serve(listener, node).into_future());
+        let from = async || client.send(&Route::Any, &Call::get(&["v1"])).await.unwrap().json::<u16>().unwrap();
+        assert_eq!(from().await, from().await);
+    }
+
+    #[tokio::test]
+    async fn after_a_node_that_hangs_another_cloud_is_asked() {
+        // Nobody answers there, but the system takes connections.
+        let listen = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (hangs, beside, other) = (listen().await, listen().await, listen().await);
+        let port = |listener: &tokio::net::TcpListener| listener.local_addr().unwrap().port();
+        let client = client_of([&[port(&other)], &[1], &[port(&hangs), port(&beside)]]);
+        let call = Call::get(&["v1", "status"]).attempt_timeout(Duration::from_millis(200));
+        tokio::select! {
+            answer = client.send(&Route::Any, &call) => panic!("{answer:?}"),
+            asked = other.accept() => drop(asked.unwrap()),
+        }
+        assert!(tokio::time::timeout(Duration::from_millis(10), beside.accept()).await.is_err());
+        assert_eq!(client.clouds()[2].nodes_in_order().last(), Some(&1), "the next call begins beside it");
+    }
+
+    #[tokio::test]
+    async fn a_cloud_that_refuses_slowly_is_left_and_then_asked_last() {
+        let refuses = node(SILENT, Some((503, r#"{"code":"no_leader","retryable":true}"#))).await;
+        let answers = node(Duration::ZERO, Some((200, "{}"))).await;
+        let client = client_of_played([&[answers], &[1], &[refuses, refuses]]);
+        let patience = Patience::through_outages(None);
+        client.send_for(&Route::Any, &Call::get(&["v1", "status"]), patience).await.unwrap();
+        assert_eq!(names(&client.order(&Route::Any).unwrap()), "aws azure gcp");
+    }
+
+    #[tokio::test]
+    async fn a_refusal_does_not_hide_that_an_earlier_attempt_may_have_taken_effect() {
+        let hangs_up = node(Duration::ZERO, None).await;
+        let refuses = node(Duration::ZERO, Some((404, r#"{"code":"unknown_tenant","detail":"no"}"#))).await;
+        // At another cloud, and at another node of the same.
+        for ports in [[&[refuses][..], &[1], &[hangs_up]], [&[1], &[1], &[hangs_up, refuses]]] {
+            for (method, outcome) in [(Method::POST, Outcome::Unknown), (Method::GET, Outcome::None)] {
+                let call = Call::new(method, &["v1"]);
+                let error = client_of_played(ports).send(&Route::Any, &call).await.unwrap_err();
+                assert_eq!((error.code(), error.outcome()), (Some("unknown_tenant"), outcome), "{error}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn one_cloud_that_refuses_the_token_ends_no_call_and_no_backup() {
+        let denies = node(Duration::ZERO, Some((401, r#"{"code":"unauthenticated","outcome":"none"}"#))).await;
+        let serves = node(Duration::ZERO, Some((200, "{}"))).await;
+        let hangs_up = node(Duration::ZERO, None).await;
+        // gcp is asked first, then aws.
+        for (aws, azure, code) in [
+            (serves, denies, None),
+            (hangs_up, serves, None),
+            (denies, serves, Some("unauthenticated")),
+            (hangs_up, hangs_up, Some("unauthenticated")),
+        ] {
+            let client = || client_of_played([&[aws], &[azure], &[denies, denies]]);
+            let sent = client().send(&Route::Any, &Call::get(&["v1"])).await.err();
+            for error in [sent, client().download_backup(&Route::Any, None).await.err()] {
+                assert_eq!(error.as_ref().map(Error::code), code.map(Some), "{error:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn jitter_stays_within_the_pause() {
+        for _ in 0..100 {
+            let pause = jittered(BACKOFF_MAX);
+            assert!(pause >= BACKOFF_MAX / 2 && pause <= BACKOFF_MAX);
+        }
+    }
+}

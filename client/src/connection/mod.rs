@@ -1,0 +1,11 @@
+//! Finding a cluster and calling it: the context, credentials, the transport, retries, quorum reads and errors.
+
+pub(crate) mod addresses;
+pub mod agreed;
+pub mod certificates;
+pub mod client;
+pub mod context;
+pub(crate) mod credentials;
+pub mod error;
+pub mod http;
+pub(crate) mod node_name;

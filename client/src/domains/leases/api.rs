@@ -1,0 +1,230 @@
+//! The lease and agent API calls. Each call addresses one cloud, because each cloud votes independently.
+
+use crate::base::clock;
+use crate::connection::client::{Client, Patience, Route};
+use crate::connection::error::Error;
+use crate::connection::http::{Answer, Call};
+use reqwest::Method;
+use serde::Deserialize;
+use std::time::Duration;
+pub use tercet_api::agents::Agent as AgentView;
+use tercet_api::agents::{AgentRequest, Agents, Leader, Leaders, ListedLeader};
+use tercet_api::leases::{
+    ClaimRequest, GrantRequest, LeaseAnswer, LeaseHistory, LeaseRequest, Leases, ReleaseRequest, VoteAnswer,
+};
+pub use tercet_api::leases::{Lease as LeaseView, LeaseVote as VoteView};
+use tercet_core::agents::{Agent, AgentSecret, Candidate, Report, Standing};
+use tercet_core::certificate::TrustBundle;
+use tercet_core::ids::{CloudId, FedId, Hash, HolderId, LeaseId, TenantId};
+use tercet_core::leases::{Asked, Change, Grant, Release, SignedClaim, SignedVote, Spec};
+
+/// A call is resent if it has no answer after an eighth of its timeout. Time is short: renewal starts after a third of
+/// the lease's duration, and the holder's workload is stopped after three quarters.
+const RESEND_DIVISOR: u32 = 8;
+
+/// A role's holder and candidates, as one cloud knows them. This is separate from [`Leader`], whose extra fields would
+/// break programs that destructure this type.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LeaderView {
+    /// The candidate that has this cloud's unexpired vote. Only a grant proves that it holds the role.
+    pub leader: Option<HolderId>,
+    /// The fencing token of `leader`.
+    pub fencing_token: Option<u64>,
+    /// Whether failover is suspended, so that no new holder gets a vote.
+    pub frozen: bool,
+    /// The candidate that gets the first chance when the role is free.
+    pub preferred_holder: Option<HolderId>,
+    /// The candidate that would be elected if the role were free now.
+    pub elected: Option<HolderId>,
+    /// The candidates, highest-ranked first.
+    pub candidates: Vec<Candidate>,
+}
+
+impl From<Leader> for LeaderView {
+    fn from(leader: Leader) -> Self {
+        let Leader { leader, fencing_token, frozen, preferred_holder, elected, candidates, .. } = leader;
+        Self { leader, fencing_token, frozen, preferred_holder, elected, candidates }
+    }
+}
+
+fn call(method: Method, tenant: &TenantId, more: &[&str]) -> Call {
+    Call::new(method, &[&["v1", "tenants", tenant.as_str(), "leases"], more].concat())
+}
+
+impl Client {
+    /// Creates the lease on one cloud, or changes its preferred holder and frozen flag. The history records `asked`,
+    /// with the time at which the cloud received the request.
+    pub async fn put_lease(&self, cloud: &CloudId, spec: &Spec, asked: &Asked) -> Result<LeaseView, Error> {
+        let call = call(Method::PUT, &spec.tenant, &[spec.lease.as_str()]);
+        let call = call.json(&LeaseRequest::new(spec, asked)).once();
+        Ok(self.send(&Route::Only(cloud.clone()), &call).await?.json::<LeaseAnswer>()?.lease)
+    }
+
+    /// A tenant's leases on one cloud.
+    pub async fn leases(&self, cloud: &CloudId, tenant: &TenantId) -> Result<Vec<LeaseView>, Error> {
+        let answer = self.send(&Route::Only(cloud.clone()), &call(Method::GET, tenant, &[])).await?;
+        Ok(answer.json::<Leases>()?.leases)
+    }
+
+    /// Reads a lease from one cloud's Raft leader, including the time until `candidate` may claim it.
+    pub async fn lease(
+        &self,
+        cloud: &CloudId,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        candidate: Option<&HolderId>,
+        patience: Patience,
+    ) -> Result<LeaseView, Error> {
+        let call = call(Method::GET, tenant, &[lease.as_str()]).query_if("candidate", candidate);
+        let answer = self.send_soon(cloud, call, patience).await?;
+        let view = answer.json::<LeaseAnswer>()?.lease;
+        if view.cloud != *cloud {
+            let why = format!("it answers for cloud {}, but the context lists it under {cloud}", view.cloud);
+            return Err(Error::Protocol { node: answer.node, why });
+        }
+        Ok(view)
+    }
+
+    /// The latest changes of a lease on one cloud, the newest first.
+    pub async fn lease_history(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        limit: u64,
+    ) -> Result<Vec<Change>, Error> {
+        let call = call(Method::GET, tenant, &[lease.as_str(), "history"]).query("limit", limit);
+        Ok(self.send(route, &call).await?.json::<LeaseHistory>()?.changes)
+    }
+
+    /// Asks one cloud for its vote. The vote is not verified here; `Campaign::hear` does that.
+    pub async fn vote_on_lease(
+        &self,
+        cloud: &CloudId,
+        signed: &SignedClaim,
+        within: Duration,
+    ) -> Result<SignedVote, Error> {
+        let claim = &signed.claim;
+        let call = call(Method::POST, &claim.tenant, &[claim.lease.as_str(), "votes"]);
+        let call = call.json(&ClaimRequest::from(signed));
+        let answer = self.send_soon(cloud, call, Patience::once(within)).await?;
+        Ok(answer.json::<VoteAnswer>()?.vote(claim.clone()))
+    }
+
+    /// Sends a release of the lease to one cloud.
+    pub async fn release_lease(&self, cloud: &CloudId, release: &Release, within: Duration) -> Result<(), Error> {
+        self.send_release(cloud, release, false, within).await
+    }
+
+    pub(super) async fn send_release(
+        &self,
+        cloud: &CloudId,
+        release: &Release,
+        is_abandoned: bool,
+        within: Duration,
+    ) -> Result<(), Error> {
+        let call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
+        let call = call.query_if("abandoned", is_abandoned.then_some(true)).json(&ReleaseRequest::from(release));
+        self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
+    }
+
+    /// Shows a grant to one cloud, so that it learns the current holder.
+    pub async fn show_grant(&self, cloud: &CloudId, grant: &Grant, within: Duration) -> Result<(), Error> {
+        let claim = &grant.claim;
+        let call = call(Method::PUT, &claim.tenant, &[claim.lease.as_str(), "grant"]);
+        let call = call.json(&GrantRequest::from(grant));
+        self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
+    }
+
+    /// Sends a call, and resends it early if no answer comes. Otherwise a holder could lose its lease while it waits on
+    /// a connection that a NAT has dropped.
+    async fn send_soon(&self, cloud: &CloudId, call: Call, patience: Patience) -> Result<Answer, Error> {
+        let (route, call) = (Route::Only(cloud.clone()), bounded(call, patience));
+        let silence = patience.total.map_or(call.attempt_timeout, |total| total / RESEND_DIVISOR);
+        self.send_in_time(&route, &call, patience, silence).await
+    }
+
+    /// A lease's holder and candidates, according to the first cloud that answers.
+    pub async fn leader(&self, tenant: &TenantId, lease: &LeaseId) -> Result<LeaderView, Error> {
+        self.leader_within(tenant, lease, self.patience()).await
+    }
+
+    /// The holder and the candidates of every role that the token may see, as one cloud knows them.
+    pub async fn leaders(&self, route: &Route) -> Result<Vec<ListedLeader>, Error> {
+        self.pages(route, &["federation", "leader"], |page: Leaders| (page.leaders, page.next)).await
+    }
+
+    /// Like [`Client::leader`], with another timeout than the client's.
+    pub async fn leader_within(
+        &self,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        patience: Patience,
+    ) -> Result<LeaderView, Error> {
+        self.leader_at(&Route::Any, tenant, lease, patience).await
+    }
+
+    pub(crate) async fn leader_at(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        patience: Patience,
+    ) -> Result<LeaderView, Error> {
+        let call = Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", lease);
+        let answer = self.send_for(route, &bounded(call, patience), patience).await?;
+        Ok(answer.json::<Leader>()?.into())
+    }
+
+    /// Registers an agent on one cloud, or changes it.
+    pub async fn put_agent(&self, cloud: &CloudId, agent: &Agent) -> Result<(), Error> {
+        let path = ["v1", "tenants", agent.tenant.as_str(), "agents", agent.agent.as_str()];
+        let call = Call::new(Method::PUT, &path).json(&AgentRequest::from(agent)).once();
+        self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
+    }
+
+    /// Whether a cloud has this secret for the agent. Clouds never reveal secrets, so this sends a deliberately old
+    /// report: the cloud refuses it as a replay only if its MAC is correct.
+    pub async fn is_key_of(
+        &self,
+        cloud: &CloudId,
+        tenant: &TenantId,
+        agent: &HolderId,
+        fed: &FedId,
+        secret: &AgentSecret,
+    ) -> Result<bool, Error> {
+        let (tenant, agent, standing, mac) = (tenant.clone(), agent.clone(), Vec::new(), Hash([0; 32]));
+        let sent_at = clock::now();
+        let report = Report { tenant, agent, boot: 0, sequence: 0, sent_at, standing, mac }.sign(fed, secret);
+        let call = Call::new(Method::POST, &["federation", "consensus"]).json(&report);
+        match self.send(&Route::Only(cloud.clone()), &call).await {
+            Err(error) if error.code() == Some("replayed_report") => Ok(true),
+            Err(error) if error.code() == Some("bad_signature") => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
+    /// A tenant's agents as one cloud knows them.
+    pub async fn agents(&self, route: &Route, tenant: &TenantId) -> Result<Vec<AgentView>, Error> {
+        let answer = self.send(route, &Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
+        let mut agents = answer.json::<Agents>()?.agents;
+        for agent in &mut agents {
+            // An older node returns the reasons for not being ready inside `standing`, as the agent sent them.
+            agent.unready.append(&mut Standing::take_reasons(&mut agent.standing));
+        }
+        Ok(agents)
+    }
+
+    /// Fetches the current trust bundle. The caller must check that it belongs to the federation that the caller
+    /// trusts.
+    pub async fn trust(&self) -> Result<TrustBundle, Error> {
+        self.send(&Route::Any, &Call::get(&["v1", "trust"])).await?.json()
+    }
+}
+
+/// Limits each attempt to half of the total timeout, so that another node of the same cloud can still be tried.
+fn bounded(call: Call, patience: Patience) -> Call {
+    let most = call.attempt_timeout;
+    call.attempt_timeout(patience.total.map_or(most, |total| most.min(total / 2)))
+}

@@ -1,0 +1,265 @@
+//! Hands a role to another agent. The successor becomes the preferred holder, the holder releases the role to it, and the earlier
+//! preference is restored.
+
+use super::Views;
+use crate::connection::client::{Client, Patience, Route};
+use crate::connection::error::Error;
+use crate::connection::error::OperationError::{self, Failed, Refused, TimedOut};
+use crate::connection::http::Call;
+use futures::future::join_all;
+use std::time::Duration;
+use tercet_api::agents::Leader;
+use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
+use tercet_core::leases::{Asked, Scope, Spec};
+use tokio::time::Instant;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a successor may take to reach the highest epoch. Epochs have no common unit, so "far behind" is measured in time.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// A planned handover of a role, whose preconditions held when it was planned.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Handover {
+    /// The role's settings.
+    pub role: Spec,
+    /// The holder when the handover was planned, if there was one.
+    pub from: Option<HolderId>,
+    /// The agent that takes the role over.
+    pub to: HolderId,
+}
+
+/// How a handover ended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HandoverReport {
+    /// The successor's fencing token, and the time until the successor became leader.
+    pub result: Result<(u64, Duration), OperationError>,
+    /// The preferred holder after the handover. If the role had one and the handover succeeded, this is the successor,
+    /// because the former one would take the role back.
+    pub preferred: Option<HolderId>,
+    /// The clouds that did not receive the handover request.
+    pub missed: Vec<(CloudId, Error)>,
+    /// The clouds that may still prefer another holder than `preferred`, each with that holder.
+    pub not_restored: Vec<(CloudId, HolderId, Error)>,
+}
+
+impl Handover {
+    /// The default timeout of a handover.
+    pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// Checks that `to` is a ready agent and, unless `force` is set, that it has caught up. Nothing is changed.
+    pub async fn plan(
+        client: &Client,
+        tenant: &TenantId,
+        name: &LeaseId,
+        to: &HolderId,
+        force: bool,
+    ) -> Result<Self, OperationError> {
+        let views = Views::ask(client, tenant, name).await?;
+        views.expect_two()?;
+        let holder = views.holder(client.clouds().len()).map(|(holder, _)| holder.clone());
+        let before = views.changed(|_| {})?;
+        if holder.as_ref() == Some(to) {
+            return Err(Refused(format!("{to} already holds role {name}; there is nothing to hand over")));
+        }
+        if before.frozen {
+            let why = format!(
+                "role {name} is frozen, so it cannot change hands; run `tercet role thaw {name} --tenant {tenant}` first"
+            );
+            return Err(Refused(why));
+        }
+        let from = holder.as_ref();
+        let read = |route| obstacle(client, route, (tenant, name), from, to);
+        expect_none(client, &format!("whether {to} is ready"), read).await?;
+        if !force {
+            expect_caught_up(client, tenant, name, to).await?;
+        }
+        Ok(Self { role: before, from: holder, to: to.clone() })
+    }
+
+    /// The role's settings during the handover.
+    pub fn wanted(&self) -> Spec {
+        Spec { preferred: Some(self.to.clone()), ..self.role.clone() }
+    }
+
+    /// Runs the handover until the successor leads, `timeout` passes or `interrupt` completes. Do not drop this future,
+    /// because its last step restores the preferred holder.
+    pub async fn run(
+        &self,
+        client: &Client,
+        asked: &Asked,
+        timeout: Duration,
+        interrupt: impl Future<Output = ()>,
+    ) -> HandoverReport {
+        let (to, begun, mut missed) = (&self.to, Instant::now(), Vec::new());
+        let moving = async {
+            // The holder acts on the preference of two clouds, so a Byzantine cloud's refusal must not end the handover.
+            let may_veto = matches!(self.role.scope, Scope::Cloud(_));
+            missed = client.put_lease_at_all(&self.wanted(), asked, may_veto).await?;
+            Ok::<_, OperationError>((self.wait(client, timeout).await?, begun.elapsed()))
+        };
+        let result = tokio::select! {
+            moved = moving => moved,
+            () = interrupt => Err(Failed("interrupted; the handover is cancelled".into())),
+        };
+        let (now, then) = match &self.role.preferred {
+            Some(was) if result.is_ok() && was != to => (was, Some(to)),
+            was => (to, was.as_ref()),
+        };
+        let over = &Asked { why: Some(format!("the handover to {to} is over")), ..asked.clone() };
+        let mut restoring = Vec::new();
+        for cloud in client.clouds() {
+            restoring.push(async move {
+                let error = self.prefer_instead(client, &cloud.name, (now, then), over).await.err()?;
+                Some((cloud.name.clone(), now.clone(), error))
+            });
+        }
+        let not_restored = join_all(restoring).await.into_iter().flatten().collect();
+        HandoverReport { result, preferred: then.cloned(), missed, not_restored }
+    }
+
+    /// Returns the successor's fencing token once it leads.
+    async fn wait(&self, client: &Client, timeout: Duration) -> Result<u64, OperationError> {
+        let Self { role: Spec { tenant, lease: name, .. }, from, to } = self;
+        let (begun, mut won) = (Instant::now(), false);
+        loop {
+            let views = Views::ask(client, tenant, name).await?;
+            let token = views.holder(client.clouds().len()).and_then(|(holder, token)| (holder == to).then_some(token));
+            if let Some(token) = token
+                && leads(client, tenant, name, to, token).await?
+            {
+                return Ok(token);
+            }
+            // Too few answers do not show that the successor has lost the role.
+            let is_known = views.unknown(client.clouds().len()).is_none();
+            if won && token.is_none() && is_known {
+                let why = format!("{to} acquired {name} but released it again; see that agent's output for the reason");
+                return Err(Failed(format!("{why}; the handover is cancelled")));
+            }
+            won |= token.is_some();
+            if begun.elapsed() >= timeout {
+                let from = from.as_ref().map_or("nobody", HolderId::as_str);
+                let why = match won {
+                    true => format!("{to} holds {name} and was not promoted within {timeout:?}"),
+                    false => format!("{from} did not hand {name} over to {to} within {timeout:?}"),
+                };
+                return Err(TimedOut(format!("{why}; the handover is cancelled")));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Changes the preferred holder to `then` if it is still `now`. The other settings are read again and kept, because
+    /// they may have changed meanwhile.
+    async fn prefer_instead(
+        &self,
+        client: &Client,
+        cloud: &CloudId,
+        (now, then): (&HolderId, Option<&HolderId>),
+        asked: &Asked,
+    ) -> Result<(), Error> {
+        let view = client.lease(cloud, &self.role.tenant, &self.role.lease, None, client.patience()).await?;
+        if view.preferred_holder.as_ref() == Some(now) {
+            client.put_lease(cloud, &Spec { preferred: then.cloned(), ..view.spec() }, asked).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses an agent that does not reach, within 5 s, the highest epoch that any candidate has now. The target is fixed at the
+/// start, because a replica of a busy leader always trails it a little.
+pub async fn expect_caught_up(
+    client: &Client,
+    tenant: &TenantId,
+    name: &LeaseId,
+    to: &HolderId,
+) -> Result<(), OperationError> {
+    let patience = client.patience();
+    let waiting = client.with_patience(Patience { total: patience.total.map(|total| total + CATCH_UP), ..patience });
+    expect_none(&waiting, &format!("whether {to} has caught up"), |route| lag(client, route, (tenant, name), to)).await
+}
+
+/// Succeeds if a quorum of clouds sees no reason to refuse.
+async fn expect_none<F>(client: &Client, what: &str, reason: impl Fn(Route) -> F) -> Result<(), OperationError>
+where
+    F: Future<Output = Result<Option<String>, Error>>,
+{
+    let (_, reason) = client.agreed_by(what, reason, |reason| Some(reason.is_some())).await?;
+    reason.map_or(Ok(()), |why| Err(Refused(why)))
+}
+
+async fn election(client: &Client, route: &Route, (tenant, name): (&TenantId, &LeaseId)) -> Result<Leader, Error> {
+    client.send(route, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await?.json()
+}
+
+/// The reason, according to one cloud, why `from` cannot hand the role to `to`; `None` if it can.
+async fn obstacle(
+    client: &Client,
+    route: Route,
+    role @ (tenant, name): (&TenantId, &LeaseId),
+    from: Option<&HolderId>,
+    to: &HolderId,
+) -> Result<Option<String>, Error> {
+    let (candidates, agents) = (election(client, &route, role).await?.candidates, client.agents(&route, tenant).await?);
+    let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
+    let kept = from.filter(keeps).map(|holder| {
+        format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
+    });
+    Ok(match candidates.iter().find(|candidate| candidate.agent == *to).map(|candidate| candidate.ready) {
+        Some(true) => kept,
+        Some(false) => {
+            let why = agents.iter().find(|agent| agent.agent == *to).and_then(|agent| agent.unready.get(name));
+            let why = why.map_or_else(|| " yet".to_owned(), |why| format!(": {why}"));
+            Some(format!("agent {to} is not ready to take over role {name}{why}; see `tercet agent list`"))
+        }
+        None => {
+            let known: Vec<String> = candidates.iter().map(|candidate| candidate.agent.to_string()).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            let kept = kept.map_or_else(String::new, |kept| format!("; {kept}"));
+            Some(format!("{to} is not a live agent of role {name} (live agents: {known}){kept}"))
+        }
+    })
+}
+
+/// Waits for agent `to` to catch up, according to one cloud. Returns the reason for refusal if it is still behind after
+/// `CATCH_UP`.
+async fn lag(
+    client: &Client,
+    route: Route,
+    role @ (_, name): (&TenantId, &LeaseId),
+    to: &HolderId,
+) -> Result<Option<String>, Error> {
+    let (begun, mut candidates) = (Instant::now(), election(client, &route, role).await?.candidates);
+    let Some(ahead) = candidates.iter().max_by_key(|candidate| candidate.epoch).cloned() else { return Ok(None) };
+    while let Some(epoch) = candidates.iter().find(|it| it.agent == *to && it.epoch < ahead.epoch).map(|it| it.epoch) {
+        if begun.elapsed() >= CATCH_UP {
+            return Ok(Some(format!(
+                "agent {to} is too far behind to lead role {name}: its epoch is {epoch}, and it did not reach the epoch of {} ({}) \
+                 within {CATCH_UP:?}; wait until it has caught up, or pass --force to accept the loss of what it lacks",
+                ahead.agent, ahead.epoch
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        candidates = election(client, &route, role).await?.candidates;
+    }
+    Ok(None)
+}
+
+/// Whether an agent reports that it leads with this token, which means that its promotion has finished.
+async fn leads(
+    client: &Client,
+    tenant: &TenantId,
+    name: &LeaseId,
+    agent: &HolderId,
+    token: u64,
+) -> Result<bool, Error> {
+    let read = |route| async move {
+        let agents = client.agents(&route, tenant).await?;
+        let standing = agents.iter().filter(|view| view.agent == *agent).flat_map(|view| &view.standing);
+        let mut owned =
+            standing.filter(|standing| standing.lease == *name).filter_map(|standing| standing.owns.as_ref());
+        Ok(owned.any(|owned| owned.token == token))
+    };
+    Ok(*client.agreed(&format!("whether {agent} leads"), read).await?)
+}

@@ -1,0 +1,425 @@
+//! Combines the clouds' answers about a role. Each cloud votes independently, so no single answer identifies the
+//! holder. The scope decides whose votes count, so it must not be taken from a single cloud either.
+
+use super::LeaseView;
+use crate::connection::client::Client;
+use crate::connection::error::{Error, OperationError};
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
+use tercet_core::leases::{Asked, Scope, Spec};
+use tercet_core::rejection::Code;
+use tokio::time::{Instant, timeout_at};
+
+/// The extra wait for the remaining clouds once enough have answered.
+const GRACE: Duration = Duration::from_millis(300);
+
+/// Every cloud's answer about one role.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Views {
+    /// The answers of the clouds that have the role, sorted by cloud.
+    pub views: Vec<LeaseView>,
+    /// The clouds that gave no usable answer, each with its error.
+    pub silent: BTreeMap<CloudId, Error>,
+    /// The clouds that answer that they have no such role.
+    unaware: BTreeSet<CloudId>,
+}
+
+/// A role's scope as one cloud reports it, and that cloud's unexpired vote.
+pub type Ballot<'a> = (&'a Scope, Option<(&'a HolderId, u64)>);
+
+/// A role's holder, derived from the votes that the answering clouds report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Holder<'a> {
+    /// The holder and its fencing token.
+    Held(&'a HolderId, u64),
+    /// Enough clouds have answered, and no candidate has enough of their unexpired votes.
+    Vacant,
+    /// Too few of the clouds that vote on the role have answered, or they disagree on its scope.
+    Unknown,
+}
+
+impl<'a> Holder<'a> {
+    /// Derives the holder from each answering cloud's unexpired vote. A reader without the trust bundle does not know
+    /// the weights, so this assumes `clouds` clouds of equal weight. Only a grant is authoritative.
+    pub fn of(scope: &Scope, clouds: usize, votes: &[(&CloudId, Option<(&'a HolderId, u64)>)]) -> Self {
+        let needed = votes_needed(scope, clouds);
+        let votes = BTreeMap::from_iter(votes.iter().copied().filter(|(cloud, _)| is_voter(scope, cloud)));
+        let mut named = votes.values().copied().flatten();
+        match named.find(|named| votes.values().filter(|vote| **vote == Some(*named)).count() >= needed) {
+            Some((holder, token)) => Self::Held(holder, token),
+            None if votes.len() >= needed => Self::Vacant,
+            None => Self::Unknown,
+        }
+    }
+
+    /// Like [`Holder::of`], for a reader that learns the scope from the clouds too. `answers` has each answering cloud once, with `None`
+    /// if it has no such role.
+    pub fn among(clouds: usize, answers: &[(&CloudId, Option<Ballot<'a>>)]) -> Self {
+        let Some(scope) = confirmed_scope(clouds, answers) else { return Self::Unknown };
+        let votes = answers.iter().filter_map(|(cloud, it)| Some((*cloud, it.filter(|it| it.0 == scope)?.1)));
+        Self::of(scope, clouds, &Vec::from_iter(votes))
+    }
+}
+
+impl Views {
+    /// Asks all clouds about a role, and fails if none of them returns it. Once enough have answered, the others get
+    /// only a short grace period.
+    pub async fn ask(client: &Client, tenant: &TenantId, lease: &LeaseId) -> Result<Self, Error> {
+        let (patience, clouds, mut this) = (client.patience(), client.clouds().len(), Self::default());
+        let answers = client.gather(
+            |cloud| async move {
+                let view = client.lease(&cloud, tenant, lease, None, patience).await?;
+                // Refuse an answer about another role: a change based on it would be written to that role.
+                if (&view.cloud, &view.tenant, &view.name) != (&cloud, tenant, lease) {
+                    return Err(Error::protocol(&cloud, "it is about another role or cloud"));
+                }
+                Ok(view)
+            },
+            |cloud, answer| {
+                match answer {
+                    Ok(view) => this.views.push(view),
+                    Err(error) => {
+                        if error.code() == Some(Code::UnknownLease.as_str()) {
+                            this.unaware.insert(cloud.clone());
+                        }
+                        this.silent.insert(cloud, error);
+                    }
+                }
+                Holder::among(clouds, &this.answers()) != Holder::Unknown
+            },
+        );
+        answers.await;
+        if this.views.is_empty() {
+            let refused = this.silent.into_values().max_by_key(|error| matches!(error, Error::Refused(_)));
+            return Err(refused.unwrap_or_else(|| Error::Invalid("the context names no cloud".into())));
+        }
+        this.views.sort_by(|a, b| a.cloud.cmp(&b.cloud));
+        Ok(this)
+    }
+
+    /// Asks all clouds for a tenant's roles. The second result has the clouds that gave no list.
+    pub async fn list(client: &Client, tenant: &TenantId) -> (BTreeMap<LeaseId, Self>, BTreeMap<CloudId, Error>) {
+        let (mut lists, mut silent) = (BTreeMap::new(), BTreeMap::new());
+        let answers = client.gather(
+            |cloud| async move { client.leases(&cloud, tenant).await },
+            |cloud, answer| {
+                match answer {
+                    Ok(listed) => drop(lists.insert(cloud, listed)),
+                    Err(error) => drop(silent.insert(cloud, error)),
+                }
+                lists.len() > client.clouds().len() / 2
+            },
+        );
+        answers.await;
+        (Self::by_role(lists, &silent), silent)
+    }
+
+    fn by_role(lists: BTreeMap<CloudId, Vec<LeaseView>>, silent: &BTreeMap<CloudId, Error>) -> BTreeMap<LeaseId, Self> {
+        let unlisted = Self { views: Vec::new(), silent: silent.clone(), unaware: lists.keys().cloned().collect() };
+        let mut roles = BTreeMap::new();
+        for (cloud, listed) in lists {
+            // Ignore views that a cloud reports for another cloud, and count each cloud once per role.
+            for view in listed.into_iter().filter(|view| view.cloud == cloud) {
+                let role = roles.entry(view.name.clone()).or_insert_with(|| unlisted.clone());
+                if role.unaware.remove(&cloud) {
+                    role.views.push(view);
+                }
+            }
+        }
+        roles
+    }
+
+    /// Returns the settings to write to all clouds after `change`. The clouds must agree on the settings that `change`
+    /// leaves alone; otherwise one cloud's answer would overwrite the others.
+    pub fn changed(&self, change: impl Fn(&mut Spec)) -> Result<Spec, OperationError> {
+        self.expect_one_kind()?;
+        let before: Vec<Spec> = self.views.iter().map(LeaseView::spec).collect();
+        let mut specs = before.clone();
+        specs.iter_mut().for_each(change);
+        let mut spec = specs[0].clone();
+        // The suggested commands name the tenant, because the user's context may default to another one.
+        let name = format!("{} --tenant {}", spec.lease, spec.tenant);
+        let refuse = |what: &str, said: &dyn Fn(&Spec) -> String, repair: String| {
+            let said: Vec<String> =
+                self.views.iter().zip(&specs).map(|(view, spec)| format!("{}: {}", view.cloud, said(spec))).collect();
+            Err(OperationError::Refused(format!(
+                "the clouds disagree {what} ({}); run {repair} first",
+                said.join(", ")
+            )))
+        };
+        if specs.iter().any(|other| other.frozen != spec.frozen) {
+            let repair = format!("`tercet role freeze {name}` or `tercet role thaw {name}`");
+            return refuse("whether the role is frozen", &|spec| spec.frozen.to_string(), repair);
+        }
+        if specs.iter().any(|other| other.preferred != spec.preferred) {
+            // If the clouds disagree on both settings, let a freeze or thaw through. Otherwise each repair command
+            // would demand that the other one be run first.
+            if before.iter().all(|other| other.frozen == before[0].frozen) {
+                let repair = format!("`tercet role prefer {name} ID` (or --nobody in place of ID)");
+                let said = |spec: &Spec| spec.preferred.as_ref().map_or("nobody", HolderId::as_str).to_owned();
+                return refuse("who is preferred", &said, repair);
+            }
+            crate::tell!("the clouds also disagree on the preferred holder, so the preference is removed");
+            spec.preferred = None;
+        }
+        Ok(spec)
+    }
+
+    /// Fails if only one cloud answered, because a change that is written to all clouds must not rest on one answer.
+    pub fn expect_two(&self) -> Result<(), Error> {
+        let [only] = &self.views[..] else { return Ok(()) };
+        let others: String = self.silent.iter().map(|(cloud, error)| format!("\n  {cloud}: {error}")).collect();
+        let (cloud, name) = (&only.cloud, &only.name);
+        Err(Error::NoQuorum(format!("only {cloud} answers, and two clouds must agree on role {name}{others}")))
+    }
+
+    /// Fails if the clouds disagree on the role's scope or duration. These never change, so the only remedy is a role
+    /// with another name.
+    pub fn expect_one_kind(&self) -> Result<(), OperationError> {
+        let kind = |view: &LeaseView| (view.scope.clone(), view.lease_duration_ms);
+        if self.views.iter().all(|view| kind(view) == kind(&self.views[0])) {
+            return Ok(());
+        }
+        let said =
+            self.views.iter().map(|view| format!("{}: {}, {} ms", view.cloud, view.scope, view.lease_duration_ms));
+        let said = said.collect::<Vec<_>>().join("; ");
+        let why = format!("{} was created on the clouds with different scopes or leases ({said})", self.views[0].name);
+        Err(OperationError::Refused(format!("{why}, which never change; create another role")))
+    }
+
+    /// The role's scope, according to the prevailing view.
+    pub fn scope(&self) -> Scope {
+        self.prevailing().scope.clone()
+    }
+
+    /// The answer whose settings most clouds share.
+    pub fn prevailing(&self) -> &LeaseView {
+        let support = |view: &&LeaseView| {
+            let same_scope = self.views.iter().filter(|other| other.scope == view.scope);
+            (same_scope.clone().count(), same_scope.filter(|other| other.spec() == view.spec()).count())
+        };
+        self.views.iter().rev().max_by_key(support).expect("at least one cloud has the role")
+    }
+
+    /// The role's holder and fencing token, in a cluster of `clouds` clouds. If only one cloud answers and claims to be
+    /// the role's only voter, it is believed, so check [`Views::unconfirmed`] before you act.
+    pub fn holder(&self, clouds: usize) -> Option<(&HolderId, u64)> {
+        if let Holder::Held(holder, token) = self.derive_holder(clouds) { Some((holder, token)) } else { None }
+    }
+
+    /// Returns an error if the answers show neither a holder nor a vacancy: too many voters are silent, or the scope is
+    /// disputed.
+    pub fn unknown(&self, clouds: usize) -> Option<Error> {
+        if self.derive_holder(clouds) != Holder::Unknown {
+            return None;
+        }
+        let mut why = Vec::from_iter(self.disputed_scope());
+        let missing = BTreeSet::from_iter(self.silent.keys().chain(&self.unaware).map(CloudId::as_str));
+        if !missing.is_empty() {
+            why.push(format!("no answer from {}", Vec::from_iter(missing).join(", ")));
+        }
+        Some(Error::NoQuorum(format!("the role's holder is unknown: {}; see `tercet status`", why.join("; "))))
+    }
+
+    /// Returns an error if no majority of clouds confirms the role's scope, so that the holder rests on one cloud's
+    /// answer.
+    pub fn unconfirmed(&self, clouds: usize) -> Option<Error> {
+        let LeaseView { cloud, name, .. } = self.views.first()?;
+        let alone = || format!("only {cloud} answers, and two clouds must agree on the scope of role {name}");
+        let is_confirmed = confirmed_scope(clouds, &self.answers()).is_some();
+        (!is_confirmed).then(|| Error::NoQuorum(self.disputed_scope().unwrap_or_else(alone)))
+    }
+
+    fn disputed_scope(&self) -> Option<String> {
+        let other = self.views.iter().find(|view| view.scope != self.views[0].scope)?;
+        let said = Vec::from_iter(self.views.iter().map(|view| format!("{}: {}", view.cloud, view.scope)));
+        Some(format!("the clouds disagree on the scope of role {} ({})", other.name, said.join(", ")))
+    }
+
+    fn derive_holder(&self, clouds: usize) -> Holder<'_> {
+        match self.answers()[..] {
+            // Accept a lone answer, because a role of scope `cloud` must stay readable while the other two clouds are
+            // down.
+            [(cloud, Some((scope, vote)))] => Holder::of(scope, clouds, &[(cloud, vote)]),
+            ref answers => Holder::among(clouds, answers),
+        }
+    }
+
+    fn answers(&self) -> Vec<(&CloudId, Option<Ballot<'_>>)> {
+        let known = self
+            .views
+            .iter()
+            .map(|view| (&view.cloud, Some((&view.scope, view.holder_identity.as_ref().zip(view.fencing_token)))));
+        known.chain(self.unaware.iter().map(|cloud| (cloud, None))).collect()
+    }
+}
+
+impl Client {
+    /// Asks all clouds concurrently, and passes each answer to `take`. Once `take` returns true, the remaining clouds
+    /// get a short grace period, and are then passed to it as errors.
+    pub async fn gather<T, F>(
+        &self,
+        ask: impl Fn(CloudId) -> F,
+        mut take: impl FnMut(CloudId, Result<T, Error>) -> bool,
+    ) where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (mut asked, mut left, mut until) = (FuturesUnordered::new(), BTreeSet::new(), None);
+        for cloud in self.clouds() {
+            let (name, answer) = (cloud.name.clone(), ask(cloud.name.clone()));
+            left.insert(name.clone());
+            asked.push(async move { (name, answer.await) });
+        }
+        loop {
+            let answer = match until {
+                None => asked.next().await,
+                Some(until) => timeout_at(until, asked.next()).await.unwrap_or(None),
+            };
+            let Some((cloud, answer)) = answer else { break };
+            left.remove(&cloud);
+            if take(cloud, answer) {
+                until = until.or(Some(Instant::now() + GRACE));
+            }
+        }
+        for cloud in left {
+            take(cloud, Err(Error::NoQuorum(format!("no answer within {GRACE:?} of the others"))));
+        }
+    }
+
+    /// Changes a lease on every cloud that answers. Fails if any cloud refuses, or unless a majority succeeds. Returns
+    /// the clouds that failed, each with its error.
+    pub async fn put_lease_at_majority(&self, spec: &Spec, asked: &Asked) -> Result<Vec<(CloudId, Error)>, Error> {
+        self.put_lease_at_all(spec, asked, true).await
+    }
+
+    /// As [`Self::put_lease_at_majority`]. Without `may_veto`, a cloud that refuses counts like one that does not answer.
+    pub(super) async fn put_lease_at_all(
+        &self,
+        spec: &Spec,
+        asked: &Asked,
+        may_veto: bool,
+    ) -> Result<Vec<(CloudId, Error)>, Error> {
+        let mut puts = Vec::new();
+        for cloud in self.clouds() {
+            puts.push(async move { Some((cloud.name.clone(), self.put_lease(&cloud.name, spec, asked).await.err()?)) });
+        }
+        let mut failed = Vec::from_iter(join_all(puts).await.into_iter().flatten());
+        let refused = failed.iter().position(|(_, error)| matches!(error, Error::Refused(_)));
+        if may_veto && refused.is_some() || 2 * failed.len() >= self.clouds().len() && !failed.is_empty() {
+            return Err(failed.swap_remove(refused.unwrap_or(0)).1);
+        }
+        Ok(failed)
+    }
+}
+
+/// The role's scope, if exactly one scope has the support of a majority of clouds. A cloud without the role supports
+/// any scope, because a role of scope `cloud` may exist only in that cloud.
+fn confirmed_scope<'a>(clouds: usize, answers: &[(&CloudId, Option<Ballot<'a>>)]) -> Option<&'a Scope> {
+    let support = |scope: &Scope| answers.iter().filter(|(_, it)| it.is_none_or(|it| it.0 == scope)).count();
+    let mut scopes = answers.iter().filter_map(|(_, it)| Some((*it)?.0)).filter(|scope| support(scope) > clouds / 2);
+    let first = scopes.next()?;
+    scopes.all(|scope| scope == first).then_some(first)
+}
+
+fn votes_needed(scope: &Scope, clouds: usize) -> usize {
+    match scope {
+        Scope::Cloud(_) => 1,
+        Scope::Global => clouds / 2 + 1,
+        Scope::Strict => clouds,
+    }
+}
+
+fn is_voter(scope: &Scope, cloud: &CloudId) -> bool {
+    !matches!(scope, Scope::Cloud(only) if only != cloud)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn views(said: &[(&str, bool, Option<&str>)]) -> Views {
+        let view = |(cloud, frozen, preferred): &(&str, bool, Option<&str>)| {
+            let view = json!({ "tenant": "shop", "name": "primary", "cloud": cloud, "scope": "global",
+                "leaseDurationMs": 3000, "leaseTransitions": 0, "leastToken": 1, "frozen": frozen,
+                "preferredHolder": preferred });
+            serde_json::from_value(view).unwrap()
+        };
+        Views { views: said.iter().map(view).collect(), ..Views::default() }
+    }
+
+    /// Each cloud lists `CLOUD SCOPE HOLDER` entries of one role, separated by commas, or is `silent`.
+    fn listed(said: [&str; 3]) -> Views {
+        let view = |entry: &str| {
+            let [cloud, scope, holder] = Vec::from_iter(entry.split(' '))[..] else { panic!("{entry}") };
+            let holder = (holder != "-").then_some(holder);
+            let view = json!({ "tenant": "shop", "name": "primary", "cloud": cloud, "scope": scope, "frozen": false,
+                "leaseDurationMs": 3000, "leaseTransitions": 0, "leastToken": 1, "holderIdentity": holder,
+                "fencingToken": holder.map(|_| 1) });
+            serde_json::from_value(view).unwrap()
+        };
+        let lists = ["aws", "azure", "gcp"].into_iter().zip(said).filter(|(_, said)| *said != "silent");
+        let lists =
+            lists.map(|(cloud, said)| (cloud.parse().unwrap(), said.split_terminator(", ").map(view).collect()));
+        Views::by_role(lists.collect(), &BTreeMap::new()).pop_first().unwrap().1
+    }
+
+    #[test]
+    fn one_cloud_makes_no_holder_by_a_false_scope_or_by_votes_that_are_not_its_own() {
+        for (said, expected) in [
+            (["aws cloud:aws eve", "azure global -", "gcp global -"], "vacant"),
+            (["aws cloud:aws eve", "azure global ann", "gcp global ann"], "ann"),
+            (["aws cloud:aws eve", "azure global ann", "silent"], "unknown"),
+            (["aws cloud:aws eve", "azure global ann", ""], "unknown"),
+            (["aws cloud:gcp eve", "azure cloud:gcp -", "gcp cloud:gcp ann"], "ann"),
+            (["aws cloud:gcp eve", "azure cloud:gcp -", "silent"], "unknown"),
+            (["aws global eve, aws global eve", "azure global -", "gcp global -"], "vacant"),
+            (["aws global eve, gcp global eve", "azure global -", "silent"], "vacant"),
+            (["aws cloud:aws ann", "", "silent"], "ann"),
+        ] {
+            let views = listed(said);
+            let found = match views.derive_holder(3) {
+                Holder::Held(holder, _) => holder.as_str(),
+                Holder::Vacant => "vacant",
+                Holder::Unknown => "unknown",
+            };
+            assert_eq!(found, expected, "{said:?}");
+        }
+        assert_eq!(listed(["aws cloud:aws eve", "azure global -", "gcp global -"]).scope(), Scope::Global);
+        let why = listed(["aws cloud:aws eve", "azure global ann", "silent"]).unknown(3).unwrap().to_string();
+        assert!(why.contains("disagree on the scope of role primary (aws: cloud:aws, azure: global)"), "{why}");
+    }
+
+    #[test]
+    fn the_last_cloud_shows_the_holder_of_its_own_role_as_unconfirmed() {
+        let views = listed(["aws cloud:aws ann", "silent", "silent"]);
+        assert_eq!(views.holder(3).unwrap().0.as_str(), "ann");
+        assert!(views.unconfirmed(3).unwrap().to_string().contains("only aws answers"));
+        assert!(listed(["aws cloud:aws ann", "", "silent"]).unconfirmed(3).is_none());
+    }
+
+    #[test]
+    fn what_one_cloud_says_is_not_put_on_the_others() {
+        let views = views(&[("aws", false, Some("web-1")), ("gcp", false, None)]);
+        let refused = views.changed(|spec| spec.frozen = true).unwrap_err();
+        assert!(matches!(refused, OperationError::Refused(_)));
+        for part in ["aws: web-1, gcp: nobody", "tercet role prefer primary"] {
+            assert!(refused.to_string().contains(part), "{refused}");
+        }
+        assert_eq!(views.changed(|spec| spec.preferred = None).unwrap().preferred, None);
+    }
+
+    #[test]
+    fn clouds_that_disagree_on_everything_can_be_repaired() {
+        let views = views(&[("aws", true, Some("web-1")), ("gcp", false, None)]);
+        let refused = views.changed(|spec| spec.preferred = None).unwrap_err();
+        assert!(refused.to_string().contains("tercet role thaw primary"), "{refused}");
+        let thawed = views.changed(|spec| spec.frozen = false).unwrap();
+        assert_eq!((thawed.frozen, thawed.preferred), (false, None));
+    }
+}

@@ -1,0 +1,11 @@
+//! The domains that the register declares: tenants, roles, services, secrets and traffic.
+
+pub(crate) mod compliance;
+pub mod leases;
+pub mod logs;
+pub mod picker;
+pub mod secrets;
+pub mod services;
+pub mod tenants;
+pub mod tokens;
+pub mod traffic;

@@ -1,0 +1,239 @@
+//! The client of the tenant routes, and the files that hold a tenant's key and secret. These routes write to one cloud at a time, and are
+//! idempotent.
+
+use crate::base::files::{self, Readers};
+use crate::connection::client::{Client, Route};
+use crate::connection::context::{Context, unreadable};
+use crate::connection::error::Error;
+use crate::connection::http::Call;
+use crate::random;
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::Value;
+use std::path::Path;
+use tercet_api::tenants::{Tenant as Known, TenantAnswer, TenantRequest};
+use tercet_core::content::TenantSecret;
+use tercet_core::ids::{CloudId, TenantId};
+use tercet_core::signature::{PublicKey, SigningKey};
+use tercet_core::tenants::{Confirm, MAX_KEYS, Tenant};
+
+/// The most events of a new tenant that may wait for FINAL in one cloud, unless asked otherwise.
+pub const DEFAULT_MAX_PENDING: u64 = 100_000;
+
+/// The settings of a new tenant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewTenant {
+    /// The tenant's name, which never changes.
+    pub id: TenantId,
+    /// Whether each cloud votes on an event by itself, or waits for its operator.
+    pub confirm: Confirm,
+    /// Whether events need no signature. Any one cloud can then take or block the tenant's ids.
+    pub unsigned: bool,
+    /// The most events that may wait for FINAL in one cloud; see [`DEFAULT_MAX_PENDING`].
+    pub max_pending: u64,
+}
+
+/// Writes the tenant's key and description next to the context, or reads them if they exist, so that a creation that
+/// reached only some clouds is completed with the same secret. A lost key is replaced by a new one, which the clouds
+/// accept beside the former. Also returns whether the description is new.
+pub fn prepare(context: &Context, new: &NewTenant) -> Result<(Tenant, bool), Error> {
+    prepare_from(context, described(context, &new.id)?, new)
+}
+
+/// The tenant's description next to the context, if there is one.
+pub fn described(context: &Context, tenant: &TenantId) -> Result<Option<Tenant>, Error> {
+    let (_, description) = context.tenant_files(tenant);
+    if description.exists() { Ok(Some(context.tenant_description(&description)?)) } else { Ok(None) }
+}
+
+/// Like `prepare`, for a caller that has already read the description.
+pub fn prepare_from(context: &Context, known: Option<Tenant>, new: &NewTenant) -> Result<(Tenant, bool), Error> {
+    let (key_path, description) = context.tenant_files(&new.id);
+    if let Some(mut tenant) = known {
+        if tenant.confirm != new.confirm || tenant.unsigned != new.unsigned {
+            return Err(Error::Invalid(format!(
+                "{} describes tenant {} with other settings (confirm {:?}, unsigned {}); use those, or another name",
+                description.display(),
+                new.id,
+                tenant.confirm,
+                tenant.unsigned
+            )));
+        }
+        if !tenant.unsigned {
+            let key = read_or_make_key(&key_path)?.public();
+            if !tenant.keys.contains(&key) {
+                add_key(&mut tenant.keys, key);
+                describe_again(context, &tenant)?;
+            }
+        }
+        return Ok((tenant, false));
+    }
+    let key = if new.unsigned { None } else { Some(read_or_make_key(&key_path)?) };
+    Ok((describe(&description, new, key.iter().map(SigningKey::public).collect())?, true))
+}
+
+/// Like `prepare`, for a tenant whose private keys are held elsewhere. No key is generated.
+pub fn prepare_with_keys(context: &Context, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
+    let (_, description) = context.tenant_files(&new.id);
+    described(context, &new.id)?.map_or_else(|| describe(&description, new, keys), Ok)
+}
+
+/// Writes the description of a new tenant, with a new secret.
+fn describe(path: &Path, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
+    let NewTenant { id, confirm, unsigned, max_pending } = new.clone();
+    let tenant = Tenant { id, secret: TenantSecret(random()), confirm, keys, unsigned, max_pending };
+    write_secret(path, &to_json(&tenant))?;
+    Ok(tenant)
+}
+
+/// Reads the key file, or generates a key and writes it there.
+pub fn read_or_make_key(path: &Path) -> Result<SigningKey, Error> {
+    if path.exists() {
+        return Ok(crate::connection::context::read_signing_key(path)?);
+    }
+    let key = SigningKey::from_seed(&random());
+    write_secret(path, format!("{}\n", hex::encode(key.seed())).as_bytes())?;
+    Ok(key)
+}
+
+/// Adds a key to a tenant's keys. Former keys stay, because events that they signed may still await votes. The oldest
+/// is dropped only when the list is full.
+pub fn add_key(keys: &mut Vec<PublicKey>, key: PublicKey) {
+    if keys.len() >= MAX_KEYS {
+        keys.remove(0);
+    }
+    keys.push(key);
+}
+
+/// Overwrites the tenant's description next to the context. The caller sends the change to the clouds.
+pub fn describe_again(context: &Context, tenant: &Tenant) -> Result<(), Error> {
+    let (_, description) = context.tenant_files(&tenant.id);
+    Ok(files::replace(&description, &to_json(tenant), Readers::Owner).map_err(|why| unreadable(&description, &why))?)
+}
+
+fn to_json(tenant: &Tenant) -> Vec<u8> {
+    serde_json::to_vec_pretty(tenant).expect("a tenant has string keys and no failing serialisers")
+}
+
+impl Client {
+    /// Creates or updates the tenant at one cloud.
+    pub async fn put_tenant(&self, cloud: &CloudId, tenant: &Tenant) -> Result<(), Error> {
+        self.put_request(cloud, &TenantRequest::from(tenant)).await
+    }
+
+    /// Adds a signing key to an existing tenant at one cloud. It does not need the tenant's secret.
+    pub async fn add_tenant_key(&self, cloud: &CloudId, tenant: &TenantId, key: PublicKey) -> Result<(), Error> {
+        let add = |keys: &mut Vec<PublicKey>| {
+            if !keys.contains(&key) {
+                add_key(keys, key);
+            }
+        };
+        self.change_tenant_keys(cloud, tenant, add).await
+    }
+
+    /// Changes the keys of a tenant that is not declared, at one cloud.
+    pub async fn change_tenant_keys(
+        &self,
+        cloud: &CloudId,
+        tenant: &TenantId,
+        change: impl FnOnce(&mut Vec<PublicKey>),
+    ) -> Result<(), Error> {
+        let Known { confirm, keys: before, unsigned, max_pending, .. } = self.tenant(cloud, tenant).await?;
+        let mut keys = before.clone();
+        change(&mut keys);
+        if keys == before {
+            return Ok(());
+        }
+        let (id, secret) = (tenant.clone(), None);
+        self.put_request(cloud, &TenantRequest { id, secret, confirm, keys, unsigned, max_pending }).await
+    }
+
+    /// A tenant as one cloud knows it.
+    pub async fn tenant(&self, cloud: &CloudId, tenant: &TenantId) -> Result<Known, Error> {
+        let answer = self.send(&Route::Only(cloud.clone()), &Call::get(&["v1", "tenants", tenant.as_str()])).await?;
+        Ok(answer.json::<TenantAnswer>()?.tenant)
+    }
+
+    /// Whether this is the tenant's secret at one cloud. Clouds never return secrets, so it sends the tenant's current
+    /// settings with this secret, which changes nothing and fails if the secret differs.
+    pub async fn is_secret_of(&self, cloud: &CloudId, tenant: &TenantId, secret: &TenantSecret) -> Result<bool, Error> {
+        let Known { id, confirm, keys, unsigned, max_pending } = self.tenant(cloud, tenant).await?;
+        let request = TenantRequest { id, secret: Some(secret.clone()), confirm, keys, unsigned, max_pending };
+        match self.put_request(cloud, &request).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.code() == Some("tenant_fixed") => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn put_request(&self, cloud: &CloudId, request: &TenantRequest) -> Result<(), Error> {
+        let call = Call::new(Method::PUT, &["v1", "tenants", request.id.as_str()]).json(request).once();
+        self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
+    }
+
+    /// Whether a cloud knows this tenant.
+    pub async fn knows_tenant(&self, route: &Route, tenant: &TenantId) -> Result<bool, Error> {
+        match self.send(route, &Call::get(&["v1", "tenants", tenant.as_str()])).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.code() == Some("unknown_tenant") => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The tenants that one cloud knows; their secrets are never shown.
+    pub async fn tenants(&self, cloud: &CloudId) -> Result<Vec<Value>, Error> {
+        #[derive(Deserialize)]
+        struct Tenants {
+            tenants: Vec<Value>,
+        }
+        let answer = self.send(&Route::Only(cloud.clone()), &Call::get(&["v1", "tenants"])).await?;
+        Ok(answer.json::<Tenants>()?.tenants)
+    }
+}
+
+/// Writes a file that only its owner may read. It never overwrites, because a lost key would mean a lost tenant.
+pub fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+    let why = |error: std::io::Error| unreadable(path, &error);
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder).map_err(why)?;
+    }
+    Ok(files::create(path, bytes, Readers::Owner).map_err(why)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn preparing_twice_keeps_secret_and_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let context = Context {
+            path: folder.path().join("context.toml"),
+            ca: "ca".into(),
+            token_file: "token".into(),
+            trust: None,
+            tenant: None,
+            tenant_key: None,
+            clouds: Vec::new(),
+        };
+        let id = TenantId::new("shop").unwrap();
+        let new = NewTenant { id: id.clone(), confirm: Confirm::Manual, unsigned: false, max_pending: 5 };
+        let (first, fresh) = prepare(&context, &new).unwrap();
+        let (second, again) = prepare(&context, &new).unwrap();
+        assert!(fresh && !again);
+        assert_eq!(first, second);
+        assert_eq!(context.signing_key(&id).unwrap().unwrap().public(), first.keys[0]);
+        let same = new.clone();
+        let other = NewTenant { unsigned: true, ..new };
+        assert!(prepare(&context, &other).unwrap_err().to_string().contains("other settings"));
+        let larger = Tenant { max_pending: 6, ..first };
+        describe_again(&context, &larger).unwrap();
+        assert_eq!(prepare(&context, &same).unwrap(), (larger.clone(), false));
+        // The key is lost: a new one stands beside the old, and events can be signed again.
+        std::fs::remove_file(context.tenant_files(&id).0).unwrap();
+        assert!(context.signing_key(&id).unwrap_err().to_string().contains("tercet tenant create shop"));
+        let (renewed, fresh) = prepare(&context, &same).unwrap();
+        let key = context.signing_key(&id).unwrap().unwrap().public();
+        assert_eq!((renewed.keys, renewed.secret, fresh), (vec![larger.keys[0], key], larger.secret, false));
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads proofs and records that a user passes on to third parties. A proof is verified, and must be about the
+//! requested subject. A closed invoice or a page of the audit log carries no proof, so it comes from a quorum of
+//! clouds.
+
+use crate::connection::agreed::Agreed;
+use crate::connection::client::{Client, Route};
+use crate::connection::error::{Error, problem};
+use crate::finality::verify::{Checked, is_binary, verify};
+use bytes::Bytes;
+use tercet_api::billing::{InvoiceStatus, InvoiceView};
+use tercet_api::erasure::AuditLogListing;
+use tercet_core::audit::bundle::{Bundle, Proven, certified_snapshot};
+use tercet_core::billing::Month;
+use tercet_core::billing::invoices::Invoice;
+use tercet_core::certificate::{Certificate, TrustBundle, Verified};
+use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::rejection::Code;
+
+/// A file that verifies offline.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Proof<'a> {
+    /// The certificate that an event is FINAL or SEALED.
+    Certificate(&'a TenantId, &'a EventKey),
+    /// An event's bundle, under this snapshot or else the first one that covers it.
+    Bundle(&'a TenantId, &'a EventKey, Option<u64>),
+    /// The certificate of a snapshot.
+    Snapshot(u64),
+    /// The bundle of a customer's closed invoice.
+    Invoice(&'a str, Month),
+    /// The evidence with this id.
+    Evidence(&'a str),
+}
+
+/// A proof that verifies and is about the requested subject.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct CheckedProof {
+    /// The proof in its binary form, ready to be stored or passed on.
+    pub bytes: Bytes,
+    /// The event, if the proof is its certificate.
+    pub event: Option<Verified>,
+    /// An updated trust bundle, if the given one lacks a root update, or keys that the proof needs. The clouds' root
+    /// keys have signed the additions.
+    pub newer_trust: Option<TrustBundle>,
+}
+
+impl Proof<'_> {
+    /// Fails unless the bytes verify and prove exactly the requested subject.
+    pub fn check(self, bytes: &[u8], trust: &TrustBundle) -> Result<(), String> {
+        self.open(bytes, trust).map(drop)
+    }
+
+    /// Like `check`, and returns the event of a certificate.
+    fn open(self, bytes: &[u8], trust: &TrustBundle) -> Result<Option<Verified>, String> {
+        let is_of = |event: &Verified, tenant: &TenantId, key: &EventKey| {
+            event.content.tenant == *tenant && event.content.key == *key
+        };
+        let mut certified = None;
+        let bundle = || Bundle::verify(bytes, trust).map_err(|why| why.to_string());
+        let matches = match self {
+            Self::Certificate(tenant, key) => {
+                is_of(certified.insert(Certificate::verify(bytes, trust).map_err(|refused| refused.0)?), tenant, key)
+            }
+            // The text form is refused, because a cloud could surround it with arbitrary unverified text.
+            Self::Evidence(_) if !is_binary(bytes) => return Err("it is not in the binary form".into()),
+            Self::Evidence(id) => {
+                let checked = verify(bytes, trust).map_err(|why| why.to_string())?;
+                matches!(checked, Checked::Evidence(it) if it.id.to_string().eq_ignore_ascii_case(id))
+            }
+            Self::Snapshot(number) => {
+                certified_snapshot(bytes, trust).map_err(|why| why.to_string())?.0.number == number
+            }
+            Self::Bundle(tenant, key, snapshot) => {
+                let bundle = bundle()?;
+                let (Proven::Event { event, .. } | Proven::Omission { event, .. }) = &bundle.subject else {
+                    return Err("it is not about an event".into());
+                };
+                is_of(event, tenant, key) && snapshot.is_none_or(|number| number == bundle.snapshot.number)
+            }
+            Self::Invoice(customer, month) => match bundle()?.subject {
+                Proven::LedgerRow(row) => {
+                    Invoice::from_row(&row).is_ok_and(|it| it.customer == customer && it.month == month)
+                }
+                _ => false,
+            },
+        };
+        if matches { Ok(certified) } else { Err("it proves something other than what was asked for".into()) }
+    }
+
+    /// The error for an invalid proof. It uses the nodes' code `bad_signature`, so that the CLI and the proxy report it
+    /// as a refusal.
+    fn refuse(self, why: &str) -> Error {
+        let what = match self {
+            Self::Certificate(..) | Self::Snapshot(_) => "certificate",
+            Self::Bundle(..) | Self::Invoice(..) => "bundle",
+            Self::Evidence(_) => "evidence",
+        };
+        Error::Refused(problem(Code::BadSignature, format!("the {what} that a cloud sent does not verify: {why}")))
+    }
+}
+
+impl Client {
+    /// Fetches a proof and verifies it. After an invalid proof or a refusal, the other clouds that the route allows are
+    /// asked, so that one cloud cannot hide a proof. If all proofs are invalid, the error's code is `bad_signature`.
+    pub async fn proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
+        let mut outcome = self.checked_proof(route, trust, proof).await;
+        // After any other error, every cloud has been asked already.
+        let is_refused = matches!(&outcome, Err(Error::Refused(problem)) if !problem.retryable);
+        if !is_refused || matches!(route, Route::Only(_)) {
+            return outcome;
+        }
+        let mut refusing = Vec::new();
+        let answers = self.gather(
+            |cloud| async move { self.checked_proof(&Route::Only(cloud), trust, proof).await },
+            |cloud, answer| {
+                let is_refusal = matches!(&answer, Err(Error::Refused(it)) if it.code != Code::BadSignature.as_str());
+                refusing.extend(is_refusal.then_some(cloud));
+                if rank(&answer) > rank(&outcome) {
+                    outcome = answer;
+                }
+                outcome.is_ok() || self.is_quorum(&refusing)
+            },
+        );
+        answers.await;
+        outcome
+    }
+
+    /// Fetches a proof from one cloud without verifying it, for a caller without a trust bundle.
+    pub async fn unverified_proof(&self, route: &Route, proof: Proof<'_>) -> Result<Bytes, Error> {
+        match proof {
+            Proof::Certificate(tenant, key) => self.certificate(route, tenant, key).await,
+            Proof::Bundle(tenant, key, snapshot) => self.bundle(route, tenant, key, snapshot).await,
+            Proof::Snapshot(number) => self.snapshot_certificate(route, number).await,
+            Proof::Invoice(customer, month) => self.invoice_bundle(route, customer, month).await.map(Bytes::from),
+            Proof::Evidence(id) => self.evidence(route, id).await,
+        }
+    }
+
+    async fn checked_proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
+        let bytes = self.unverified_proof(route, proof).await?;
+        let mut trust = trust.clone();
+        let has_new_roots = self.add_root_updates(&mut trust);
+        if let Ok(event) = proof.open(&bytes, &trust) {
+            return Ok(CheckedProof { bytes, event, newer_trust: has_new_roots.then_some(trust) });
+        }
+        // A cloud may have been renewed since the trust bundle was written.
+        let _ = self.refresh_trust(route, &mut trust).await;
+        let event = proof.open(&bytes, &trust).map_err(|why| proof.refuse(&why))?;
+        Ok(CheckedProof { bytes, event, newer_trust: Some(trust) })
+    }
+
+    /// Like [`Client::invoice`], but a quorum must agree on the invoice's status, and on the whole invoice once it is
+    /// closed. The lines of a draft come from one cloud.
+    pub async fn confirmed_invoice(&self, customer: &str, month: Option<Month>) -> Result<InvoiceView, Error> {
+        let read = |route| async move { self.invoice(&route, customer, month).await };
+        let settled = |view: &InvoiceView| {
+            let closed = (view.status != InvoiceStatus::Draft).then(|| view.invoice.clone());
+            // A draft's amounts change while it is read, but its seller and bank account must agree, so that one cloud
+            // cannot redirect a payment.
+            let payee = (view.invoice.seller.clone(), view.invoice.note.clone());
+            Some((view.number.clone(), view.invoice.number(), view.status, closed, payee))
+        };
+        Ok(self.agreed_by(&format!("the invoice of {customer}"), read, settled).await?.1)
+    }
+
+    /// Like [`Client::audit_log_with_erased`], from a quorum of clouds.
+    pub async fn agreed_audit_log(
+        &self,
+        tenant: &TenantId,
+        from: u64,
+        limit: usize,
+    ) -> Result<Agreed<AuditLogListing>, Error> {
+        let read = |route| async move { self.audit_log_with_erased(&route, tenant, from, limit).await };
+        self.agreed(&format!("the audit log from position {from}"), read).await
+    }
+}
+
+/// Ranks answers by how informative they are, highest best. `unknown_event` ranks low, because that cloud may only lag.
+fn rank(answer: &Result<CheckedProof, Error>) -> u8 {
+    match answer.as_ref().map_err(Error::code) {
+        Err(None) => 0,
+        Err(Some(code)) if code == Code::UnknownEvent.as_str() => 1,
+        Err(Some(code)) if code != Code::BadSignature.as_str() => 2,
+        Err(Some(_)) => 3,
+        Ok(_) => 4,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::Value;
+
+    #[test]
+    fn a_certificate_counts_only_for_its_own_event_and_only_if_it_is_intact() {
+        let trust = serde_json::from_str(include_str!("../../../docs/vectors/trust.json")).unwrap();
+        let vectors: Value = serde_json::from_str(include_str!("../../../docs/vectors/certificates.json")).unwrap();
+        let mut bytes = hex::decode(vectors["certificates"][0]["bytes"].as_str().unwrap()).unwrap();
+        let content = Certificate::decode(&bytes).unwrap().content;
+        let proof = Proof::Certificate(&content.tenant, &content.key);
+        assert_eq!(proof.open(&bytes, &trust).unwrap().unwrap().content, content);
+        let (other_key, other_tenant) = (EventKey::new("", "other").unwrap(), TenantId::new("other").unwrap());
+        assert!(Proof::Certificate(&content.tenant, &other_key).check(&bytes, &trust).is_err());
+        assert!(Proof::Certificate(&other_tenant, &content.key).check(&bytes, &trust).is_err());
+        let with_words = format!("Paid in full.\n{}", crate::finality::verify::to_text(&bytes).unwrap());
+        assert!(proof.check(with_words.as_bytes(), &trust).is_err());
+        *bytes.last_mut().unwrap() ^= 1;
+        assert!(proof.check(&bytes, &trust).is_err());
+    }
+}

@@ -1,0 +1,12 @@
+//! Events and their proofs: signing, submitting, importing, watching, verifying and erasing.
+
+pub(crate) mod backpressure;
+pub mod contents;
+pub(crate) mod erasure;
+pub mod events;
+pub mod evidence;
+pub mod exports;
+pub mod import;
+pub mod sign;
+pub mod verify;
+pub mod watch;

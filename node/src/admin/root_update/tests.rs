@@ -1,0 +1,118 @@
+//! The files of a root update, without running nodes.
+
+use super::*;
+use crate::admin::create::{Template, create, sign_opening};
+use crate::config::{Config, node_dir};
+use crate::env::Os;
+use crate::keys::{SealingFile, load_signing_key};
+use tercet_api::roots::RootStatus;
+use tercet_core::epochs::Opening;
+use tercet_core::ids::NodeId;
+
+struct Folder {
+    dir: tempfile::TempDir,
+    config: PathBuf,
+    gcp: CloudId,
+}
+
+impl Folder {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        create(dir.path(), &Template::standard(1).unwrap(), &Os).unwrap();
+        Self { config: dir.path().join("cluster.toml"), dir, gcp: "gcp".parse().unwrap() }
+    }
+
+    fn file(&self) -> ClusterFile {
+        ClusterFile::read_current(&self.config).unwrap()
+    }
+
+    fn key_file(&self, cloud: &str) -> PathBuf {
+        root_keys::path(self.dir.path(), &cloud.parse().unwrap())
+    }
+
+    fn request(&self, replace: bool) -> Request<'_> {
+        let (config, cloud) = (&self.config, &self.gcp);
+        Request {
+            config,
+            cloud,
+            replace,
+            nodes: &[],
+            root_keys: &[],
+            signed: None,
+            plan: false,
+            yes: true,
+            force: false,
+        }
+    }
+
+    /// An epoch of gcp that its root key has signed, and that the folder does not know.
+    fn epoch(&self, number: u32) -> Opening {
+        let keys = vec![(NodeId::new("gcp-1").unwrap(), make_signing_key(&Os).public())];
+        let root_key = load_signing_key(&self.key_file("gcp")).unwrap();
+        sign_opening(self.file().roots().unwrap().fed_id(), &self.gcp, number, keys, 1, &root_key)
+    }
+}
+
+#[test]
+fn a_replacement_keeps_what_either_other_cloud_accepted_and_a_key_alone_what_the_cloud_or_both_report() {
+    let folder = Folder::new();
+    let (file, roots) = (folder.file(), folder.file().roots().unwrap());
+    let [by_both, by_one, by_itself] = [1, 2, 3].map(|number| folder.epoch(number));
+    let forged = Opening { number: 4, ..by_one.clone() };
+    let reported = [("aws", vec![by_both.clone(), by_one, forged]), ("azure", vec![by_both]), ("gcp", vec![by_itself])];
+    let answers = BTreeMap::from(reported.map(|(cloud, keys)| {
+        let mut answer = RootStatus::default();
+        answer.accepted_keys = keys;
+        (cloud.parse().unwrap(), answer)
+    }));
+    let find = |replace| Kept::find(&file, &roots, &folder.request(replace), &answers, &Reports::default()).unwrap();
+    let (replacing, key_alone) = (find(true), find(false));
+    assert_eq!((kept::names(&replacing.keys), replacing.next_epoch()), ("epoch 0, epoch 1, epoch 2".into(), 3));
+    assert_eq!(
+        [kept::names(&key_alone.keys), kept::names(&key_alone.doubted)],
+        ["epoch 0, epoch 1, epoch 3", "epoch 2"]
+    );
+    let update = roots.draft(&folder.gcp, make_signing_key(&Os).public(), key_alone.messages(), None);
+    assert_eq!([key_alone.lacking_in(&update), replacing.lacking_in(&update)], ["", "epoch 2"]);
+}
+
+#[test]
+fn a_replacement_is_signed_in_steps_and_installing_it_twice_keeps_all_keys() {
+    let folder = Folder::new();
+    let (root, file, mut roots) = (folder.dir.path(), folder.file(), folder.file().roots().unwrap());
+    let kept = Kept::find(&file, &roots, &folder.request(true), &BTreeMap::new(), &Reports::default()).unwrap();
+    let (section, key) = (section_of(&folder.config, &file, &folder.gcp).unwrap(), make_signing_key(&Os));
+    let choose = |nodes: &[NewNode]| successor::choose_nodes(&file, section, nodes, &kept);
+    for (node, why) in
+        [("gcp-1=a:1,a:2", "new names"), ("aws-2=a:1,a:2", "begin with gcp-"), ("gcp-2=a:1,a:1", "twice")]
+    {
+        assert!(choose(&[node.parse().unwrap()]).unwrap_err().to_string().contains(why), "{node}");
+    }
+    let nodes = choose(&[]).unwrap();
+    let lists = vec![successor::member_list(&file, section, &nodes, 1).unwrap().signed_by(roots.fed_id(), &key)];
+    let path = root.join(FILE_TO_SIGN);
+    ToSign::hand_out(&path, &roots, &roots.draft(&folder.gcp, key.public(), kept.messages(), Some(1)), "").unwrap();
+    let sign = |cloud| sign_file(&path, &[folder.key_file(cloud)], false);
+    assert!(sign("gcp").unwrap_err().to_string().contains("does not count"));
+    assert!(sign("aws").unwrap().contains("more signatures (azure)"));
+    assert!(sign("azure").unwrap().contains("enough signatures"));
+
+    let draft = Draft { update: ToSign::read(&path, roots.genesis()).unwrap(), nodes, lists };
+    let mut lists = file.member_lists().unwrap();
+    lists.adopt(&mut roots, vec![draft.update.clone()], draft.lists.clone());
+    write_private(&root.join(LISTS_FILE), &lists.to_file()).unwrap();
+    root_keys::store_drafted(root, &folder.gcp, &key).unwrap();
+    let [old, new] = ["gcp-1", "gcp-2"].map(|name| NodeId::new(name).unwrap());
+    let install = || {
+        root_keys::put_in_force(root, &draft.update).unwrap();
+        successor::install(&folder.config, &draft, 1, &key, &[]).unwrap();
+        Config::load(&folder.config, &new).unwrap().1.signing.public()
+    };
+    assert_eq!(install(), install());
+    assert_eq!(root_keys::load(root, &roots, &folder.gcp).unwrap().public(), key.public());
+    let retired = root_keys::identify(&root.join("roots/retired/gcp.0.key"), &roots).map(drop).unwrap_err();
+    assert!(retired.to_string().contains("a retired root key of gcp"), "{retired}");
+    assert!(SealingFile::read(&node_dir(root, &new)).unwrap().private_keys.is_empty());
+    assert!(crate::admin::check_not_removed(&folder.config, &old).is_err());
+    assert!(crate::admin::check_not_removed(&folder.config, &new).is_ok());
+}

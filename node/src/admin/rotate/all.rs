@@ -1,0 +1,148 @@
+//! `tercetd rotate --all`: takes the remaining steps, and sends each node its part through the API, signed by its cloud's root key.
+
+use super::{Answer, Rotate, Rotation, Step, Subject, ask};
+use crate::admin::access::Access;
+use crate::admin::root_keys;
+use crate::config::{ClusterFile, NodeSection};
+use crate::env::Entropy;
+use crate::keys::{files, write_private};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use reqwest::RequestBuilder;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use tercet_api::credentials::{LoadedCredentials, SignedUpdate};
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::CloudId;
+use tercet_core::quote::escape;
+use tercet_core::signature::SigningKey;
+
+pub(super) struct Run<'a> {
+    pub args: &'a Rotate,
+    pub file: &'a ClusterFile,
+    pub genesis: Genesis,
+    pub nodes: &'a [(&'a CloudId, &'a NodeSection)],
+    pub rotation: &'a dyn Rotation,
+}
+
+impl Run<'_> {
+    pub async fn all(&self, entropy: &dyn Entropy) -> Result<String> {
+        let (roots, mut step) = (self.root_keys()?, self.rotation.done()?);
+        let is_resumed = step != Step::Finish;
+        if is_resumed {
+            say!("Continuing the rotation after its step `{}`.", step.name());
+            self.rotation.take(step, entropy)?;
+        }
+        // Also shows that every node answers, before anything is created.
+        self.deliver(step, &roots).await?;
+        // Only this file tells that the last step was interrupted. A node that could claim so could prevent every rotation.
+        let name = if self.args.subject == Subject::Tls { "tls" } else { "token" };
+        let finishing = self.file.root().join(format!("rotate-{name}.finishing"));
+        let was_unfinished = finishing.exists() && !is_resumed;
+        let mut is_done = was_unfinished;
+        while !is_done {
+            if step == self.rotation.clients_follow() {
+                self.wait_for_clients(step)?;
+            }
+            step = step.next();
+            say!("Step `{}` {}.", step.name(), self.rotation.describe(step).0);
+            is_done = step == Step::Finish;
+            if is_done {
+                write_private(&finishing, b"")?;
+            }
+            self.rotation.take(step, entropy)?;
+            self.deliver(step, &roots).await?;
+        }
+        files::remove(&finishing)?;
+        let mut done = match was_unfinished {
+            true => "Completed an earlier rotation, and began no new one.".to_owned(),
+            false => "The rotation is complete; back up the cluster folder again.".to_owned(),
+        };
+        if self.args.subject == Subject::Tls {
+            done += &format!(" {}", self.rotation.describe(Step::Finish).1);
+        }
+        for (_, node) in self.nodes.iter().filter(|(_, node)| self.args.skip.contains(node.id.get_ref())) {
+            let copying =
+                self.rotation.copying(if self.args.subject == Subject::Tls { Step::Switch } else { step }, node);
+            done += &format!("\n\n{} was skipped. Before it starts, run:\n\n{copying}", node.id.get_ref());
+        }
+        Ok(done)
+    }
+
+    fn root_keys(&self) -> Result<BTreeMap<&CloudId, SigningKey>> {
+        let roots = self.file.roots()?;
+        let read = |cloud: &CloudId| {
+            root_keys::load(self.file.root(), &roots, cloud)
+                .context("--all needs the root keys; without them, take the steps one by one")
+        };
+        self.nodes.iter().map(|(cloud, _)| Ok((*cloud, read(cloud)?))).collect()
+    }
+
+    /// The next step would lock out a client that has its own copy of the old file.
+    fn wait_for_clients(&self, step: Step) -> Result<()> {
+        let todo = self.rotation.describe(step).1;
+        if self.args.yes {
+            return Ok(());
+        }
+        ensure!(
+            std::io::stdin().is_terminal(),
+            "the rotation is paused, and all clients still work. {todo} Then repeat this command with --yes"
+        );
+        say!("\n{todo} Then press Enter.");
+        ensure!(
+            std::io::stdin().read_line(&mut String::new())? > 0,
+            "the rotation is paused; repeat this command to continue"
+        );
+        Ok(())
+    }
+
+    /// Brings every node to `step`.
+    async fn deliver(&self, step: Step, roots: &BTreeMap<&CloudId, SigningKey>) -> Result<()> {
+        let mut failures = String::new();
+        for (cloud, node) in self.nodes.iter().filter(|(_, node)| !self.args.skip.contains(node.id.get_ref())) {
+            match self.deliver_to(step, cloud, node, &roots[cloud]).await {
+                Ok(false) => {}
+                Ok(true) => say!("  {}  updated", node.id.get_ref()),
+                Err(why) => failures += &format!("\n  {}  {}", node.id.get_ref(), escape(&format!("{why:#}"))),
+            }
+        }
+        ensure!(
+            failures.is_empty(),
+            "the rotation has stopped, and the cluster keeps working. Correct these nodes and repeat the command, or pass --skip \
+             NODE for one that is down:\n{failures}"
+        );
+        Ok(())
+    }
+
+    async fn deliver_to(&self, step: Step, cloud: &CloudId, node: &NodeSection, root_key: &SigningKey) -> Result<bool> {
+        let (access, tokens) = (Access::open(self.file)?, self.args.tokens(self.file.root())?);
+        let lacks = |answer: &Answer| -> Result<Option<String>> {
+            Ok(self.rotation.lacks(step, answer)?.or(answer.loaded.error.clone()))
+        };
+        let answer = ask(&access, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
+        let digest = answer.loaded.digest.context("runs a version that takes no files through the API; upgrade it")?;
+        let Some(why) = lacks(&answer)? else { return Ok(false) };
+        // No file of the node changes that.
+        ensure!(answer.previous_account.is_none() || !answer.accepts.contains(&crate::keys::ADMIN_TOKEN), "{why}");
+        let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
+        let keys = match self.args.subject == Subject::Tls && step == Step::Switch {
+            true => Some(send(access.client.post(format!("{url}/keys")).bearer_auth(&answer.bearer)).await?),
+            false => None,
+        };
+        let update = self.rotation.update(node, keys)?;
+        let signed = SignedUpdate::new(&update, &self.genesis.fed_id(), node.id.get_ref(), &digest, root_key);
+        send::<LoadedCredentials>(access.client.put(url).bearer_auth(&answer.bearer).json(&signed)).await?;
+        // Over a new connection, which shows the new certificate.
+        let answer = ask(&Access::open(self.file)?, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
+        lacks(&answer)?.map_or(Ok(true), |why| Err(anyhow!(why)))
+    }
+}
+
+async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T> {
+    let answer = request.send().await.context("does not answer")?;
+    if !answer.status().is_success() {
+        let (status, problem) = (answer.status(), answer.json::<serde_json::Value>().await.unwrap_or_default());
+        bail!("refuses the files: {}", problem["detail"].as_str().unwrap_or(status.as_str()));
+    }
+    answer.json().await.context("its answer cannot be read")
+}
