@@ -2,7 +2,6 @@
 
 use jepsen::sim::deletions;
 
-/// One test, because a planted bug is switched on for the whole process.
 #[test]
 fn replicas_hold_identical_rows_after_deletions_during_a_snapshot() {
     for seed in 0..2 {
@@ -11,7 +10,7 @@ fn replicas_hold_identical_rows_after_deletions_during_a_snapshot() {
         assert!(outcome.violations.is_empty() && outcome.deleted_in_snapshot > 0, "seed {seed}: {outcome:?}");
     }
     #[cfg(feature = "mutants")]
-    {
+    if crate::is_in_own_process() {
         tercet_core::mutants::switch_on(tercet_core::mutants::Mutant::SnapshotOmitsDeletions);
         let outcome = deletions::run(0);
         assert!(outcome.violations.iter().any(|it| it.starts_with("replicas agree")), "{outcome:?}");

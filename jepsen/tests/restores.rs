@@ -8,7 +8,7 @@ fn expect_clean(what: &str, outcome: &Outcome) {
     assert!(outcome.violations.is_empty() && outcome.covered > 0, "{what}: {outcome:?}");
 }
 
-/// One test, because a planted bug is switched on for the whole process. `RESTORE_SEEDS=N` runs more seeds.
+/// `RESTORE_SEEDS=N` runs more seeds.
 #[test]
 fn a_restore_brings_back_what_its_backup_covers_and_convicts_nobody() {
     let seeds = std::env::var("RESTORE_SEEDS").map_or(1, |seeds| seeds.parse().expect("a number"));
@@ -17,7 +17,7 @@ fn a_restore_brings_back_what_its_backup_covers_and_convicts_nobody() {
         expect_clean(&format!("seed {seed}"), &total_loss(seed));
     }
     #[cfg(feature = "mutants")]
-    {
+    if crate::is_in_own_process() {
         use tercet_core::mutants::{Mutant, switch_on};
         switch_on(Mutant::DiscardedVotesRestored);
         assert!(!diverged_backup(0).violations.is_empty());

@@ -1,8 +1,6 @@
 //! Work that covers more events than one command may process.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use tercet_core::backlog::PAGE;
 use tercet_core::command::{Command, Entry, Reply};
 use tercet_core::events::{self, Level, MAX_SUBMIT, Submission};

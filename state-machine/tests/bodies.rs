@@ -1,8 +1,6 @@
 //! Bodies that reach a cloud late, and contents that lose to a competing content.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use tercet_core::command::{Command, Entry, Reply};
 use tercet_core::content::{Envelope, MAX_LOGICAL_CLOCK, MAX_REGION_BYTES};
 use tercet_core::events::{self, Body, Level, MAX_MISSING, MAX_SUBMIT, PackedBody, Submission};

@@ -1,9 +1,7 @@
 //! Certificates contain what their level requires and nothing more, and changing any byte invalidates them.
 
-mod support;
-
+use crate::support::{CLOUDS, Federation, Scene, cloud, content, envelope, node, opening, seeded, vote};
 use proptest::prelude::*;
-use support::{CLOUDS, Federation, Scene, cloud, content, envelope, node, opening, seeded, vote};
 use tercet_core::certificate::{Certificate, InclusionProof, TrustBundle};
 use tercet_core::events::{Level, VoteFact, judge};
 use tercet_core::genesis::CloudSet;

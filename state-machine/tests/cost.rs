@@ -3,11 +3,9 @@
 
 #![allow(unsafe_code, reason = "counting what is allocated")]
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::cell::Cell;
 use tercet_core::command::Command;
 use tercet_core::events::{self, Submission};
 use tercet_core::mirrors::ChunkOutcome;
@@ -16,12 +14,15 @@ use tercet_core::time::WallMillis;
 
 struct Counting;
 
-static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
+thread_local! {
+    /// Counted for each thread, because other tests run in this process too.
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+}
 
 // SAFETY: everything is left to the system's allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Relaxed);
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         // SAFETY: the caller's promise is passed on.
         unsafe { System.alloc(layout) }
     }
@@ -66,12 +67,12 @@ fn an_event_costs_a_bounded_number_of_allocations_rows_and_bytes() {
     };
     let submit = Command::Events(events::Command::Submit { created_at: WallMillis(1_000), items: items(0, &clouds) });
     let (rows, bytes) = held(&clouds);
-    let before = ALLOCATIONS.load(Relaxed);
+    let before = ALLOCATIONS.get();
     clouds.must("gcp", submit);
-    let submitted = ALLOCATIONS.load(Relaxed) - before;
+    let submitted = ALLOCATIONS.get() - before;
     // Serving, signing, applying and settling, on all three clouds.
     while round(&mut clouds) {}
-    let exchanged = ALLOCATIONS.load(Relaxed) - before - submitted;
+    let exchanged = ALLOCATIONS.get() - before - submitted;
     let (more_rows, more_bytes) = held(&clouds);
     let counts = clouds.clouds["gcp"].1.counts();
     assert_eq!(counts.sealed, EVENTS, "{counts:?}");

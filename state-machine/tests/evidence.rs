@@ -1,9 +1,8 @@
 //! Which evidence convicts a cloud and which does not. Changing any byte invalidates a proof.
 
-mod support;
-
+use crate::support;
+use crate::support::{Federation, Log, cloud, content, envelope, node, opening, vote};
 use proptest::prelude::*;
-use support::{Federation, Log, cloud, content, envelope, node, opening, vote};
 use tercet_core::certificate::Certificate;
 use tercet_core::epochs::Closing;
 use tercet_core::evidence::{Evidence, Lie, Statement};

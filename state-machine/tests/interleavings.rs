@@ -1,9 +1,7 @@
 //! For any order of votes, audits, duplicates and lies, honest clouds reach the same levels, no level ever regresses,
 //! and no honest cloud is accused.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::certificate::Certificate;

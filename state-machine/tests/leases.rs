@@ -1,9 +1,7 @@
 //! Lease safety under clock drift, delayed messages, leader changes and holder restarts: there are never two holders at
 //! once, and fencing tokens only increase.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};

@@ -1,8 +1,7 @@
 //! What a Byzantine cloud can sign into its own log, and how the other clouds' mirrors handle it.
 
-mod clouds;
-
-use clouds::{Clouds, id};
+use crate::clouds;
+use crate::clouds::{Clouds, id};
 use tercet_core::command::Command;
 use tercet_core::epochs::{self, MAX_EPOCHS, OpeningError};
 use tercet_core::evidence::Evidence;

@@ -1,8 +1,7 @@
 //! What happens to a vote after every cloud that knew of it has lost its state, with and without a backup.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds;
+use crate::clouds::{Clouds, NAMES, id};
 use tercet_core::command::Command;
 use tercet_core::evidence::{self, Evidence, Statement};
 use tercet_core::ids::{EventKey, Hash, TenantId};

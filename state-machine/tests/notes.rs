@@ -1,10 +1,8 @@
 //! Leaves and notes have one canonical encoding each, and standard C2SP tools can open the notes.
 
-mod support;
-
+use crate::support::{Federation, Log, cloud, content, envelope, node, seeded, vote};
 use proptest::prelude::*;
 use signed_note::{StandardVerifier, Verifier, VerifierList};
-use support::{Federation, Log, cloud, content, envelope, node, seeded, vote};
 use tercet_core::epochs::Closing;
 use tercet_core::ids::{EpochId, Hash, Tag};
 use tercet_core::transparency::{

@@ -1,8 +1,6 @@
 //! The register's ordering rules: given the known votes, which links count, and which a cloud may vote for.
 
-mod clouds;
-
-use clouds::Clouds;
+use crate::clouds::Clouds;
 use tercet_core::genesis::CloudSet;
 use tercet_core::ids::Hash;
 use tercet_core::register::link::Place;

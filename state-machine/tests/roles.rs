@@ -1,9 +1,7 @@
 //! Runs the readable scripts in `tests/roles/`: agents that report and are elected, candidates that
 //! hold, lose and hand over leases. `UPDATE_GOLDENFILES=1` rewrites the expected output.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use goldenscript::Command;
 use std::collections::BTreeMap;
 use std::error::Error;

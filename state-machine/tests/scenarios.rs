@@ -1,9 +1,7 @@
 //! Runs the readable scenario scripts in `tests/scenarios/`: three clouds, what is sent between
 //! them, and what each of them then knows. `UPDATE_GOLDENFILES=1` rewrites the expected output.
 
-mod clouds;
-
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use goldenscript::Command;
 use std::error::Error;
 use std::fmt::Write as _;

@@ -1,16 +1,14 @@
 //! Regenerates the test vectors in docs/vectors and compares them with the files, so that no encoding changes
-//! unnoticed. `UPDATE_VECTORS=1 cargo test -p tercet-core --test vectors` rewrites them; do that only for an encoding
+//! unnoticed. `UPDATE_VECTORS=1 cargo test -p tercet-core --test core vectors::` rewrites them; do that only for an encoding
 //! that has never been published.
 
 #![allow(clippy::disallowed_methods)] // A test may read and write files.
 
-mod bundles;
-mod root_updates;
-mod support;
-
+use crate::bundles;
+use crate::root_updates;
+use crate::support::{Federation, Log, Scene, cloud, content, envelope, node, secret, seeded, vote};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use support::{Federation, Log, Scene, cloud, content, envelope, node, secret, seeded, vote};
 use tercet_core::agents::{AgentSecret, Owned, Report, Standing};
 use tercet_core::canonical::canonicalise;
 use tercet_core::certificate::{Certificate, TrustBundle};

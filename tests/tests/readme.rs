@@ -1,6 +1,5 @@
 //! Tests of the manual: its examples run as typed, and the pages, headings and source files that it names exist.
 
-#[path = "readme/reference.rs"]
 mod reference;
 
 use std::collections::BTreeSet;
@@ -45,7 +44,7 @@ fn script(pages: &[&str]) -> String {
     let blocks =
         pages.iter().flat_map(|page| page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()));
     // This example needs a container engine and a downloaded image; services.rs tests its file.
-    let blocks = blocks.filter(|block| !block.contains("docs/shop.toml"));
+    let blocks = blocks.filter(|block| !block.contains("docs/examples/placement.toml"));
     let commands = blocks.flat_map(str::lines).filter(|line| !SKIPPED.iter().any(|start| line.starts_with(start)));
     commands.collect::<Vec<_>>().join("\n")
 }

@@ -122,7 +122,7 @@ fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
         std::fs::write(path("file.toml"), text).unwrap();
         cli.run(&["apply", "-f", &path("file.toml")])
     };
-    let shop = include_str!("../../docs/shop.toml")
+    let shop = include_str!("../../docs/examples/placement.toml")
         .replace("witness", "stale = '8s', witness")
         .replace("tier = \"gold-as-declared", "tier = \"gold");
     // These engines share one network: all probes reach the container that has the port.

@@ -2,7 +2,7 @@
 //! disk, and a member that loses its disk in the middle of it. Not part of the suite:
 //!
 //! ```sh
-//! cargo test --release -p tercet-tests --test soak -- --ignored --nocapture     # TERCET_SOAK_MINUTES=30
+//! cargo test --release -p tercet-tests --test cluster soak:: -- --ignored --nocapture     # TERCET_SOAK_MINUTES=30
 //! ```
 
 use serde_json::Value;

@@ -1,6 +1,5 @@
 //! DNS failover as a stock resolver and BIND see it.
 
-#[path = "traffic/challenges.rs"]
 mod challenges;
 
 use std::io::{Read, Write};

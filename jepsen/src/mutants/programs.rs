@@ -68,7 +68,8 @@ impl Programs {
         let found = |count, what: String| Ok((Work::Tests(count), Some(what)));
         for TestProgram { path, folder } in programs {
             let mut command = Command::new(path);
-            command.current_dir(folder);
+            // The tests of the list of planted bugs say nothing about the product.
+            command.current_dir(folder).args(["--skip", "planted_bugs::"]);
             let ended = run(command, mutant, limit).await?;
             count += ended.stdout.lines().filter(|line| line.starts_with("test ")).count();
             let failed = ended.stdout.lines().find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
@@ -227,7 +228,7 @@ async fn build_nodes(profile: &str) -> Result<()> {
     if status.success() { Ok(()) } else { bail!("tercetd does not build with planted bugs") }
 }
 
-/// The test programs of a package, without the one that tests the planted bugs themselves.
+/// The test programs of a package.
 async fn build_tests(package: &'static str, profile: &str) -> Result<Vec<TestProgram>> {
     eprintln!("building the tests of {package} (profile {profile})");
     let mut command = cargo();
@@ -243,7 +244,7 @@ async fn build_tests(package: &'static str, profile: &str) -> Result<Vec<TestPro
     let messages = String::from_utf8_lossy(&output.stdout);
     let messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let program = |message: Value| {
-        let is_test = message["profile"]["test"].as_bool()? && message["target"]["name"] != "mutants";
+        let is_test = message["profile"]["test"].as_bool()?;
         let path = PathBuf::from(message["executable"].as_str().filter(|_| is_test)?);
         Some(TestProgram { path, folder: Path::new(message["manifest_path"].as_str()?).parent()?.to_owned() })
     };

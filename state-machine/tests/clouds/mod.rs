@@ -2,8 +2,6 @@
 //! under signed notes, bodies, evidence). A twin is a second copy of a cloud with the same keys, used to simulate
 //! equivocation.
 
-#![allow(dead_code)] // Each test uses its part.
-
 mod replacement;
 
 use std::collections::BTreeMap;

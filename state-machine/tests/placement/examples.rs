@@ -1,6 +1,6 @@
 //! What the planner does in particular situations, and how it explains a refusal.
 
-use crate::planner::{CLOUDS, MIB, put};
+use crate::placement::planner::{CLOUDS, MIB, put};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -1,6 +1,6 @@
 //! Device pools in which a placement is hard to find, and the cost of searching a million devices.
 
-use crate::pools::{Random, gold, pools};
+use crate::placement::pools::{Random, gold, pools};
 use std::collections::BTreeSet;
 use std::time::Instant;
 use tercet_core::ids::{CloudId, Hash};
@@ -114,7 +114,7 @@ fn hard_pools_are_solved_soon() {
     slowest.iter().take(8).for_each(|slow| println!("{slow:?}"));
 }
 
-/// What `cargo test --test placement -- --ignored --nocapture` prints.
+/// What `cargo test --test core placement:: -- --ignored --nocapture` prints.
 #[test]
 #[ignore = "it measures; run it alone on a quiet machine"]
 fn a_million_devices_are_gone_through_in_a_blink() {

@@ -1,6 +1,6 @@
 //! A naive reference implementation of levels and of the best placement.
 
-use crate::pools::{Toy, name};
+use crate::placement::pools::{Toy, name};
 use std::collections::BTreeSet;
 use tercet_core::services::{DeviceId, Evidence, Level, Rule};
 

@@ -1,7 +1,7 @@
 //! The planner against brute force: tier constraints, clouds, load, capacity and minimal moves.
 
-use crate::plain::{Plain, for_each_set};
-use crate::pools::{Random, Toy, name, pools};
+use crate::placement::plain::{Plain, for_each_set};
+use crate::placement::pools::{Random, Toy, name, pools};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::declared::ObjectId;

@@ -1,6 +1,6 @@
 //! Devices' probe counts, compared with a tier's SLA.
 
-use super::clouds::Clouds;
+use crate::clouds::Clouds;
 use std::ops::Range;
 use tercet_core::command::Command;
 use tercet_core::rejection::Code;

@@ -3,10 +3,10 @@
 #[path = "../../../node/pages/tests/store/mod.rs"]
 mod store;
 
-use crate::audit::{at, cut, list};
-use crate::cluster::Cluster;
-use crate::erasure::{expire_all, order, renew, work_everywhere};
-use crate::*;
+use crate::register::audit::{at, cut, list};
+use crate::register::cluster::Cluster;
+use crate::register::erasure::{expire_all, order, renew, work_everywhere};
+use crate::register::*;
 use store::Disk;
 use tercet_core::events::{self, Level, Submission};
 use tercet_core::records::{MemoryRecords, Records};
@@ -82,7 +82,7 @@ fn pages_give_the_same_levels_certificates_and_proofs_whenever_they_are_written(
     for seed in 0..4 {
         let (mut random, mut cluster) = (fastrand::Rng::with_seed(seed), Cluster::upgraded());
         let (mut nodes, mut tags) = (NAMES.map(Node::of), Vec::new());
-        crate::erasure::keep(&mut cluster, 240_000);
+        crate::register::erasure::keep(&mut cluster, 240_000);
         let manual = cluster.0.clouds.tenant("manual", tercet_core::tenants::Confirm::Manual);
         for label in NAMES {
             cluster.0.clouds.must(label, Command::Tenants(tercet_core::tenants::Command::Put(manual.clone())));
@@ -140,7 +140,7 @@ fn pages_give_the_same_levels_certificates_and_proofs_whenever_they_are_written(
 fn an_event_takes_little_more_than_its_hashes_once_it_is_erased_also_after_a_conversion() {
     const EVENTS: usize = 2_000;
     let (mut cluster, mut nodes) = (Cluster::upgraded(), ["aws", "gcp"].map(Node::of));
-    crate::erasure::keep(&mut cluster, 240_000);
+    crate::register::erasure::keep(&mut cluster, 240_000);
     nodes.iter_mut().for_each(|node| node.flush(&cluster.0, node.label == "aws"));
     let before = nodes.each_ref().map(Node::bytes);
     for first in (0..EVENTS).step_by(50) {

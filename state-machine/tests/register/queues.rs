@@ -233,7 +233,7 @@ impl goldenscript::Runner for Script {
                     let tag = self.register.clouds.clouds["aws"].1.tag(&jobs().tenant, &key).ok_or("no tenant")?;
                     self.register.put("aws", "ann", "erasure", &format!("post/{tag}"), json!({}));
                 }
-                crate::erasure::work_everywhere(&mut self.register);
+                crate::register::erasure::work_everywhere(&mut self.register);
             }
             // The serial up to which a cloud's nodes must scrub their files before the tenant's payloads are gone.
             ("scrubs", [at]) => {

@@ -1,7 +1,5 @@
 //! A deterministic fixture for the tests of the published formats: a small federation with keys from fixed seeds, and
 //! logs that its clouds sign.
-#![allow(dead_code, reason = "each test binary uses its own part of this")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::certificate::{Certificate, Disclosed, InclusionProof, ProvenVote, TrustBundle};
 use tercet_core::content::{Content, Envelope, TenantSecret};

@@ -1,6 +1,6 @@
 //! Providers' bills and price tables become costs, which only administrators see.
 
-use crate::{billing_cluster, write};
+use crate::billing::{billing_cluster, write};
 use serde_json::json;
 use tercet::tenants::write_secret;
 use tercet_tests::Cli;

@@ -1,6 +1,6 @@
 //! `tercet economics simulate`: the examples of its guide, and the same questions on a cluster.
 
-use crate::{billing_cluster, shared_usage};
+use crate::billing::{billing_cluster, shared_usage};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::path::Path;

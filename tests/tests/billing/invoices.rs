@@ -1,6 +1,6 @@
 //! A month's end with real processes, whose clocks libfaketime moves.
 
-use crate::{billing_cluster, write};
+use crate::billing::{billing_cluster, write};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet_core::billing::Month;

@@ -1,6 +1,6 @@
 //! Real request traces and cloud bills give the totals that were computed independently, to the last digit and on every cloud.
 
-use crate::{billing_cluster, shared_usage};
+use crate::billing::{billing_cluster, shared_usage};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;

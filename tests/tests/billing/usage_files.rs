@@ -1,6 +1,6 @@
 //! Usage files go in, and invoices come out as files.
 
-use crate::{billing_cluster, write};
+use crate::billing::{billing_cluster, write};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;

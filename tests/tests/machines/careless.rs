@@ -1,7 +1,7 @@
 //! An operator who runs the operating commands with the wrong cloud, twice, interrupted, abandoned, and in an old copy of the cluster
 //! folder. The seed decides their order and their targets; `TERCET_SEED` chooses another.
 
-use crate::{Machines, bash, run, shell};
+use crate::machines::{Machines, bash, run, shell};
 use serde_json::json;
 use std::time::Duration;
 use tercet_tests::process::Process;

@@ -1,6 +1,6 @@
 //! Renewals in which the operator forgets a machine, or comes back to the cluster folder later.
 
-use crate::{LIMIT, Machines, run, shell};
+use crate::machines::{LIMIT, Machines, run, shell};
 use serde_json::json;
 use tercet_tests::config::address;
 use tercet_tests::wait::check;

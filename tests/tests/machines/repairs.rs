@@ -1,6 +1,6 @@
 //! Repairs of single nodes, as docs/operating.md describes them.
 
-use crate::{LIMIT, Machines, bash, run, shell};
+use crate::machines::{LIMIT, Machines, bash, run, shell};
 use std::net::IpAddr;
 use std::path::Path;
 use tercet_tests::config::{address, free_addresses};

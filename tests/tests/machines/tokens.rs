@@ -1,6 +1,6 @@
 //! Nothing that one cloud holds or receives opens the other two, and `tercet doctor` leads a cluster with old credentials there.
 
-use crate::{LIMIT, Machines, shell};
+use crate::machines::{LIMIT, Machines, shell};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::{Value, json};

@@ -99,7 +99,7 @@ fn receiver(name: &str, kind: &str, url: &str) -> String {
 fn a_killed_cloud_gives_one_notification_within_ten_seconds_and_one_when_it_is_back() {
     let (mut cluster, hooks) = (Cluster::small(), Hooks::start());
     let (cli, file) = (cluster.cli(), cluster.data_dir().join("notifications.toml"));
-    crate::monitoring::check_metrics(&cluster);
+    crate::operations::monitoring::check_metrics(&cluster);
     assert!(cli.run(&["alert", "test"]).expect(3).stderr.contains("no node has a receiver"));
 
     let wrong = receiver("gone", "slack", &hooks.url("gone")) + &receiver("typo", "slak", &hooks.url("typo"));

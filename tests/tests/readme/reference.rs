@@ -1,5 +1,5 @@
 //! Generates the tables of docs/errors.md and docs/limits.md from the code, and compares them with the pages.
-//! `UPDATE_GOLDENFILES=1 cargo test -p tercet-tests --test readme reference` rewrites them.
+//! `UPDATE_GOLDENFILES=1 cargo test -p tercet-tests --test cluster readme::reference` rewrites them.
 
 use super::{read, root};
 use tercet_core::rejection::Code;

@@ -1,7 +1,7 @@
 //! Lies that the relay's seed does not draw. Each test has a stand-in for aws tell one of them, and makes aws the cloud that is asked first.
 
-use crate::LIMIT;
-use crate::dashboard::Dashboard;
+use crate::relay::LIMIT;
+use crate::ui::dashboard::Dashboard;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tercet_tests::cluster::read_context;

@@ -1,9 +1,9 @@
 //! All three clouds are replaced in turn under load, each in another way. One cluster serves all checks.
 
-use crate::load::{Acknowledged, Load, copy_context};
-use crate::page::blocks;
-use crate::{LIMIT, changes_nothing, fails, is_healthy, nobody_is_convicted, old_keys};
-use crate::{root_key, seals, start, succeeds};
+use crate::replacement::load::{Acknowledged, Load, copy_context};
+use crate::replacement::page::blocks;
+use crate::replacement::{LIMIT, changes_nothing, fails, is_healthy, nobody_is_convicted, old_keys};
+use crate::replacement::{root_key, seals, start, succeeds};
 use serde_json::json;
 use std::collections::BTreeSet;
 use tercet_tests::config::free_addresses;

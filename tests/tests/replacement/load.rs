@@ -1,6 +1,6 @@
 //! A program that keeps running while clouds are replaced. It has its own copy of the context, which nobody updates for it.
 
-use crate::{LIMIT, succeeds};
+use crate::replacement::{LIMIT, succeeds};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::client::{Client, Patience, Route};

@@ -1,8 +1,8 @@
 //! Everything that a root key signs is refused once that key has been replaced. Where it changes nothing, the key in force signs the
 //! same request, to show that the signature alone is the reason.
 
-use crate::load::create_account;
-use crate::{LIMIT, fails, root_key, succeeds, trust};
+use crate::replacement::load::create_account;
+use crate::replacement::{LIMIT, fails, root_key, succeeds, trust};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tercet::client::{Client, Patience, Route};

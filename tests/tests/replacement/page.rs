@@ -1,6 +1,6 @@
 //! docs/replacing.md, on a cloud that has really forked its log. `in_turn.rs` runs the page's two variants.
 
-use crate::{LIMIT, is_healthy, start, succeeds};
+use crate::replacement::{LIMIT, is_healthy, start, succeeds};
 use serde_json::json;
 use tercet_tests::liar::Deceived;
 use tercet_tests::wait::check;

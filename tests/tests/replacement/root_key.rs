@@ -1,7 +1,7 @@
 //! A root key is replaced alone. The cloud keeps running, and the new key then does the old one's work.
 
-use crate::{LIMIT, changes_nothing, fails, is_healthy, nobody_is_convicted, old_keys, root_key};
-use crate::{seals, shell, succeeds, trust};
+use crate::replacement::{LIMIT, changes_nothing, fails, is_healthy, nobody_is_convicted, old_keys, root_key};
+use crate::replacement::{seals, shell, succeeds, trust};
 use serde_json::json;
 use tercet_core::register::tokens::SecretToken;
 use tercet_core::signature::SigningKey;

@@ -28,7 +28,7 @@ impl Shop<'_> {
         lab.sh(&format!(
             "echo 'nameserver {RESOLVER}' > resolv.conf; mount --bind resolv.conf /etc/resolv.conf
              echo \"zone = [{{ name = 'shop.example', tenants = ['shop'], records = [{{ name = 'ns', type = 'A', value = '10.9.0.1' }}] }}]\" | tercet apply -f -
-             cp -r {root}/docs/shop guide; mkdir guide/acme; echo acme > guide/.dockerignore
+             cp -r {root}/docs/examples/database-https guide; mkdir guide/acme; echo acme > guide/.dockerignore
              openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -addext subjectAltName=IP:127.0.0.1 \
              -keyout pebble.key -out pebble.pem
              DOCKER_HOST=unix:///run/albany.sock {root}/tests/tests/shop/images

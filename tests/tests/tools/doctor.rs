@@ -109,7 +109,7 @@ fn declare(cluster: &Cluster) {
 }
 
 fn a_viewer_gets_no_pass_for_what_it_cannot_see(cluster: &Cluster) {
-    let (_, report) = doctor(&crate::context_with(cluster, "token_file", PLANTED[3]));
+    let (_, report) = doctor(&crate::tools::context_with(cluster, "token_file", PLANTED[3]));
     for name in ["disk growth", "dns", "anchors", "alerts"] {
         let finding = findings(&report, name).next().unwrap();
         assert!(

@@ -1,6 +1,6 @@
 //! `tercet proxy`, called as a program in another language would: with plain HTTP over a socket.
 
-use crate::context_with;
+use crate::tools::context_with;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,9 +1,9 @@
 //! Who may read and act through the dashboard.
 
-use crate::LIMIT;
-use crate::browser::Browser;
-use crate::cluster::PAGES;
-use crate::dashboard::{Dashboard, printed, request};
+use crate::ui::LIMIT;
+use crate::ui::browser::Browser;
+use crate::ui::cluster::PAGES;
+use crate::ui::dashboard::{Dashboard, printed, request};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener};

@@ -1,7 +1,7 @@
 //! Headless Chromium, driven by chromedriver over the WebDriver protocol.
 
-use crate::LIMIT;
-use crate::dashboard::request;
+use crate::ui::LIMIT;
+use crate::ui::dashboard::request;
 use base64::Engine;
 use serde_json::{Value, json};
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! An operator's day on one small cluster, in Chromium and by keyboard alone.
 
-use crate::browser::{Browser, ENTER};
-use crate::dashboard::{Dashboard, query};
-use crate::{LIMIT, access};
+use crate::ui::browser::{Browser, ENTER};
+use crate::ui::dashboard::{Dashboard, query};
+use crate::ui::{LIMIT, access};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use std::time::Duration;

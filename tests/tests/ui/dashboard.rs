@@ -1,6 +1,6 @@
 //! A running `tercet ui`, and a client for it that has no JavaScript.
 
-use crate::LIMIT;
+use crate::ui::LIMIT;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 use std::sync::LazyLock;

@@ -1,8 +1,8 @@
 //! A cloud lies, and the dashboard leads to the proof.
 
-use crate::LIMIT;
-use crate::browser::Browser;
-use crate::dashboard::Dashboard;
+use crate::ui::LIMIT;
+use crate::ui::browser::Browser;
+use crate::ui::dashboard::Dashboard;
 use serde_json::json;
 use tercet_tests::liar::Deceived;
 

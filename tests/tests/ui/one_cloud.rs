@@ -1,6 +1,6 @@
 //! One cloud gives the dashboard false answers.
 
-use crate::dashboard::Dashboard;
+use crate::ui::dashboard::Dashboard;
 use serde_json::json;
 use std::net::TcpStream;
 use tercet_tests::Cluster;

@@ -1,9 +1,9 @@
 //! Every page with the sample shop of `tercet demo`, and the screenshots in the docs.
 
-use crate::LIMIT;
-use crate::browser::Browser;
-use crate::cluster::PAGES;
-use crate::dashboard::{Dashboard, printed};
+use crate::ui::LIMIT;
+use crate::ui::browser::Browser;
+use crate::ui::cluster::PAGES;
+use crate::ui::dashboard::{Dashboard, printed};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! What the register accepts as a snapshot, proofs from a real log, and the rehashing of stored bodies.
 
 use super::*;
-use crate::cluster::Cluster;
+use crate::register::cluster::Cluster;
 use tercet_core::audit::bundle::{self, Bundle, Proven, Unproven};
 use tercet_core::audit::rehash::{Fault, Row};
 use tercet_core::audit::schedule;

@@ -1,9 +1,9 @@
 //! Corrections of closed months, changes of terms, and what an invoice says beside usage.
 
 use super::invoices::{FEBRUARY, JANUARY, MARCH, Shop, price, shown};
-use crate::audit::{at, list};
 use crate::clouds::NAMES;
-use crate::cluster::Value;
+use crate::register::audit::{at, list};
+use crate::register::cluster::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
 use tercet_core::billing::invoices::{self, Invoice};

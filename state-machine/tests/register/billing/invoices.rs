@@ -1,8 +1,8 @@
 //! Rating and the closing of months. The clouds' clocks start on 1970-01-01.
 
-use crate::audit::{at, cut, cut_by, list};
 use crate::clouds::NAMES;
-use crate::cluster::{Cluster, Value, learn};
+use crate::register::audit::{at, cut, cut_by, list};
+use crate::register::cluster::{Cluster, Value, learn};
 use serde_json::json;
 use tercet_core::audit::MAX_ADVANCE;
 use tercet_core::billing::invoices::{self, Invoice};

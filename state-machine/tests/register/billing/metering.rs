@@ -1,9 +1,9 @@
 //! Every cloud derives the same counters from the audit log and the register.
 
-use crate::audit::{at, cut, cut_by, list};
 use crate::clouds::NAMES;
-use crate::cluster::{Cluster, Value, learn};
-use crate::erasure;
+use crate::register::audit::{at, cut, cut_by, list};
+use crate::register::cluster::{Cluster, Value, learn};
+use crate::register::erasure;
 use serde_json::json;
 use tercet_core::audit::{self, MAX_ADVANCE};
 use tercet_core::billing::{self, By, Counter, MAX_PAGE, MeterSpec, Month, Quantity, Roots, Work};

@@ -5,9 +5,9 @@ mod retention;
 
 pub use retention::{expire_all, keep};
 
-use crate::audit::at;
-use crate::cluster::Cluster;
-use crate::*;
+use crate::register::audit::at;
+use crate::register::cluster::Cluster;
+use crate::register::*;
 use tercet_core::erasure::{self, Holding, Progress};
 use tercet_core::ids::Tag;
 

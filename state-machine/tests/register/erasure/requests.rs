@@ -1,8 +1,8 @@
 //! Erasing single events: what goes, what stays, who may order it, and that nothing brings an event back.
 
 use super::*;
-use crate::audit::{cut, list};
-use crate::cluster::{Value, account};
+use crate::register::audit::{cut, list};
+use crate::register::cluster::{Value, account};
 use tercet_core::audit::{self, rehash::Row};
 use tercet_core::erasure::{Cause, Obstacle, Progress};
 use tercet_core::mirrors;
@@ -151,7 +151,7 @@ fn an_order_erases_no_event_of_another_tenant_or_of_the_register() {
 #[test]
 fn the_new_kinds_are_refused_until_every_cloud_is_upgraded() {
     let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| crate::cluster::learn(&mut cluster.0, at, erasure::SINCE - 1));
+    NAMES.iter().for_each(|at| crate::register::cluster::learn(&mut cluster.0, at, erasure::SINCE - 1));
     let name = format!("shop/{}", sealed(&mut cluster, "shop", EVENT));
     assert!(cluster.apply("ann", &[("erasure", &name, json!({}))]).is_err());
     assert!(cluster.apply("ann", &[("retention", "shop/events", json!({ "keepMs": DAY_MS }))]).is_err());

@@ -1,7 +1,7 @@
 //! A tenant's retention: two clouds agree on a position of the audit log, and every cloud erases the tenant's events below it.
 
 use super::*;
-use crate::audit::{cut, list};
+use crate::register::audit::{cut, list};
 use tercet_core::canonical::canonicalise;
 use tercet_core::erasure::{Cause, ExpirySpec};
 use tercet_core::register::motion::{self, Wish};

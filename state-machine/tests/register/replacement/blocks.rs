@@ -1,8 +1,8 @@
 //! The register and the audit log across root updates.
 
 use super::*;
-use crate::audit::{cut, cut_by, list, upgraded};
-use crate::cluster::learn;
+use crate::register::audit::{cut, cut_by, list, upgraded};
+use crate::register::cluster::learn;
 use tercet_core::audit::{self, MAX_ADVANCE};
 use tercet_core::register::roots::{ROOT_UPDATE, in_force};
 

@@ -1,7 +1,7 @@
 //! A replacement amid random submissions and deliveries, while a second copy of the predecessor goes on running.
 
 use super::*;
-use crate::cluster::learn;
+use crate::register::cluster::learn;
 
 const IDS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -26,7 +26,8 @@ fn play(register: &mut Register, random: &mut fastrand::Rng, steps: usize, is_sp
 #[test]
 fn in_every_order_the_successor_ends_with_the_levels_and_objects_of_its_peers() {
     for seed in 0..12 {
-        let (mut random, mut register) = (fastrand::Rng::with_seed(seed), crate::audit::upgraded(Clouds::default()));
+        let (mut random, mut register) =
+            (fastrand::Rng::with_seed(seed), crate::register::audit::upgraded(Clouds::default()));
         register.clouds.twin("gcp");
         play(&mut register, &mut random, 100, true);
         play(&mut register, &mut random, 15, false);

@@ -7,7 +7,7 @@ mod queues;
 mod services;
 mod traffic;
 
-use crate::dashboard::{Dashboard, in_order};
+use crate::ui::dashboard::{Dashboard, in_order};
 use std::path::PathBuf;
 use tercet::files::{Readers, replace};
 use tercet_tests::{Cli, Cluster};

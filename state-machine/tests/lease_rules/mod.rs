@@ -1,10 +1,8 @@
 //! How a cloud responds to claims, releases and grants, with one test per rule.
 
-#[path = "../clouds/mod.rs"]
-mod clouds;
 mod history;
 
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::fact::Fact;

@@ -4,8 +4,6 @@ mod audit;
 mod billing;
 mod capacity;
 mod challenges;
-#[path = "../clouds/mod.rs"]
-mod clouds;
 mod cluster;
 mod credentials;
 mod erasure;
@@ -30,7 +28,7 @@ mod upgrade;
 mod waiting;
 mod weights;
 
-use clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
 use serde_json::{json, value::to_raw_value};
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 mod access;
 mod browser;
 mod cluster;
-mod dashboard;
+pub mod dashboard;
 mod domains;
 mod evidence;
 mod one_cloud;

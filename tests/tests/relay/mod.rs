@@ -2,9 +2,6 @@
 //! delays its answers. Each step of `commands.script` must end as it does with honest clouds, or with an error that names the liar.
 //! `RELAY_SEED` chooses other lies.
 
-#[allow(dead_code, reason = "the dashboard's own tests use the rest")]
-#[path = "../ui/dashboard.rs"]
-mod dashboard;
 mod false_reads;
 mod script;
 

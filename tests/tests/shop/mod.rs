@@ -275,7 +275,7 @@ fn the_shop_of_the_readme_works_as_typed() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let readme = std::fs::read_to_string(root.join("README.md")).unwrap();
     let blocks = readme.split("```sh\n").filter_map(|rest| rest.split("```").next());
-    let script: String = blocks.filter(|block| block.contains("docs/web-shop")).collect();
+    let script: String = blocks.filter(|block| block.contains("docs/examples/rolling-update")).collect();
     std::os::unix::fs::symlink(root.join("docs"), lab.folder().join("docs")).unwrap();
     let _engine = lab.engine("docker", "", "");
     let _cluster = lab.start("exec tercetd up --nodes-per-cloud 1 &> up.log");

@@ -1,0 +1,28 @@
+//! The tests of the state machine through its public interface.
+//! They are one program, so that what they share is compiled and linked once.
+
+mod backlog;
+mod bodies;
+mod bundles;
+mod certificates;
+mod clouds;
+mod cost;
+mod evidence;
+mod house;
+mod interleavings;
+mod lease_rules;
+mod leases;
+mod lies;
+mod lost;
+mod merkle;
+mod notes;
+mod order;
+mod placement;
+mod planted_bugs;
+mod register;
+mod roles;
+mod rollouts;
+mod root_updates;
+mod scenarios;
+mod support;
+mod vectors;
