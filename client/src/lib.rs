@@ -49,6 +49,7 @@ pub use billing::metering::import_source;
 pub use billing::pricing;
 pub use client::Client;
 pub use cluster::{backups, status};
+pub use connection::compat::ConnectionFault;
 pub use connection::{agreed, client, context, error, http};
 pub use context::Context;
 pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic};

@@ -23,7 +23,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The Tercet server: runs one node, or a whole three-cloud cluster on this machine.
 #[derive(Parser)]
-#[command(name = "tercetd", version, about, max_term_width = 110, after_help = AFTER_HELP)]
+#[command(name = "tercetd", version = tercet_api::program::Program::own_version())]
+#[command(about, max_term_width = 110, after_help = AFTER_HELP)]
 struct Cli {
     /// Log level for stderr: error, warn, info, debug, trace, or a filter such as `warn,tercetd::federation=debug`.
     /// Defaults to RUST_LOG.

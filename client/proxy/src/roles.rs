@@ -207,7 +207,7 @@ impl Roles {
         Err(match waiting {
             Waiting::Turn => Failure::new(Code::LeaseHeld, format!("{name} was not free in time; ask again")),
             Waiting::Frozen => Failure::new(Code::LeaseFrozen, format!("{name} is frozen; ask again")),
-            Waiting::Clouds(why) if why.starts_with(Code::Forbidden.as_str()) => Failure::new(Code::Forbidden, why),
+            Waiting::Clouds(why) if candidate.is_forbidden() => Failure::new(Code::Forbidden, why),
             Waiting::Clouds(why) => Failure::new(Code::NoLeader, format!("too few clouds vote on {name}: {why}")),
         })
     }

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clocks;
+mod details;
 mod replaced;
 mod verdict;
 
@@ -9,6 +10,7 @@ use crate::connection::client::{Client, Cloud, Node};
 use crate::connection::http::{Call, Failure, Missed};
 pub use alerts::ClusterAlerts;
 pub use clocks::Clock;
+pub use details::NodeDetails;
 use futures::future::join_all;
 pub use replaced::AWAITS_SUCCESSOR;
 use replaced::Replaced;
@@ -16,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
-use tercet_api::health::NO_SIGNING_KEY;
+use tercet_api::reason::Reason;
 pub use tercet_api::status::{CertificateEnd, Disk, Finality};
 use tercet_core::ids::{CloudId, NodeId};
 pub use verdict::CloudState;
@@ -242,6 +244,7 @@ struct Asked<'a> {
     answers: bool,
     ready: bool,
     replaced: Replaced,
+    details: NodeDetails,
 }
 
 impl CloudStatus {
@@ -272,6 +275,10 @@ impl Client {
 
     /// Like `cluster_status`, but a node that takes longer than `timeout` counts as unreachable.
     pub async fn cluster_status_within(&self, timeout: Duration) -> ClusterStatus {
+        self.ask_cluster(timeout).await.0
+    }
+
+    async fn ask_cluster(&self, timeout: Duration) -> (ClusterStatus, BTreeMap<NodeId, NodeDetails>) {
         let before = self.clouds();
         let mut clouds = join_all(before.iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
         // Ask again if an answer announced a change of members.
@@ -287,10 +294,11 @@ impl Client {
             .collect();
         let fed_id = views.first().map(|(_, status)| status.fed_id.clone());
         let replaced = Vec::from_iter(clouds.iter().filter_map(|nodes| Some(speaker(nodes)?.0.replaced.clone())));
+        let details = clouds.iter().flatten().map(|asked| (asked.node.id.clone(), asked.details.clone())).collect();
         let merge = |(cloud, nodes): (&Cloud, Vec<Asked<'_>>)| merge(&cloud.name, nodes, &views);
         let mut clouds: Vec<CloudStatus> = self.clouds().iter().zip(clouds).map(merge).collect();
         clouds.iter_mut().for_each(|cloud| cloud.apply_replaced(&replaced));
-        ClusterStatus { fed_id, counts: counts(&clouds), clouds, clock }
+        (ClusterStatus { fed_id, counts: counts(&clouds), clouds, clock }, details)
     }
 
     async fn ask_cloud<'a>(&self, cloud: &'a Cloud, timeout: Duration) -> Vec<Asked<'a>> {
@@ -318,13 +326,19 @@ impl Client {
                 _ => None,
             };
             let replaced = status.as_ref().ok().and_then(|answer| answer.json().ok()).unwrap_or_default();
+            let mut details = match &status {
+                Ok(answer) => NodeDetails::of_status(answer.json().unwrap_or_default(), &cloud.nodes),
+                Err(failure) => NodeDetails::of_failure(failure),
+            };
+            // Like `why`, the reason in a status counts only while the node is not ready.
+            details.reason = details.reason.filter(|_| status.is_err() || ready.is_err());
             let status: Result<NodeStatus, String> = match status {
                 Ok(answer) => answer.json().map_err(|error| error.to_string()),
                 Err(Failure::Unsent(why) | Failure::Lost(why)) => Err(why),
                 Err(Failure::Refused { problem, .. }) => Err(problem.to_string()),
             };
             let clock = status.as_ref().ok().and_then(|status| Clock::read(status.now.as_deref()?, asked, took));
-            Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok(), replaced }
+            Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok(), replaced, details }
         }))
         .await
     }
@@ -373,9 +387,8 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
     let head = own.and_then(seen_by).or_else(longest);
     // A leader without its key still collects the others' signatures.
     let only_lacks_key = |asked: &Asked<'_>| {
-        let lacks_key =
-            |status: &NodeStatus| status.waits_for.as_ref().is_some_and(|why| why.starts_with(NO_SIGNING_KEY));
-        asked.status.as_ref().is_ok_and(|status| lacks_key(status) && status.refusals.is_empty())
+        asked.details.reason == Some(Reason::NoSigningKey)
+            && asked.status.as_ref().is_ok_and(|status| status.refusals.is_empty())
     };
     let leads = |asked: &Asked<'_>| asked.status.as_ref().is_ok_and(|status| status.role == "leader");
     let leader_ready = nodes.iter().any(|asked| leads(asked) && (asked.ready || only_lacks_key(asked)));
@@ -466,6 +479,7 @@ mod tests {
             answers: up,
             ready,
             replaced: Replaced::default(),
+            details: NodeDetails::default(),
         }
     }
 
@@ -475,6 +489,19 @@ mod tests {
         let nodes = vec![asked(&one, Ok(status("leader", 1, 5)), true), asked(&two, Ok(status("leader", 2, 6)), true)];
         let merged = merge(&CloudId::new("gcp").unwrap(), nodes, &[]);
         assert_eq!((merged.size, merged.ready), (Some(6), true));
+    }
+
+    #[test]
+    fn a_leader_that_only_lacks_its_key_leads_a_ready_cloud_while_a_majority_can_sign() {
+        let all = ["gcp-1", "gcp-2", "gcp-3"].map(node);
+        let is_ready = |reason, followers: usize| {
+            let mut nodes = vec![asked(&all[0], Ok(status("leader", 1, 5)), false)];
+            nodes[0].details.reason = Some(reason);
+            nodes.extend((1..3).map(|at| asked(&all[at], Ok(status("follower", 1, 5)), at <= followers)));
+            merge(&CloudId::new("gcp").unwrap(), nodes, &[]).ready
+        };
+        assert!(is_ready(Reason::NoSigningKey, 2));
+        assert!(!is_ready(Reason::NoSigningKey, 1) && !is_ready(Reason::Recovering, 2));
     }
 
     #[test]

@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub mod agreed;
 pub mod certificates;
 pub mod client;
+pub mod compat;
 pub mod context;
 pub(crate) mod credentials;
 pub mod error;

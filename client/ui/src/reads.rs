@@ -8,6 +8,7 @@ use crate::sources::{Slot, is_refusal};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tercet::Error;
+use tercet_api::reason::Reason;
 use tercet_core::ids::CloudId;
 use tokio::time::Instant;
 
@@ -87,6 +88,14 @@ impl<T> Reads<T> {
     /// Whether [`best`](Self::best) fails because the clouds refuse with this code.
     pub fn is_refused(&self, code: &str) -> bool {
         self.choose(|_| ()).is_err() && self.preferred().any(|it| it.error.as_ref().and_then(Error::code) == Some(code))
+    }
+
+    /// The reason of the refusal that `best` returns if it has no answer.
+    pub fn refusal_reason(&self) -> Option<Reason> {
+        match self.preferred().filter_map(|it| it.error.as_ref()).find(|error| is_refusal(error))? {
+            Error::Refused(problem) => problem.reason(),
+            _ => None,
+        }
     }
 
     /// Whether every current answer arrived after this time.

@@ -7,7 +7,7 @@
 //! Types that the protocol defines, such as a tenant's signature or a trust bundle, come unchanged from `tercet-core`.
 //!
 //! The JSON types are meant for users. The hidden modules serve Tercet's own programs: the descriptors of object kinds, the OpenAPI
-//! schemas, and the rule for the cluster's health.
+//! schemas, the rule for the cluster's health, and the texts of older nodes.
 
 pub mod agents;
 pub mod alerts;
@@ -17,6 +17,8 @@ pub mod backups;
 pub mod billing;
 pub mod changes;
 pub mod clouds;
+#[doc(hidden)]
+pub mod compat;
 pub mod compliance;
 pub mod credentials;
 pub mod dashboard;
@@ -41,7 +43,9 @@ pub mod notifications;
 pub mod objects;
 pub mod pricing;
 pub mod problem;
+pub mod program;
 pub mod queues;
+pub mod reason;
 pub mod rollouts;
 pub mod roots;
 #[cfg(feature = "schemas")]

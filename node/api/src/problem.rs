@@ -1,7 +1,8 @@
 //! Error responses, as `application/problem+json` (RFC 9457).
 
+use crate::reason::{self, Reason};
 #[cfg(feature = "schemas")]
-use crate::schemas::{CodeName, Extras};
+use crate::schemas::{CodeName, ExtrasWithReason};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::fmt;
@@ -49,7 +50,7 @@ pub struct Problem {
     pub outcome: Outcome,
     /// Members that only some codes have, such as `firstContentHash` or `leader`.
     #[serde(flatten)]
-    #[cfg_attr(feature = "schemas", schema(value_type = Extras, inline))]
+    #[cfg_attr(feature = "schemas", schema(value_type = ExtrasWithReason, inline))]
     pub extra: Map<String, Value>,
 }
 
@@ -57,6 +58,14 @@ impl Problem {
     /// A member that only some codes have.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.extra.get(name).and_then(Value::as_str)
+    }
+
+    /// Tells apart refusals that share a code, such as an erased event from one that never existed.
+    pub fn reason(&self) -> Option<Reason> {
+        match self.extra.get(reason::MEMBER) {
+            Some(reason) => Reason::deserialize(reason).ok(),
+            None => crate::compat::refusal(&self.code, &self.detail),
+        }
     }
 }
 
@@ -82,6 +91,15 @@ mod tests {
         assert_eq!(problem.text("firstContentHash"), Some("ab"));
         assert_eq!(problem.to_string(), "id_reuse: no");
         assert_eq!(serde_json::to_string(&problem).unwrap(), json);
+    }
+
+    #[test]
+    fn an_erased_event_is_known_by_its_reason_or_by_the_text_of_an_older_node() {
+        let reason = |json: Value| serde_json::from_value::<Problem>(json).unwrap().reason();
+        let older = "event a was erased, and its id cannot be used again; submit it under a new id";
+        assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "reason": "erased" })), Some(Reason::Erased));
+        assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "detail": older })), Some(Reason::Erased));
+        assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "detail": "no" })), None);
     }
 
     #[test]

@@ -115,6 +115,17 @@ pub struct Extras {
     pub retry_after_s: Option<u64>,
 }
 
+/// Additional members of some error codes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ExtrasWithReason {
+    #[serde(flatten)]
+    #[schema(inline)]
+    pub extras: Extras,
+    /// Tells apart refusals that share a code. Nodes before 0.3.0 omit it.
+    pub reason: Option<crate::reason::Reason>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum LevelName {

@@ -1,5 +1,6 @@
 //! One node's view of its cloud and of the federation.
 
+use crate::reason::Reason;
 #[cfg(feature = "schemas")]
 use crate::schemas::{EpochHex, HashHex, Name};
 use serde::{Deserialize, Serialize, Serializer};
@@ -62,6 +63,7 @@ pub struct Status {
 /// The answer of `/v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct StatusWithReplaced {
     #[serde(flatten)]
@@ -70,11 +72,21 @@ pub struct StatusWithReplaced {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub replaced: Vec<CloudId>,
+    /// The highest register rules that this node's program knows. Nodes before 0.3.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_rules: Option<u32>,
+    /// The reason behind `refusals`, or else behind `waitsFor`. Some refusals have none, and nodes before 0.3.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Reason>,
+    /// With the reason `missed_renewal`: the nodes that missed it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub missed_renewal: Vec<NodeId>,
 }
 
 impl StatusWithReplaced {
     pub fn new(status: Status, replaced: Vec<CloudId>) -> Self {
-        Self { status, replaced }
+        Self { status, replaced, known_rules: None, reason: None, missed_renewal: Vec::new() }
     }
 }
 

@@ -18,6 +18,7 @@ use futures::StreamExt;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_core::rejection::Code;
 use tokio::time::timeout;
 
@@ -81,7 +82,7 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
 /// Fails with a retryable problem while a renewed cloud fetches the register, so that clients ask another cloud.
 fn knows_objects(context: &Context) -> Result<(), Problem> {
     let why = context.api.replica.read(|view| may_lack_objects(&view, &context.cloud))?;
-    why.map_or(Ok(()), |why| Err(Problem::new(Code::NoLeader, why)))
+    why.map_or(Ok(()), |why| Err(Problem::new(Code::NoLeader, why).because(Reason::Recovering)))
 }
 
 impl Admission {

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value};
 use std::time::Duration;
 use tercet_api::problem::Outcome;
+use tercet_api::reason::{self, Reason};
 use tercet_core::canonical::JsonError;
 use tercet_core::cloudevents::EventError;
 use tercet_core::content::ContentError;
@@ -62,6 +63,10 @@ impl Problem {
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.extra.insert(name.to_owned(), value.into());
         self
+    }
+
+    pub fn because(self, reason: Reason) -> Self {
+        self.with(reason::MEMBER, reason)
     }
 
     pub fn invalid(detail: impl Into<String>) -> Self {
@@ -152,6 +157,10 @@ impl From<Rejection> for Problem {
             Rejection::IdReuse { first, .. } => problem.with("firstContentHash", first.to_string()),
             Rejection::LeaseHeld { holder, .. } => problem.with("holder", holder.as_str()),
             Rejection::StaleToken { least, .. } => problem.with("leastToken", least),
+            // Older nodes must decode a leader's rejection, so it can carry its reason only as text.
+            Rejection::Refused { code, detail } => {
+                tercet_api::compat::refusal(code.as_str(), &detail).into_iter().fold(problem, Self::because)
+            }
             _ => problem,
         }
     }

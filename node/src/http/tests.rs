@@ -134,6 +134,7 @@ async fn status_health_and_metrics_tell_the_same() {
         (&status["cloud"], &status["node"], &status["role"]),
         (&"gcp".into(), &"gcp-1".into(), &"leader".into())
     );
+    assert_eq!((&status["knownRules"], status.get("reason")), (&tercet_core::register::RULES.into(), None));
     assert_eq!(status["counts"]["sealed"], 1);
     assert_eq!(status["clouds"][2]["size"], 2, "{status}");
     assert_eq!(status["clouds"][2]["audited"]["aws"], 2);
@@ -255,5 +256,7 @@ async fn a_follower_whose_leader_has_no_successor_is_not_ready() {
         clouds.network.crash(&tercet_core::ids::NodeId::new(node).unwrap());
     }
     clouds.until(left, "GET", "/readyz", |answer| answer.status.as_u16() == 503).await;
-    assert!(clouds.get(left, "/v1/status").await.json()["leader"].is_null());
+    let status = clouds.get(left, "/v1/status").await.json();
+    assert!(status["leader"].is_null());
+    assert_eq!(status["reason"], "no_leader");
 }

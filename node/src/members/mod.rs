@@ -152,13 +152,19 @@ impl Members {
         epoch == self.epoch()
     }
 
-    /// Names the members that missed a renewal of this cloud, which may include this node, and says what to do.
-    pub(crate) fn missed_renewal(&self) -> Option<String> {
+    /// The latest epoch among this cloud's members, and the members that lack its files, which may include this node.
+    pub(crate) fn behind_latest_epoch(&self) -> (u32, Vec<NodeId>) {
         let (mut epochs, nodes) = (lock(&self.0.epochs).clone(), self.own_nodes());
         epochs.retain(|node, _| nodes.contains(node));
         epochs.insert(self.0.node.clone(), self.epoch());
-        let latest = *epochs.values().max()?;
-        let behind = Vec::from_iter(epochs.iter().filter(|(_, epoch)| **epoch < latest).map(|(node, _)| node.as_str()));
+        let latest = epochs.values().copied().max().unwrap_or_default();
+        (latest, epochs.into_iter().filter(|(_, epoch)| *epoch < latest).map(|(node, _)| node).collect())
+    }
+
+    /// Names the members that missed a renewal of this cloud, and says what to do.
+    pub(crate) fn missed_renewal(&self) -> Option<String> {
+        let (latest, behind) = self.behind_latest_epoch();
+        let behind = Vec::from_iter(behind.iter().map(NodeId::as_str));
         (!behind.is_empty()).then(|| {
             format!(
                 "{MISSED_RENEWAL}: epoch {latest} is not installed on {}; stop each, install its files with `tercetd join accept \

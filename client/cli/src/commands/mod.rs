@@ -58,7 +58,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 /// The client for Tercet, a control plane that spans three clouds: events, leader election, services, DNS and queues.
 #[derive(Debug, Parser)]
-#[command(name = "tercet", version, propagate_version = true, disable_help_subcommand = true)]
+#[command(name = "tercet", version = tercet_api::program::Program::own_version())]
+#[command(propagate_version = true, disable_help_subcommand = true)]
 #[command(after_help = "Examples:
   tercet status
   tercet event submit --id order-17 --payload '{\"amount\": 5}' --wait sealed

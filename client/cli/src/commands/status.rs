@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use tercet::client::Patience;
-use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
+use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeDetails, NodeLine};
 use tercet::{Client, Context};
 use tercet_api::alerts::Alert;
 use tercet_api::health::{AWAIT_ADVICE, replace_advice};
-use tercet_core::ids::CloudId;
+use tercet_api::program::Program;
+use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::word;
 
 #[derive(Debug, Args)]
@@ -28,14 +29,18 @@ pub struct Status {}
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let context = globals.context()?;
     let client = globals.client(&context, Patience::interactive(NODE_TIMEOUT))?;
-    let (mut status, down, alerts, backups) =
-        tokio::join!(client.cluster_status(), client.down(), client.cluster_alerts(), client.cluster_backups());
+    let ((mut status, node_details), down, alerts, backups) = tokio::join!(
+        client.cluster_status_with_details(),
+        client.down(),
+        client.cluster_alerts(),
+        client.cluster_backups()
+    );
     let unproven = confirm_convictions(&client, &context, &mut status).await;
     let alerts = alerts.alerts;
     let verdict = client.verdict(&status, &alerts).await;
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
-        output::json(&Shown { context: asked, verdict, down, alerts, backups, status: &status })?;
+        output::json(&Shown { context: asked, verdict, down, alerts, backups, node_details, status: &status })?;
     } else {
         let mut heading = output::fields(&[
             ("cluster", asked),
@@ -52,7 +57,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         for cloud in unproven {
             heading += &format!("\n\n{}", paint(Colour::Yellow, &unproven_text(&cloud)));
         }
-        let details = draw(&status, down.as_ref(), &context.token_file) + &alert_lines(&alerts);
+        let details = draw(&status, &node_details, down.as_ref(), &context.token_file) + &alert_lines(&alerts);
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {
@@ -86,6 +91,13 @@ pub fn unproven_text(cloud: &CloudId) -> String {
     )
 }
 
+/// Describes each node whose program is behind the newest one, and returns them with that program.
+pub fn behind(programs: &[(&NodeId, Program)]) -> Option<(Program, Vec<String>)> {
+    let newest = Program::newest(programs.iter().map(|(_, program)| program))?;
+    let older = programs.iter().filter(|(_, program)| program.is_behind(newest));
+    Some((newest.clone(), older.map(|(node, program)| format!("{node} at {program}")).collect()))
+}
+
 /// The JSON output. It names the context file, which identifies the cluster even if no node answers.
 #[derive(Serialize)]
 struct Shown<'a> {
@@ -96,6 +108,8 @@ struct Shown<'a> {
     alerts: Vec<Alert>,
     /// The backup records of each cloud that answered.
     backups: Vec<tercet_api::backups::Backups>,
+    #[serde(rename = "nodeDetails")]
+    node_details: BTreeMap<NodeId, NodeDetails>,
     #[serde(flatten)]
     status: &'a ClusterStatus,
 }
@@ -130,7 +144,12 @@ fn token_refused(by: &str, file: &Path) -> String {
 /// How far the clouds' event counts normally differ under load.
 const UNDER_WAY: u64 = 10_000;
 
-fn draw(status: &ClusterStatus, seen_down: Option<&CloudId>, token_file: &Path) -> String {
+fn draw(
+    status: &ClusterStatus,
+    details: &BTreeMap<NodeId, NodeDetails>,
+    seen_down: Option<&CloudId>,
+    token_file: &Path,
+) -> String {
     let mut out = String::new();
     for cloud in &status.clouds {
         out.push_str(&cloud_line(cloud, &status.clouds));
@@ -155,6 +174,11 @@ fn draw(status: &ClusterStatus, seen_down: Option<&CloudId>, token_file: &Path) 
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
     for text in warnings(status, token_file) {
+        out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
+    }
+    let programs = Vec::from_iter(details.iter().filter_map(|(node, it)| Some((node, it.program.clone()?))));
+    if let Some((newest, older)) = behind(&programs).filter(|(_, older)| !older.is_empty()) {
+        let text = format!("the upgrade to {newest} has not reached {}", older.join(", "));
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
     if !status.counts.is_empty() {
@@ -184,9 +208,11 @@ fn draw(status: &ClusterStatus, seen_down: Option<&CloudId>, token_file: &Path) 
         let role = or_dash(node.role.clone());
         let (applied, pid) = (or_dash(node.applied.map(grouped)), or_dash(node.pid.map(|pid| pid.to_string())));
         let heard = or_dash(node.heard_ms_ago.map(|ms| format!("{:.1} s ago", ms as f64 / 1000.0)));
-        vec![node.id.to_string(), role, node.address.clone(), applied, pid, heard, state]
+        let version = or_dash(details.get(&node.id).and_then(|it| it.program.as_ref()).map(ToString::to_string));
+        vec![node.id.to_string(), role, node.address.clone(), applied, pid, heard, version, state]
     });
-    let nodes = output::table(&["node", "role", "address", "applied", "pid", "heard by leader", "state"], rows);
+    let nodes =
+        output::table(&["node", "role", "address", "applied", "pid", "heard by leader", "version", "state"], rows);
     out.push_str(&format!("\n{nodes}\n"));
     out
 }
@@ -356,7 +382,6 @@ mod tests {
     use std::collections::BTreeMap;
     use tercet::status::MirrorStatus;
     use tercet::status::{CertificateEnd, Disk, Finality};
-    use tercet_core::ids::NodeId;
 
     fn mirror(by: &str) -> MirrorStatus {
         MirrorStatus { by: CloudId::new(by).unwrap(), size: 0, root: None, audited: None, connected: true }
@@ -402,7 +427,7 @@ mod tests {
     }
 
     fn drawn_of(clouds: Vec<CloudStatus>) -> String {
-        draw(&cluster(clouds), None, Path::new("shop/admin.token"))
+        draw(&cluster(clouds), &BTreeMap::new(), None, Path::new("shop/admin.token"))
     }
 
     fn drawn(aws: bool, azure: bool, gcp: bool) -> String {
@@ -455,6 +480,22 @@ mod tests {
         heavy.weight = Some(2);
         let status = cluster([vec![heavy], others.into()].concat());
         assert!(meaning(&status, None).contains("all events stay PENDING"), "{}", meaning(&status, None));
+    }
+
+    #[test]
+    fn a_node_of_the_same_version_with_older_rules_is_named() {
+        let drawn = |rules: [u32; 3]| {
+            let status = cluster(changed(|_| {}));
+            let details = status.clouds.iter().zip(rules).map(|(cloud, rules)| {
+                let mut details = NodeDetails::default();
+                details.program = Some(Program::new("0.2.3", Some(rules)));
+                (cloud.nodes[0].id.clone(), details)
+            });
+            draw(&status, &details.collect(), None, Path::new(""))
+        };
+        let (mixed, uniform) = (drawn([9, 9, 8]), drawn([9, 9, 9]));
+        assert!(mixed.contains("the upgrade to 0.2.3 (rules 9) has not reached gcp-1 at 0.2.3 (rules 8)"), "{mixed}");
+        assert!(uniform.matches("0.2.3 (rules 9)").count() == 3 && !uniform.contains("upgrade"), "{uniform}");
     }
 
     #[test]

@@ -21,6 +21,7 @@ use tercet_core::audit::bundle::Bundle;
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::{CHANGES, MOTIONS};
+use tercet_survey::hardware::is_readable;
 
 /// The note that tells the user what an offline check cannot detect.
 const REVIEW_NOTE: &str =
@@ -96,7 +97,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
         () if Bundle::is_one(&bytes) => audit::verify::check(globals, &bytes, &trust?, &Default::default()),
         () if is_proof(&bytes) => proof(globals, &bytes, &trust?),
         () if role::verify::is_grant(&text) => role::verify::check(globals, &text, &trust?, "role"),
-        () if hardware::is_attestation(&bytes) => attestation(globals, command, &bytes),
+        () if is_readable(&bytes) => attestation(globals, command, &bytes),
         () => Err(Failure::new(trust.map_or_else(|failure| failure.code, |_| REFUSED), unknown(&bytes))),
     }
 }
@@ -110,7 +111,7 @@ fn proof(globals: &Globals, bytes: &[u8], trust: &TrustBundle) -> Result<(), Fai
 
 fn attestation(globals: &Globals, command: &Verify, first: &[u8]) -> Result<(), Failure> {
     let files = [vec![first.to_vec()], hardware::read(&command.files[1..])?].concat();
-    if !files.iter().any(|file| hardware::is_attestation(file)) {
+    if !files.iter().any(|file| is_readable(file)) {
         return Err(Failure::usage(
             "several files, --root and --at are only for a device's attestation; pass one file",
         ));

@@ -27,7 +27,12 @@ pub async fn bundle(context: &Context, client: &Client, seen: &Observed, report:
     }));
     let mut bundle = json!({
         "createdAt": tercet::clock::now().to_rfc3339(),
-        "client": { "version": env!("CARGO_PKG_VERSION"), "os": std::env::consts::OS, "arch": std::env::consts::ARCH },
+        "client": {
+            "version": env!("CARGO_PKG_VERSION"),
+            "knownRules": tercet_core::register::RULES,
+            "os": std::env::consts::OS,
+            "arch": std::env::consts::ARCH,
+        },
         "report": report,
         "observed": seen,
         "nodes": Map::from_iter(nodes.await),

@@ -5,8 +5,11 @@ use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named, 
 use crate::output::grouped;
 use crate::signers::OLDER_CLIENTS;
 use std::collections::{BTreeMap, BTreeSet};
+use tercet::ConnectionFault;
 use tercet::status::{Clock, CloudStatus, NodeLine};
 use tercet_api::diagnostics::Growth;
+use tercet_api::program::Program;
+use tercet_api::reason::Reason;
 use tercet_core::ids::NodeId;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -90,49 +93,48 @@ fn replace(seen: &Observed, cloud: &CloudStatus) -> Fix {
 
 /// The state of a node that is not ready, and its remedy.
 fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
-    let why = node.why.as_deref().unwrap_or_default();
+    let details = seen.node_details.get(&node.id).cloned().unwrap_or_default();
     let cloud = seen.status.clouds.iter().find(|cloud| cloud.nodes.iter().any(|it| it.id == node.id));
     let of_cloud = |words: &str| format!("{words} --cloud {}", cloud.map_or("NAME", |cloud| cloud.cloud.as_str()));
     if let Some(cloud) = cloud.filter(|cloud| cloud.flagged || cloud.awaits_successor()) {
         return ("is not ready", replace(seen, cloud));
     }
-    match (node.listens, node.reachable) {
-        _ if why.contains(tercet::certificates::OTHER_AUTHORITY) => {
+    match (details.fault, details.reason) {
+        (Some(ConnectionFault::OtherAuthority), _) => {
             let how = "copy the current ca/client.pem here; to see what the nodes have, run in the cluster folder";
             ("cannot be trusted", Fix::new(how, seen.tercetd("rotate tls")))
         }
-        _ if why.contains(tercet_api::members::JOINING) => {
+        (Some(ConnectionFault::OtherHost | ConnectionFault::BadCertificate), _) => {
+            ("cannot be trusted", renew_certificates(seen))
+        }
+        (_, Some(Reason::Joining)) => {
             let how = "repeat the `tercet member add` or `replace` that began this, or cancel it";
             ("is not ready", Fix::new(how, seen.tercet(&format!("member remove {}", node.id))))
         }
-        _ if why.contains(tercet::certificates::SUBJECT) => ("cannot be trusted", renew_certificates(seen)),
-        _ if why.starts_with(tercet_api::health::NO_SIGNING_KEY) => {
+        (_, Some(Reason::NoSigningKey)) => {
             ("cannot sign", Fix::new("with all nodes of its cloud running", seen.tercet(&of_cloud("rotate node-keys"))))
         }
-        _ if why.starts_with(tercet_api::members::MISSED_RENEWAL) => {
+        (_, Some(Reason::MissedRenewal)) => {
             let how = "stop the node that the reason names, and pipe this into `tercetd join accept --replace-state` on its machine";
-            let named = why.split(" installed on ").nth(1).and_then(|rest| rest.split([' ', ';']).next());
-            ("is not ready", Fix::new(how, seen.tercetd(&format!("join export --node {}", named.unwrap_or("NAME")))))
+            let named = details.missed_renewal.first().map_or("NAME", NodeId::as_str);
+            ("is not ready", Fix::new(how, seen.tercetd(&format!("join export --node {named}"))))
         }
-        _ if why.contains("not-a-copy") => {
+        (_, Some(Reason::MayBeCopy)) => {
             let how = "start the other clouds; or, if these are its original disks";
             ("is not ready", Fix::new(how, seen.tercet(&of_cloud("backup not-a-copy"))))
         }
-        _ if ["this cloud was renewed:", "this cloud is a successor:", "this node's log is empty"]
-            .iter()
-            .any(|it| why.starts_with(it)) =>
-        {
+        (_, Some(Reason::Recovering | Reason::EmptyLog)) => {
             ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
         }
         // No restart brings back a lost or forked log.
-        (_, true) if why.contains("renew") && !why.contains("rejoins") => {
+        (_, Some(Reason::NeedsRenewal)) if node.reachable => {
             let how = "do as the reason says; to renew its cloud, stop all of its nodes and run in the cluster folder";
             ("is not ready", Fix::new(how, seen.tercetd(&of_cloud("renew"))))
         }
         // A timeout does not mean that the node is down, because a hung node does not finish the TLS handshake either.
-        (false, _) if !why.contains("timed out") => ("is down", start(seen, node)),
-        (_, false) => ("does not answer", restart(seen, node)),
-        (_, true) => ("is not ready", restart(seen, node)),
+        (fault, _) if !node.listens && fault != Some(ConnectionFault::TimedOut) => ("is down", start(seen, node)),
+        _ if !node.reachable => ("does not answer", restart(seen, node)),
+        _ => ("is not ready", restart(seen, node)),
     }
 }
 
@@ -291,13 +293,14 @@ pub(super) fn certificates(seen: &Observed) -> Vec<Finding> {
 
 pub(super) fn versions(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("versions");
-    let versions = answered(&mut check, seen, &seen.versions);
-    let numbers =
-        |version: &str| Vec::from_iter(version.split(['.', '-', '+']).map_while(|part| part.parse::<u64>().ok()));
-    let newest =
-        versions.iter().map(|(_, version)| version.as_str()).max_by_key(|version| numbers(version)).unwrap_or_default();
-    let older = versions.iter().filter(|(_, version)| *version != newest);
-    let older: Vec<String> = older.map(|(node, version)| format!("{node} ({version})")).collect();
+    let rules = |node: &NodeId| seen.node_details.get(node)?.program.as_ref()?.known_rules;
+    let versions = answered(&mut check, seen, &seen.versions).into_iter();
+    let programs = Vec::from_iter(versions.map(|(node, version)| (node, Program::new(version, rules(node)))));
+    let (newest, older) = crate::commands::status::behind(&programs).unwrap_or((Program::new("", None), Vec::new()));
+    // Without its rules, a node of the newest version may still be behind.
+    let unsure = programs.iter().filter(|(_, program)| program.known_rules.is_none() && !program.is_behind(&newest));
+    let why = |node: &NodeId| seen.diagnostics.get(node).and_then(|it| it.as_ref().err()).cloned();
+    check.unknown(seen, unsure.map(|(node, _)| (node.to_string(), why(node).unwrap_or(Missing::NoAnswer))));
     if !older.is_empty() {
         check.add(
             Status::Warning,

@@ -14,7 +14,7 @@ use std::fmt;
 use std::path::PathBuf;
 use tercet::client::Route;
 use tercet::http::{self, Answer, Call};
-use tercet::status::{CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
+use tercet::status::{CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeDetails, NodeLine};
 use tercet::{Client, Context, Error};
 use tercet_api::alerts::Alert;
 use tercet_api::anchors::Anchors;
@@ -49,6 +49,7 @@ pub enum Missing {
 #[serde(rename_all = "camelCase")]
 pub struct Observed {
     pub status: ClusterStatus,
+    pub node_details: BTreeMap<NodeId, NodeDetails>,
     /// The clouds that one other cloud reports as convicted, without proof.
     pub unproven: Vec<CloudId>,
     pub versions: BTreeMap<NodeId, Seen<String>>,
@@ -90,7 +91,7 @@ pub struct Workloads {
 
 impl Observed {
     pub async fn of(globals: &Globals, context: &Context, client: &Client) -> Self {
-        let mut status = client.cluster_status().await;
+        let (mut status, node_details) = client.cluster_status_with_details().await;
         let unproven = confirm_convictions(client, context, &mut status).await;
         let of_nodes = join_all(status.clouds.iter().flat_map(|cloud| &cloud.nodes).map(async |node| {
             let (version, diagnostics) = tokio::join!(
@@ -107,6 +108,7 @@ impl Observed {
             tokio::join!(of_nodes, of_clouds, workloads(client, &status), tokens, credentials(client, &status));
         let (versions, diagnostics) = of_nodes.into_iter().unzip();
         let mut seen = Self {
+            node_details,
             versions,
             diagnostics,
             tokens: tokens.into_iter().collect(),

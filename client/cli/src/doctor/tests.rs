@@ -5,8 +5,13 @@ use super::*;
 use crate::commands::Cli;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use tercet::status::{CertificateEnd, Clock, CloudStatus, ClusterStatus, Disk, Finality, MirrorStatus, NodeLine};
+use tercet::ConnectionFault;
+use tercet::status::{
+    CertificateEnd, Clock, CloudStatus, ClusterStatus, Disk, Finality, MirrorStatus, NodeDetails, NodeLine,
+};
 use tercet_api::diagnostics::{Diagnostics, Growth};
+use tercet_api::program::Program;
+use tercet_api::reason::Reason;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::leases::Scope;
@@ -30,6 +35,12 @@ fn diagnostics(growth: Growth) -> Result<Diagnostics, Missing> {
     let mut diagnostics = Diagnostics::default();
     diagnostics.growth = vec![growth];
     Ok(diagnostics)
+}
+
+fn knowing(rules: Option<u32>) -> NodeDetails {
+    let mut details = NodeDetails::default();
+    details.program = Some(Program::new("0.2.10", rules));
+    details
 }
 
 fn backup(age_ms: Option<u64>) -> Value {
@@ -80,6 +91,7 @@ fn healthy() -> Observed {
     genesis.voters.iter_mut().zip(CLOUDS).for_each(|(voter, name)| (voter.cloud, voter.weight) = (cloud(name), 1));
     Observed {
         status: ClusterStatus { fed_id: None, clouds: clouds.into(), counts: BTreeMap::new(), clock: Some(Clock::OWN) },
+        node_details: nodes.iter().map(|node| (node.clone(), knowing(Some(9)))).collect(),
         versions: nodes.iter().map(|node| (node.clone(), Ok("0.2.10".into()))).collect(),
         diagnostics: nodes.iter().map(|node| (node.clone(), diagnostics(Growth::new(HOUR_MS, 1 << 20, 0)))).collect(),
         tokens: nodes.iter().map(|node| (node.clone(), Ok(Default::default()))).collect(),
@@ -101,6 +113,10 @@ fn second(seen: &mut Observed) -> &mut NodeLine {
     &mut seen.status.clouds[0].nodes[1]
 }
 
+fn details(seen: &mut Observed) -> &mut NodeDetails {
+    seen.node_details.get_mut(&node("aws-2")).unwrap()
+}
+
 fn kill(seen: &mut Observed, cloud: usize, nodes: std::ops::Range<usize>) {
     let cloud = &mut seen.status.clouds[cloud];
     cloud.ready = nodes.len() < 2;
@@ -114,11 +130,28 @@ fn kill(seen: &mut Observed, cloud: usize, nodes: std::ops::Range<usize>) {
 
 fn hang(seen: &mut Observed) {
     kill(seen, 0, 1..2);
-    second(seen).why = Some("operation timed out".into());
+    details(seen).fault = Some(ConnectionFault::TimedOut);
 }
 
-fn refuse(seen: &mut Observed, why: &str) {
-    (second(seen).ready, second(seen).why) = (false, Some(why.into()));
+/// The text is the same for every reason, because it must not choose the remedy.
+fn refuse(seen: &mut Observed, reason: Reason) {
+    (second(seen).ready, second(seen).why) = (false, Some("its certificate timed out; renew it".into()));
+    details(seen).reason = Some(reason);
+}
+
+fn miss_renewal(seen: &mut Observed) {
+    refuse(seen, Reason::MissedRenewal);
+    details(seen).missed_renewal = vec![node("aws-3")];
+}
+
+fn distrust(seen: &mut Observed, fault: ConnectionFault) {
+    kill(seen, 0, 1..2);
+    details(seen).fault = Some(fault);
+}
+
+fn hide_rules(seen: &mut Observed) {
+    *details(seen) = knowing(None);
+    seen.diagnostics.insert(node("aws-2"), Err(Missing::Forbidden));
 }
 
 fn raise(seen: &mut Observed, name: &str) {
@@ -139,13 +172,15 @@ const FAULTS: &[Fault] = &[
     (|seen| kill(seen, 0, 1..3), "nodes", Status::Problem, "cloud aws does not work"),
     (|seen| kill(seen, 0, 0..3), "redundancy", Status::Warning, "fails: azure, gcp"),
     (hang, "nodes", Status::Warning, "systemctl restart tercetd@aws-2"),
-    (|seen| refuse(seen, tercet_api::health::NO_SIGNING_KEY), "nodes", Status::Warning, "rotate node-keys --cloud aws"),
-    (
-        |seen| refuse(seen, "others hold more of its log; renew it"),
-        "nodes",
-        Status::Warning,
-        "tercetd renew --cloud aws",
-    ),
+    (|seen| refuse(seen, Reason::NoSigningKey), "nodes", Status::Warning, "rotate node-keys --cloud aws"),
+    (|seen| refuse(seen, Reason::NeedsRenewal), "nodes", Status::Warning, "tercetd renew --cloud aws"),
+    (|seen| refuse(seen, Reason::Joining), "nodes", Status::Warning, "member remove aws-2"),
+    (|seen| refuse(seen, Reason::MayBeCopy), "nodes", Status::Warning, "backup not-a-copy --cloud aws"),
+    (|seen| refuse(seen, Reason::Recovering), "nodes", Status::Warning, "start the nodes that it waits for"),
+    (|seen| refuse(seen, Reason::Other), "nodes", Status::Warning, "systemctl restart tercetd@aws-2"),
+    (miss_renewal, "nodes", Status::Warning, "join export --node aws-3"),
+    (|seen| distrust(seen, ConnectionFault::OtherAuthority), "nodes", Status::Warning, "tercetd rotate tls"),
+    (|seen| distrust(seen, ConnectionFault::BadCertificate), "nodes", Status::Warning, "tercetd certificates renew"),
     (|seen| raise(seen, "shop/primary.vacant"), "alerts", Status::Problem, "role show primary --tenant shop"),
     (|seen| raise(seen, "shop/jobs.dead-letters"), "alerts", Status::Problem, "queue peek shop/jobs"),
     (|seen| raise(seen, "events.quarantined"), "alerts", Status::Problem, "event list"),
@@ -187,8 +222,10 @@ const FAULTS: &[Fault] = &[
         |seen| drop(seen.versions.insert(node("aws-2"), Ok("0.2.9".into()))),
         "versions",
         Status::Warning,
-        "0.2.10 has not reached aws-2",
+        "0.2.10 (rules 9) has not reached aws-2",
     ),
+    (|seen| *details(seen) = knowing(Some(8)), "versions", Status::Warning, "not reached aws-2 at 0.2.10 (rules 8)"),
+    (hide_rules, "versions", Status::Unknown, "aws-2: it needs an administrator"),
     (|seen| second(seen).applied = Some(1), "lag", Status::Warning, "49,999 Raft entries"),
     (|seen| seen.status.clouds[0].mirrors[0].size = 1, "lag", Status::Warning, "azure is 49,999 entries behind"),
     (

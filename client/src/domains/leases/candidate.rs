@@ -7,6 +7,7 @@ use crate::connection::error::Error;
 use crate::lock;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::certificate::TrustBundle;
@@ -44,6 +45,7 @@ pub struct Candidate {
     tenant: TenantId,
     lease: LeaseId,
     is_strict: bool,
+    is_forbidden: AtomicBool,
 }
 
 /// Why a candidate does not hold the lease yet.
@@ -123,12 +125,18 @@ impl Candidate {
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
-        Ok(Self { shared: Arc::new(shared), waiting: watch::Sender::default(), holder, tenant, lease, is_strict })
+        let (waiting, is_forbidden) = Default::default();
+        Ok(Self { shared: Arc::new(shared), waiting, holder, tenant, lease, is_strict, is_forbidden })
     }
 
     /// Subscribes to the reason for which `acquire` is currently waiting.
     pub fn waiting(&self) -> watch::Receiver<Waiting> {
         self.waiting.subscribe()
+    }
+
+    /// Whether the error in the latest [`Waiting::Clouds`] is a cloud's refusal with the code `forbidden`.
+    pub fn is_forbidden(&self) -> bool {
+        self.is_forbidden.load(Relaxed)
     }
 
     /// Withdraws a claim that got too few votes. Call this after cancelling `acquire`.
@@ -172,6 +180,7 @@ impl Candidate {
                 Plan::Ask if self.shared.round().await => return,
                 Plan::Ask => {
                     if let Some(why) = lock(&self.shared.forbidden).take() {
+                        self.is_forbidden.store(true, Relaxed);
                         self.set_waiting(Waiting::Clouds(why));
                     }
                     self.shared.send_release(None, false).await;
@@ -245,6 +254,7 @@ impl Candidate {
             (Plan::Ask | Plan::Wait(_), _) => Waiting::Turn,
             (Plan::Unreachable, None) if frozen => Waiting::Frozen,
             (Plan::Unreachable, why) => {
+                self.is_forbidden.store(why.as_ref().and_then(Error::code) == Some("forbidden"), Relaxed);
                 Waiting::Clouds(why.map_or_else(|| "too few may vote now".to_owned(), |why| why.to_string()))
             }
         };

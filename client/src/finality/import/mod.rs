@@ -25,6 +25,7 @@ use std::io::{BufReader, Read};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, TenantId};
 use tokio::task::JoinSet;
@@ -146,6 +147,17 @@ pub struct Ended {
 }
 
 type Report = dyn Fn(&BadLine) + Send + Sync;
+type ReportWithConflict = dyn Fn(&BadLine, Option<IdConflict>) + Send + Sync;
+
+/// Why a line fails with `id_reuse`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IdConflict {
+    /// Its id names another content.
+    OtherContent,
+    /// Its id named an event that was erased.
+    Erased,
+}
 
 /// The result of a background task: a submitted batch, or a poll of levels.
 enum Done {
@@ -164,7 +176,7 @@ pub async fn import(
 ) -> Ended {
     let mut lines = Lines::new(BufReader::with_capacity(1 << 16, input), signer.tenant().clone());
     let chunks = chunks::read_stream(move || lines.chunk(1, BATCH_BYTES), options.batch_size());
-    import_chunks(client, signer, chunks, Reuse::Fails, options, progress, report).await
+    import_chunks(client, signer, chunks, Reuse::Fails, options, progress, Box::new(move |bad, _| report(bad))).await
 }
 
 /// How to treat an event whose ID already names another content.
@@ -182,11 +194,25 @@ pub enum Reuse {
 pub async fn import_events(
     client: Arc<Client>,
     signer: Signer,
-    mut events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
+    events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
     reuse: Reuse,
     options: Options,
     progress: Arc<Progress>,
     report: Box<Report>,
+) -> Ended {
+    let report: Box<ReportWithConflict> = Box::new(move |bad, _| report(bad));
+    import_events_with_conflicts(client, signer, events, reuse, options, progress, report).await
+}
+
+/// Like [`import_events`], but `report` also learns whether a line failed because of its id.
+pub async fn import_events_with_conflicts(
+    client: Arc<Client>,
+    signer: Signer,
+    mut events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
+    reuse: Reuse,
+    options: Options,
+    progress: Arc<Progress>,
+    report: Box<ReportWithConflict>,
 ) -> Ended {
     let batch = options.batch_size();
     let chunks = chunks::read(move || Chunk::of(&mut events, batch, BATCH_BYTES), MAX_IN_FLIGHT);
@@ -200,7 +226,7 @@ async fn import_chunks(
     reuse: Reuse,
     options: Options,
     progress: Arc<Progress>,
-    report: Box<Report>,
+    report: Box<ReportWithConflict>,
 ) -> Ended {
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut run = Run {
@@ -249,7 +275,7 @@ struct Run {
     options: Options,
     deadline: Option<Instant>,
     progress: Arc<Progress>,
-    report: Box<Report>,
+    report: Box<ReportWithConflict>,
 }
 
 impl Run {
@@ -300,25 +326,25 @@ impl Run {
         let bad = chunk.bad.len() as u64 + chunk.unreadable;
         self.progress.total.fetch_add(chunk.events.len() as u64 + bad, Relaxed);
         self.progress.failed.fetch_add(chunk.unreadable, Relaxed);
+        for bad in &chunk.bad {
+            self.fail(bad, None);
+        }
         if self.reuse == Reuse::Fails {
             chunk.events.retain(|event| {
                 let Some(first) = self.seen.conflict(event) else { return true };
                 let why = format!("id_reuse: line {first} already uses id {} for different content", event.key);
-                chunk.bad.push(BadLine { line: event.line, why });
+                self.fail(&BadLine { line: event.line, why }, Some(IdConflict::OtherContent));
                 false
             });
-        }
-        for bad in &chunk.bad {
-            self.fail(bad);
         }
         let events: Vec<Tracked> = chunk.events.into_iter().map(Tracked::new).collect();
         let route = self.next_route();
         self.submit(events, route, true);
     }
 
-    fn fail(&self, bad: &BadLine) {
+    fn fail(&self, bad: &BadLine, conflict: Option<IdConflict>) {
         self.progress.failed.fetch_add(1, Relaxed);
-        (self.report)(bad);
+        (self.report)(bad, conflict);
     }
 
     fn next_cloud(&mut self) -> CloudId {
@@ -451,7 +477,7 @@ impl Run {
     fn fail_as_erased(&self, event: &Tracked) {
         let advice = "if this import or an earlier one stored it, a new id would duplicate it";
         let why = format!("id_reuse: event {} was erased, and its id cannot be used again; {advice}", event.key);
-        self.fail(&BadLine { line: event.line, why });
+        self.fail(&BadLine { line: event.line, why }, Some(IdConflict::Erased));
     }
 
     fn report_quarantined(&self, line: u64) {
@@ -459,7 +485,7 @@ impl Run {
         let why =
             "QUARANTINED: the clouds rejected it or voted for other contents under this id, so it can reach no quorum"
                 .to_owned();
-        (self.report)(&BadLine { line, why });
+        (self.report)(&BadLine { line, why }, None);
     }
 
     fn settle(&mut self, mut event: Tracked, first: bool, result: ItemResult) -> Result<(), Error> {
@@ -486,16 +512,19 @@ impl Run {
             Err(problem) if first && problem.code == "id_reuse" && self.reuse == Reuse::Exists => {
                 self.progress.existing.fetch_add(1, Relaxed);
             }
-            Err(problem) if first && problem.code == "id_reuse" && problem.to_string().contains(" was erased, ") => {
+            Err(problem) if first && problem.code == "id_reuse" && problem.reason() == Some(Reason::Erased) => {
                 self.fail_as_erased(&event);
             }
-            Err(problem) if first => self.fail(&BadLine { line: event.line, why: problem.to_string() }),
+            Err(problem) if first => {
+                let conflict = (problem.code == "id_reuse").then_some(IdConflict::OtherContent);
+                self.fail(&BadLine { line: event.line, why: problem.to_string() }, conflict);
+            }
             // The event was accepted once and is refused now: another content won the race for its key.
             Err(problem) if problem.code == "id_reuse" => self.tracker.accepted_elsewhere(event, &problem),
             // The cloud that accepted it may have dropped it.
             Err(problem) => {
                 self.counter(&event).fetch_sub(1, Relaxed);
-                self.fail(&BadLine { line: event.line, why: problem.to_string() });
+                self.fail(&BadLine { line: event.line, why: problem.to_string() }, None);
             }
         }
         Ok(())

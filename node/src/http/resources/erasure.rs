@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;
 use tercet_api::erasure::{ErasureOrder, EventErasure, KeptVote, TenantErasure};
+use tercet_api::reason::Reason;
 use tercet_api::schemas::{EventId, Name};
 use tercet_core::erasure::{self, Progress, RetentionSpec};
 use tercet_core::ids::{EventKey, Tag, TenantId};
@@ -104,7 +105,8 @@ pub fn expect_not_erased(context: &Context, tenant: &TenantId, key: &EventKey, c
         Code::CertificateGone => "it gets no new certificate, but those issued before remain valid",
         _ => "only its tag and its votes are left",
     };
-    Err(Problem::new(code, format!("event {key} was erased {cause} (ordered at {time}); {rest}")))
+    Err(Problem::new(code, format!("event {key} was erased {cause} (ordered at {time}); {rest}"))
+        .because(Reason::Erased))
 }
 
 /// The marker of an entry of the audit log whose body is not here, in the form that pages of the log list it.

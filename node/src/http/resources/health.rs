@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::health::{Check, Health, HealthWithVerdict, Live, Ready, Stale, replace_advice};
+use tercet_api::reason::Reason;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::records::Broken;
 use tokio::time::timeout;
@@ -63,14 +64,14 @@ const HISTORY_WAITS: &str = "this cloud was renewed: it is fetching accounts and
 const LEADER_WAITS: &str = "no leader: a majority of this cloud's nodes is needed";
 
 /// Returns the reason why a replica cannot serve yet, judged from its local state only.
-pub fn waits_for(replica: &Replica) -> Option<String> {
+pub fn waits_for(replica: &Replica) -> Option<(Reason, String)> {
     if !replica.takes_part() {
-        return Some(replica.missed_renewal().unwrap_or_else(|| member_waits(&replica.unheard())));
+        return Some(missed_renewal(replica).unwrap_or_else(|| member_waits(&replica.unheard())));
     }
     if replica.leader().is_none() {
         return Some(leader_waits(replica));
     }
-    replica.read(|view| renewal_waits(&view)).ok().flatten().map(Into::into)
+    replica.read(|view| renewal_waits(&view)).ok().flatten().map(|why| (Reason::Recovering, why.into()))
 }
 
 /// Returns the reason why a renewed cloud cannot serve yet. Without the register it would refuse every account.
@@ -90,21 +91,27 @@ pub(in crate::http) fn may_lack_objects(view: &View<'_>, cloud: &CloudId) -> Res
     Ok(renewal_waits(view)?.or(is_behind.then_some(HISTORY_WAITS)))
 }
 
-fn leader_waits(replica: &Replica) -> String {
-    replica.missed_renewal().unwrap_or_else(|| LEADER_WAITS.into())
+fn leader_waits(replica: &Replica) -> (Reason, String) {
+    missed_renewal(replica).unwrap_or_else(|| (Reason::NoLeader, LEADER_WAITS.into()))
+}
+
+fn missed_renewal(replica: &Replica) -> Option<(Reason, String)> {
+    replica.missed_renewal().map(|why| (Reason::MissedRenewal, why))
 }
 
 /// Explains why a node has not joined its Raft group. A node with an empty log cannot tell a new cloud from a lost
 /// disk, so it waits for the `unheard` members.
-fn member_waits(unheard: &[NodeId]) -> String {
+fn member_waits(unheard: &[NodeId]) -> (Reason, String) {
     let lost = "if most nodes of this cloud lost their disks, see `tercetd renew --help`";
     if unheard.is_empty() {
-        return format!("this node lost its log or state, and rejoins once it has caught up with the others; {lost}");
+        let why = format!("this node lost its log or state, and rejoins once it has caught up with the others; {lost}");
+        return (Reason::CatchingUp, why);
     }
     let names = unheard.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" and ");
-    format!(
+    let why = format!(
         "this node's log is empty, and it waits for an answer from {names}: start every node of a new cloud; {lost}"
-    )
+    );
+    (Reason::EmptyLog, why)
 }
 
 async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
@@ -114,7 +121,8 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let has_quorum = !is_leader || matches!(timeout(QUORUM_TIMEOUT, replica.linearize()).await, Ok(Ok(_)));
     let leader = replica.leader().filter(|_| has_quorum);
     let takes_part = replica.takes_part();
-    let member_detail = if takes_part { "has its log".into() } else { waits_for(replica).unwrap_or_default() };
+    let member_detail =
+        if takes_part { "has its log".into() } else { waits_for(replica).map(|(_, why)| why).unwrap_or_default() };
     let (open, renewal) = replica.read(|view| {
         let open = view.state.head(&context.cloud).is_some_and(|head| head.size > 0);
         Ok((open, renewal_waits(&view)?))
@@ -122,7 +130,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let queued = context.submits.queued();
     let leader_detail = match &leader {
         Some(leader) => format!("{leader} leads"),
-        None => leader_waits(replica),
+        None => leader_waits(replica).1,
     };
     let epoch_detail = match (open, renewal) {
         (_, Some(waits)) => waits,
@@ -213,7 +221,8 @@ fn has_flag(query: Option<&str>, flag: &str) -> bool {
 #[cfg(test)]
 #[test]
 fn a_new_cloud_is_not_said_to_have_lost_anything() {
-    let waits = member_waits(&[NodeId::new("aws-3").unwrap()]);
+    let (reason, waits) = member_waits(&[NodeId::new("aws-3").unwrap()]);
     assert!(waits.contains("waits for an answer from aws-3") && !waits.contains("lost its log"), "{waits}");
-    assert!(member_waits(&[]).contains("lost its log or state"));
+    assert!(member_waits(&[]).1.contains("lost its log or state"));
+    assert_eq!((reason, member_waits(&[]).0), (Reason::EmptyLog, Reason::CatchingUp));
 }

@@ -19,6 +19,7 @@ use tercet_api::members::{
     CloudLeader, JOINING, MemberChange, MemberHealth, MemberLists, MemberPlan, Membership, SignedMemberStep,
     VERSIONS_HEADER,
 };
+use tercet_api::reason::Reason;
 use tercet_core::rejection::Code;
 
 /// The largest request: a full member list and a signer set.
@@ -122,7 +123,7 @@ pub async fn transfer(
 pub async fn announce(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let mut response = if context.api.replica.is_joining() && request.uri().path() != "/livez" {
         let problem = Problem::new(Code::NoLeader, JOINING).with("node", context.api.node.as_str());
-        watch::refuse(request.headers(), problem)
+        watch::refuse(request.headers(), problem.because(Reason::Joining))
     } else {
         next.run(request).await
     };

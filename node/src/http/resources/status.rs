@@ -18,11 +18,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_api::status::{
     CertificateEnd, CloudStatus, Counts, Disk, Finality, Member, Status, StatusWithReplaced, Version,
 };
 use tercet_core::events;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::register::RULES;
 use tercet_core::time::WallMillis;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -107,6 +109,13 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
     let replaced = api.replica.read(|view| {
         Ok(view.state.genesis().clouds().filter(|cloud| view.state.awaits_successor(cloud)).cloned().collect())
     })?;
+    let refusals = Vec::from_iter(peers.into_iter().filter_map(|peer| peer.refusal));
+    let waits = health::waits_for(&api.replica)
+        .or_else(|| missing_key(&api.federation.shared).map(|why| (Reason::NoSigningKey, why)));
+    let reason = match refusals.is_empty() {
+        true => waits.as_ref().map(|(reason, _)| *reason),
+        false => api.federation.shared.is_outdated()?.then_some(Reason::NeedsRenewal),
+    };
     let status = Status {
         fed_id: context.fed,
         cloud: context.cloud.clone(),
@@ -121,8 +130,8 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
         counts: Counts { events, pending, quarantined, r#final, sealed },
         finality: Finality { latest_ms, oldest_ms, refuses },
         signed_size: signed_size.filter(|_| leadership.is_leader),
-        refusals: peers.into_iter().filter_map(|peer| peer.refusal).collect(),
-        waits_for: health::waits_for(&api.replica).or_else(|| missing_key(&api.federation.shared)),
+        refusals,
+        waits_for: waits.map(|(_, why)| why),
         pid: std::process::id(),
         now: timestamp(now),
         addr: api.directory.node(&api.node).map(|node| node.client_addr.to_string()),
@@ -130,7 +139,12 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
         certificates: certificates.map(|end| certificate(end, now)).collect(),
         version: VERSION.to_owned(),
     };
-    Ok(Json(StatusWithReplaced::new(status, replaced)))
+    let mut answer = StatusWithReplaced::new(status, replaced);
+    (answer.known_rules, answer.reason) = (Some(RULES), reason);
+    if reason == Some(Reason::MissedRenewal) {
+        answer.missed_renewal = api.federation.members().behind_latest_epoch().1;
+    }
+    Ok(Json(answer))
 }
 
 /// Returns the version of this node's program.

@@ -49,8 +49,10 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
     for rest in ["", "/contents", "/certificate"] {
         let refusal = get_as(&clouds, VIEWER, &format!("{EVENT}{rest}")).await;
         assert!(refusal.status.is_client_error() && refusal.text().contains("was erased on request"), "{refusal:?}");
+        assert_eq!(refusal.json()["reason"], "erased");
     }
-    assert!(clouds.post("azure-3", "/v1/tenants/left/events", &event).await.expect(409).text().contains("was erased"));
+    let again = clouds.post("azure-3", "/v1/tenants/left/events", &event).await.expect(409).json();
+    assert!(again["reason"] == "erased" && again.to_string().contains("was erased"), "{again}");
     let log =
         clouds.until("gcp-2", "GET", "/v1/tenants/left/audit/log", |it| it.json()["erased"].is_array()).await.json();
     assert_eq!(

@@ -97,6 +97,11 @@ pub fn verify(files: &[Vec<u8>], policy: &Policy<'_>) -> Result<Verdict, String>
     Ok(verdict)
 }
 
+/// Whether [`verify`] can parse this file. It checks no signature.
+pub fn is_readable(file: &[u8]) -> bool {
+    Contents::default().add(file).is_ok()
+}
+
 /// The file to pin for trying things out without trusted hardware. It holds the public half of the key alone.
 pub fn test_root(seed: &[u8; 32]) -> Vec<u8> {
     trial::root(seed)

@@ -143,12 +143,6 @@ pub async fn pin(globals: &Globals, command: &Pin) -> Result<(), Failure> {
     cluster.put(&command.change, [(ObjectId::new(HARDWARE_ROOT, root.name), json!(spec))]).await
 }
 
-/// Whether the verifier can parse this file. Its error for a file that it cannot parse starts with the file's size.
-pub fn is_attestation(file: &[u8]) -> bool {
-    let verdict = hardware::verify(&[file.to_vec()], &Policy { roots: &[], now_ms: 0, nonce: None });
-    !verdict.is_err_and(|why| why.starts_with("the file of "))
-}
-
 pub fn verify(globals: &Globals, paths: &[PathBuf], files: &[Vec<u8>], command: &Options) -> Result<(), Failure> {
     let root = Root { name: "--root".into(), files: read(&command.root)?, test: false, least_tcb: None };
     let roots = Some(root).filter(|root| !root.files.is_empty());

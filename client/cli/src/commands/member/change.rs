@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::http::{Call, Failure as Attempt};
-use tercet::{Client, Error};
+use tercet::{Client, ConnectionFault, Error};
 use tercet_api::members::{MemberChange, MemberPlan, MemberStep};
 use tercet_core::ids::{CloudId, FedId, NodeId};
 use tercet_core::members::ListedNode;
@@ -171,22 +171,24 @@ async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure
         .parse()
         .map_err(|_| Error::Invalid(format!("{client_addr} is not HOST:PORT")))?;
     let status = Call::get(&["v1", "status"]);
-    let named = match client.transport().attempt(node.as_str(), &url, &status, PROBE_TIMEOUT).await {
+    let answer = client.transport().attempt(node.as_str(), &url, &status, PROBE_TIMEOUT).await;
+    let fault = answer.as_ref().err().and_then(Attempt::fault);
+    let named = match answer {
         Ok(answer) => answer.json::<Value>()?.get("node").cloned(),
         Err(Attempt::Refused { problem, .. }) => problem.extra.get("node").cloned(),
         // Replace the usual advice to correct cluster.toml, which does not list this node.
-        Err(Attempt::Unsent(why) | Attempt::Lost(why)) if why.starts_with(tercet::certificates::OTHER_HOST) => {
+        Err(_) if fault == Some(ConnectionFault::OtherHost) => {
             return Err(Failure::usage(format!(
                 "the certificate at {client_addr} does not name that host; use the addresses that `tercetd join` printed for {node}"
             )));
         }
         Err(Attempt::Unsent(why) | Attempt::Lost(why)) => {
-            let advice = match why.starts_with(tercet::certificates::SUBJECT) {
-                true => {
+            let advice = match fault {
+                Some(ConnectionFault::OtherAuthority | ConnectionFault::BadCertificate) => {
                     "Check that --peer-addr and --client-addr are not swapped. If the TLS authorities were rotated since \
                      `tercetd join`, repeat that and restart the node"
                 }
-                false => "Prepare it with `tercetd join --help`, start it, and check the address",
+                _ => "Prepare it with `tercetd join --help`, start it, and check the address",
             };
             return Err(Failure::usage(format!("{node} does not answer at {client_addr}: {why}. {advice}")));
         }

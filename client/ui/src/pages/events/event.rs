@@ -6,6 +6,7 @@ use crate::prelude::*;
 use serde_json::Value;
 use tercet::exports::Proof;
 use tercet_api::events::{Envelope, Event, EventVote, is_final, level_name};
+use tercet_api::reason::Reason;
 use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::time::WallMillis;
@@ -21,8 +22,7 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
     let reads = view.get::<Event>(call).await;
     let page = |body| Page::new(id, body).parent("Events", Href::to("events").with("tenant", tenant));
     if reads.is_refused("unknown_event") {
-        // An erased event has the same code, and only the text tells why it is gone.
-        if let Some(refusal) = reads.best().err().filter(|refusal| refusal.message.contains(" was erased ")) {
+        if let Some(refusal) = reads.best().err().filter(|_| reads.refusal_reason() == Some(Reason::Erased)) {
             return Ok(page(notice(Tone::Muted, prose(refusal.message.trim_start_matches("unknown_event: ")))));
         }
         let with = if source.is_empty() { "and no source" } else { "and source" };

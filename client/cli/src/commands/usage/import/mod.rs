@@ -31,7 +31,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::events::{MAX_LEVELS, Wait};
-use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, SeenIds, import_events};
+use tercet::import::{
+    BadLine, DEFAULT_BATCH, IdConflict, Lines, Options, Progress, Reuse, SeenIds, import_events_with_conflicts,
+};
 use tercet_core::billing::rating::PriceBook;
 use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
 use tercet_core::events::Level;
@@ -263,12 +265,13 @@ async fn send(
         prefer: globals.cloud.clone(),
     };
     // Replace the server's advice to use a new ID, which would count the row twice.
-    let report = move |bad: &BadLine| match bad.why.starts_with("id_reuse") {
-        true if bad.why.contains(" was erased, ") => report(&BadLine { line: bad.line, why: ID_ERASED.into() }),
-        true => report(&BadLine { line: bad.line, why: ID_REUSED.into() }),
-        false => report(bad),
+    let report = move |bad: &BadLine, conflict: Option<IdConflict>| match conflict {
+        Some(IdConflict::Erased) => report(&BadLine { line: bad.line, why: ID_ERASED.into() }),
+        Some(_) => report(&BadLine { line: bad.line, why: ID_REUSED.into() }),
+        None => report(bad),
     };
-    let ended = import_events(cluster.client.clone(), signer, events, reuse, options, progress, Box::new(report)).await;
+    let client = cluster.client.clone();
+    let ended = import_events_with_conflicts(client, signer, events, reuse, options, progress, Box::new(report)).await;
     let failure = match ended.stopped {
         Some(error) => Failure::from(error),
         None if ended.timed_out => Failure::new(TIMED_OUT, "the timeout expired before every row was FINAL"),
