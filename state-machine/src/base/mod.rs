@@ -10,6 +10,7 @@ pub mod canonical;
 pub mod cloudevents;
 pub mod code;
 pub mod codec;
+mod compat;
 pub mod consent;
 pub mod content;
 pub mod decision;

@@ -36,6 +36,17 @@ pub struct Opening {
     pub root_signature: Signature,
 }
 
+/// The three statements of root keys that a list of [`Opening`]s holds.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum RootStatement {
+    /// An epoch certificate.
+    Epoch { number: u32 },
+    /// A later signer set of an epoch. Its serial is at least 1.
+    SignerSet { epoch: u32, serial: u32 },
+    /// A root update, which has no node keys. [`Opening::root_update`] decodes it, unless it is malformed.
+    RootUpdate,
+}
+
 /// The reason why an epoch certificate or a signer set is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpeningError {
@@ -88,8 +99,11 @@ impl Opening {
     /// Like [`Self::check`], under the root keys in force.
     pub fn check_under(&self, roots: &Roots) -> Result<(), OpeningError> {
         roots.genesis().voter(&self.cloud).ok_or_else(|| OpeningError::UnknownCloud(self.cloud.clone()))?;
-        if self.epoch_number() >= MAX_EPOCHS || self.serial() > MAX_SIGNER_SETS {
-            return Err(OpeningError::TooMany(self.number));
+        match self.statement() {
+            RootStatement::Epoch { number } if number < MAX_EPOCHS => {}
+            RootStatement::SignerSet { epoch, serial } if epoch < MAX_EPOCHS && serial <= MAX_SIGNER_SETS => {}
+            // This also refuses every root update, which only `Roots::check` can verify.
+            _ => return Err(OpeningError::TooMany(self.number)),
         }
         let nodes = self.keys.len();
         let sorted = self.keys.windows(2).all(|pair| pair[0].0 < pair[1].0);

@@ -1,22 +1,14 @@
 //! A root update: a quorum of root keys replaces one cloud's root key, and may admit a successor of that cloud.
-//!
-//! Verifiers take one list of [`Opening`]s, and programs depend on that type. So an update also converts to an `Opening`,
-//! and reaches every verifier together with the keys that it authorizes.
 
-use crate::base::genesis::CLOUDS;
-use crate::base::ids::{CloudId, FedId, Hash, NodeId};
-use crate::base::opening::Opening;
+use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::signature::{PublicKey, Signature, SigningKey};
-use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
+use crate::base::wire::{Writer, domain, sha256};
 use serde::{Deserialize, Serialize};
 
 /// The most root updates of one cluster.
 pub const MAX_ROOT_UPDATES: u32 = 100;
 /// The most statements that one root update keeps valid. It is above all epochs and signer sets that a cloud may have.
 pub const MAX_KEPT: usize = 2_048;
-
-/// The [`Opening::number`] of a converted root update. No epoch certificate or signer set has it.
-const NUMBER: u32 = u32::MAX;
 
 /// A signature by one cloud's root key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,51 +62,8 @@ impl RootUpdate {
         self.signatures.sort_by(|a, b| a.cloud.cmp(&b.cloud));
     }
 
-    fn write_fields(&self, out: Writer) -> Writer {
+    pub(super) fn write_fields(&self, out: Writer) -> Writer {
         let out = out.u32(self.serial).raw(&self.previous.0).lp(self.cloud.as_bytes()).raw(&self.key.to_bytes());
         out.list(&self.kept, |out, hash| out.raw(&hash.0)).option(self.successor, Writer::u32)
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        let signed = |out: Writer, it: &RootSignature| out.lp(it.cloud.as_bytes()).raw(&it.signature.0);
-        self.write_fields(Writer::new(domain::ROOT_UPDATE)).list(&self.signatures, signed).finish()
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut reader = Reader::new(bytes, domain::ROOT_UPDATE)?;
-        let update = Self {
-            serial: reader.u32()?,
-            previous: Hash(reader.array()?),
-            cloud: reader.name(CloudId::MAX_BYTES)?,
-            key: PublicKey::from_bytes(&reader.array()?).map_err(|error| WireError(error.to_string()))?,
-            kept: reader.list("kept statements", MAX_KEPT, |reader| reader.array().map(Hash))?,
-            successor: reader.option("a successor", Reader::u32)?,
-            signatures: reader.list("signatures", CLOUDS, |reader| {
-                Ok(RootSignature { cloud: reader.name(CloudId::MAX_BYTES)?, signature: Signature(reader.array()?) })
-            })?,
-        };
-        reader.finish().map(|()| update)
-    }
-}
-
-/// Puts the update's bytes, in hexadecimal, where an epoch certificate has the names of its nodes.
-impl From<&RootUpdate> for Opening {
-    fn from(update: &RootUpdate) -> Self {
-        let name = |bytes: &[u8]| NodeId::new(hex::encode(bytes)).expect("hexadecimal digits form a name");
-        let keys = update.encode().chunks(NodeId::MAX_BYTES / 2).map(|bytes| (name(bytes), update.key)).collect();
-        Self { cloud: update.cloud.clone(), number: NUMBER, keys, threshold: 0, root_signature: Signature([0; 64]) }
-    }
-}
-
-impl Opening {
-    /// Whether this value stands for a [`RootUpdate`], and not for an epoch certificate or a signer set.
-    pub fn is_root_update(&self) -> bool {
-        self.number == NUMBER
-    }
-
-    /// The root update that this value stands for, if any. It is not verified.
-    pub fn root_update(&self) -> Option<RootUpdate> {
-        let names = self.is_root_update().then_some(&self.keys)?.iter().map(|(name, _)| name.as_str());
-        RootUpdate::decode(&hex::decode(names.collect::<String>()).ok()?).ok()
     }
 }

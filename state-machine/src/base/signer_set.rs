@@ -1,7 +1,5 @@
 //! Signer sets: the node keys that sign for a cloud within one epoch. The epoch's opening is set 0. Each rotation or membership change
 //! adds a set with new keys, signed by the cloud's root key, and the log continues.
-//!
-//! Verifiers take one list of [`Opening`]s, so a set also converts to that type, with its serial in the upper bits of the number.
 
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, NodeId};
@@ -12,10 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// The most signer sets that a cloud may add, over all of its epochs.
 pub const MAX_SIGNER_SETS: u32 = 1_000;
-
-/// How many low bits of [`Opening::number`] hold the epoch's number. The higher bits hold a signer set's serial number.
-const EPOCH_BITS: u32 = 8;
-const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
 
 /// The nodes that sign for a cloud, and their keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,45 +70,5 @@ impl SignerSet {
     /// A node's public key in this signer set.
     pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
-    }
-}
-
-/// Packs a signer set's epoch and serial numbers into `Opening::number`. A number that is out of range stays out of
-/// range, so that `check` refuses it.
-impl From<SignerSet> for Opening {
-    fn from(SignerSet { cloud, epoch, serial, keys, threshold, root_signature }: SignerSet) -> Self {
-        let number = (serial.min(MAX_SIGNER_SETS + 1) << EPOCH_BITS) | epoch.min(EPOCH_MASK);
-        Self { cloud, number, keys, threshold, root_signature }
-    }
-}
-
-impl From<&Opening> for SignerSet {
-    fn from(opening: &Opening) -> Self {
-        let Opening { cloud, keys, threshold, root_signature, .. } = opening.clone();
-        Self { cloud, epoch: opening.epoch_number(), serial: opening.serial(), keys, threshold, root_signature }
-    }
-}
-
-impl Opening {
-    /// Whether this value is an epoch certificate. Otherwise it is a later [`SignerSet`] of an epoch, or a root
-    /// update.
-    pub fn is_epoch(&self) -> bool {
-        self.serial() == 0
-    }
-
-    /// The number of the epoch that this epoch certificate or signer set belongs to.
-    pub fn epoch_number(&self) -> u32 {
-        self.number & EPOCH_MASK
-    }
-
-    /// The number of the signer set within its epoch, or 0 for the epoch's first keys.
-    pub fn serial(&self) -> u32 {
-        self.number >> EPOCH_BITS
-    }
-
-    /// The signer sets of this epoch among `known`, newest first, followed by the epoch certificate itself.
-    pub fn with_signer_sets<'a>(&'a self, known: &'a [Self]) -> impl Iterator<Item = &'a Self> {
-        let is_set = |set: &&Self| !set.is_epoch() && set.epoch_number() == self.number && set.cloud == self.cloud;
-        known.iter().rev().filter(is_set).chain([self])
     }
 }

@@ -3,6 +3,7 @@
 use super::Refused;
 use crate::base::genesis::CLOUDS;
 use crate::base::genesis::Genesis;
+use crate::base::opening::RootStatement;
 use crate::base::roots::{RootUpdate, Roots};
 use crate::finality::epochs::{MAX_SIGNER_SETS, Opening, SignerSet};
 use serde::{Deserialize, Serialize};
@@ -79,25 +80,30 @@ impl TrustBundle {
             )));
         }
         self.genesis.check().map_err(|error| Refused(format!("the trust bundle's genesis: {error}")))?;
-        let (updates, keys): (Vec<_>, Vec<_>) = self.openings.iter().partition(|opening| opening.is_root_update());
-        let mut roots = Roots::new(&self.genesis);
-        for update in updates {
-            let update = update.root_update().ok_or_else(|| Refused("a root update is malformed".into()))?;
-            roots.push(update).map_err(|error| Refused(format!("the trust bundle: {error}")))?;
+        let (mut roots, mut epochs, mut sets) = (Roots::new(&self.genesis), 0, 0);
+        for opening in &self.openings {
+            match opening.statement() {
+                RootStatement::Epoch { .. } => epochs += 1,
+                RootStatement::SignerSet { .. } => sets += 1,
+                RootStatement::RootUpdate => {
+                    let update = opening.root_update().ok_or_else(|| Refused("a root update is malformed".into()))?;
+                    roots.push(update).map_err(|error| Refused(format!("the trust bundle: {error}")))?;
+                }
+            }
         }
-        let epochs = keys.iter().filter(|opening| opening.is_epoch()).count();
         if epochs > MAX_OPENINGS {
             return Err(Refused(format!("the trust bundle has more than {MAX_OPENINGS} epochs")));
         }
-        if keys.len() - epochs > CLOUDS * MAX_SIGNER_SETS as usize {
+        if sets > CLOUDS * MAX_SIGNER_SETS as usize {
             return Err(Refused(format!("the trust bundle has more than {MAX_SIGNER_SETS} signer sets per cloud")));
         }
-        for opening in keys {
-            opening.check_under(&roots).map_err(|error| {
-                let set =
-                    if opening.is_epoch() { String::new() } else { format!("signer set {} of ", opening.serial()) };
-                Refused(format!("{set}epoch {} of the trust bundle: {error}", opening.epoch_number()))
-            })?;
+        for opening in &self.openings {
+            let name = match opening.statement() {
+                RootStatement::Epoch { number } => format!("epoch {number}"),
+                RootStatement::SignerSet { epoch, serial } => format!("signer set {serial} of epoch {epoch}"),
+                RootStatement::RootUpdate => continue,
+            };
+            opening.check_under(&roots).map_err(|error| Refused(format!("{name} of the trust bundle: {error}")))?;
         }
         Ok(())
     }
@@ -105,10 +111,10 @@ impl TrustBundle {
 
 /// The lowest version of a trust bundle that can hold these keys.
 fn version_of(openings: &[Opening]) -> u32 {
-    let version = |opening: &Opening| match opening.is_epoch() {
-        true => TRUST_VERSION,
-        false if opening.is_root_update() => TRUST_VERSION_WITH_ROOT_UPDATES,
-        false => TRUST_VERSION_WITH_SIGNER_SETS,
+    let version = |opening: &Opening| match opening.statement() {
+        RootStatement::Epoch { .. } => TRUST_VERSION,
+        RootStatement::SignerSet { .. } => TRUST_VERSION_WITH_SIGNER_SETS,
+        RootStatement::RootUpdate => TRUST_VERSION_WITH_ROOT_UPDATES,
     };
     openings.iter().map(version).max().unwrap_or(TRUST_VERSION)
 }

@@ -4,6 +4,7 @@
 use super::recovery::{self, Recovery};
 use super::{Closing, Command, Opening, OpeningError, signers};
 use crate::base::ids::{CloudId, EpochId, Hash};
+use crate::base::opening::RootStatement;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::transparency::{Leaf, NoteBody, Open, Predecessor, empty_root};
@@ -23,13 +24,12 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     }
 }
 
-/// Refuses an invalid epoch certificate (PROTOCOL.md section 3). Also refuses a signer set in its place, since both use
-/// the type `Opening`.
+/// Refuses an invalid epoch certificate (PROTOCOL.md section 3). Also refuses a signer set or a root update in its
+/// place.
 fn check(ledger: &Ledger, opening: &Opening) -> Answer {
-    let checked = if opening.is_epoch() {
-        opening.check_under(&ledger.roots)
-    } else {
-        Err(OpeningError::TooMany(opening.number))
+    let checked = match opening.statement() {
+        RootStatement::Epoch { .. } => opening.check_under(&ledger.roots),
+        RootStatement::SignerSet { .. } | RootStatement::RootUpdate => Err(OpeningError::TooMany(opening.number)),
     };
     checked.map_err(|error| Rejection::BadEpoch(error.to_string()).into())
 }
