@@ -126,7 +126,7 @@ impl Template {
     }
 
     pub fn role(&self, definition: &ServiceDefinition) -> Option<LeaseId> {
-        definition.spec().lease(self.belongs.tenant.as_str()).ok()?
+        definition.lease(self.belongs.tenant.as_str()).ok()?
     }
 
     /// The service's state folder, which holds the folder of its role.

@@ -92,7 +92,7 @@ impl Builder {
         (totals.items, totals.credit, totals.p95_ms, totals.decimals) =
             (Item::of(lines), credit, p95_ms, self.decimals);
         if let Some(spec) = self.books.customers.get(name) {
-            let custom = || self.tiers.get(&spec.tier)?.spec().tier().ok();
+            let custom = || self.tiers.get(&spec.tier)?.tier().ok();
             totals.target_ms = Standard::named(&spec.tier).map(Standard::tier).or_else(custom).map(|tier| tier.p95_ms);
             totals.region.clone_from(&spec.region);
         }

@@ -13,7 +13,7 @@ use tercet_core::register::objects::Object;
 use tercet_core::register::{self, motion};
 use tercet_core::services::Fleet;
 use tercet_core::time::WallMillis;
-use tercet_core::traffic::{Subject, Timing, Traffic, ZoneSpec};
+use tercet_core::traffic::{Subject, Timing, Traffic, ZoneDefinition};
 use tercet_core::wire::sha256;
 
 /// The number of objects that are read under one lock.
@@ -104,7 +104,7 @@ impl ObjectCache {
     /// The failover timing of a cloud or an endpoint. Without a zone, clouds use a zone's defaults. Returns `None` if
     /// the subject needs no probing.
     pub fn timing(&self, subject: &Subject) -> Option<Timing> {
-        let ZoneSpec { down_after_ms, return_after_ms, .. } = ZoneSpec::default();
+        let ZoneDefinition { down_after_ms, return_after_ms, .. } = ZoneDefinition::default();
         let is_watched = || matches!(subject, Subject::Cloud(_)) && self.watches_clouds();
         self.traffic.timing(subject).or_else(|| is_watched().then_some(Timing { down_after_ms, return_after_ms }))
     }

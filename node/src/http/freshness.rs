@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::health::{STALE_HEADER, Stale, UNLESS_CUT_OFF_HEADER};
 use tercet_core::rejection::Code;
-use tercet_core::traffic::{Subject, ZoneSpec};
+use tercet_core::traffic::{Subject, ZoneDefinition};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -95,6 +95,8 @@ impl Context {
     /// The shortest `down_after` of all zones, or the default without a zone.
     fn down_after(&self) -> Duration {
         let timing = self.committed.borrow().traffic.timing(&Subject::Cloud(self.cloud.clone()));
-        Duration::from_millis(timing.map_or_else(|| ZoneSpec::default().down_after_ms, |timing| timing.down_after_ms))
+        Duration::from_millis(
+            timing.map_or_else(|| ZoneDefinition::default().down_after_ms, |timing| timing.down_after_ms),
+        )
     }
 }

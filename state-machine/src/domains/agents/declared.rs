@@ -1,6 +1,6 @@
 //! The `agent` kind, an agent declared once for all clouds, and the `signing` kind, by which the clouds record that an agent signs.
 
-use super::{Agent, AgentSecret, Command, DEFAULT_STALE_MS, KEYS_SINCE};
+use super::{Agent, AgentSecret, AgentSpec, Command, DEFAULT_STALE_MS, KEYS_SINCE};
 use crate::base::declared::{Declared, Materialized, Needs, ObjectId, Writers, since_unless};
 use crate::base::ids::{Hash, HolderId};
 use crate::base::signature::PublicKey;
@@ -10,25 +10,6 @@ use serde::{Deserialize, Serialize};
 pub const AGENT: &str = "agent";
 /// The kind of the objects whose spec is a `SigningSpec`.
 pub const SIGNING: &str = "signing";
-
-/// The spec of an agent without a signing key, as register rules before version 9 define it. [`AgentDefinition`] reads
-/// the specs of all versions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AgentSpec {
-    /// The id of the event that holds the agent's HMAC secret.
-    pub secret: Hash,
-    /// After this many milliseconds without a report, the agent is stale and no longer a candidate.
-    #[serde(default = "default_stale_ms")]
-    pub stale_ms: u64,
-    /// Breaks ties in an election: of two agents that report the same replication position (`epoch`), the one with the
-    /// higher weight ranks first.
-    #[serde(default)]
-    pub weight: u32,
-    /// Whether the agent is a witness, which sends reports but never holds a role.
-    #[serde(default)]
-    pub witness: bool,
-}
 
 /// An agent in the register.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +61,7 @@ impl Declared for SigningSpec {
     }
 }
 
-fn default_stale_ms() -> u64 {
+pub(super) fn default_stale_ms() -> u64 {
     DEFAULT_STALE_MS
 }
 

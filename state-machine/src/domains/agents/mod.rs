@@ -3,6 +3,7 @@
 //! agent must still acquire the lease.
 
 mod apply;
+mod compat;
 mod declared;
 mod deployment;
 mod report;
@@ -11,7 +12,9 @@ mod signed;
 pub use crate::base::limits::MAX_AGENTS;
 pub use apply::SignedMark;
 pub(crate) use apply::{all, apply, find};
-pub use declared::{AGENT, AgentDefinition, AgentSpec, SIGNING, SigningSpec};
+#[doc(hidden)]
+pub use compat::AgentSpec;
+pub use declared::{AGENT, AgentDefinition, SIGNING, SigningSpec};
 pub use deployment::{Deployment, DeploymentSignature};
 pub use report::{Owned, Report, Standing};
 pub use signed::{KEYS_SINCE, Request, RequestSignature};

@@ -1,7 +1,7 @@
 //! Combines a device's declared facts with its survey into the facts that placement uses, with a reason for each field. Verified
 //! facts override declared ones.
 
-use super::declared::DeviceSpec;
+use super::declared::DeviceDefinition;
 use super::device::{Device, DeviceId, Evidence, Known};
 use super::region::{RegionTable, Regions};
 use super::survey::{Field, Finding, Hardware, SurveySpec};
@@ -27,9 +27,8 @@ pub struct Reason {
 }
 
 /// The sources of one device's facts: its declaration, its survey and the table of power regions.
-#[derive(Clone, Copy)]
 pub(super) struct Sources<'a> {
-    pub spec: &'a DeviceSpec,
+    pub spec: DeviceDefinition,
     pub survey: Option<&'a SurveySpec>,
     pub grid: &'a RegionTable,
 }

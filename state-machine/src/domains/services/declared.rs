@@ -3,12 +3,13 @@
 
 use super::capacity::{self, Resources};
 use super::classify::Sources;
+use super::compat::{DeviceSpec, TierSpec};
 use super::device::{Device, DeviceId, Known, Label, Vendor};
 use super::region::RegionTable;
 use super::requirements::{Constraints, Requirements};
 use super::service::ServiceDefinition;
 use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
-use super::tier::{MAX_REPLICAS, Standard, TierDefinition, TierSpec};
+use super::tier::{MAX_REPLICAS, Standard, TierDefinition};
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, checks, kind, volumes};
 use crate::base::declared::{
     Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, other_spec, since_unless,
@@ -60,30 +61,6 @@ pub struct DeviceDefinition {
     pub abandon_volumes: bool,
 }
 
-/// The fields that a device's spec had up to register rules 5. [`DeviceDefinition`] has all current fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct DeviceSpec {
-    /// The device's IP address or host name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub address: Option<String>,
-    /// The agent that runs the device's containers and sends its heartbeats, as `TENANT/NAME`. Without an agent, the
-    /// device's liveness is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub agent: Option<String>,
-    /// The cloud that the device belongs to.
-    pub cloud: CloudId,
-    /// The device's cost, in thousandths of a unit that the operator chooses.
-    #[serde(default)]
-    pub cost_milli: u64,
-    /// The operator's statements about the device. A survey overrides them.
-    #[serde(default)]
-    pub declared: DeclaredFacts,
-    /// Whether the device is drained: no service is placed on it any more.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub drained: bool,
-}
-
 /// The facts about a device that its declaration states. They are not verified.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -126,7 +103,7 @@ fn vendor<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vendor>, D::Error
     String::deserialize(from)?.parse().map(Some).map_err(D::Error::custom)
 }
 
-impl DeviceSpec {
+impl DeviceDefinition {
     /// Builds the device from its declared facts. The power region comes from the built-in table.
     pub fn device(&self, id: DeviceId) -> Result<Device, String> {
         self.device_in(id, &RegionTable::default())
@@ -151,14 +128,6 @@ impl DeviceSpec {
         device.cost_milli = self.cost_milli;
         device.compliance = compliance.clone();
         Ok(device)
-    }
-}
-
-impl DeviceDefinition {
-    /// The part of the device's spec that Tercet versions up to register rules 5 can read.
-    pub fn spec(&self) -> DeviceSpec {
-        let Self { address, agent, cloud, cost_milli, declared, drained, .. } = self.clone();
-        DeviceSpec { address, agent, cloud, cost_milli, declared, drained }
     }
 
     /// The memory and CPU that services may reserve.
@@ -187,7 +156,7 @@ impl Declared for DeviceDefinition {
     }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        self.spec().device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
+        self.device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
         short(self.address.as_deref())?;
         bounds::check_resources(self.memory_bytes, self.cpu_milli)?;
         // Refuse `abandon_volumes` on a device that is not drained. The flag would otherwise stay set, and a later
@@ -282,9 +251,9 @@ impl Declared for PlacementSpec {
         let grid = grid.map(|grid| grid.regions).unwrap_or_default();
         let mut devices = Vec::with_capacity(self.devices.len());
         for device in &self.devices {
-            let spec = find::<DeviceDefinition>(others, &ObjectId::new(kind::DEVICE, device.as_str()))?.spec();
+            let spec = find::<DeviceDefinition>(others, &ObjectId::new(kind::DEVICE, device.as_str()))?;
             let survey = other_spec::<SurveySpec>(others, &ObjectId::new(kind::SURVEY, device.as_str()))?;
-            devices.push(Sources { spec: &spec, survey: survey.as_ref(), grid: &grid }.device(device.clone()));
+            devices.push(Sources { spec, survey: survey.as_ref(), grid: &grid }.device(device.clone()));
         }
         let devices = devices.into_iter().collect::<Result<Vec<Device>, String>>();
         match tier.and_then(|tier| Ok((tier, devices?))) {

@@ -2,13 +2,14 @@
 
 use super::capacity::Resources;
 use super::classify::{Reason, Sources};
-use super::declared::{DeviceDefinition, DeviceSpec, MoveSpec, PlacementSpec};
+use super::compat::{DeviceSpec, ServiceSpec};
+use super::declared::{DeviceDefinition, MoveSpec, PlacementSpec};
 use super::device::{Device, DeviceId};
 use super::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use super::level::{Judgement, Rule};
 use super::region::RegionTable;
 use super::requirements::{Constraints, Requirements};
-use super::service::{ServiceDefinition, ServiceSpec};
+use super::service::ServiceDefinition;
 use super::survey::{GridSpec, NetworkSpec, SurveySpec};
 use super::tier::{Standard, Tier, TierDefinition};
 use crate::base::address::Range;
@@ -180,7 +181,7 @@ impl Fleet {
     }
 
     fn sources(&self, device: &DeviceId) -> Option<Sources<'_>> {
-        Some(Sources { spec: self.declared.get(device)?, survey: self.surveys.get(device), grid: &self.grid })
+        Some(Sources { spec: self.declared.get(device)?.widen(), survey: self.surveys.get(device), grid: &self.grid })
     }
 
     fn classify(&mut self, id: DeviceId) -> Result<(), String> {

@@ -9,6 +9,7 @@ mod capacity;
 mod checks;
 mod choose;
 mod classify;
+mod compat;
 mod compliance;
 mod container;
 mod countries;
@@ -75,10 +76,12 @@ pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
 pub use checks::{check_address, check_variable};
 pub use choose::{Placement, Request, STEPS, choose};
 pub use classify::Reason;
+#[doc(hidden)]
+pub use compat::{DeviceSpec, ServiceSpec, TierSpec};
 pub use compliance::{Burn, CreditSpec, LAG_MS, Month, Promise};
 pub use container::{HealthCheck, Port, Protocol, Volume, is_mount_path};
 pub use countries::Country;
-pub use declared::{DeclaredFacts, DeviceDefinition, DeviceSpec, MAX_DEVICES, MoveSpec, PlacementSpec};
+pub use declared::{DeclaredFacts, DeviceDefinition, MAX_DEVICES, MoveSpec, PlacementSpec};
 pub use device::{Device, DeviceId, Evidence, Known, Label, Vendor};
 pub use fleet::Fleet;
 pub use groups::Attribute;
@@ -92,10 +95,10 @@ pub use region::{Place, Region, RegionTable, Regions, UnknownPlace};
 pub use requirements::{CloudLoss, CloudMiss, Constraints, Requirements, Spread};
 pub use revision::{Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId};
 pub use secrets::FileAccess;
-pub use service::{ServiceDefinition, ServiceSpec, standing_name};
+pub use service::{ServiceDefinition, standing_name};
 pub use spelling::{normalize_places, state_code};
 pub use survey::{
     ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Field, Files, Finding, GridSpec, Hardware, HardwareRootSpec,
     NetworkSpec, OWN_GRID, SurveySpec, challenge,
 };
-pub use tier::{MAX_REPLICAS, Standard, Tier, TierDefinition, TierSpec};
+pub use tier::{MAX_REPLICAS, Standard, Tier, TierDefinition};

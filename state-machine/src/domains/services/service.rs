@@ -1,11 +1,11 @@
 //! The `service` kind.
 
+use super::compat::ServiceSpec;
 use super::container::{HealthCheck, Port, Volume};
 use super::declared::{SINCE, short};
 use super::device::Label;
 use super::tier::Standard;
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, capacity, kind, survey, tier};
-use crate::base::address::Probe;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field, since_unless};
 use crate::base::ids::{HolderId, LeaseId};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -120,61 +120,22 @@ pub struct ServiceDefinition {
     pub deployers: BTreeSet<String>,
 }
 
-/// The fields that a service had up to version 5 of the register rules. [`ServiceDefinition`] has all of them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ServiceSpec {
-    /// Overrides the image's command.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub command: Vec<String>,
-    /// The compliance labels that the service's devices must declare.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub compliance_requirements: BTreeSet<Label>,
-    /// Environment variables, each as `NAME=value`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub env: Vec<String>,
-    /// The container image. Without one, Tercet only places the service, and its operator runs it on those devices.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<String>,
-    /// The container's network: `host`, `none`, `bridge` or a network's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub network: Option<String>,
-    /// The HTTP health check of a replica.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub probe: Option<Probe>,
-    /// A role of the service's tenant, which one of the replicas holds.
-    #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
-    pub role: Option<String>,
-    /// The name of a built-in tier or of a `tier` object. It sets the SLA and the placement's diversity.
-    #[serde(deserialize_with = "small")]
-    pub tier: String,
-}
-
-fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+pub(super) fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(String::deserialize(from)?.to_lowercase())
 }
 
 /// Deserializes a service's `role`. It refuses `null`, as the register rules from before this field do, so that all
 /// nodes accept the same specs.
-fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+pub(super) fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     String::deserialize(from).map(Some)
 }
 
-impl ServiceSpec {
+impl ServiceDefinition {
     /// Returns the id of the service's role, whose name may be written with or without its tenant.
     pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
         let Some(role) = &self.role else { return Ok(None) };
         let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
         LeaseId::new(name).map(Some).map_err(|_| format!("{role:?} is not a role of tenant {tenant}"))
-    }
-}
-
-impl ServiceDefinition {
-    /// The part of the service's spec that programs up to version 5 of the register rules can read.
-    pub fn spec(&self) -> ServiceSpec {
-        let Self { command, compliance_requirements, env, image, network, probe, role, tier, .. } = self.clone();
-        let probe = if let Some(HealthCheck::Http(probe)) = probe { Some(probe) } else { None };
-        ServiceSpec { command, compliance_requirements, env, image, network, probe, role, tier }
     }
 
     /// Whether the spec `next` differs from this one only in the fields that an account in `deployers` may change.
@@ -224,7 +185,7 @@ impl Declared for ServiceDefinition {
         }
         bounds::check(self)?;
         let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(kind::TIER, &self.tier));
-        let role = self.spec().lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
+        let role = self.lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
         let since = if role.is_some() { survey::SINCE } else { SINCE };
         let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
         let objects = [objects, self.secret_objects(&tenant)?].concat();

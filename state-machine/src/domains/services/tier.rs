@@ -97,36 +97,6 @@ impl Tier {
     }
 }
 
-/// The fields that a custom tier had up to version 5 of the register rules. [`TierDefinition`] has all of them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct TierSpec {
-    /// The built-in tier that provides this custom tier's defaults.
-    pub like: Standard,
-    /// Overrides the target for the 95th percentile of latency, in milliseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub p95_ms: Option<u32>,
-    /// Overrides the uptime target, in parts per million.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uptime_ppm: Option<u32>,
-    /// Overrides the allowed share of failed requests, in parts per million.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub errors_ppm: Option<u32>,
-    /// Overrides the number of replicas, up to `MAX_REPLICAS`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replicas: Option<u8>,
-    /// Overrides the required diversity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<Level>,
-    /// The weakest accepted evidence, declared or verified, for facts about devices. The default follows from the
-    /// tier's diversity level.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub evidence: Option<Evidence>,
-    /// Overrides the price multiplier, in thousandths of the base price.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub price_milli: Option<u32>,
-}
-
 /// The spec of a custom tier.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -192,16 +162,10 @@ pub struct TierDefinition {
 }
 
 impl TierDefinition {
-    /// The part of a custom tier's spec that programs up to version 5 of the register rules can read.
-    pub fn spec(&self) -> TierSpec {
-        let Self { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli, .. } = *self;
-        TierSpec { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli }
-    }
-
     /// Returns the tier with its defaults filled in, and its constraints. Refuses a constraint that no devices could
     /// meet.
     pub fn resolve(&self) -> Result<(Tier, Constraints), String> {
-        let tier = self.spec().tier()?;
+        let tier = self.tier()?;
         let spread = |min_distinct, max_devices| Spread { min_distinct, max_devices };
         let constraints = Constraints {
             network: spread(self.min_networks, self.max_per_network),
@@ -228,9 +192,7 @@ impl TierDefinition {
         }
         Ok((tier, constraints))
     }
-}
 
-impl TierSpec {
     /// Returns the tier with its defaults filled in. Refuses values that no service could meet.
     pub fn tier(&self) -> Result<Tier, String> {
         let base = self.like.tier();
@@ -267,7 +229,7 @@ impl TierSpec {
 pub(super) fn check_replicas(id: &ObjectId, service: &ServiceDefinition, objects: &dyn Objects) -> Answer {
     let (Some(replicas), name) = (service.replicas, &service.tier) else { return Ok(()) };
     let custom = other_spec::<TierDefinition>(objects, &ObjectId::new(kind::TIER, name))?;
-    let tier = Standard::named(name).map(Standard::tier).or_else(|| custom.as_ref()?.spec().tier().ok());
+    let tier = Standard::named(name).map(Standard::tier).or_else(|| custom.as_ref()?.tier().ok());
     let least = tier.map_or(1, |tier| tier.replicas);
     if !(least..=MAX_REPLICAS).contains(&replicas) {
         let detail = format!("{id}: with tier {name}, replicas must be between {least} and {MAX_REPLICAS}");
@@ -282,6 +244,7 @@ pub(super) fn check_replicas(id: &ObjectId, service: &ServiceDefinition, objects
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domains::services::TierSpec;
 
     fn own(json: &str) -> Result<Tier, String> {
         serde_json::from_str::<TierSpec>(json).map_err(|error| error.to_string())?.tier()

@@ -2,9 +2,8 @@
 //! latency. Only residency and a weight of 0 can leave a host without answers: if all endpoints are down, all are answered.
 
 use super::challenges::ChallengeSpec;
-use super::declared::{
-    EndpointSpec, Policy, RouteDefinition, RouteSpec, Shift, ZoneDefinition, ZoneSpec, zones_around,
-};
+use super::compat::{RouteSpec, ZoneSpec};
+use super::declared::{EndpointSpec, Policy, RouteDefinition, Shift, ZoneDefinition, zones_around};
 use super::grants::tenant_of;
 use super::outage::{Health, OutageSpec, Subject, Timing};
 use super::weights::{self, Adjustment, MAX_HALVINGS, Measured, Samples, WeightSpec};

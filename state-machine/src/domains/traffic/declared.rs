@@ -1,6 +1,7 @@
 //! The declared kinds of traffic steering: zones, endpoints and routes. All tenants share one DNS namespace, so
 //! only cluster administrators may change them, except for routes in a zone that is granted to a tenant (`grants.rs`).
 
+use super::compat::{RouteSpec, ZoneSpec};
 use super::outage::Health;
 use super::{ENDPOINT, POLICIES_SINCE, ROUTE, SINCE, ZONE, validate};
 use crate::base::address::{Probe, Range};
@@ -37,24 +38,6 @@ pub struct ZoneDefinition {
     /// The tenants whose administrators may route hosts in this zone to their own services.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tenants: BTreeSet<TenantId>,
-}
-
-/// The fields that a zone had up to version 5 of the register rules. [`ZoneDefinition`] has all of them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct ZoneSpec {
-    /// How long two clouds must see an endpoint or a cloud fail before it is dropped from DNS answers.
-    pub down_after_ms: u64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub name_servers: Vec<String>,
-    /// The port on which nodes answer DNS queries, at their client address; 0 if only external name servers serve the
-    /// zone.
-    pub port: u16,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub records: Vec<RecordSpec>,
-    /// How long an endpoint or a cloud must be healthy before it returns to DNS answers after its first outage.
-    pub return_after_ms: u64,
-    pub ttl_ms: u64,
 }
 
 /// A static DNS record, which failover does not change.
@@ -128,26 +111,6 @@ pub enum Policy {
     Adaptive,
 }
 
-/// The fields that a route had up to version 5 of the register rules. [`RouteDefinition`] has all of them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct RouteSpec {
-    /// If any countries are listed, DNS answers contain only endpoints in them, even if all of those fail.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub countries: BTreeSet<String>,
-    /// Set by `tercet route freeze`: the health that each endpoint had then, which DNS answers use instead of outages.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub frozen: Option<BTreeMap<String, Health>>,
-    /// A cloud to which DNS sends all of the host's traffic, even while that cloud is down.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pin: Option<CloudId>,
-    /// A service whose replicas each become an endpoint of the host.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub shift: Option<Shift>,
-}
-
 /// Sends a percentage of a host's traffic to one cloud while that cloud is healthy, and the rest to the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -156,30 +119,10 @@ pub struct Shift {
     pub to: CloudId,
 }
 
-impl Default for ZoneSpec {
-    fn default() -> Self {
-        let (name_servers, records) = Default::default();
-        Self { down_after_ms: 3_000, name_servers, port: 53, records, return_after_ms: 300_000, ttl_ms: 5_000 }
-    }
-}
-
 impl Default for ZoneDefinition {
     fn default() -> Self {
-        let ZoneSpec { down_after_ms, name_servers, port, records, return_after_ms, ttl_ms } = ZoneSpec::default();
-        Self { down_after_ms, name_servers, port, records, return_after_ms, tenants: BTreeSet::new(), ttl_ms }
-    }
-}
-
-impl From<ZoneDefinition> for ZoneSpec {
-    fn from(zone: ZoneDefinition) -> Self {
-        let ZoneDefinition { down_after_ms, name_servers, port, records, return_after_ms, ttl_ms, .. } = zone;
-        Self { down_after_ms, name_servers, port, records, return_after_ms, ttl_ms }
-    }
-}
-
-impl From<RouteDefinition> for RouteSpec {
-    fn from(RouteDefinition { countries, frozen, pin, service, shift, .. }: RouteDefinition) -> Self {
-        Self { countries, frozen, pin, service, shift }
+        let (name_servers, records, tenants) = Default::default();
+        Self { down_after_ms: 3_000, name_servers, port: 53, records, return_after_ms: 300_000, tenants, ttl_ms: 5_000 }
     }
 }
 

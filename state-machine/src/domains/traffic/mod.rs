@@ -4,6 +4,7 @@
 
 mod answers;
 mod challenges;
+mod compat;
 mod declared;
 pub(crate) mod grants;
 mod outage;
@@ -12,7 +13,9 @@ mod weights;
 
 pub use answers::{Share, Traffic};
 pub use challenges::{CHALLENGE_PREFIX, ChallengeSpec, MAX_CHALLENGES};
-pub use declared::{EndpointSpec, Policy, RecordSpec, RouteDefinition, RouteSpec, Shift, ZoneDefinition, ZoneSpec};
+#[doc(hidden)]
+pub use compat::{RouteSpec, ZoneSpec};
+pub use declared::{EndpointSpec, Policy, RecordSpec, RouteDefinition, Shift, ZoneDefinition};
 pub use grants::{MAX_TENANT_ROUTES, grantees, routed_tenant};
 pub use outage::{Health, OutageSpec, Probed, Subject, TRIES, Timing};
 pub(crate) use validate::records_since;
