@@ -87,7 +87,8 @@ impl Layout {
         self.copy_ports.map(|port| (self.host_of(cloud), port).into())
     }
 
-    /// The configuration with these nodes, by cloud. With `copied`, it is the one for the copy of that cloud's node.
+    /// The text of cluster.toml. `nodes` maps each cloud to its node's id. If `copied` names a cloud, that cloud's node
+    /// gets the addresses and the data directory of its copy, which the fork drill starts.
     pub fn cluster_toml(&self, nodes: &BTreeMap<&str, String>, copied: Option<&str>) -> String {
         let clouds = CLOUDS.into_iter().zip(REGIONS).map(|(cloud, region)| {
             let ([peer, client], data_dir) = match copied == Some(cloud) {

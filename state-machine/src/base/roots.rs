@@ -191,7 +191,8 @@ impl Roots {
         }
     }
 
-    /// Whether an update keeps this statement of one of the cloud's earlier root keys.
+    /// Whether a root update of this cloud lists the message's hash in `kept`. Such a message stays valid although the
+    /// root key that signed it has been replaced.
     pub fn keeps(&self, cloud: &CloudId, message: &[u8]) -> bool {
         let hash = std::cell::LazyCell::new(|| sha256(message));
         self.of(cloud).any(|update| update.kept.binary_search(&hash).is_ok())

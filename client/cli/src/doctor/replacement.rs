@@ -53,7 +53,8 @@ impl<T> Versions<T> {
         self.0.iter().filter(move |(at, _)| *at <= height).map(|(_, spec)| spec.as_ref())
     }
 
-    /// Whether this part of the current spec is from before `height`. A rollback makes no old value new.
+    /// Whether `part` of the current spec equals that of any version at or below `height`. A value that a later
+    /// rollback restored therefore still counts as old.
     fn predates<P: PartialEq>(&self, height: u64, part: impl Fn(&T) -> P) -> bool {
         self.current().is_some_and(|current| self.upto(height).flatten().any(|old| part(old) == part(current)))
     }

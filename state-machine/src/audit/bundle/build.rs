@@ -23,7 +23,10 @@ pub enum Unproven {
     Convicted(CloudId),
     /// The event is missing from the audit log, but its votes are spread over more cuts than one proof of omission may
     /// hold.
-    #[error("it is missing from the log, but its votes are more than {MAX_CUTS} cuts apart, too many for one proof")]
+    #[error(
+        "the event is missing from the audit log, but proving that would take more than {MAX_CUTS} cuts, \
+         which is the limit for one proof"
+    )]
     TooManyCuts,
 }
 

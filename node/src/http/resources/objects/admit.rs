@@ -102,7 +102,8 @@ impl Submitted {
 
     /// Checks whether the register would accept the change, according to this node's state.
     fn judge(&self, context: &Context) -> Result<(), Problem> {
-        // Another cloud may have brought this very change meanwhile, which then conflicts with itself.
+        // The same change may have arrived through another cloud meanwhile. A dry run then conflicts with that copy, so
+        // the stored copy's verdict replaces the refusal.
         self.judge_new(context).or_else(|refusal| self.stored_verdict(context)?.unwrap_or(Err(refusal)))
     }
 
