@@ -17,6 +17,10 @@ pub mod federation;
 #[doc(hidden)]
 pub mod http;
 pub mod keys;
+#[cfg(test)]
+mod layers;
+#[doc(hidden)]
+pub mod local_alerts;
 #[doc(hidden)]
 pub mod log_fields;
 #[doc(hidden)]
@@ -38,4 +42,4 @@ mod systemd;
 #[doc(hidden)]
 pub use admin as up;
 #[doc(hidden)]
-pub use domains::{alerts::local as local_alerts, queues};
+pub use federation::queues;

@@ -5,13 +5,15 @@ use crate::config::{
     Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, RESTORE_DIR, STATE_DIR, latest_opening, read_lists,
 };
 use crate::controllers::Controllers;
-use crate::domains::alerts::{local::LocalAlerts, notifications};
+use crate::domains::alerts::notifications;
 use crate::domains::audit::anchors;
 use crate::domains::traffic::dns::Published;
+use crate::domains::{self, Domains};
 use crate::env::{Env, Os};
 use crate::federation::Federation;
 use crate::http::{self, Api};
 use crate::keys::{self, AdminTokens, Certificates, Credentials, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
+use crate::local_alerts::LocalAlerts;
 use crate::members::{self, Members};
 use crate::peer::tls::TlsNetwork;
 use crate::peer::{PeerClient, PeerServer};
@@ -20,7 +22,7 @@ use crate::storage;
 use crate::storage::wal::Log;
 use crate::systemd;
 use anyhow::{Context, Result, anyhow, bail};
-use futures::future::{FutureExt, join};
+use futures::future::{BoxFuture, FutureExt, join};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -34,6 +36,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long to retry binding a port that is in use, because a process that was just killed may still hold it.
@@ -81,35 +84,39 @@ impl Core {
         Self::start_with(directory, SigningKeys::new(key, store), config, log, env, None).await
     }
 
-    async fn start_with(
+    fn start_with(
         directory: Arc<Directory>,
         keys: SigningKeys,
         config: ReplicaConfig,
         log: Arc<dyn Log>,
         env: Env,
         databases: Option<PathBuf>,
-    ) -> Result<Self> {
-        let node = config.node.clone();
-        let members = env.network.members().unwrap_or_else(|| Members::in_memory(directory.clone(), node.clone()));
-        let peers = PeerClient::among(env.clone(), Some(members.clone()));
-        let replica = Replica::start_on(config, log, env.clone(), peers.clone()).await?;
-        let federation =
-            Federation::start_with_keys(directory, node, keys, replica.clone(), env.clone(), peers.clone());
-        let mut methods = replica.methods();
-        methods.extend(federation.methods());
-        let membership = join(
-            members::gossip::run(members.clone(), peers, replica.clone()),
-            members::change::run(federation.clone()),
-        );
-        let membership = AbortOnDropHandle::new(tokio::spawn(membership.map(drop)));
-        let known = members.clone();
-        let same_cloud = Arc::new(move |peer: &NodeId| known.admits_to_cloud(peer));
-        let controllers =
-            Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
-        let published = Published::default();
-        let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run(published.clone())));
-        let server = PeerServer::start_with(env, same_cloud, methods, federation.streams(), Some(members));
-        Ok(Self { replica, federation, controllers, membership, published, _server: server })
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let node = config.node.clone();
+            let members = env.network.members().unwrap_or_else(|| Members::in_memory(directory.clone(), node.clone()));
+            let peers = PeerClient::among(env.clone(), Some(members.clone()));
+            let replica = Replica::start_on(config, log, env.clone(), peers.clone()).await?;
+            let hooks = Box::<Domains>::default();
+            let federation =
+                Federation::start_with_keys(directory, node, keys, replica.clone(), env.clone(), peers.clone(), hooks);
+            let mut methods = replica.methods();
+            methods.extend(federation.methods());
+            let membership = join(
+                members::gossip::run(members.clone(), peers, replica.clone()),
+                members::change::run(federation.clone()),
+            );
+            let membership = AbortOnDropHandle::new(tokio::spawn(membership.map(drop)));
+            let known = members.clone();
+            let same_cloud = Arc::new(move |peer: &NodeId| known.admits_to_cloud(peer));
+            let controllers =
+                Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
+            let published = Published::default();
+            let controllers =
+                AbortOnDropHandle::new(tokio::spawn(controllers.run(domains::controllers(published.clone()))));
+            let server = PeerServer::start_with(env, same_cloud, methods, federation.streams(), Some(members));
+            Ok(Self { replica, federation, controllers, membership, published, _server: server })
+        })
     }
 
     /// Stops signing and pulling, then the replica. Peers are served until the end.
@@ -121,8 +128,39 @@ impl Core {
     }
 }
 
+impl Federation {
+    /// Starts federation with all domains, and with a key that is kept in memory only.
+    pub fn start(
+        directory: Arc<Directory>,
+        node: NodeId,
+        key: SigningKey,
+        replica: Replica,
+        env: Env,
+        peers: PeerClient,
+    ) -> Arc<Self> {
+        let (keys, hooks) = (SigningKeys::in_memory(key), Box::<Domains>::default());
+        Self::start_with_keys(directory, node, keys, replica, env, peers, hooks)
+    }
+}
+
 /// Runs a node until `stop` resolves, or until it cannot go on.
 pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>) -> Result<()> {
+    let stopping = CancellationToken::new();
+    let mut running = run_boxed(config, keys, stopping.clone());
+    tokio::select! {
+        biased;
+        outcome = &mut running => return outcome,
+        () = stop => stopping.cancel(),
+    }
+    running.await
+}
+
+/// Without the box, each program that runs a node would compile the node's futures again.
+fn run_boxed(config: Config, keys: NodeKeys, stop: CancellationToken) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_until(config, keys, stop.cancelled_owned()))
+}
+
+async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>) -> Result<()> {
     let entry = config.entry();
     let [peer, client] = config.listens();
     let (peer_listener, client_listener) =
@@ -178,7 +216,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         }
     };
     alerts.get_or_init(|| core.replica.local_alerts());
-    let dns = crate::domains::traffic::dns::run(
+    let dns = domains::traffic::dns::run(
         core.federation.shared.clone(),
         client.host().to_string(),
         config.root.clone(),

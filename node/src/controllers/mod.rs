@@ -2,28 +2,24 @@
 //! needs two clouds that propose exactly the same (`motions.rs`) and is validated when it is executed, so controllers need no leader
 //! election across clouds and no fencing. They sleep while nothing that they reconcile is declared.
 //!
-//! This module has the reconcile loop. Each controller is in its domain's folder, under `domains/`.
+//! This module has the reconcile loop. Each controller is in its domain's folder, under `domains/`, and `domains/mod.rs` lists them.
 
 mod motions;
 pub(crate) mod object_cache;
+pub(crate) mod reports;
+mod results;
 mod unapplied;
 
-pub(crate) use agreed::Raised;
 pub(crate) use motions::Desired;
+pub(crate) use results::{Answered, Current, Raised};
 
-use crate::domains::alerts::{agreed, attention, lies, silent_clouds};
-use crate::domains::billing::{future_usage, malformed_usage, pricing, unpriced};
-use crate::domains::services::fleet::Reports;
-use crate::domains::services::{compliance, placement, rollouts, survey};
-use crate::domains::traffic::dns::Published;
-use crate::domains::traffic::{challenges, failover, probes, weights};
-use crate::domains::{agents, audit, erasure, queues, root_updates};
 use crate::env::Env;
 use crate::federation::Federation;
 use crate::raft::Replica;
 use futures::future::BoxFuture;
 use motions::Motions;
 use object_cache::ObjectCache;
+use reports::Reports;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,6 +60,15 @@ pub(crate) trait Controller: Send {
 
 pub(crate) type Reconciling<'a> = BoxFuture<'a, Result<(), Broken>>;
 
+/// The changes outside the register that wake idle controllers.
+pub(crate) trait Wakeup: Send {
+    /// Resolves when another round is needed. It is called before each round, and awaited only after an idle one.
+    fn next(&mut self) -> BoxFuture<'_, ()>;
+}
+
+/// Creates the controllers, in the order in which they run, and their [`Wakeup`]. It is called each time this node becomes leader.
+pub(crate) type Factory = Box<dyn Fn(&Controllers) -> (Vec<Box<dyn Controller>>, Box<dyn Wakeup>) + Send + Sync>;
+
 /// The inputs and results of running every controller once.
 pub(crate) struct Round<'a> {
     pub replica: &'a Replica,
@@ -84,68 +89,41 @@ pub(crate) struct Round<'a> {
     /// Commands for this cloud's own Raft log.
     pub commands: Vec<Command>,
     /// The current rollout of each service that has one. The map is kept from round to round.
-    pub rollouts: &'a mut BTreeMap<String, rollouts::Current>,
+    pub rollouts: &'a mut BTreeMap<String, Current>,
     /// The answer of each endpoint that responded to this cloud's latest probe.
-    pub answers: BTreeMap<String, probes::Answered>,
+    pub answers: BTreeMap<String, Answered>,
     /// Whether a controller needs the next round even if no object changes.
     pub is_active: bool,
 }
 
 impl Controllers {
-    pub async fn run(self, published: Published) {
-        tokio::join!(self.run_while_leading(&published), unapplied::run(&self.replica));
+    pub(crate) fn run(self, factory: Factory) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::join!(self.run_while_leading(&factory), unapplied::run(&self.replica));
+        })
     }
 
-    /// Creates the controllers in the order in which they run. `Alerts` is last, because it reconciles the alerts of
-    /// the others.
-    fn controllers(&self, published: &Published) -> Vec<Box<dyn Controller>> {
-        vec![
-            Box::new(survey::Survey::new(self.databases.clone())),
-            Box::new(rollouts::Rollouts::new(published.clone())),
-            Box::new(placement::Placement::default()),
-            Box::new(failover::Failover::default()),
-            Box::new(silent_clouds::SilentClouds),
-            Box::new(weights::Weights::default()),
-            Box::new(challenges::Challenges),
-            Box::new(compliance::Compliance::default()),
-            Box::new(queues::homes::QueueHomes),
-            Box::new(audit::cuts::Cuts),
-            Box::new(audit::snapshots::Snapshots),
-            Box::new(erasure::retention::Retention),
-            Box::new(pricing::Pricing::default()),
-            Box::new(agents::Signing::default()),
-            Box::new(root_updates::RootUpdates),
-            Box::new(lies::Lies),
-            Box::new(unpriced::Unpriced::default()),
-            Box::new(malformed_usage::MalformedUsage),
-            Box::new(future_usage::FutureUsage::default()),
-            Box::new(attention::Attention::default()),
-            Box::new(agreed::Alerts),
-        ]
-    }
-
-    async fn run_while_leading(&self, published: &Published) {
+    async fn run_while_leading(&self, factory: &Factory) {
         let mut leadership = self.replica.leadership();
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
             tokio::select! {
                 biased;
                 _ = leadership.wait_for(|now| !now.is_leader) => {}
                 // `lead` returns only if the replica has stopped, and the replica reports the reason.
-                _ = self.lead(published) => return,
+                _ = self.lead(factory) => return,
             }
         }
     }
 
-    async fn lead(&self, published: &Published) -> Result<(), Broken> {
-        let (mut controllers, mut motions) = (self.controllers(published), Motions::default());
+    async fn lead(&self, factory: &Factory) -> Result<(), Broken> {
+        let ((mut controllers, mut wakeup), mut motions) = (factory(self), Motions::default());
         let mut objects = ObjectCache::new(controllers.iter().flat_map(|controller| controller.kinds()));
         let mut agreed = self.replica.agreed();
-        let mut contacts = self.federation.shared.domains.notifications.contacts();
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
         let (mut rollouts, mut earlier_reports) = (BTreeMap::new(), None);
         loop {
             agreed.mark_unchanged();
-            let root_update = self.federation.members().changed();
+            let other_change = wakeup.next();
             let changed = objects.follow(&self.replica).await?;
             let reports = Reports::of(&self.replica, &objects.fleet)?;
             let is_unchanged = changed.is_empty() && earlier_reports.take().is_some_and(|it| reports.say_the_same(&it));
@@ -198,9 +176,7 @@ impl Controllers {
                 let woken = tokio::select! {
                     biased;
                     changed = agreed.changed() => changed,
-                    changed = contacts.changed() => changed,
-                    () = root_update => Ok(()),
-                    () = attention::quarantine(&self.replica) => Ok(()),
+                    () = other_change => Ok(()),
                 };
                 if woken.is_err() {
                     return Ok(());

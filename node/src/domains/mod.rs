@@ -1,5 +1,5 @@
 //! The domains, under the names that they have in the state machine: their controllers, leader tasks and requests between clouds.
-//! `federation/` calls them only through the lists in this file.
+//! `controllers/` and `federation/` import none of them: `node.rs` passes the lists in this file to both.
 //!
 //! A log entry that names its `target` keeps the module path of an earlier release, which users' log filters may contain.
 
@@ -9,21 +9,32 @@ pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod billing;
 pub(crate) mod erasure;
-pub mod queues;
+pub(crate) mod queues;
 pub(crate) mod register_heights;
 pub(crate) mod root_updates;
 pub(crate) mod services;
 pub(crate) mod traffic;
 
+use crate::controllers::{Controller, Controllers, Factory, Wakeup};
 use crate::federation::frames::{Answer, Question};
+use crate::federation::hooks::Hooks;
+use crate::federation::queues::ForwardedRequest;
 use crate::federation::requests::{Topic, topic};
-use crate::federation::{Shared, replacement, restore};
+use crate::federation::{Federation, Shared, replacement, restore};
 use crate::peer::{Handler, Method};
 use crate::raft::leader;
-use alerts::notifications;
+use alerts::{agreed, attention, lies, notifications, silent_clouds};
+use billing::{future_usage, malformed_usage, pricing, unpriced};
+use futures::future::BoxFuture;
+use services::{compliance, placement, rollouts, survey};
+use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tercet_core::ids::CloudId;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
+use traffic::dns::Published;
+use traffic::{challenges, failover, weights};
 
 /// Each domain's in-memory state on this node.
 #[derive(Default)]
@@ -36,9 +47,16 @@ pub(crate) struct Domains {
     pub zones: traffic::dns::confirm::Served,
 }
 
+impl Shared {
+    pub(crate) fn domains(&self) -> &Domains {
+        let hooks: &dyn Any = &*self.hooks;
+        hooks.downcast_ref().expect("every federation is started with `Domains` as its hooks")
+    }
+}
+
 /// The requests that this cloud's leader answers for other clouds.
 pub(crate) const TOPICS: &[Topic] = &[
-    topic::<queues::ForwardedRequest>(),
+    topic::<ForwardedRequest>(),
     topic::<notifications::Exchange>(),
     topic::<queues::Copies>(),
     topic::<queues::ReadClock>(),
@@ -51,26 +69,88 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<replacement::FetchRetired>(),
 ];
 
-/// The requests that this cloud's leader answers for its followers.
-pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
-    vec![
-        leader::method::<queues::ToLeader>(shared.clone()),
-        leader::method::<register_heights::AskHeights>(shared.clone()),
-        leader::method::<services::device_addresses::Observe>(shared.clone()),
-    ]
+impl Hooks for Domains {
+    fn topics(&self) -> &'static [Topic] {
+        TOPICS
+    }
+
+    fn methods(&self, shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
+        vec![
+            leader::method::<queues::ToLeader>(shared.clone()),
+            leader::method::<register_heights::AskHeights>(shared.clone()),
+            leader::method::<services::device_addresses::Observe>(shared.clone()),
+        ]
+    }
+
+    fn lead(&self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
+        tasks.spawn(billing::metering::lead(shared.clone()));
+        tasks.spawn(erasure::lead(shared.clone()));
+        tasks.spawn(notifications::lead(shared.clone()));
+        tasks.spawn(queues::lead(shared.clone()));
+        tasks.spawn(audit::lead(shared.clone()));
+        tasks.spawn(backups::lead(shared.clone()));
+    }
+
+    fn answer_older<'a>(
+        &self,
+        shared: &'a Shared,
+        from: &'a CloudId,
+        question: Question,
+    ) -> BoxFuture<'a, Option<Answer>> {
+        Box::pin(queues::older::answer(shared, from, question))
+    }
 }
 
-/// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does.
-pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
-    tasks.spawn(billing::metering::lead(shared.clone()));
-    tasks.spawn(erasure::lead(shared.clone()));
-    tasks.spawn(notifications::lead(shared.clone()));
-    tasks.spawn(queues::lead(shared.clone()));
-    tasks.spawn(audit::lead(shared.clone()));
-    tasks.spawn(backups::lead(shared.clone()));
+/// The controllers in the order in which they run. `Alerts` is last, because it reconciles the alerts of the others.
+pub(crate) fn controllers(published: Published) -> Factory {
+    Box::new(move |dependencies: &Controllers| {
+        let controllers: Vec<Box<dyn Controller>> = vec![
+            Box::new(survey::Survey::new(dependencies.databases.clone())),
+            Box::new(rollouts::Rollouts::new(published.clone())),
+            Box::new(placement::Placement::default()),
+            Box::new(failover::Failover::default()),
+            Box::new(silent_clouds::SilentClouds),
+            Box::new(weights::Weights::default()),
+            Box::new(challenges::Challenges),
+            Box::new(compliance::Compliance::default()),
+            Box::new(queues::homes::QueueHomes),
+            Box::new(audit::cuts::Cuts),
+            Box::new(audit::snapshots::Snapshots),
+            Box::new(erasure::retention::Retention),
+            Box::new(pricing::Pricing::default()),
+            Box::new(agents::Signing::default()),
+            Box::new(root_updates::RootUpdates),
+            Box::new(lies::Lies),
+            Box::new(unpriced::Unpriced::default()),
+            Box::new(malformed_usage::MalformedUsage),
+            Box::new(future_usage::FutureUsage::default()),
+            Box::new(attention::Attention::default()),
+            Box::new(agreed::Alerts),
+        ];
+        let federation = dependencies.federation.clone();
+        let contacts = federation.shared.domains().notifications.contacts();
+        (controllers, Box::new(OtherChanges { federation, contacts }))
+    })
 }
 
-/// Answers a domain's request from a node of version 0.2.0 or earlier, which has no topics.
-pub(crate) async fn answer_older(shared: &Shared, from: &CloudId, question: Question) -> Option<Answer> {
-    queues::older::answer(shared, from, question).await
+/// Wakes the controllers when the contact with another cloud or the member lists change, or an event is QUARANTINED.
+struct OtherChanges {
+    federation: Arc<Federation>,
+    contacts: watch::Receiver<BTreeMap<CloudId, notifications::Contact>>,
+}
+
+impl Wakeup for OtherChanges {
+    fn next(&mut self) -> BoxFuture<'_, ()> {
+        // Subscribe now, so that an update during the round is not missed.
+        let root_update = self.federation.members().changed();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                // This cannot fail, because `federation` holds the sender.
+                _ = self.contacts.changed() => {}
+                () = root_update => {}
+                () = attention::quarantine(&self.federation.shared.replica) => {}
+            }
+        })
+    }
 }

@@ -2,7 +2,7 @@
 //! and nothing outlives the node that observed it. Conditions that no task reports are checked at that moment too.
 
 use super::Shared;
-use crate::domains::alerts::local::{LocalAlert, NODE};
+use crate::local_alerts::{LocalAlert, NODE};
 use crate::peer::{Handler, Method};
 use bytes::Bytes;
 use futures::future::join_all;

@@ -4,7 +4,7 @@
 //!
 //! [`Request`] and [`Reply`] are closed: every version disconnects on a variant that it does not know. New messages are [`Extension`]s.
 
-use crate::domains::queues::{Failed, ForwardedRequest, Served};
+use super::queues::{Failed, ForwardedRequest, Served};
 use crate::env::{Connection, FrameSink, FrameSource};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

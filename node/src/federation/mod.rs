@@ -11,6 +11,7 @@ mod epochs;
 mod erasure;
 pub mod frames;
 mod guard;
+pub(crate) mod hooks;
 mod ingest;
 mod investigate;
 mod leases;
@@ -19,6 +20,7 @@ mod long_stop;
 mod missing;
 mod peer_status;
 mod pull;
+pub mod queues;
 mod register;
 mod relay;
 pub(crate) mod replacement;
@@ -34,7 +36,6 @@ mod tests;
 mod verify;
 mod versions;
 
-pub use crate::domains::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
 pub(crate) use backup::NoBackup;
 pub use elsewhere::Elsewhere;
@@ -46,13 +47,13 @@ pub use rotation::SignersError;
 pub(crate) use versions::all_know;
 
 use crate::config::{Directory, latest_opening};
-use crate::domains::{self, Domains};
 use crate::env::Env;
 use crate::keys::SigningKeys;
 use crate::members::Members;
 use crate::mutex::lock;
 use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
+use hooks::Hooks;
 use leases::LeaseQuestion;
 use peer_status::PeerStatus;
 use std::collections::BTreeMap;
@@ -65,7 +66,6 @@ use tercet_core::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, Tenan
 use tercet_core::leases::SignedClaim;
 use tercet_core::records::Broken;
 use tercet_core::rules::QUEUES_SINCE;
-use tercet_core::signature::SigningKey;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -92,7 +92,7 @@ pub(crate) struct Shared {
     pub me: CloudId,
     pub replica: Replica,
     pub env: Env,
-    pub domains: Domains,
+    pub hooks: Box<dyn Hooks>,
     node: NodeId,
     keys: SigningKeys,
     /// The [`Opening::number`] of the signer set that `keys` were last switched to.
@@ -156,17 +156,6 @@ pub struct Federation {
 }
 
 impl Federation {
-    pub fn start(
-        directory: Arc<Directory>,
-        node: NodeId,
-        key: SigningKey,
-        replica: Replica,
-        env: Env,
-        peers: PeerClient,
-    ) -> Arc<Self> {
-        Self::start_with_keys(directory, node, SigningKeys::in_memory(key), replica, env, peers)
-    }
-
     pub(crate) fn start_with_keys(
         directory: Arc<Directory>,
         node: NodeId,
@@ -174,6 +163,7 @@ impl Federation {
         replica: Replica,
         env: Env,
         peers: PeerClient,
+        hooks: Box<dyn Hooks>,
     ) -> Arc<Self> {
         let fed = directory.genesis.fed_id();
         let me = directory.cloud_of(&node).expect("the configuration names this node").cloud.clone();
@@ -196,7 +186,7 @@ impl Federation {
             logs: logs::Requests::default(),
             versions: versions::Versions::default(),
             backups: backup::Slots::default(),
-            domains: Domains::default(),
+            hooks,
             probes: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -236,7 +226,7 @@ impl Federation {
             contact,
             alerts,
         ];
-        methods.extend(domains::methods(&self.shared));
+        methods.extend(self.shared.hooks.methods(&self.shared));
         methods
     }
 
@@ -393,7 +383,7 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     work.spawn(sign::lead(shared.clone()));
     work.spawn(leases::lead(shared.clone()));
     work.spawn(register::lead(shared.clone()));
-    domains::lead(shared, work);
+    shared.hooks.lead(shared, work);
     work.spawn(relay::run(shared.clone()));
     work.spawn(testimony::run(shared.clone()));
 }

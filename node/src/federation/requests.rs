@@ -7,7 +7,6 @@ use super::frames::{Answer, Extension, Question};
 use super::peer_status::{Link, Wish};
 use super::versions::UNANNOUNCED;
 use super::{Shared, Stats};
-use crate::domains::TOPICS;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -66,7 +65,7 @@ fn decode_and_answer<'a, R: CloudRequest>(
 
 /// The response to a request of another cloud.
 pub(super) async fn respond(shared: &Shared, from: &CloudId, id: u64, topic: &str, body: Bytes) -> Extension {
-    let body = match TOPICS.iter().find(|known| known.name == topic) {
+    let body = match shared.hooks.topics().iter().find(|known| known.name == topic) {
         Some(known) => (known.answer)(shared, from, body).await,
         None => None,
     };

@@ -9,7 +9,6 @@ use super::frames::{
 use super::peer_status::Stats;
 use super::requests::{MAX_REQUESTS, respond};
 use super::{Shared, epochs};
-use crate::domains::answer_older;
 use crate::env::Connection;
 use crate::mutex::lock;
 use crate::raft::Leadership;
@@ -339,7 +338,10 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
             let strays = view.state.stray_notes().into_iter().map(|chunk| chunk.note).collect();
             Ok(Answer::Testimony { statements, strays })
         })?,
-        other => answer_older(shared, from, other).await.ok_or_else(|| Broken("no domain has this question".into()))?,
+        other => {
+            let answer = shared.hooks.answer_older(shared, from, other).await;
+            answer.ok_or_else(|| Broken("no domain has this question".into()))?
+        }
     })
 }
 

@@ -1,8 +1,8 @@
 //! Reads the active alerts, both agreed and local, with their acknowledgements and silences.
 
-use crate::domains::alerts::local::LocalAlert;
 use crate::domains::services::fleet::spec;
 use crate::federation::{LOG_REJECTED, Shared, UNREACHABLE};
+use crate::local_alerts::LocalAlert;
 use tercet_api::alerts::Alert;
 use tercet_core::alerts::{self, ACKNOWLEDGEMENT, ALERT, AcknowledgementSpec, AlertSpec, SILENCE, SilenceSpec};
 use tercet_core::declared::ObjectId;

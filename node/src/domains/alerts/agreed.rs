@@ -1,10 +1,10 @@
 //! Reconciles the alert objects in the register with the problems found in this round. Alerts are raised quickly and resolved slowly,
 //! and the delay grows with each recurrence to damp flapping.
 
-use crate::controllers::{Controller, Desired, Reconciling, Round};
+use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tercet_core::alerts::{ALERT, AlertSpec, Severity, name};
+use tercet_core::alerts::{ALERT, Severity};
 use tercet_core::declared::ObjectId;
 use tercet_core::records::Broken;
 use tercet_core::register;
@@ -21,26 +21,9 @@ const HOUR_MS: u64 = 3_600_000;
 /// How many versions of an object are searched for recent deletions.
 const VERSIONS: usize = 32;
 
-/// An alert for a problem that this cloud observes.
-#[derive(Debug, Clone)]
-pub struct Raised {
-    name: String,
-    spec: AlertSpec,
-    after: Duration,
-}
-
 impl Raised {
-    pub fn new(subject: &str, what: &str, severity: Severity, says: impl Into<String>) -> Self {
-        Self { name: name(subject, what), spec: AlertSpec { says: says.into(), severity }, after: Duration::ZERO }
-    }
-
     pub fn cloud_down(cloud: &str) -> Self {
         Self::new(cloud, DOWN, Severity::Critical, format!("two clouds see {cloud} as down"))
-    }
-
-    /// Delays the alert until its problem has lasted this long.
-    pub fn after(self, after: Duration) -> Self {
-        Self { after, ..self }
     }
 }
 

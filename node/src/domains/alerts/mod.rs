@@ -5,6 +5,7 @@ pub(crate) mod active;
 pub(crate) mod agreed;
 pub(crate) mod attention;
 pub(crate) mod lies;
-pub mod local;
 pub(crate) mod notifications;
 pub(crate) mod silent_clouds;
+
+pub(crate) use crate::local_alerts as local;

@@ -16,7 +16,7 @@ impl Controller for Cuts {
                 return Ok(());
             }
             round.is_active = true;
-            let derived = round.federation.shared.domains.cuts.derived();
+            let derived = round.federation.shared.domains().cuts.derived();
             if !derived.is_empty() {
                 let latest = round.replica.read(|view| audit::latest_cut(view.records))?.unwrap_or_default().hash();
                 for cut in derived.iter().filter(|cut| cut.previous == latest) {

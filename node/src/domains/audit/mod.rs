@@ -46,7 +46,7 @@ impl Cuts {
 /// Asks for cuts until one contains the votes that this cloud holds now, and returns those heads. Only a leader acts on it.
 pub(crate) fn request_cut(shared: &Shared) -> Result<Cut, Broken> {
     let heads = shared.replica.read(|view| audit::draft(view.state, view.records, &last(view.records)?, u64::MAX))?;
-    *lock(&shared.domains.cuts.requested) = Some((heads.clone(), Instant::now()));
+    *lock(&shared.domains().cuts.requested) = Some((heads.clone(), Instant::now()));
     Ok(heads)
 }
 
@@ -74,7 +74,7 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
 }
 
 async fn run(shared: &Shared) -> Result<(), Broken> {
-    lock(&shared.domains.cuts.derived).clear();
+    lock(&shared.domains().cuts.derived).clear();
     let mut agreed = shared.replica.agreed();
     while !shared.replica.read(|view| audit::is_on(view.records))? {
         if agreed.changed().await.is_err() {
@@ -88,7 +88,7 @@ async fn run(shared: &Shared) -> Result<(), Broken> {
         let round = match shared.replica.read(|view| audit::unlisted(view.records))? {
             Some(unlisted) => {
                 let derived = next.take(&unlisted.cut);
-                lock(&shared.domains.cuts.derived).clear();
+                lock(&shared.domains().cuts.derived).clear();
                 lister.list(shared, unlisted, derived).await?
             }
             None => next.round(shared).await?,

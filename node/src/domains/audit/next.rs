@@ -106,7 +106,7 @@ impl NextCut {
         }
         let Attempt { before, own, adopted, due_since, objection, .. } = &self.attempt;
         let derived = [adopted, own].into_iter().flatten().map(|it| it.derivation.cut().clone());
-        *lock(&shared.domains.cuts.derived) = derived.collect();
+        *lock(&shared.domains().cuts.derived) = derived.collect();
         let why = match objection {
             _ if due_since.is_none() => return Ok(Round::Idle),
             _ if !may_vote => "this cloud may not vote".into(),
@@ -135,7 +135,7 @@ impl NextCut {
         })?;
         let before = &self.attempt.before;
         let has_passed = |interval| self.last_cut_at.is_none_or(|at| at.elapsed() >= interval);
-        let requested = lock(&shared.domains.cuts.requested).clone();
+        let requested = lock(&shared.domains().cuts.requested).clone();
         let is_requested =
             requested.is_some_and(|(heads, at)| at.elapsed() < REQUEST_LIFE && !contains(shared, before, &heads));
         let has_backlog = held.heads.iter().any(|head| held.advance(before, &head.cloud) >= BUSY_LEAVES);

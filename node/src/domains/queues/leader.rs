@@ -76,8 +76,8 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
     let (session, room) = (u64::from_be_bytes(session), Semaphore::new(MAX_WAITING_BYTES));
     let (copied, urgent, lookouts) = Default::default();
     let leader = Arc::new(QueueLeader { session, since: Instant::now(), copied, urgent, lookouts, requests, room });
-    *lock(&shared.domains.queues.0) = Some(leader.clone());
-    let _leading = Leading(&shared.domains.queues);
+    *lock(&shared.domains().queues.0) = Some(leader.clone());
+    let _leading = Leading(&shared.domains().queues);
     let mut agreed = shared.replica.agreed();
     while shared.replica.read(|view| Ok(view.state.queues().is_unused())).unwrap_or(true) {
         if agreed.changed().await.is_err() {

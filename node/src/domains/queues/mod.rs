@@ -17,6 +17,7 @@ pub(crate) use leader::{WhileLeading, lead};
 pub(crate) use upkeep::{ReadClock, ask_others};
 
 use crate::federation::frames::{Answer, Question};
+use crate::federation::queues::{Failed, ForwardedRequest, Found, MAX_POLL, Published, Served, Task, Waiting};
 use crate::federation::requests::CloudRequest;
 use crate::federation::{Federation, Shared, Stats};
 use crate::peer::Method;
@@ -26,99 +27,12 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tercet_core::genesis::CloudSet;
 use tercet_core::ids::CloudId;
-use tercet_core::queues::message::Key;
-use tercet_core::queues::route::Route;
-use tercet_core::queues::{self, Done, QueueName, QueueSpec, Receipt, Request, Shown, Stage};
-use tercet_core::records::Broken;
+use tercet_core::queues::{QueueSpec, Request};
 use tercet_core::rejection::{Code, Rejection};
-use tercet_core::time::WallMillis;
 
-/// The longest time that one request waits for messages. A client that has more time sends another.
-pub const MAX_POLL: Duration = Duration::from_secs(5);
 /// The timeout of a request, on top of the time that it may wait.
 const LIMIT: Duration = Duration::from_secs(5);
-
-/// The earlier name of [`ForwardedRequest`].
-#[deprecated(note = "use `ForwardedRequest`")]
-pub type Errand = ForwardedRequest;
-
-/// A client's request to a queue, with its route through the clouds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ForwardedRequest {
-    pub queue: QueueName,
-    pub route: Route,
-    pub task: Task,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Task {
-    Do(Request, Waiting),
-    Show(Key),
-    Peek { stage: Option<Stage>, after: u64, limit: usize },
-    Stats,
-}
-
-/// The conditions that a request waits for before it is answered.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Waiting {
-    /// Whether to wait until another cloud holds a copy of the published messages.
-    pub copied: bool,
-    /// The long-poll time of a receive. A message that arrives meanwhile is not delivered, because the caller may have
-    /// disconnected; the caller asks again instead.
-    pub poll: Duration,
-    /// The receipts of earlier deliveries. While their leases last, they count towards the maximum number to receive.
-    pub holding: Vec<Receipt>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Served {
-    /// The clouds that the request passed through. The last one served it.
-    pub path: Vec<CloudId>,
-    pub found: Found,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Found {
-    Published {
-        results: Vec<Result<Published, Rejection>>,
-        held_by: CloudSet,
-    },
-    Received {
-        messages: Vec<(Receipt, Shown)>,
-        holding: Vec<Receipt>,
-    },
-    Done(Done),
-    Messages(Vec<Shown>),
-    Stats(Box<queues::Stats>),
-    /// The wall clock and the register height here, for a node of version 0.2.0.
-    Probed {
-        wall: WallMillis,
-        height: u64,
-    },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Published {
-    Accepted { new: bool },
-    TimedOut { voted: CloudSet, missing: CloudSet },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Failed {
-    #[error(transparent)]
-    Refused(#[from] Rejection),
-    #[error(transparent)]
-    Raft(#[from] ProposeError),
-}
-
-/// A fatal error has stopped the replica, which reports the reason. The request's outcome is unknown.
-impl From<Broken> for Failed {
-    fn from(_: Broken) -> Self {
-        ProposeError::OutcomeUnknown.into()
-    }
-}
 
 fn refusal(code: Code, detail: impl Into<String>) -> Failed {
     Rejection::Refused { code, detail: detail.into() }.into()
@@ -263,7 +177,7 @@ fn leading(shared: &Shared) -> Result<Arc<QueueLeader>, Failed> {
     if shared.is_outdated()? {
         return Err(Rejection::EpochNotOpen.into());
     }
-    Ok(shared.domains.queues.get().ok_or(ProposeError::NoLeader)?)
+    Ok(shared.domains().queues.get().ok_or(ProposeError::NoLeader)?)
 }
 
 /// The connected clouds that are not convicted.

@@ -57,7 +57,7 @@ impl ForLeader for Observe {
 
     async fn answer(self, shared: &Shared) -> Result<(), ProposeError> {
         let Self { device, claimed, is_match } = self;
-        let mut all = lock(&shared.domains.addresses.0);
+        let mut all = lock(&shared.domains().addresses.0);
         let before = all.get(&device).filter(|it| it.claimed == claimed).and_then(|it| it.matched);
         let matched = if is_match { Some(Instant::now()) } else { before.filter(|at| at.elapsed() < MATCH_LASTS) };
         all.insert(device, Observation { claimed, matched });

@@ -1,7 +1,7 @@
 //! Keeps each service on live devices that satisfy its tier and have room for it, and raises alerts where that fails.
 
+use crate::controllers::reports::ReplicaState;
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
-use crate::domains::services::fleet::ReplicaState;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,9 +3,9 @@
 //! traffic, which follow [`Round::rollouts`].
 
 use super::placement;
-use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
+use crate::controllers::reports::ReplicaState;
+use crate::controllers::{Controller, Current, Desired, Raised, Reconciling, Round};
 use crate::domains::services::assignments;
-use crate::domains::services::fleet::ReplicaState;
 use crate::domains::traffic::dns::Published;
 use crate::domains::traffic::failover::endpoint_names;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,15 +25,6 @@ use tokio::time::Instant;
 
 /// A connected cloud that has not confirmed the removal of an endpoint after this long counts as cut off.
 const CLOUD_LAG: Duration = Duration::from_secs(10);
-
-/// A service's rollout, for the controllers that run later in the round.
-pub struct Current {
-    pub spec: Arc<RolloutSpec>,
-    /// Devices that the service should leave.
-    pub avoid: BTreeSet<DeviceId>,
-    /// Whether the declared version, or the stable one, has volumes to keep.
-    pub keeps_data: bool,
-}
 
 pub struct Rollouts {
     published: Published,

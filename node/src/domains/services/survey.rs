@@ -97,7 +97,7 @@ impl Survey {
         let fleet = &round.objects.fleet;
         let of_device = round.changed.iter().filter(|id| [DEVICE, ATTESTATION, SURVEY].contains(&id.kind.as_str()));
         self.due.extend(of_device.filter_map(|id| DeviceId::new(&id.name).ok()));
-        let observed = &round.federation.shared.domains.addresses;
+        let observed = &round.federation.shared.domains().addresses;
         observed.retain(|device| self.claimed.contains_key(device));
         let news = self.claimed.iter().filter(|(device, (address, was))| observed.confirms(device, *address) != *was);
         self.due.extend(news.map(|(device, _)| device.clone()));
@@ -175,7 +175,7 @@ impl Survey {
         if claimed.is_none() && stored.and_then(|stored| stored.address).as_ref() == declared {
             return Ok(true);
         }
-        let is_confirmed = round.federation.shared.domains.addresses.confirms(device, address);
+        let is_confirmed = round.federation.shared.domains().addresses.confirms(device, address);
         self.claimed.insert(device.clone(), (address, is_confirmed));
         Ok(is_confirmed.unwrap_or_else(|| fleet.surveys.get(device).is_some_and(|it| it.address.as_ref() == declared)))
     }

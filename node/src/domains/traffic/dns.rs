@@ -6,9 +6,9 @@ mod published;
 
 pub use published::Published;
 
-use crate::domains::alerts::local::LocalAlerts;
 use crate::domains::traffic;
 use crate::federation::Shared;
+use crate::local_alerts::LocalAlerts;
 use crate::raft::Replica;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -34,7 +34,7 @@ type Zones = watch::Receiver<Arc<Vec<Zone>>>;
 pub(crate) async fn run(shared: Arc<Shared>, host: String, folder: PathBuf, published: Published) {
     let replica = shared.replica.clone();
     let (mut committed, all) = (traffic::follow(&replica), watch::Sender::new(Arc::default()));
-    shared.domains.zones.get_or_init(|| committed.clone());
+    shared.domains().zones.get_or_init(|| committed.clone());
     let _publishing = AbortOnDropHandle::new(tokio::spawn(publish(shared, folder, all.subscribe(), published)));
     let Ok(cluster) = replica.read(|view| Ok(view.state.genesis().fed_id().to_string())) else { return };
     let (mut listeners, mut zone_alerts) = (BTreeMap::<u16, Listener>::new(), BTreeMap::new());

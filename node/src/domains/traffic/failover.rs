@@ -2,10 +2,10 @@
 //! cloud's probes, and keeps an endpoint for each replica of a routed service.
 
 use super::probes::{self, Asking, Probes};
+use crate::controllers::reports::Reports;
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
 use crate::domains::alerts::agreed;
 use crate::domains::services::assignments;
-use crate::domains::services::fleet::Reports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! Health probes of other clouds and of endpoints. They run outside the reconcile loop, so a probe that hangs delays nothing else.
 
+use crate::controllers::Answered;
 use crate::env::PeerNetwork;
 use futures::future::BoxFuture;
 use reqwest::redirect::Policy;
@@ -71,16 +72,6 @@ pub enum Outcome {
     Known,
     /// A replica that this cloud has never reached did not answer, but its agent says that it is healthy.
     Unreachable,
-}
-
-/// An endpoint's answer to its latest probe.
-#[derive(Debug, Clone, Copy)]
-pub struct Answered {
-    /// When the probe was sent.
-    pub at: Instant,
-    pub took: Duration,
-    /// The field `load` of the answer's JSON body; 1 if its `status` is degraded.
-    pub load: Option<f64>,
 }
 
 #[derive(Default)]

@@ -10,7 +10,7 @@ async fn zones_are_confirmed_only_while_a_second_cloud_answers_with_their_serial
     let sim = Sim::start(1).await;
     for (cloud, height) in CLOUDS.into_iter().zip([7, 7, 5]) {
         let (_, served) = watch::channel(Arc::new(Committed { height, ..Committed::default() }));
-        sim.federation(cloud).await.shared.domains.zones.get_or_init(|| served);
+        sim.federation(cloud).await.shared.domains().zones.get_or_init(|| served);
     }
     sim.submit("aws", "connected").await;
     sim.until_level(&CLOUDS, "connected", Level::Sealed).await;

@@ -1,9 +1,10 @@
 //! The routes of one device, for administrators and for the account that is enrolled for the device.
 
 use super::objects::{expect_seen, height, unknown};
+use crate::controllers::reports::Reports;
 use crate::domains::services::assignments::{assignments, changed, is_key};
 use crate::domains::services::device_addresses;
-use crate::domains::services::fleet::{Reports, around_device};
+use crate::domains::services::fleet::around_device;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};

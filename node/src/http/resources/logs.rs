@@ -3,7 +3,8 @@
 
 use super::objects::{expect_seen, unknown};
 use super::secrets::expect_agent;
-use crate::domains::services::fleet::{Reports, around_device};
+use crate::controllers::reports::Reports;
+use crate::domains::services::fleet::around_device;
 use crate::federation::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 use crate::http::error::Problem;
 use crate::http::request::{Params, read_json};

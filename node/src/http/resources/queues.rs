@@ -5,7 +5,7 @@ mod publish;
 
 use super::metrics::{Measure, Number};
 use super::objects::AfterSearch;
-use crate::domains::queues::{Failed, ForwardedRequest, Found, Served, Task};
+use crate::federation::queues::{Failed, ForwardedRequest, Found, Served, Task};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};

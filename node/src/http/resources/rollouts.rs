@@ -2,8 +2,9 @@
 
 use super::alerts;
 use super::objects::{height, unknown};
+use crate::controllers::reports::{ReplicaState, Reports};
 use crate::domains::services::assignments;
-use crate::domains::services::fleet::{ReplicaState, Reports, add_devices, around_service};
+use crate::domains::services::fleet::{add_devices, around_service};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::Params;

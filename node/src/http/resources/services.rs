@@ -3,7 +3,8 @@
 use super::alerts;
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::objects::{self, AfterSearch, TimeSearch, unknown};
-use crate::domains::services::fleet::{ReplicaState, Reports, around_service, spec};
+use crate::controllers::reports::{ReplicaState, Reports};
+use crate::domains::services::fleet::{around_service, spec};
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;

@@ -3,6 +3,7 @@
 
 use crate::config::{CloudEntry, Directory, NodeEntry};
 use crate::controllers::Controllers;
+use crate::domains;
 use crate::env::Env;
 use crate::env::memory::{MemoryNetwork, SimulatedWall};
 use crate::federation::Federation;
@@ -203,7 +204,8 @@ impl Clouds {
         let server = PeerServer::start(env.clone(), same_cloud, methods, federation.streams());
         let controllers =
             Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases: None };
-        let _controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run(Default::default())));
+        let _controllers =
+            AbortOnDropHandle::new(tokio::spawn(controllers.run(domains::controllers(Default::default()))));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
         Node { router: router(api.clone()), api, wall, log, _server: server, _controllers }

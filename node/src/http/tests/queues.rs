@@ -2,7 +2,7 @@
 
 use super::fixture::{Answer, Clouds, json_request, request};
 use crate::domains::queues::quorum::{check_accepted, keep_confirmed, published};
-use crate::domains::queues::{ForwardedRequest, Found, Published, Task, Waiting};
+use crate::federation::queues::{ForwardedRequest, Found, Published, Task, Waiting};
 use axum::body::Body;
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -97,7 +97,7 @@ async fn requests_and_copies_go_round_a_cut_link_as_far_as_hops_last() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_comes_back_is_refused_and_counted() {
-    use crate::domains::queues::{ForwardedRequest, Task};
+    use crate::federation::queues::{ForwardedRequest, Task};
     let clouds = declared("at-least-once").await;
     let route = Route { hops: 4, path: vec!["gcp".parse().unwrap()] };
     let errand = ForwardedRequest { queue: "post/jobs".parse().unwrap(), route, task: Task::Stats };
@@ -314,7 +314,7 @@ async fn a_leader_election_does_not_lengthen_a_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn the_probe_for_clocks_is_a_request_that_an_older_cloud_refuses() {
-    use crate::domains::queues::{ForwardedRequest, Task};
+    use crate::federation::queues::{ForwardedRequest, Task};
     let clouds = declared("at-least-once").await;
     // A request that starts here takes the path that an older node gives every forwarded one.
     let route = Route::new(0);

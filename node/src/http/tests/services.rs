@@ -2,6 +2,7 @@
 
 use super::fixture::{CLOUDS, Clouds, json_request};
 use crate::controllers::Controllers;
+use crate::domains;
 use crate::env::{Env, WallClock};
 use crate::http::Api;
 use crate::raft::Committed;
@@ -287,7 +288,7 @@ async fn a_month_in_which_a_service_fell_silent_is_credited_after_its_end() {
         replica.propose(None, Command::Services(count)).await.unwrap().reply.unwrap();
         tokio::spawn(
             Controllers { replica, federation, env: Env { wall: Arc::new(NewYear), ..env }, databases: None }
-                .run(Default::default()),
+                .run(domains::controllers(Default::default())),
         );
     }
     play(&clouds, 5, "abcd", "abc").await;

@@ -78,7 +78,7 @@ impl Watching<'_> {
             _ => Contact::Unsettled,
         };
         let now: BTreeMap<_, _> = streaks.iter().map(|(cloud, streak)| (cloud.clone(), contact(streak))).collect();
-        self.0.domains.notifications.contacts.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+        self.0.domains().notifications.contacts.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
     }
 }
 

@@ -166,7 +166,7 @@ impl Delivery<'_> {
     }
 
     fn for_webhook(&mut self, view: &View) -> Option<Vec<Notice>> {
-        let (state, me, now) = (&self.shared.domains.notifications, &self.shared.me, Instant::now());
+        let (state, me, now) = (&self.shared.domains().notifications, &self.shared.me, Instant::now());
         let (is_current, rank) = {
             let peers = lock(&state.peers);
             (peers.is_current(), peers.rank(me, &self.receiver.name))
@@ -217,7 +217,7 @@ impl Delivery<'_> {
     async fn record(&mut self, notices: Vec<Notice>) {
         if self.receiver.is_webhook() {
             let (name, now) = (&self.receiver.name, self.shared.env.wall.now());
-            let ledgers = &self.shared.domains.notifications.ledgers;
+            let ledgers = &self.shared.domains().notifications.ledgers;
             let entries = lock(ledgers).get_mut(name).map(|ledger| ledger.record(&notices, now));
             self.pending.retain(|key, _| notices.iter().all(|notice| notice.key != *key));
             return exchange::announce(self.shared, name, entries.unwrap_or_default()).await;

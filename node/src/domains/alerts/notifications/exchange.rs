@@ -50,7 +50,7 @@ impl CloudRequest for Exchange {
     type Answer = Report;
 
     async fn answer(self, shared: &Shared, from: &CloudId) -> Report {
-        let state = &shared.domains.notifications;
+        let state = &shared.domains().notifications;
         for (webhook, _) in
             self.delivered.iter().filter(|(_, entries)| entries.is_empty() && !is_convicted(shared, from))
         {
@@ -75,7 +75,7 @@ impl CloudRequest for Exchange {
 
 /// Asks one cloud for as long as it is polled.
 pub async fn run(shared: &Shared, cloud: CloudId) {
-    let state = &shared.domains.notifications;
+    let state = &shared.domains().notifications;
     loop {
         let digests = lock(&state.ledgers).iter_mut().map(|(name, ledger)| (name.clone(), ledger.digest())).collect();
         let report = shared.request(&cloud, Exchange { delivered: Vec::new(), digests }, TIMEOUT).await;
@@ -97,7 +97,7 @@ pub(super) async fn announce(shared: &Shared, webhook: &str, entries: Entries) {
 
 /// Whether this cloud's register is as far as another cloud's. A cloud that catches up passes through alerts that are long over.
 pub fn is_caught_up(shared: &Shared) -> bool {
-    let state = &shared.domains.notifications;
+    let state = &shared.domains().notifications;
     let least = lock(&state.peers).fresh().map(|(_, report)| report.height).min();
     match least {
         Some(least) => height(shared) >= least,
@@ -133,7 +133,7 @@ fn merge(shared: &Shared, from: &CloudId, ledgers: Vec<(String, Entries)>) {
     if ledgers.is_empty() || is_convicted(shared, from) {
         return;
     }
-    let mut known = lock(&shared.domains.notifications.ledgers);
+    let mut known = lock(&shared.domains().notifications.ledgers);
     for (webhook, entries) in ledgers.into_iter().take(MAX_RECEIVERS) {
         if let Some(ledger) = known.get_mut(&webhook) {
             ledger.merge(entries, shared.env.wall.now());

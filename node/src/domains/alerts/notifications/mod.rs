@@ -77,7 +77,7 @@ impl Notifications {
 /// Reads the file at the start, and whenever `looked` says that the node has checked its other files. So it needs no timer.
 pub async fn follow_file(federation: Arc<Federation>, folder: PathBuf, looked: Arc<Notify>) {
     let shared = &*federation.shared;
-    *shared.domains.notifications.folder.lock().await = Some(folder);
+    *shared.domains().notifications.folder.lock().await = Some(folder);
     loop {
         reload(shared).await;
         looked.notified().await;
@@ -86,7 +86,7 @@ pub async fn follow_file(federation: Arc<Federation>, folder: PathBuf, looked: A
 
 /// This node's configuration, as the file is now.
 pub(crate) async fn reload(shared: &Shared) -> Arc<Config> {
-    let state = &shared.domains.notifications;
+    let state = &shared.domains().notifications;
     if let Some(folder) = &*state.folder.lock().await {
         let (text, before) = (config::read(folder).await, state.config.borrow().clone());
         // A file that it names may have been corrected.
@@ -99,7 +99,7 @@ pub(crate) async fn reload(shared: &Shared) -> Arc<Config> {
 }
 
 pub(crate) fn configure(shared: &Shared, config: Config) {
-    let state = &shared.domains.notifications;
+    let state = &shared.domains().notifications;
     let errors = (!config.errors.is_empty()).then(|| format!("{FILE} has errors: {}", config.errors.join(". ")));
     shared.replica.local_alerts().set(FILE, "invalid", Severity::High, errors);
     let mut ledgers = lock(&state.ledgers);
@@ -111,9 +111,9 @@ pub(crate) fn configure(shared: &Shared, config: Config) {
 
 /// Runs while this node leads its cloud.
 pub(crate) async fn lead(shared: Arc<Shared>) {
-    let (shared, mut configs) = (&*shared, shared.domains.notifications.config.subscribe());
+    let (shared, mut configs) = (&*shared, shared.domains().notifications.config.subscribe());
     while configs.wait_for(|config| !config.receivers.is_empty()).await.is_ok() {
-        *lock(&shared.domains.notifications.peers) = exchange::Peers::default();
+        *lock(&shared.domains().notifications.peers) = exchange::Peers::default();
         let views = watch::Sender::default();
         tokio::select! {
             biased;

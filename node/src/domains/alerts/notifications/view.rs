@@ -66,7 +66,7 @@ pub async fn collect(shared: &Shared, views: &watch::Sender<Arc<View>>) -> Resul
         let active = all.map(|it| (it.notice.key.clone(), it.clone())).collect();
         views.send_replace(Arc::new(View { active, leading_since }));
         if is_caught_up {
-            lock(&shared.domains.notifications.peers).note_current();
+            lock(&shared.domains().notifications.peers).note_current();
         }
         sleep(TICK).await;
     }
@@ -105,7 +105,7 @@ async fn follow_local(shared: &Shared, local: &mut Local) -> Result<(), Broken> 
 
 /// The local alerts of this cloud that an earlier leader has told a webhook of.
 fn inherited(shared: &Shared) -> Local {
-    let ledgers = lock(&shared.domains.notifications.ledgers);
+    let ledgers = lock(&shared.domains().notifications.ledgers);
     let own = ledgers.values().flat_map(Ledger::firing).filter(|(key, _)| key.cloud.as_ref() == Some(&shared.me));
     own.map(|(key, entry)| {
         let (severity, since) = (entry.severity, entry.since);
@@ -119,7 +119,7 @@ fn inherited(shared: &Shared) -> Local {
 }
 
 fn is_alone(shared: &Shared) -> bool {
-    shared.domains.notifications.contacts.borrow().values().all(|contact| *contact == Contact::Silent)
+    shared.domains().notifications.contacts.borrow().values().all(|contact| *contact == Contact::Silent)
 }
 
 impl Active {

@@ -32,13 +32,13 @@ pub(crate) type Folder = OnceLock<PathBuf>;
 /// This node's anchors.toml, as it is now.
 pub(crate) async fn config(shared: &Shared) -> Config {
     let nothing = || Config::parse("", "".as_ref());
-    let Some(folder) = shared.domains.anchors.get().cloned() else { return nothing() };
+    let Some(folder) = shared.domains().anchors.get().cloned() else { return nothing() };
     tokio::task::spawn_blocking(move || Config::read(&folder)).await.unwrap_or_else(|_| nothing())
 }
 
 pub async fn run(federation: Arc<Federation>, folder: PathBuf) {
     let shared = &*federation.shared;
-    shared.domains.anchors.get_or_init(|| folder);
+    shared.domains().anchors.get_or_init(|| folder);
     let mut leadership = shared.replica.leadership();
     while let Ok(term) = leadership.wait_for(|now| now.is_leader).await.map(|now| now.term) {
         tokio::select! {

@@ -27,7 +27,7 @@ impl CloudRequest for AskSerial {
     type Answer = Option<u64>;
 
     async fn answer(self, shared: &Shared, _: &CloudId) -> Option<u64> {
-        shared.domains.zones.get().map(|committed| committed.borrow().height)
+        shared.domains().zones.get().map(|committed| committed.borrow().height)
     }
 }
 

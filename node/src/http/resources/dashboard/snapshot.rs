@@ -2,7 +2,7 @@
 //! the objects that changed are read and judged again.
 
 use crate::controllers::object_cache::ObjectCache;
-use crate::domains::services::fleet::{ReplicaState, Reports};
+use crate::controllers::reports::{ReplicaState, Reports};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::resources::alerts;

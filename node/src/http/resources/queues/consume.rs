@@ -1,7 +1,7 @@
 //! Routes that receive and settle messages, and that redrive and purge them.
 
 use super::{MAX_CONSUMERS, misfit};
-use crate::domains::queues::{Found, MAX_POLL, Task, Waiting};
+use crate::federation::queues::{Found, MAX_POLL, Task, Waiting};
 use crate::http::auth::bearer;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, expect_type, from_json, read_body};

@@ -1,7 +1,7 @@
 //! The route that publishes one message or a batch, in the plain form or as CloudEvents.
 
 use super::misfit;
-use crate::domains::queues::{self, Found, Served, Task, Waiting};
+use crate::federation::queues::{self, Found, Served, Task, Waiting};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, from_json, idempotency_key, media_type, unsupported};
