@@ -31,6 +31,9 @@ pub fn not_ready(why: &str) -> Option<Reason> {
         _ if why.starts_with("this node lost its log or state") => Reason::CatchingUp,
         _ if RECOVERING.iter().any(|it| why.starts_with(it)) => Reason::Recovering,
         _ if why.contains("not-a-copy") => Reason::MayBeCopy,
+        _ if why.starts_with("this cloud was renewed since") || why.ends_with("refuse this node; stop it") => {
+            Reason::Superseded
+        }
         _ if why.contains("renew") => Reason::NeedsRenewal,
         _ => return None,
     })
@@ -56,6 +59,7 @@ mod tests {
             (format!("{MISSED_RENEWAL}: epoch 1 is not installed on aws-2; stop each"), Reason::MissedRenewal),
             (format!("{NO_SIGNING_KEY}; run `tercet rotate node-keys --cloud aws`"), Reason::NoSigningKey),
             ("start gcp, or run `tercet backup not-a-copy --cloud aws`".into(), Reason::MayBeCopy),
+            ("this cloud was renewed since, and the others accept only its epoch 1".into(), Reason::Superseded),
             ("this cloud's log was forked; stop its nodes and run `tercetd renew`".into(), Reason::NeedsRenewal),
         ];
         texts.iter().for_each(|(why, reason)| assert_eq!(not_ready(why), Some(*reason), "{why}"));

@@ -31,7 +31,9 @@ pub enum Reason {
     NoSigningKey,
     /// The cloud was renewed or is a successor, and is fetching its state from the other clouds.
     Recovering,
-    /// A reason that this version does not know.
+    /// The node belongs to an epoch that a renewal or a replacement has ended.
+    Superseded,
+    /// A reason that has no name in this version.
     #[serde(other)]
     Other,
 }

@@ -13,6 +13,7 @@ use futures::future::join_all;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::mutant;
 use tokio::time::{Instant, sleep, timeout};
@@ -43,7 +44,7 @@ pub(super) async fn run(shared: &Shared) {
         }
         let is_reported = begun.elapsed() >= REPORT_AFTER && shared.replica.leadership().borrow().is_leader;
         for cloud in &clouds {
-            let why = (is_reported && silent.contains(&cloud)).then(|| advice(shared, cloud));
+            let why = (is_reported && silent.contains(&cloud)).then(|| (Reason::MayBeCopy, advice(shared, cloud)));
             shared.peer_status.with(cloud, |peer| peer.withheld = why);
         }
         sleep(PAUSE).await;

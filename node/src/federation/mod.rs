@@ -60,6 +60,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_core::content::Content;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, TenantId};
@@ -281,6 +282,11 @@ impl Federation {
 
     pub fn peers(&self) -> Vec<PeerCloud> {
         self.shared.peer_status.peers()
+    }
+
+    /// Why this cloud does not sign, for each other cloud that gives cause.
+    pub(crate) fn refusals(&self) -> Vec<(Reason, String)> {
+        self.shared.peer_status.refusals()
     }
 
     /// Whether this cloud may log motions and service counts, which nodes before register rules 4 cannot read.

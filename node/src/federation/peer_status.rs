@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::mutant;
@@ -106,7 +107,7 @@ pub(super) struct Peer {
     pub shown: Option<SignedNote>,
     pub refusal: Option<String>,
     /// Why this cloud does not sign yet, if that depends on this peer (`long_stop.rs`, `restore.rs`).
-    pub withheld: Option<String>,
+    pub withheld: Option<(Reason, String)>,
     /// An epoch of this cloud that this peer knows and this node lacks. It stays set until the process ends.
     pub rival: Option<Rival>,
     /// When the direct stream of this peer's log last delivered a chunk that matched the mirror.
@@ -120,6 +121,14 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    fn refusal_to_sign(&self) -> Option<(Reason, &String)> {
+        match (&self.rival, &self.refusal, &self.withheld) {
+            (Some(Rival { why, replaced: true }), ..) => Some((Reason::Superseded, why)),
+            (Some(Rival { why, .. }), ..) | (_, Some(why), _) => Some((Reason::NeedsRenewal, why)),
+            (None, None, withheld) => withheld.as_ref().map(|(reason, why)| (*reason, why)),
+        }
+    }
+
     /// Records this peer's greeting. `cloud` is the peer, and `notes` are those of the greeting. A peer that sends a
     /// note of its own log is signing, so its answer alone is enough.
     pub fn has_answered(&mut self, cloud: &CloudId, notes: &[SignedNote]) {
@@ -301,15 +310,18 @@ impl PeerStatus {
             cloud: cloud.clone(),
             connected: peer.link.is_some(),
             via: peer.via.clone(),
-            refusal: peer
-                .rival
-                .as_ref()
-                .map(|rival| &rival.why)
-                .or(peer.refusal.as_ref())
-                .or(peer.withheld.as_ref())
-                .cloned(),
+            refusal: peer.refusal_to_sign().map(|(_, why)| why.clone()),
         };
         lock(&self.peers).iter().map(row).collect()
+    }
+
+    /// Each peer's cause for this cloud not to sign.
+    pub fn refusals(&self) -> Vec<(Reason, String)> {
+        lock(&self.peers)
+            .values()
+            .filter_map(Peer::refusal_to_sign)
+            .map(|(reason, why)| (reason, why.clone()))
+            .collect()
     }
 
     /// Records the note of this cloud's log among those that cloud `by` showed. The note counts only if this cloud's

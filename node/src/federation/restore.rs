@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tercet_api::reason::Reason;
 use tercet_core::command::{Command, Reply};
 use tercet_core::epochs::Continuation;
 use tercet_core::ids::{CloudId, EpochId};
@@ -68,7 +69,7 @@ async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
             let rules = shared.peer_status.link(cloud).and_then(|link| *link.version.borrow());
             if rules.is_some_and(|rules| rules < tercet_core::backups::SINCE) {
                 let why = format!("cloud {cloud} runs a version that cannot check a restored backup; upgrade it");
-                shared.peer_status.with(cloud, |peer| peer.withheld = Some(why));
+                shared.peer_status.with(cloud, |peer| peer.withheld = Some((Reason::Other, why)));
             }
             sleep(RETRY).await;
             continue;
@@ -82,7 +83,7 @@ async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
             )
         });
         let is_usable = why.is_none();
-        shared.peer_status.with(cloud, |peer| peer.withheld = why);
+        shared.peer_status.with(cloud, |peer| peer.withheld = why.map(|why| (Reason::NeedsRenewal, why)));
         if is_usable {
             return Ok(());
         }

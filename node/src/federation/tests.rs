@@ -337,6 +337,7 @@ async fn the_old_machines_of_a_renewed_cloud_sign_and_take_nothing() {
     let peers = sim.peers("gcp").await;
     let says_why = |peer: &PeerCloud| peer.refusal.as_ref().is_some_and(|why| why.contains("was renewed since"));
     assert!(peers.iter().all(says_why), "{peers:?}");
+    assert_eq!(sim.federation("gcp").await.refusals()[0].0, tercet_api::reason::Reason::Superseded);
     assert!(!sim.flagged("aws", "gcp"), "an old machine is no liar");
     sim.stop().await;
 }

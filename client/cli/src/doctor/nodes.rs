@@ -126,6 +126,11 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
         (_, Some(Reason::Recovering | Reason::EmptyLog)) => {
             ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
         }
+        (_, Some(Reason::Superseded)) => {
+            let how =
+                "stop it; if it is still a member, pipe this into `tercetd join accept --replace-state` on its machine";
+            ("is not ready", Fix::new(how, seen.tercetd(&format!("join export --node {}", node.id))))
+        }
         // No restart brings back a lost or forked log.
         (_, Some(Reason::NeedsRenewal)) if node.reachable => {
             let how = "do as the reason says; to renew its cloud, stop all of its nodes and run in the cluster folder";

@@ -174,6 +174,7 @@ const FAULTS: &[Fault] = &[
     (hang, "nodes", Status::Warning, "systemctl restart tercetd@aws-2"),
     (|seen| refuse(seen, Reason::NoSigningKey), "nodes", Status::Warning, "rotate node-keys --cloud aws"),
     (|seen| refuse(seen, Reason::NeedsRenewal), "nodes", Status::Warning, "tercetd renew --cloud aws"),
+    (|seen| refuse(seen, Reason::Superseded), "nodes", Status::Warning, "join export --node aws-2"),
     (|seen| refuse(seen, Reason::Joining), "nodes", Status::Warning, "member remove aws-2"),
     (|seen| refuse(seen, Reason::MayBeCopy), "nodes", Status::Warning, "backup not-a-copy --cloud aws"),
     (|seen| refuse(seen, Reason::Recovering), "nodes", Status::Warning, "start the nodes that it waits for"),

@@ -109,13 +109,10 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
     let replaced = api.replica.read(|view| {
         Ok(view.state.genesis().clouds().filter(|cloud| view.state.awaits_successor(cloud)).cloned().collect())
     })?;
-    let refusals = Vec::from_iter(peers.into_iter().filter_map(|peer| peer.refusal));
+    let refusals = api.federation.refusals();
     let waits = health::waits_for(&api.replica)
         .or_else(|| missing_key(&api.federation.shared).map(|why| (Reason::NoSigningKey, why)));
-    let reason = match refusals.is_empty() {
-        true => waits.as_ref().map(|(reason, _)| *reason),
-        false => api.federation.shared.is_outdated()?.then_some(Reason::NeedsRenewal),
-    };
+    let reason = refusals.first().or(waits.as_ref()).map(|(reason, _)| *reason);
     let status = Status {
         fed_id: context.fed,
         cloud: context.cloud.clone(),
@@ -130,7 +127,7 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
         counts: Counts { events, pending, quarantined, r#final, sealed },
         finality: Finality { latest_ms, oldest_ms, refuses },
         signed_size: signed_size.filter(|_| leadership.is_leader),
-        refusals,
+        refusals: refusals.into_iter().map(|(_, why)| why).collect(),
         waits_for: waits.map(|(_, why)| why),
         pid: std::process::id(),
         now: timestamp(now),
