@@ -10,7 +10,7 @@ use crate::connection::http::{Answer, Call, Failure, Missed, Transport};
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
 use futures::FutureExt;
-use futures::future::{join_all, select_ok};
+use futures::future::{BoxFuture, join_all, select_ok};
 use reqwest::{Method, Url};
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
@@ -234,6 +234,20 @@ impl Client {
 
     /// Sends the call until it is answered, gets a refusal that is not retryable, or times out.
     pub async fn send_for(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
+        self.send_boxed(route, call, patience).await
+    }
+
+    /// Without the box, the retries and the transport would be compiled again in each crate that makes a call.
+    fn send_boxed<'a>(
+        &'a self,
+        route: &'a Route,
+        call: &'a Call,
+        patience: Patience,
+    ) -> BoxFuture<'a, Result<Answer, Error>> {
+        Box::pin(self.send_in_rounds(route, call, patience))
+    }
+
+    async fn send_in_rounds(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
         let begun = Instant::now();
         let deadline = patience.total.map(|total| begun + total);
         let has_time = || deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline);

@@ -9,6 +9,7 @@ use crate::connection::credentials::{Bound, Credentials, Files};
 use crate::connection::error::{Error, Outcome, Problem};
 use crate::{connection::node_name, lock};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, StatusCode, Url};
 use serde_json::Map;
@@ -347,19 +348,21 @@ impl Transport {
 
     /// Like `attempt`, but the error also says whether the node's certificate was rejected, for better advice to the
     /// user.
-    pub(crate) async fn attempt_noting(
-        &self,
-        node: &str,
-        base: &Url,
-        call: &Call,
+    pub(crate) fn attempt_noting<'a>(
+        &'a self,
+        node: &'a str,
+        base: &'a Url,
+        call: &'a Call,
         timeout: Duration,
-    ) -> Result<Answer, Missed> {
-        let begun = Instant::now();
-        let answer = self.ask(node, base, call, timeout).await;
-        if let Err(Missed { failure: Failure::Lost(_), .. }) = answer {
-            self.forget_silent(begun);
-        }
-        answer
+    ) -> BoxFuture<'a, Result<Answer, Missed>> {
+        Box::pin(async move {
+            let begun = Instant::now();
+            let answer = self.ask(node, base, call, timeout).await;
+            if let Err(Missed { failure: Failure::Lost(_), .. }) = answer {
+                self.forget_silent(begun);
+            }
+            answer
+        })
     }
 
     async fn ask(&self, node: &str, base: &Url, call: &Call, timeout: Duration) -> Result<Answer, Missed> {

@@ -8,6 +8,7 @@ use super::root_update::{self, NewNode, Request};
 use crate::config::{CloudSection, ClusterFile};
 use crate::env::Entropy;
 use anyhow::{Result, bail, ensure};
+use futures::future::BoxFuture;
 use std::path::PathBuf;
 use std::time::Duration;
 use tercet_core::ids::CloudId;
@@ -60,7 +61,11 @@ pub struct Renew {
 
 impl Renew {
     /// Runs the command, and returns the message for the operator.
-    pub async fn run(&self, entropy: &dyn Entropy) -> Result<String> {
+    pub fn run<'a>(&'a self, entropy: &'a dyn Entropy) -> BoxFuture<'a, Result<String>> {
+        Box::pin(self.renew(entropy))
+    }
+
+    async fn renew(&self, entropy: &dyn Entropy) -> Result<String> {
         let file = ClusterFile::read_current(&self.config)?;
         section_of(&self.config, &file, &self.cloud)?;
         if self.cancel && (self.replace || root_update::has_replacement(file.root(), &self.cloud)?) {

@@ -8,7 +8,7 @@ use super::renew::{former_openings, write_trust};
 use crate::config::{ClusterFile, NodeSection, read_json};
 use crate::keys::{ADMIN_TOKEN, load_token, write_private};
 use anyhow::Result;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use reqwest::{Client, StatusCode};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -57,8 +57,8 @@ pub(super) struct Reports(Vec<(CloudId, NodeId, Report)>);
 impl Reports {
     /// Queries all nodes, and stores the epochs and member lists that the folder lacks. Newly discovered nodes are
     /// queried too.
-    pub async fn refresh(config: &Path) -> Result<Self> {
-        Self::refresh_doubting(config, None).await
+    pub fn refresh(config: &Path) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(Self::refresh_doubting(config, None))
     }
 
     /// Like `refresh`, when a cloud's root key may have leaked: what it signed is stored only if both other clouds report it.

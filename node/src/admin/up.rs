@@ -5,6 +5,7 @@
 use super::children::{Children, Exit};
 use super::{hello, prepare};
 use anyhow::Result;
+use futures::future::BoxFuture;
 use std::path::PathBuf;
 use tercet_core::ids::CloudId;
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,7 +24,11 @@ pub struct Options {
 }
 
 /// Runs until Ctrl-C or SIGTERM, or until every node is gone.
-pub async fn up(options: Options) -> Result<()> {
+pub fn up(options: Options) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run(options))
+}
+
+async fn run(options: Options) -> Result<()> {
     let begun = Instant::now();
     let cluster = prepare::prepare(&options)?;
     cluster.print_plan();

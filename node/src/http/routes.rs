@@ -12,7 +12,7 @@ use axum::handler::Handler;
 use axum::http::Method;
 use axum::middleware::{Next, from_fn, from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
+use axum::routing::{MethodFilter, MethodRouter, on};
 use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,6 +57,9 @@ macro_rules! shows {
 }
 pub(super) use shows;
 
+/// A handler without its type, so that the code that mounts it is compiled once.
+type Endpoint<'a> = &'a dyn Fn(MethodFilter) -> MethodRouter<Arc<Context>>;
+
 #[derive(Default)]
 pub struct Routes {
     router: Router<Arc<Context>>,
@@ -72,11 +75,15 @@ impl Routes {
 
     /// Mounts a handler at the path in its OpenAPI description, and adds a unique operation id and the error responses
     /// to that description.
-    pub fn serve<H, T>(mut self, name: &str, handler: H, rule: Rule, errors: &[Code]) -> Self
+    pub fn serve<H, T>(self, name: &str, handler: H, rule: Rule, errors: &[Code]) -> Self
     where
         H: Handler<T, Arc<Context>>,
         T: 'static,
     {
+        self.describe_and_mount(name, &|filter| on(filter, handler.clone()), rule, errors)
+    }
+
+    fn describe_and_mount(mut self, name: &str, handler: Endpoint<'_>, rule: Rule, errors: &[Code]) -> Self {
         let found = self.document.paths.paths.iter_mut().find_map(|(path, item)| {
             let (method, operation) =
                 operations(item).find(|(_, operation)| operation.operation_id.as_deref() == Some(name))?;
@@ -106,19 +113,15 @@ impl Routes {
         operation.operation_id = path.rsplit('/').next().map(str::to_owned);
         let rule = self.policy.rule(&method, of).expect("the operation is served");
         self.document.paths.paths.insert(path.to_owned(), item);
-        self.mount(path, method, handler, rule)
+        self.mount(path, method, &|filter| on(filter, handler.clone()), rule)
     }
 
     /// The only place that adds a handler to the router, so no route exists without a rule in the policy.
-    fn mount<H, T>(mut self, path: &str, method: Method, handler: H, rule: Rule) -> Self
-    where
-        H: Handler<T, Arc<Context>>,
-        T: 'static,
-    {
+    fn mount(mut self, path: &str, method: Method, handler: Endpoint<'_>, rule: Rule) -> Self {
         let filter = method.clone().try_into().expect("a standard method");
         // Earlier releases call a role a lease. That path has the same handler and rule, and no description.
         for path in BTreeSet::from([path.to_owned(), path.replace("/{tenant}/roles", "/{tenant}/leases")]) {
-            self.router = self.router.route(&path, on(filter, handler.clone()));
+            self.router = self.router.route(&path, handler(filter));
             self.policy.add(method.clone(), &path, rule);
         }
         self

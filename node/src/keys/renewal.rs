@@ -1,8 +1,8 @@
 //! Reloads certificates and cluster tokens from the node's directory while it runs, and warns before they expire.
 
 use super::{AdminTokens, CertificateEnd, Certificates, Credentials};
-use crate::domains::alerts::local::LocalAlerts;
 use crate::env::WallClock;
+use crate::local_alerts::LocalAlerts;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -34,8 +34,8 @@ mod spool;
 mod tests;
 mod types;
 
-use crate::domains::alerts::local::LocalAlerts;
 use crate::env::{Env, WallClock};
+use crate::local_alerts::LocalAlerts;
 use crate::mutex::lock;
 use crate::peer::{Handler, Method, PeerClient};
 use crate::storage::wal::{Log, MemoryLog, Wal};
@@ -56,7 +56,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLockReadGuard};
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::fact::Fact;
@@ -133,6 +133,34 @@ pub struct View<'a> {
     pub applied: u64,
     /// The timestamp of the latest applied Raft entry, plus the time since then on this node's monotonic clock.
     pub now: Millis,
+}
+
+/// A held read lock of the applied state.
+struct Reading<'a> {
+    store: &'a Store,
+    machine: RwLockReadGuard<'a, machine::Machine>,
+}
+
+impl<'a> Reading<'a> {
+    fn of(store: &'a Store) -> Self {
+        Self { store, machine: store.read() }
+    }
+
+    fn view(&self) -> Result<View<'_>, Broken> {
+        let machine = &self.machine;
+        machine.check()?;
+        Ok(View {
+            state: &machine.state,
+            records: &machine.overlay,
+            applied: machine.applied_index(),
+            now: machine.now(),
+        })
+    }
+
+    /// A node that cannot read its own records must stop signing and serving.
+    fn fail(&self, broken: &Broken) {
+        self.store.fail(format!("applied state cannot be read: {broken}"));
+    }
 }
 
 /// This node's progress in the state that all clouds share: the register and the evidence. Unlike the applied Raft
@@ -348,17 +376,13 @@ impl Replica {
     /// Reads the local applied state, which may be stale. Keep `f` short, because no Raft entry is applied while it
     /// runs.
     pub fn read<R>(&self, f: impl FnOnce(View<'_>) -> Result<R, Broken>) -> Result<R, Broken> {
-        let store = &self.inner.shared.store;
-        let machine = store.read();
-        machine.check()?;
-        let result = f(View {
-            state: &machine.state,
-            records: &machine.overlay,
-            applied: machine.applied_index(),
-            now: machine.now(),
-        });
-        // A node that cannot read its own records must stop signing and serving.
-        result.inspect_err(|broken| store.fail(format!("applied state cannot be read: {broken}")))
+        // This is compiled for each of hundreds of callers, so the work is in functions that are not generic.
+        let reading = Reading::of(&self.inner.shared.store);
+        let result = f(reading.view()?);
+        if let Err(broken) = &result {
+            reading.fail(broken);
+        }
+        result
     }
 
     /// Reads records directly from the storage engine, without holding the state lock. Rows that no longer change are the same

@@ -3,7 +3,7 @@
 
 use super::apply::Store;
 use super::flush::blocking;
-use crate::domains::alerts::local::LocalAlerts;
+use crate::local_alerts::LocalAlerts;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -3,6 +3,7 @@
 //! node, which does nothing but wake up, those extra wakeups were a third of the total. The number of ticks is
 //! unchanged; each is up to 64 ms late.
 
+use futures::FutureExt;
 use openraft::Instant as _;
 use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
@@ -50,7 +51,8 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        // Boxed, so that tokio's task is compiled once for each output type.
+        TokioRuntime::spawn(future.boxed())
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -15,7 +15,7 @@ use crate::config::{ClusterFile, NodeSection, read_json};
 use crate::env::Entropy;
 use crate::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, admin_tokens, load_token};
 use anyhow::{Context, Result, bail, ensure};
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use reqwest::StatusCode;
 use std::path::{Path, PathBuf};
 use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
@@ -156,7 +156,11 @@ struct Answer {
 }
 
 /// Takes one step, or shows the state, and returns what to tell the operator.
-pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
+pub fn rotate<'a>(args: &'a Rotate, entropy: &'a dyn Entropy) -> LocalBoxFuture<'a, Result<String>> {
+    Box::pin(take_step(args, entropy))
+}
+
+async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
     if args.subject == Subject::Root {
         return args.rotate_root(entropy).await;
     }

@@ -7,5 +7,3 @@ pub(crate) mod attention;
 pub(crate) mod lies;
 pub(crate) mod notifications;
 pub(crate) mod silent_clouds;
-
-pub(crate) use crate::local_alerts as local;
