@@ -60,7 +60,7 @@ needs! {
     Python: "Install python3.",
     Registry: "Install docker-registry (.ci/setup).",
     Root: "Run as root.",
-    SharedData: "Provide the third-party data files in ../shared/data, beside the repository.",
+    SharedData: "Set TERCET_TEST_DATA to the absolute path of the third-party data files.",
     Strace: "Install strace (jepsen/setup).",
 }
 
@@ -92,16 +92,20 @@ impl Need {
     }
 }
 
-/// Returns the path of `name` in `shared/data`, beside the repository or further up. If the first folder of `name` is
-/// absent, it records a skip. The rest of the name is not checked, so that a misspelled name fails its test.
+/// Like [`data`], and records a skip if the data is absent.
 pub fn shared(name: &str) -> Option<PathBuf> {
-    let folder = name.split('/').next().unwrap_or(name);
-    let mut places = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|above| above.join("shared/data"));
-    let found = places.find(|data| data.join(folder).is_dir());
+    let found = data(name);
     if found.is_none() {
-        Need::SharedData.skip(format!("../shared/data/{name} is absent"));
+        Need::SharedData.skip(format!("$TERCET_TEST_DATA/{name} is absent"));
     }
-    found.map(|data| data.join(name))
+    found
+}
+
+/// Returns the path of `name` in the folder of third-party data, which `TERCET_TEST_DATA` names. Only the first folder of `name` must
+/// exist, so that a misspelled name fails its test.
+pub fn data(name: &str) -> Option<PathBuf> {
+    let data = PathBuf::from(std::env::var_os("TERCET_TEST_DATA")?);
+    data.join(name.split('/').next().unwrap_or(name)).is_dir().then(|| data.join(name))
 }
 
 /// The name of the test program without cargo's hash, and the name of the test in it.
