@@ -108,7 +108,7 @@ struct Cli {
     /// Like `--part queues`, but the JSON has only the rows
     #[arg(long, conflicts_with_all = ["grow", "rejoin"])]
     queues: bool,
-    /// Write the measured rows into this directory's performance.md, and the measured plots next to it
+    /// Replace the table in this directory's performance.md with the measured rows, and write the measured plots next to it
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
 }

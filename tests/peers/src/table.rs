@@ -104,20 +104,12 @@ fn read(path: &Path) -> Result<(String, usize, usize)> {
     Ok((text, begin, end))
 }
 
-/// Rewrites what stands between the marks. Rows that this run did not measure move to a second table.
+/// Rewrites what stands between the marks. The table holds one run, so that its figures can be compared.
 pub fn write(path: &Path, machine: &str, rows: &[Row]) -> Result<()> {
     let (text, begin, end) = read(path)?;
     let rows: String = rows.iter().map(|row| row.markdown() + "\n").collect();
-    let mut table = format!("{BEGIN}\n\n{machine}\n\n{HEADER}\n{rows}\n");
-    let is_replaced = |line: &str| table.lines().any(|new| new.split('|').nth(1) == line.split('|').nth(1));
-    let earlier = Vec::from_iter(text[begin..end].lines().filter(|line| line.starts_with('|') && !is_replaced(line)));
-    if !earlier.is_empty() {
-        table += &format!(
-            "From earlier runs, possibly of another version or machine:\n\n{HEADER}\n{}\n\n",
-            earlier.join("\n")
-        );
-    }
+    let table = format!("{BEGIN}\n\n{machine}\n\n{HEADER}\n{rows}\n");
     std::fs::write(path, [&text[..begin], &table, &text[end..]].concat())?;
-    eprintln!("wrote {}, and kept {} rows of earlier runs", path.display(), earlier.len());
+    eprintln!("wrote {}", path.display());
     Ok(())
 }
