@@ -41,7 +41,7 @@ impl Node {
     }
 
     fn load(&self, register: &Register, records: &dyn Records) -> Result<State, tercet_core::records::Broken> {
-        State::load(register.clouds.genesis.clone(), clouds::id(self.label), String::new(), records)
+        State::load(register.clouds.genesis.clone(), crate::clouds::id(self.label), String::new(), records)
     }
 
     /// Compares every row, and what a state that is loaded from the pages says about each event. Returns their levels.

@@ -23,7 +23,7 @@ struct Script {
     stopped_ms: u64,
     /// How far each cloud's wall clock is off.
     skew_ms: BTreeMap<String, i64>,
-    backup: Option<clouds::Backup>,
+    backup: Option<crate::clouds::Backup>,
 }
 
 fn jobs() -> QueueName {

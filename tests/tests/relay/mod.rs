@@ -5,6 +5,7 @@
 mod false_reads;
 mod script;
 
+use crate::ui::dashboard;
 use script::Step;
 use std::os::unix::net::UnixStream;
 use std::process::Command;

@@ -7,7 +7,7 @@ use tercet_core::mirrors;
 
 /// An epoch certificate of gcp that the fixture does not know, and that no update therefore keeps.
 fn rogue_epoch(clouds: &Clouds, root: &SigningKey) -> Opening {
-    clouds::opening(&clouds.fed, root, &id("gcp"), 1, &key("thief"))
+    crate::clouds::opening(&clouds.fed, root, &id("gcp"), 1, &key("thief"))
 }
 
 fn rogue_set(clouds: &Clouds, root: &SigningKey) -> SignerSet {
