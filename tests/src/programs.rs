@@ -83,9 +83,8 @@ fn build() -> PathBuf {
             "tercetd",
             "--bin",
             "tercet",
-            "--profile",
-            if name == "debug" { "test" } else { name },
         ])
+        .args(if name == "debug" { ["--config", ".cargo/optimised.toml"] } else { ["--profile", name] })
         .arg("--target-dir")
         .arg(target)
         .status();
