@@ -1,23 +1,30 @@
 #!/usr/bin/env bash
-# Tests a copy of tests/run, with stand-ins for cargo, id and .ci/setup.
+# Tests a copy of tests/run, with stand-ins for cargo, jepsen and .ci/setup.
 set -euo pipefail
 root=$(mktemp -d)
 trap 'rm -r "$root"' EXIT
-mkdir -p "$root"/{.ci,bin,tests/needs}
+mkdir -p "$root"/{.ci,bin,debug,tests/needs}
 cp "$(dirname "$0")/../../run" "$root/tests/run"
 printf '# A comment.\nSharedData A reason.\nGo\n' >"$root/tests/needs/allowed.txt"
+printf '# A comment.\n\nfast  tutorial  A reason.\nslow  http::\nheavy shop::\n' >"$root/tests/tiers"
 echo 'echo "setup ran"; exit 1' >"$root/.ci/setup"
-printf '#!/bin/sh\necho "$USER_ID"\n' >"$root/bin/id"
+printf '#!/bin/sh\necho "one seed"; exit "$SEED_STATUS"\n' >"$root/debug/jepsen"
 cat >"$root/bin/cargo" <<'END'
 #!/usr/bin/env bash
-[ "$*" != "nextest --version" ] || exit "$NO_NEXTEST"
+case $* in
+"nextest --version") exit "$NO_NEXTEST" ;;
+metadata*) echo '{"packages":[],"target_directory":"'"$PWD"'","version":1}' && exit ;;
+*--test\ cluster*--list) printf '%s: test\n' tutorial relay::a shop::a && exit "$LIST_STATUS" ;;
+*--list) printf '%s: test\n' unit client::http::a http::a tutorial relay::a shop::a && exit ;;
+esac
 echo "cargo $*."
+[[ $* != *--no-run ]] || exit "$BUILD_STATUS"
 [[ $* != *--doc ]] || exit "$DOC_STATUS"
 printf '%b' "$SKIPS" >>"$TERCET_SKIPS"
 exit "$STATUS"
 END
-chmod +x "$root"/bin/*
-export PATH="$root/bin:$PATH" USER_ID=1000 NO_NEXTEST=0 DOC_STATUS=0 STATUS=0 SKIPS='' TERCET_NO_SETUP=''
+chmod +x "$root"/bin/* "$root"/debug/*
+export PATH="$root/bin:$PATH" NO_NEXTEST=0 BUILD_STATUS=0 LIST_STATUS=0 DOC_STATUS=0 SEED_STATUS=0 STATUS=0 SKIPS=''
 
 # Usage: expect STATUS PATTERN [ARGUMENTS OF tests/run]
 expect() {
@@ -31,17 +38,27 @@ expect() {
 shared='SharedData\ta\tProvide it.\n'
 mixed="$shared$shared"'Go\ta\tInstall Go.\nGo\tb\tInstall Go.\n'
 for NO_NEXTEST in 0 1; do
-    expect 0 '*0 tests were skipped' --strict
-    SKIPS=$shared expect 0 '*1 test was skipped*Provide it.' --strict
-    SKIPS=$mixed expect 0 '*2 tests were skipped*2  Go *Install Go.*1  SharedData *Provide it.'
-    SKIPS=$mixed expect 1 '*does not allow*Go: a*Go: b' --strict
+    expect 0 '*0 tests were skipped' --strict --all
+    SKIPS=$shared expect 0 '*1 test was skipped*Provide it.' --strict --all
+    SKIPS=$mixed expect 0 '*2 tests were skipped*2  Go *Install Go.*1  SharedData *Provide it.' --all
+    SKIPS=$mixed expect 1 '*does not allow*Go: a*Go: b*FAILED*' --strict
     SKIPS=$mixed STATUS=101 expect 101 '*2 tests were skipped*'
     SKIPS=$mixed STATUS=101 expect 101 '*does not allow*' --strict
-    expect 0 '*--workspace --locked* one two.*' one --strict two
+    expect 0 '*--locked --workspace one two.*' one --strict two
+
+    expect 0 '*one seed*--workspace --tests -- --exact tutorial unit client::http::a.*left out 2 slow and 1 heavy tests*--all*'
+    expect 0 '*optimised.toml --tests -- --exact relay::a http::a.*left out 3 fast and 1 heavy tests*' --slow
+    expect 0 '*optimised.toml --tests -- --exact shop::a.*' --heavy
+    expect 0 '*one seed*--exact tutorial unit client::http::a relay::a http::a shop::a.*' --all
+    DOC_STATUS=7 expect 7 '*--exact*0 tests were skipped*'
+    SEED_STATUS=1 expect 1 '*--exact*FAILED*'
+    BUILD_STATUS=101 expect 101 '*--no-run.'
+    LIST_STATUS=101 expect 1 '*--no-run.*no test: slow http::'
 done
 NO_NEXTEST=0
-DOC_STATUS=7 expect 7 '*cargo nextest run*0 tests were skipped'
-expect 0 '*cargo nextest run --locked -p tercet.*' -p tercet
+expect 0 'cargo nextest run --locked -p tercet.*' -p tercet
+expect 2 '*cannot go with*' --all one
 expect 0 'cargo test*'
-USER_ID=0 expect 0 'setup ran*setup failed*cargo nextest run*'
-USER_ID=0 TERCET_NO_SETUP=1 expect 0 'cargo test*'
+expect 0 'setup ran*setup failed*cargo nextest run*' --install
+echo 'heavy renamed::' >>"$root/tests/tiers"
+expect 1 '*names no tier or no test: heavy renamed::'
