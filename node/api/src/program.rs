@@ -5,6 +5,9 @@ use std::fmt;
 use std::sync::LazyLock;
 use tercet_core::register::RULES;
 
+/// The longest version number that is accepted from a node.
+const MAX_VERSION_BYTES: usize = 32;
+
 /// A program's version, and the highest register rules that it knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -20,6 +23,13 @@ impl Program {
         Self { version: version.into(), known_rules }
     }
 
+    /// Whether a node's text can be a version, and so be shown as one.
+    pub fn is_version(text: &str) -> bool {
+        text.len() <= MAX_VERSION_BYTES
+            && text.starts_with(|char: char| char.is_ascii_digit())
+            && text.chars().all(|char| char.is_ascii_alphanumeric() || ".-+".contains(char))
+    }
+
     /// The text of `--version`. Packaging takes the version number from its first word.
     pub fn own_version() -> &'static str {
         static TEXT: LazyLock<String> =
@@ -29,15 +39,20 @@ impl Program {
 
     /// The program with the highest version, and of those the one with the highest rules.
     pub fn newest<'a>(programs: impl IntoIterator<Item = &'a Self>) -> Option<&'a Self> {
-        programs.into_iter().max_by_key(|program| {
-            let numbers = program.version.split(['.', '-', '+']).map_while(|part| part.parse::<u64>().ok());
-            (Vec::from_iter(numbers), program.known_rules)
-        })
+        programs.into_iter().max_by_key(|program| (program.rank(), program.known_rules))
     }
 
-    /// Whether this program is known to differ from the [newest](Self::newest) one.
+    /// Whether this program is known to be older than the [newest](Self::newest) one.
     pub fn is_behind(&self, newest: &Self) -> bool {
-        self.version != newest.version || (self.known_rules.is_some() && self.known_rules < newest.known_rules)
+        self.rank() < newest.rank() || (self.known_rules.is_some() && self.known_rules < newest.known_rules)
+    }
+
+    /// The precedence of Semantic Versioning: a pre-release comes before its release, and build metadata does not count.
+    fn rank(&self) -> impl Ord {
+        let version = self.version.split('+').next().unwrap_or_default();
+        let (release, pre) = version.split_once('-').unwrap_or((version, ""));
+        let parts = |text: &str| Vec::from_iter(text.split('.').map(|it| it.parse::<u64>().map_err(|_| it.to_owned())));
+        (parts(release), pre.is_empty(), parts(pre))
     }
 }
 
@@ -64,6 +79,15 @@ mod tests {
         };
         assert_eq!(behind(&all[..3]), [true, false, false]);
         assert_eq!(behind(&all), [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_pre_release_is_behind_its_release_and_a_build_is_not() {
+        let ascending = ["0.3.0-1", "0.3.0-rc.2", "0.3.0-rc.10", "0.3.0", "0.10.0"].map(|it| Program::new(it, Some(9)));
+        for pair in ascending.windows(2) {
+            assert!(pair[0].is_behind(&pair[1]) && !pair[1].is_behind(&pair[0]), "{pair:?}");
+        }
+        assert!(!ascending[3].is_behind(&Program::new("0.3.0+abc", Some(9))));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `tercet keep-child`: the supervisor ("keeper") of the commands of `role run` and `queue consume`, and of an agent's hooks. It kills
 //! the command and all its descendants when the lease expires, even if the lease holder was killed, stopped or hangs. The library's
-//! `kept.rs` starts it and sends it deadlines.
+//! `supervised.rs` starts it and sends it deadlines.
 //!
 //! Two keepers run, one inside the other, so that one remains if the other is killed together with the lease holder. Linux's parent-death
 //! signal alone would kill the command, but not its descendants or a process that changed its user.

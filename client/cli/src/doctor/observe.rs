@@ -21,6 +21,7 @@ use tercet_api::anchors::Anchors;
 use tercet_api::backups::Backups;
 use tercet_api::credentials::TokenStatus;
 use tercet_api::diagnostics::Diagnostics;
+use tercet_api::program::Program;
 use tercet_api::queues::QueueStats;
 use tercet_api::services::Service;
 use tercet_api::status::Version;
@@ -98,7 +99,11 @@ impl Observed {
                 from_node::<Version>(client, node, &["v1", "version"]),
                 from_node::<Diagnostics>(client, node, &["v1", "diagnostics"])
             );
-            ((node.id.clone(), version.map(|it| it.version)), (node.id.clone(), diagnostics))
+            let valid = |Version { version, .. }| match Program::is_version(&version) {
+                true => Ok(version),
+                false => Err(Missing::Other("its version is not valid".into())),
+            };
+            ((node.id.clone(), version.and_then(valid)), (node.id.clone(), diagnostics))
         }));
         let of_clouds = join_all(status.clouds.iter().map(|cloud| of_cloud(client, cloud)));
         let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);

@@ -13,9 +13,6 @@ use tercet_api::program::Program;
 use tercet_api::reason::Reason;
 use tercet_core::ids::NodeId;
 
-/// The longest version number that is accepted from a node.
-const MAX_VERSION_BYTES: usize = 32;
-
 /// Complements a node's [`NodeLine`](super::NodeLine). Except for `fault`, it is that node's own claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -56,9 +53,8 @@ impl NodeDetails {
         }
         // The names end up in commands, so a node must not be able to name one of another cloud.
         missed_renewal.retain(|name| members.iter().any(|node| node.id == *name));
-        let is_valid = (1..=MAX_VERSION_BYTES).contains(&version.len())
-            && version.chars().all(|char| char.is_ascii_alphanumeric() || ".-+".contains(char));
-        Self { program: is_valid.then(|| Program::new(version, known_rules)), reason, missed_renewal, fault: None }
+        let program = Program::is_version(&version).then(|| Program::new(version, known_rules));
+        Self { program, reason, missed_renewal, fault: None }
     }
 
     pub(super) fn of_failure(failure: &Failure) -> Self {

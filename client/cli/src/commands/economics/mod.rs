@@ -1,4 +1,4 @@
-//! `tercet economics`. `simulate.rs` has the options, `books.rs` reads a month from a cluster, `offline.rs` reads it from files, and
+//! `tercet economics`. `simulate.rs` has the options, the library's `what_if.rs` reads a month from a cluster, `offline.rs` reads it from files, and
 //! `picture.rs` draws the result.
 
 mod offline;
