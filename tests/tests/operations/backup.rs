@@ -71,7 +71,8 @@ fn bill(cluster: &mut Cluster) -> (String, &'static str) {
     let (cli, usage) = (cluster.cli(), write(cluster, "usage.csv", "TIMESTAMP,Tokens\n2023-11-16 18:00:00,4000\n"));
     cli.run(&["usage", "import", &usage, "--customer", "acme", "--type", "llm.request", "--time", "TIMESTAMP"]).ok();
     let now = WallMillis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64);
-    let month: Month = now.to_rfc3339()[..7].parse().unwrap();
+    // Late usage goes to the oldest open month, which is the previous one during the first days of a month.
+    let month = Month::open_at(now);
     invoice(&cli, "aws", &month.to_string(), "draft");
     let Some(library) = tercet_tests::process::faketime() else {
         tercet_needs::Need::Faketime.skip("the invoice stays a draft");
