@@ -76,13 +76,9 @@ fn build() -> PathBuf {
     let built = command
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .args([
-            "build",
-            "--quiet",
+            "build", "--quiet",
             // Not `-p`: what a package asks of its dependencies by itself is less than what all ask together, so they would be built again.
-            "--bin",
-            "tercetd",
-            "--bin",
-            "tercet",
+            "--bin", "tercetd", "--bin", "tercet",
         ])
         .args(if name == "debug" { ["--config", ".cargo/optimised.toml"] } else { ["--profile", name] })
         .arg("--target-dir")

@@ -13,12 +13,12 @@ cat >"$root/bin/cargo" <<'END'
 #!/usr/bin/env bash
 case $* in
 "nextest --version") exit "$NO_NEXTEST" ;;
-metadata*) echo '{"packages":[],"target_directory":"'"$PWD"'","version":1}' && exit ;;
+*--no-run*) printf '{"executable":"%s"}\n' "$PWD"/debug/{jepsen,deps/jepsen-1} && exit "$BUILD_STATUS" ;;
+*no_such_test) echo "running 0 tests" && exit ;;
 *--test\ cluster*--list) printf '%s: test\n' tutorial relay::a shop::a && exit "$LIST_STATUS" ;;
 *--list) printf '%s: test\n' unit client::http::a http::a tutorial relay::a shop::a && exit ;;
 esac
 echo "cargo $*."
-[[ $* != *--no-run ]] || exit "$BUILD_STATUS"
 [[ $* != *--doc ]] || exit "$DOC_STATUS"
 printf '%b' "$SKIPS" >>"$TERCET_SKIPS"
 exit "$STATUS"
@@ -52,13 +52,18 @@ for NO_NEXTEST in 0 1; do
     expect 0 '*one seed*--exact tutorial unit client::http::a relay::a http::a shop::a.*' --all
     DOC_STATUS=7 expect 7 '*--exact*0 tests were skipped*'
     SEED_STATUS=1 expect 1 '*--exact*FAILED*'
-    BUILD_STATUS=101 expect 101 '*--no-run.'
-    LIST_STATUS=101 expect 1 '*--no-run.*no test: slow http::'
+    BUILD_STATUS=101 expect 101 '!(*--exact*)'
+    LIST_STATUS=101 expect 101 '!(*--exact*|*tiers*)'
 done
 NO_NEXTEST=0
 expect 0 'cargo nextest run --locked -p tercet.*' -p tercet
+NO_NEXTEST=1 expect 4 '*no test matches no_such_test*' no_such_test
 expect 2 '*cannot go with*' --all one
 expect 0 'cargo test*'
 expect 0 'setup ran*setup failed*cargo nextest run*' --install
-echo 'heavy renamed::' >>"$root/tests/tiers"
-expect 1 '*names no tier or no test: heavy renamed::'
+for wrong in 'heavy renamed::' 'heavy unit' 'heavy ' 'quick unit'; do
+    echo "$wrong" >"$root/tests/tiers"
+    expect 1 "*names no tier or no test: $wrong"
+done
+: >"$root/tests/tiers"
+expect 4 '*no test is heavy*' --heavy
