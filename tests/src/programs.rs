@@ -1,5 +1,5 @@
 //! Finds `tercetd` and `tercet` next to the test executable, in `target/<profile>/`, after rebuilding them with cargo
-//! (once per process, under a cross-process lock). Set `TERCET_PROGRAMS` to a directory to use the executables there
+//! (optimised, once per process, under a cross-process lock). Set `TERCET_PROGRAMS` to a directory to use the executables there
 //! without building.
 
 use std::path::{Path, PathBuf};
