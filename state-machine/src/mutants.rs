@@ -159,7 +159,7 @@ planted! {
     MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";
     LastWriterWins, Core, "state-machine/src/register/execute.rs", "a change is made although its object has another version by now";
-    RightsNotChecked, Core, "state-machine/src/register/execute.rs", "an account changes what its rights do not cover";
+    RightsNotChecked, Core, "state-machine/src/register/rights.rs", "an account changes what its rights do not cover";
     PassedOverCounts, Model, "state-machine/src/register/order.rs", "a link is in force through clouds that passed it over";
     LatestVoteAlone, Core, "state-machine/src/register/order.rs", "only a cloud's latest vote says what it passed over";
     GoesOnFromFinalAlone, Model, "state-machine/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
