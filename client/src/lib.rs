@@ -2,7 +2,8 @@
 //! events ([`sign`]) and verifies certificates offline ([`verify`]). The command line is a separate crate (`cli/`).
 //!
 //! The library trusts only the context's certificate authority, sends the token only to nodes that this authority has certified, and
-//! never reports a success that no cloud confirmed. Code that signs or starts something reads through [`agreed`], which needs two clouds.
+//! never reports a success that no cloud confirmed. One cloud may lie, so its answer is [`Unverified`]: ask for it with [`Client::one_cloud`], and
+//! for what two clouds agree on with [`Client::quorum`]. The methods that return one cloud's answer as a plain value say so.
 //!
 //! # The API
 //!
@@ -14,7 +15,7 @@
 //!
 //! | task | modules |
 //! |---|---|
-//! | Connect and handle errors | [`context`], [`client`], [`error`]; [`http`] for a route that has no method |
+//! | Connect and handle errors | [`context`], [`client`], [`one_cloud`], [`error`]; [`http`] for a route that has no method |
 //! | Submit and read events | [`events`], [`sign`], [`import`], [`contents`], [`watch`] |
 //! | Fetch and verify proofs | [`verify`], [`exports`], [`evidence`], [`audit_log`] |
 //! | Hold a role (leader election) | [`leases`], [`agent`] |
@@ -22,6 +23,9 @@
 //! | Read and change declared objects | [`objects`], [`plan`], [`agreed`], [`secrets`], [`pricing`] |
 //! | Observe services, and balance load | [`services`], [`logs`], [`traffic`], [`picker`] |
 //! | Operate a cluster | [`status`], [`tenants`], [`tokens`], [`backups`] |
+
+// Tests may believe a cloud that they play.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 /// Writes a message to stderr like `eprintln!`, but escapes control characters and never panics.
 #[macro_export]
@@ -50,12 +54,14 @@ pub use billing::pricing;
 pub use client::Client;
 pub use cluster::{backups, status};
 pub use connection::compat::ConnectionFault;
-pub use connection::{agreed, client, context, error, http};
+pub use connection::{agreed, client, context, error, http, one_cloud};
 pub use context::Context;
 pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic};
 pub use error::Error;
 pub use finality::{contents, events, evidence, exports, import, sign, verify, watch};
+pub use one_cloud::{OneCloud, Reply, ReplyError};
 pub use register::{objects, plan};
+pub use tercet_api::unverified::Unverified;
 
 #[doc(hidden)]
 pub use base::{clock, duration, files, loopback, terminal};

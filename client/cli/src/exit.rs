@@ -1,8 +1,8 @@
 //! Exit codes and the error that ends the program. Scripts branch on the codes, so they are stable.
 
 use serde::Serialize;
-use tercet::Error;
 use tercet::error::{OperationError, Outcome, Problem};
+use tercet::{Error, ReplyError};
 use tercet_api::audit_log::Cursor;
 use tercet_core::ids::EventKey;
 use tercet_core::quote::option;
@@ -107,6 +107,13 @@ impl From<Error> for Failure {
             _ => None,
         };
         Self { problem, ..Self::new(code, message) }
+    }
+}
+
+/// One cloud's refusal ends the command as a message that names the cloud.
+impl From<ReplyError> for Failure {
+    fn from(error: ReplyError) -> Self {
+        Error::from(error).into()
     }
 }
 

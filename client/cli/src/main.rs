@@ -1,6 +1,9 @@
 //! The `tercet` command line. Commands are a noun and a verb. Data goes to stdout and all other output to stderr. The logic is in the
 //! library; this program parses arguments, prints results and chooses the exit code. It has no Rust API.
 
+// Tests may believe a cloud that they play.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod commands;
 mod declared;
 mod doctor;

@@ -1,17 +1,20 @@
 //! The global options, and the context, client and tenant that they select.
 
 use crate::exit::Failure;
-use crate::output::Format;
+use crate::output::{self, Format};
 use clap::Args;
+use serde::Serialize;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet::client::{Client, Patience, Route};
 use tercet::context::{Context, read_signing_key};
 use tercet::sign::Signer;
+use tercet::{OneCloud, Unverified};
+use tercet_api::unverified::ANSWERED_BY;
 use tercet_core::ids::{CloudId, TenantId};
-use tercet_core::quote::option;
+use tercet_core::quote::{Command, option};
 
 /// How long a command tries, unless it waits for something or `--timeout` says otherwise.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,6 +42,9 @@ pub struct Globals {
     /// The warning about the first stale answer that this command got. With `-o json`, its first warning of any kind.
     #[arg(skip)]
     stale: Arc<OnceLock<String>>,
+    /// The cloud whose unconfirmed answer this command printed last.
+    #[arg(skip)]
+    shown: Arc<Mutex<Option<CloudId>>>,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -114,8 +120,46 @@ impl Globals {
         Ok((context, client))
     }
 
-    /// Returns a command line for the same cluster and tenant as this command, which the user can paste. `words` must
-    /// be quoted already.
+    /// The cloud that a command which only reads asks: the one that `--cloud` names, or else any.
+    pub fn one_cloud(&self, client: &Client) -> OneCloud {
+        client.one_cloud(&self.reading())
+    }
+
+    /// Prints one cloud's answer, as JSON or as `text` renders it, and names that cloud.
+    pub fn show<T: Serialize>(&self, answer: Unverified<T>, text: impl Fn(&T) -> String) -> Result<(), Failure> {
+        let cloud = answer.cloud().clone();
+        if !self.is_json() {
+            return output::print(&self.showing(answer.map(|value| text(&value))));
+        }
+        #[derive(Serialize)]
+        struct Named<T> {
+            #[serde(flatten)]
+            value: T,
+            #[serde(flatten)]
+            cloud: std::collections::BTreeMap<&'static str, CloudId>,
+        }
+        let value = answer.believe("it is printed as JSON, which names the cloud");
+        output::json(&Named { value, cloud: [(ANSWERED_BY, cloud)].into() })
+    }
+
+    /// Returns one cloud's answer for printing, and for nothing else. Unless the user chose that cloud, it is named on stderr; with
+    /// `-o json`, the caller names it in the document.
+    pub fn showing(&self, text: Unverified<String>) -> String {
+        let cloud = text.cloud();
+        let is_new = tercet::lock(&self.shown).replace(cloud.clone()).as_ref() != Some(cloud);
+        if is_new && self.cloud.as_ref() != Some(cloud) {
+            self.tell(&format!("answered by {cloud}"));
+        }
+        text.believe("it is printed as escaped text, after the cloud's name")
+    }
+
+    /// Adds this command's cluster and tenant to one that the user can paste.
+    pub fn suggest(&self, tenant: &TenantArgs, command: Command) -> Command {
+        let command = self.context.iter().fold(command, |command, path| command.path_option("--context", path));
+        command.options("--tenant", &tenant.tenant)
+    }
+
+    // TEMPORARY: removed once no caller is left.
     pub fn command(&self, tenant: &TenantArgs, words: &str) -> String {
         let mut command = format!("tercet {words}");
         if let Some(context) = &self.context {

@@ -488,7 +488,10 @@ impl Role {
     /// on that value.
     async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
         let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(READ_TIMEOUT));
-        let read = |route: Route| async move { client.leader_at(&route, tenant, &self.config.name, patience).await };
+        let read = |cloud: crate::OneCloud| async move {
+            let view = client.leader_at(cloud.route(), tenant, &self.config.name, patience).await?;
+            Ok(crate::Unverified::new(cloud.first(), view))
+        };
         Some(client.poll_clouds(patience, read, |view| Some(part(view))).await.ok()?.ok()?.0.into_inner())
     }
 }

@@ -1,56 +1,47 @@
 //! Reads usage reports and invoices. Administrators see all customers; other accounts see those of their tenants, without costs.
 
-use crate::connection::client::{Client, Route};
-use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use tercet_api::billing::{InvoiceView, Invoices, UsageReport, UsageReports};
 use tercet_core::billing::Month;
 
-impl Client {
+impl OneCloud {
     /// Reads a customer's usage for a month, by default the current one. Each event counts in the month of its own
     /// time.
-    pub async fn usage_report(
-        &self,
-        route: &Route,
-        customer: &str,
-        month: Option<Month>,
-    ) -> Result<UsageReport, Error> {
-        self.send(route, &page(&["v1", "customers", customer, "usage"], month, None)).await?.json()
+    pub async fn usage_report(&self, customer: &str, month: Option<Month>) -> Reply<UsageReport> {
+        self.json(&page(&["v1", "customers", customer, "usage"], month, None)).await
     }
 
     /// One page of all customers' usage. Pass its `next` as `after` until there is none.
-    pub async fn usage_reports(
-        &self,
-        route: &Route,
-        month: Option<Month>,
-        after: Option<&str>,
-    ) -> Result<UsageReports, Error> {
-        self.send(route, &page(&["v1", "usage"], month, after)).await?.json()
+    pub async fn usage_reports(&self, month: Option<Month>, after: Option<&str>) -> Reply<UsageReports> {
+        self.json(&page(&["v1", "usage"], month, after)).await
     }
 
     /// One page of closed invoices and drafts. Pass its `next` as `after` until there is none.
-    pub async fn invoices(
-        &self,
-        route: &Route,
-        customer: Option<&str>,
-        month: Option<Month>,
-        after: Option<&str>,
-    ) -> Result<Invoices, Error> {
+    pub async fn invoices(&self, customer: Option<&str>, month: Option<Month>, after: Option<&str>) -> Reply<Invoices> {
         let call = page(&["v1", "invoices"], month, after).query_unless_empty("customer", customer.unwrap_or_default());
-        self.send(route, &call).await?.json()
+        self.json(&call).await
     }
 
     /// One invoice; by default the draft of the earliest open month.
-    pub async fn invoice(&self, route: &Route, customer: &str, month: Option<Month>) -> Result<InvoiceView, Error> {
+    pub async fn invoice(&self, customer: &str, month: Option<Month>) -> Reply<InvoiceView> {
         let month = month.map_or_else(|| "current".into(), |month| month.to_string());
-        self.send(route, &Call::get(&["v1", "customers", customer, "invoices", &month])).await?.json()
+        self.json(&Call::get(&["v1", "customers", customer, "invoices", &month])).await
     }
 
     /// The proof that a closed invoice is in a snapshot's ledger, for `tercet audit verify`. It contains no cost.
-    pub async fn invoice_bundle(&self, route: &Route, customer: &str, month: Month) -> Result<Vec<u8>, Error> {
+    pub async fn invoice_bundle(&self, customer: &str, month: Month) -> Reply<Vec<u8>> {
         let call = Call::get(&["v1", "customers", customer, "invoices", &month.to_string(), "bundle"]);
-        Ok(self.send(route, &call).await?.body.into())
+        Ok(self.send(&call).await?.map(|answer| answer.body.into()))
     }
+}
+
+released! {
+    fn usage_report(customer: &str, month: Option<Month>) -> UsageReport;
+    fn usage_reports(month: Option<Month>, after: Option<&str>) -> UsageReports;
+    fn invoices(customer: Option<&str>, month: Option<Month>, after: Option<&str>) -> Invoices;
+    fn invoice(customer: &str, month: Option<Month>) -> InvoiceView;
+    fn invoice_bundle(customer: &str, month: Month) -> Vec<u8>;
 }
 
 fn page(path: &[&str], month: Option<Month>, after: Option<&str>) -> Call {

@@ -266,18 +266,21 @@ impl Client {
     pub(crate) async fn follow_members(&self, cloud: &Cloud, node: &Node) {
         let Some(versions) = self.transport().member_versions(&node.url) else { return };
         let (addresses, transport) = (&self.addresses, self.transport().to_any_node());
-        let fetch = async |call: Call| transport.attempt(node.id.as_str(), &node.url, &call, FETCH_TIMEOUT).await.ok();
+        let fetch =
+            async |call: Call| transport.ask_node(&cloud.name, node.id.as_str(), &node.url, &call, FETCH_TIMEOUT).await;
         let lacks_genesis = parse_root_updates(&versions) > 0 && lock(&addresses.known).roots.is_none();
         if lacks_genesis && let Some(fed) = transport.fed_of_token() {
-            let served = fetch(Call::get(&["v1", "trust"])).await.and_then(|it| it.json::<TrustBundle>().ok());
-            let Some(trust) = served.filter(|trust| trust.genesis.fed_id() == fed) else { return };
+            let served = fetch(Call::get(&["v1", "trust"])).await.map(|it| it.ok()?.json::<TrustBundle>().ok());
+            let Ok(trust) = served.verify(|it| it.filter(|trust| trust.genesis.fed_id() == fed).ok_or(())) else {
+                return;
+            };
             addresses.trust(&trust);
         }
-        if addresses.lacks(&versions)
-            && let Some(answer) = fetch(Call::get(&["v1", "members", "lists"])).await
-            && let Ok(fetched) = answer.json()
-        {
-            addresses.take(fetched, &cloud.name);
+        if addresses.lacks(&versions) {
+            let fetched = fetch(Call::get(&["v1", "members", "lists"])).await.map(|it| it.ok()?.json().ok());
+            if let Some(lists) = fetched.believe("`take` adopts only lists with a root signature, or the cloud's own") {
+                addresses.take(lists, &cloud.name);
+            }
         }
     }
 

@@ -4,9 +4,12 @@
 
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Outcome};
+use crate::connection::one_cloud::{OneCloud, Reply, believed};
+use futures::future::{FutureExt, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::time::Duration;
+use tercet_api::unverified::{self, Unverified};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -18,8 +21,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(crate) const GRACE: Duration = Duration::from_secs(2);
 /// How many answers of one cloud are compared. Clouds apply a change at different times, so the latest ones alone may never match.
 const MAX_KEPT: usize = 4;
-/// The quorum of a context without a trust bundle, which does not know the weights.
-const MAJORITY: usize = 2;
 
 /// A value that a quorum of clouds gave. Only this module creates one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
@@ -32,12 +33,8 @@ impl<T> Agreed<T> {
     where
         T: PartialEq,
     {
-        let mut answers: Vec<_> = answers.into_iter().collect();
-        let has_quorum = |(_, value): &(_, T)| {
-            genesis.is_quorum(genesis.set(answers.iter().filter(|(_, other)| other == value).map(|(cloud, _)| *cloud)))
-        };
-        let found = answers.iter().position(has_quorum)?;
-        Some(Self(answers.swap_remove(found).1))
+        let answers = answers.into_iter().map(|(cloud, value)| Unverified::new(cloud, value));
+        unverified::agreed(Some(genesis), answers).map(Self)
     }
 
     /// Returns the value that the clouds agreed on.
@@ -67,13 +64,67 @@ impl<T> std::ops::Deref for Agreed<T> {
     }
 }
 
-/// The latest result of each cloud, when no quorum agreed in time. It is `None` for a cloud that hangs.
-pub(crate) struct Undecided<T>(pub Vec<(CloudId, Option<Result<T, Error>>)>);
+/// The latest reply of each cloud, when no quorum agreed in time. It is `None` for a cloud that hangs.
+pub(crate) struct Undecided<T>(pub Vec<(CloudId, Option<Reply<T>>)>);
+
+/// What a quorum agreed on, with the whole answer of the cloud that completed the quorum.
+pub(crate) type Decided<K, T> = Result<(Agreed<K>, Unverified<T>), Error>;
 
 impl Client {
-    /// Calls `read` for each cloud until a quorum returns the same value, or refuses with the same code. If that does
-    /// not happen within this client's timeout, the error names the value as `what`. `read` gets a [`Route::Only`], and
-    /// should pass it unchanged to one of the client's reads.
+    /// Calls `read` for each cloud until a quorum returns the same value, or refuses with the same code. If that does not happen within
+    /// this client's timeout, the error names the value as `what`.
+    pub async fn quorum<T, F>(&self, what: &str, read: impl Fn(OneCloud) -> F) -> Result<Agreed<T>, Error>
+    where
+        T: PartialEq + Clone,
+        F: Future<Output = Reply<T>>,
+    {
+        Ok(self.quorum_by(what, read, |value| Some(value.clone())).await?.0)
+    }
+
+    /// Like [`Client::quorum`], for an answer of which only a part is the same in all honest clouds. `part` takes that part, or gives
+    /// `None` to ask again. The second result is the whole answer of one cloud of the quorum.
+    pub async fn quorum_by<T, K, F>(
+        &self,
+        what: &str,
+        read: impl Fn(OneCloud) -> F,
+        part: impl Fn(&T) -> Option<K>,
+    ) -> Result<(Agreed<K>, Unverified<T>), Error>
+    where
+        K: PartialEq,
+        F: Future<Output = Reply<T>>,
+    {
+        let unconfirmed = |_: &T| "no other cloud confirms its answer";
+        self.poll_clouds(self.patience(), read, part).await.unwrap_or_else(|it| Err(it.error(what, unconfirmed)))
+    }
+
+    /// Calls `read` once for each cloud, all at the same time. It waits for the slowest, so give it a client with a short timeout.
+    pub async fn each_cloud<T, F>(&self, read: impl Fn(OneCloud) -> F) -> Vec<(CloudId, Reply<T>)>
+    where
+        F: Future<Output = Reply<T>>,
+    {
+        let clouds = Vec::from_iter(self.clouds().iter().map(|cloud| cloud.name.clone()));
+        let replies = join_all(Vec::from_iter(clouds.iter().map(|cloud| read(self.only(cloud))))).await;
+        clouds.into_iter().zip(replies).collect()
+    }
+
+    /// The value that a quorum of clouds gave among these answers.
+    pub fn agreed_among<T: PartialEq>(&self, answers: impl IntoIterator<Item = Unverified<T>>) -> Option<Agreed<T>> {
+        unverified::agreed(self.addresses.genesis(), answers).map(Agreed)
+    }
+
+    /// The highest value that a quorum of clouds reach or exceed among these answers.
+    pub fn reached_among<T: Ord>(&self, answers: impl IntoIterator<Item = Unverified<T>>) -> Option<Agreed<T>> {
+        unverified::reached(self.addresses.genesis(), answers).map(Agreed)
+    }
+
+    /// Whether these clouds form a quorum.
+    pub fn is_quorum<'a>(&self, clouds: impl IntoIterator<Item = &'a CloudId>) -> bool {
+        unverified::is_quorum(self.addresses.genesis(), clouds)
+    }
+
+    /// Like [`Client::quorum`], for a `read` that **believes one cloud**. It gets a [`Route::Only`], and should pass it unchanged to
+    /// one of the client's reads.
+    #[allow(clippy::disallowed_methods)]
     pub async fn agreed<T, F>(&self, what: &str, read: impl Fn(Route) -> F) -> Result<Agreed<T>, Error>
     where
         T: PartialEq + Clone,
@@ -82,8 +133,8 @@ impl Client {
         Ok(self.agreed_by(what, read, |value| Some(value.clone())).await?.0)
     }
 
-    /// Like [`Client::agreed`], for an answer of which only a part is the same in all honest clouds. `part` takes that part, or gives
-    /// `None` to ask again. The second result is one cloud's whole answer: show it, but do not act on it.
+    /// Like [`Client::quorum_by`], but its second result **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn agreed_by<T, K, F>(
         &self,
         what: &str,
@@ -94,50 +145,61 @@ impl Client {
         K: PartialEq,
         F: Future<Output = Result<T, Error>>,
     {
-        let unconfirmed = |_: &T| "no other cloud confirms its answer";
-        self.poll_clouds(self.patience(), read, part).await.unwrap_or_else(|it| Err(it.error(what, unconfirmed)))
+        let read = |cloud: OneCloud| {
+            read(cloud.route().clone()).map(move |answer| Ok(Unverified::new(cloud.first(), answer?)))
+        };
+        let (agreed, whole) = self.quorum_by(what, read, part).await?;
+        Ok((agreed, believed(Ok(whole))?))
     }
 
     pub(crate) async fn poll_clouds<T, K, F>(
         &self,
         patience: Patience,
-        read: impl Fn(Route) -> F,
+        read: impl Fn(OneCloud) -> F,
         part: impl Fn(&T) -> Option<K>,
-    ) -> Result<Result<(Agreed<K>, T), Error>, Undecided<T>>
+    ) -> Result<Decided<K, T>, Undecided<T>>
     where
         K: PartialEq,
-        F: Future<Output = Result<T, Error>>,
+        F: Future<Output = Reply<T>>,
     {
         let deadline = patience.total.map(|total| Instant::now() + total);
         let clouds: Vec<CloudId> = self.clouds().iter().map(|cloud| cloud.name.clone()).collect();
         let ask = |at: usize, pause: Duration| {
-            let answer = read(Route::Only(clouds[at].clone()));
+            let reply = read(self.only(&clouds[at]).with_patience(patience));
             async move {
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
-                (at, pause, answer.await)
+                (at, pause, reply.await)
             }
         };
         let mut asked: FuturesUnordered<_> = (0..clouds.len()).map(|at| ask(at, Duration::ZERO)).collect();
         let mut said: Vec<VecDeque<Result<K, String>>> = clouds.iter().map(|_| VecDeque::new()).collect();
-        let mut latest: Vec<Option<Result<T, Error>>> = clouds.iter().map(|_| None).collect();
+        let mut latest: Vec<Option<Reply<T>>> = clouds.iter().map(|_| None).collect();
         loop {
             let next = match deadline {
                 Some(deadline) => timeout_at(deadline + GRACE, asked.next()).await.ok().flatten(),
                 None => asked.next().await,
             };
-            let Some((at, pause, answer)) = next else { break };
-            let opinion = match &answer {
-                Ok(value) => part(value).map(Ok),
-                // The caller's input is wrong, so asking another cloud would not help.
-                Err(error @ (Error::Invalid(_) | Error::Context(_))) => return Ok(Err(error.clone())),
-                Err(error) => refusal(error).map(|code| Err(code.to_owned())),
+            let Some((at, pause, reply)) = next else { break };
+            let opinion = match &reply {
+                Ok(value) => part(value.as_ref().believe("it is compared with the other clouds' answers")).map(Ok),
+                Err(error) => match error.certain() {
+                    // The caller's input is wrong, so asking another cloud would not help.
+                    Some(error @ (Error::Invalid(_) | Error::Context(_))) => return Ok(Err(error.clone())),
+                    _ => error.refusal().map(|it| Err(it.code.clone())),
+                },
             };
             if let Some(opinion) = opinion {
                 let alike = (0..clouds.len()).filter(|other| *other == at || said[*other].contains(&opinion));
                 if self.is_quorum(alike.map(|other| &clouds[other])) {
-                    return Ok(answer.map(|value| (Agreed(opinion.expect("it is the value's part")), value)));
+                    latest[at] = None;
+                    return Ok(match reply {
+                        Ok(whole) => Ok((Agreed(opinion.expect("it is the value's part")), whole)),
+                        Err(error) => {
+                            Err(error.confirmed(latest.iter().filter_map(|it| it.as_ref()?.as_ref().err())).into())
+                        }
+                    });
                 }
                 if !said[at].contains(&opinion) {
                     said[at].truncate(MAX_KEPT - 1);
@@ -145,8 +207,8 @@ impl Client {
                 }
             }
             // A later failure to answer does not replace the cloud's earlier answer.
-            if has_answered(&answer) || !latest[at].as_ref().is_some_and(has_answered) {
-                latest[at] = Some(answer);
+            if has_answered(&reply) || !latest[at].as_ref().is_some_and(has_answered) {
+                latest[at] = Some(reply);
             }
             // No cloud has answered, and each read has already used up the client's retries.
             if latest.iter().all(|it| it.as_ref().is_some_and(|it| !has_answered(it))) {
@@ -160,34 +222,24 @@ impl Client {
         drop(asked);
         Err(Undecided(clouds.into_iter().zip(latest).collect()))
     }
-
-    /// Whether these clouds form a quorum.
-    pub fn is_quorum<'a>(&self, clouds: impl IntoIterator<Item = &'a CloudId>) -> bool {
-        match self.addresses.genesis() {
-            Some(genesis) => genesis.is_quorum(genesis.set(clouds)),
-            None => clouds.into_iter().collect::<std::collections::BTreeSet<_>>().len() >= MAJORITY,
-        }
-    }
 }
 
-/// The error's code if it is a final refusal: one that had no effect and that a retry would not change.
-fn refusal(error: &Error) -> Option<&str> {
-    match error {
-        Error::Refused(problem) if !problem.retryable && problem.outcome == Outcome::None => Some(&problem.code),
-        _ => None,
-    }
-}
-
-pub(crate) fn has_answered<T>(result: &Result<T, Error>) -> bool {
-    result.as_ref().err().is_none_or(|error| refusal(error).is_some())
+/// Whether the reply is a value or a final refusal.
+pub(crate) fn has_answered<T>(reply: &Reply<T>) -> bool {
+    reply.as_ref().err().is_none_or(|error| error.refusal().is_some())
 }
 
 impl<T> Undecided<T> {
-    /// Describes each cloud's latest result, one per line.
+    /// Describes each cloud's latest reply, one per line.
     pub fn describe(&self, value: impl Fn(&T) -> &'static str) -> String {
         let each = self.0.iter().map(|(cloud, latest)| match latest {
-            Some(Ok(answer)) => format!("\n  {cloud}: {}", value(answer)),
-            Some(Err(error)) => format!("\n  {cloud}: {error}"),
+            Some(Ok(answer)) => {
+                format!(
+                    "\n  {cloud}: {}",
+                    value(answer.as_ref().believe("it chooses a fixed text under the cloud's name"))
+                )
+            }
+            Some(Err(error)) => format!("\n  {cloud}: {}", error.unnamed()),
             None => format!("\n  {cloud}: no answer"),
         });
         each.collect()
@@ -206,7 +258,7 @@ impl<T> Undecided<T> {
 
     /// The most informative error, for the case that no cloud has answered.
     pub fn silence(self) -> Error {
-        let errors = self.0.into_iter().filter_map(|(cloud, latest)| Some((cloud, latest?.err()?)));
+        let errors = self.0.into_iter().filter_map(|(cloud, latest)| Some((cloud, Error::from(latest?.err()?))));
         match errors.max_by_key(|(_, error)| (error.outcome() == Outcome::Unknown, error.code().is_some())) {
             Some((cloud, Error::NoQuorum(why))) => {
                 Error::NoQuorum(why.replacen(&format!("no node of cloud {cloud}"), "no node of any cloud", 1))

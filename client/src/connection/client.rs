@@ -7,21 +7,24 @@ use crate::connection::context::{CloudAddress, Context};
 use crate::connection::credentials::{Bound, Files};
 use crate::connection::error::{Error, Outcome, Problem, follows_a_lost_attempt};
 use crate::connection::http::{Answer, Call, Failure, Missed, Transport};
+#[cfg(doc)]
+use crate::connection::one_cloud::OneCloud;
+use crate::connection::one_cloud::{Reply, ReplyError, believed};
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all, select_ok};
+use futures::future::{BoxFuture, join_all};
 use reqwest::{Method, Url};
-use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tercet_api::health::UNLESS_CUT_OFF_HEADER;
+use tercet_api::unverified::Unverified;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::inert;
 use tercet_core::register::roots::Pass;
 use tercet_core::signature::SigningKey;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// The first and the longest pause between rounds over the clouds.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -212,43 +215,61 @@ impl Client {
         self.addresses.cloud_of(&answer.node).expect("only nodes of these clouds are asked")
     }
 
-    /// Sends the call with this client's own retry policy.
+    /// Like [`OneCloud::send`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn send(&self, route: &Route, call: &Call) -> Result<Answer, Error> {
-        self.send_for(route, call, self.patience).await
+        believed(self.one_cloud(route).send(call).await)
     }
 
-    /// Like `send`, and parses the answer. The refusal `not_found` becomes `None`.
-    pub(crate) async fn find<T: DeserializeOwned>(&self, route: &Route, call: &Call) -> Result<Option<T>, Error> {
-        match self.send(route, call).await {
-            Err(error) if error.code() == Some("not_found") => Ok(None),
-            answer => answer?.json().map(Some),
-        }
+    /// Like [`Client::send`], with another retry policy. It **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn send_for(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
+        self.with_patience(patience).send(route, call).await
     }
 
-    /// Tries each cloud once, all at the same time, and returns the answers of those that gave one within `limit`.
-    pub(crate) async fn ask_each<T: DeserializeOwned>(&self, call: &Call, limit: Duration) -> Vec<T> {
+    /// Like [`OneCloud::send_hedged`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn send_in_time(
+        &self,
+        route: &Route,
+        call: &Call,
+        patience: Patience,
+        silence: Duration,
+    ) -> Result<Answer, Error> {
+        believed(self.one_cloud(route).with_patience(patience).send_hedged(call, silence).await)
+    }
+
+    // TEMPORARY: removed once no caller is left.
+    pub(crate) async fn find<T: serde::de::DeserializeOwned + Send>(
+        &self,
+        route: &Route,
+        call: &Call,
+    ) -> Result<Option<T>, Error> {
+        believed(self.one_cloud(route).find(call).await)
+    }
+
+    // TEMPORARY: removed once no caller is left.
+    pub(crate) async fn ask_each<T: serde::de::DeserializeOwned>(&self, call: &Call, limit: Duration) -> Vec<T> {
         let ask = |route| async move { self.send_for(&route, call, Patience::once(limit)).await.ok()?.json().ok() };
         let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(Route::Only(cloud.name.clone()))).collect();
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Sends the call until it is answered, gets a refusal that is not retryable, or times out.
-    pub async fn send_for(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
-        self.send_boxed(route, call, patience).await
-    }
-
+    /// Sends the call until it is answered, gets a refusal that is not retryable, or times out. With `needs_refusal`, it starts another
+    /// round only after a node has refused, and so does not wait for a cloud that is down.
+    ///
     /// Without the box, the retries and the transport would be compiled again in each crate that makes a call.
-    fn send_boxed<'a>(
+    pub(super) fn send_boxed<'a>(
         &'a self,
         route: &'a Route,
         call: &'a Call,
-        patience: Patience,
-    ) -> BoxFuture<'a, Result<Answer, Error>> {
-        Box::pin(self.send_in_rounds(route, call, patience))
+        needs_refusal: bool,
+    ) -> BoxFuture<'a, Reply<Answer>> {
+        Box::pin(self.send_in_rounds(route, call, needs_refusal))
     }
 
-    async fn send_in_rounds(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
-        let begun = Instant::now();
+    async fn send_in_rounds(&self, route: &Route, call: &Call, needs_refusal: bool) -> Reply<Answer> {
+        let (begun, patience) = (Instant::now(), self.patience);
         let deadline = patience.total.map(|total| begun + total);
         let has_time = || deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline);
         let (mut unknown, mut ever_listened, mut backoff) = (false, false, BACKOFF_MIN);
@@ -258,28 +279,23 @@ impl Client {
         let mut call = std::borrow::Cow::Borrowed(call);
         'rounds: loop {
             let (mut pause, clouds, mut met_cut_off) = (None, self.clouds(), false);
-            let (mut last, mut denial) = (None, None);
-            let refused = |mut refusal: Box<Problem>, lost: bool| {
-                if lost && call.method != Method::GET {
-                    follows_a_lost_attempt(&mut refusal);
-                }
-                Error::Refused(refusal)
-            };
+            let mut last = None;
             let mut turns: VecDeque<_> =
                 self.order(route)?.into_iter().map(|cloud| (cloud, cloud.nodes_in_order())).collect();
             while let Some((cloud, mut queue)) = turns.pop_front() {
                 let asked = Instant::now();
                 match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
-                    Ok(answer) => return Ok(answer),
+                    Ok(answer) => return Ok(Unverified::new(&cloud.name, answer)),
                     Err(Ok((refusal, lost))) if self.may_have_new_value(&refusal, clouds) && has_time() => {
                         unknown |= lost;
                         continue 'rounds;
                     }
-                    Err(Ok((refusal, lost))) if needs_second_cloud(&refusal, cloud, &denial) => {
-                        unknown |= lost;
-                        denial = Some((cloud.name.clone(), refusal));
+                    Err(Ok((mut refusal, lost))) => {
+                        if (unknown || lost) && call.method != Method::GET {
+                            follows_a_lost_attempt(&mut refusal);
+                        }
+                        return Err(Unverified::new(&cloud.name, Error::Refused(refusal)).into());
                     }
-                    Err(Ok((refusal, lost))) => return Err(refused(refusal, unknown || lost)),
                     Err(Err(miss)) => {
                         tracing::debug!(cloud = %cloud.name, why = %miss.why, "no answer");
                         if !queue.is_empty() {
@@ -303,10 +319,7 @@ impl Client {
                     break;
                 }
             }
-            // A retryable refusal from another cloud means that the token may be valid.
-            if let Some((_, denial)) = denial.filter(|_| last.as_ref().is_none_or(|(_, miss)| miss.problem.is_none())) {
-                return Err(refused(denial, unknown));
-            }
+            let again = patience.again && (!needs_refusal || last.as_ref().is_some_and(|(_, it)| it.problem.is_some()));
             // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
             if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
                 call.to_mut().headers.remove(at);
@@ -317,7 +330,7 @@ impl Client {
             // Another program may have learned of new nodes while this one was idle.
             self.addresses.read_file();
             if let Route::Only(cloud) = route
-                && patience.again
+                && again
                 && !ever_listened
                 && !std::mem::replace(&mut has_asked_others, true)
             {
@@ -330,7 +343,7 @@ impl Client {
             backoff = (backoff * 2).min(BACKOFF_MAX);
             let resumed = Instant::now() + sleep;
             let idle = !ever_listened && patience.nobody_listens.is_some_and(|limit| begun.elapsed() >= limit);
-            if !patience.again || idle || deadline.is_some_and(|deadline| resumed + needed >= deadline) {
+            if !again || idle || deadline.is_some_and(|deadline| resumed + needed >= deadline) {
                 return Err(give_up(route, begun.elapsed(), unknown, ever_listened, last));
             }
             tokio::time::sleep_until(resumed).await;
@@ -345,26 +358,6 @@ impl Client {
         let ask =
             |cloud| async move { self.visit(cloud, &mut Cloud::nodes_in_order(cloud), false, call, deadline).await };
         join_all(Vec::from_iter(self.clouds().iter().filter(|cloud| cloud.name != *of).map(ask))).await;
-    }
-
-    /// A hedged `send_for`, for calls that cannot wait for a dead connection to time out. If no answer arrives within
-    /// `silence`, the call is sent a second time, without reusing connections that have been silent since the first.
-    /// The first answer wins.
-    pub async fn send_in_time(
-        &self,
-        route: &Route,
-        call: &Call,
-        patience: Patience,
-        silence: Duration,
-    ) -> Result<Answer, Error> {
-        let begun = Instant::now();
-        let send = || Box::pin(self.send_for(route, call, patience).map(refusal_as_answer));
-        let mut first = send();
-        if let Ok(answer) = timeout(silence, &mut first).await {
-            return answer?;
-        }
-        self.transport.forget_silent(begun);
-        select_ok([first, send()]).await?.0
     }
 
     /// Tries one cloud's nodes from the end of `queue`, and follows leader hints. If `others` says that more clouds
@@ -425,7 +418,7 @@ impl Client {
                         return Err(Ok((problem, miss.unknown)));
                     }
                     miss.unknown |= problem.outcome == Outcome::Unknown;
-                    miss.why = format!("{}: {problem}", node.id);
+                    miss.why = format!("{}: {}", node.id, inert(&problem.to_string()));
                     miss.retry_after = miss.retry_after.max(retry_after);
                     // The cloud's other nodes would give the same refusal, so they are skipped.
                     let same = matches!(
@@ -526,30 +519,25 @@ pub(crate) fn needs_second_cloud(problem: &Problem, cloud: &Cloud, earlier: &Opt
     denies_token && earlier.as_ref().is_none_or(|(by, _)| *by == cloud.name)
 }
 
-/// Wraps a refusal in `Ok` like a success, so that a hedged call returns it without waiting for the other attempt.
-fn refusal_as_answer(answer: Result<Answer, Error>) -> Result<Result<Answer, Error>, Error> {
-    match answer {
-        Err(error) if !matches!(error, Error::Refused(_)) => Err(error),
-        answer => Ok(answer),
-    }
-}
-
 fn give_up(
     route: &Route,
     waited: Duration,
     unknown: bool,
     ever_listened: bool,
     last: Option<(CloudId, Miss)>,
-) -> Error {
+) -> ReplyError {
     let waited = format!("{:.1} s", waited.as_secs_f32());
     let (why, problem, untrusted) = match last {
-        Some((cloud, miss)) => (format!("cloud {cloud}, node {}", miss.why), miss.problem, miss.untrusted),
+        Some((cloud, miss)) => {
+            (format!("cloud {cloud}, node {}", miss.why), miss.problem.map(|problem| (cloud, problem)), miss.untrusted)
+        }
         None => ("no attempt was possible".to_owned(), None, false),
     };
     if unknown {
         return Error::OutcomeUnknown(format!(
             "no definite answer within {waited}, so the request may have taken effect; it is safe to repeat. Last error: {why}"
-        ));
+        ))
+        .into();
     }
     if !ever_listened {
         let whom = match route {
@@ -561,21 +549,25 @@ fn give_up(
             true => "see `tercet status`.",
             false => "is it running? Start it with `tercetd up`, or see `tercet status`.",
         };
-        return Error::NoQuorum(format!("{whom} (tried for {waited}); {advice} Last error: {why}"));
+        return Error::NoQuorum(format!("{whom} (tried for {waited}); {advice} Last error: {why}")).into();
     }
     match problem {
-        Some(problem) if problem.code == "not_leader" => Error::NotLeader(problem),
+        Some((cloud, problem)) if problem.code == "not_leader" => {
+            Unverified::new(&cloud, Error::NotLeader(problem)).into()
+        }
         // These codes mean that the cloud cannot act, and become `NoQuorum`. Any other refusal is returned as it is.
-        Some(problem)
+        Some((cloud, problem))
             if !problem.code.is_empty()
                 && !matches!(
                     problem.code.as_str(),
                     "no_leader" | "epoch_not_open" | "home_unreachable" | "loop_detected"
                 ) =>
         {
-            Error::Refused(problem)
+            Unverified::new(&cloud, Error::Refused(problem)).into()
         }
-        _ => Error::NoQuorum(format!("nothing was done within {waited}; see `tercet status`. Last error: {why}")),
+        _ => {
+            Error::NoQuorum(format!("nothing was done within {waited}; see `tercet status`. Last error: {why}")).into()
+        }
     }
 }
 

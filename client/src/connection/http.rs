@@ -19,7 +19,9 @@ use std::time::Duration;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::members::VERSIONS_HEADER;
 use tercet_api::problem::MEDIA_TYPE;
-use tercet_core::ids::{FedId, NodeId};
+use tercet_api::unverified::Unverified;
+use tercet_core::ids::{CloudId, FedId, NodeId};
+use tercet_core::quote::{abridge, inert};
 use tokio::time::Instant;
 
 /// The longest wait for a TCP connection and its TLS handshake.
@@ -171,7 +173,8 @@ impl Call {
 impl Answer {
     /// Parses the body as JSON.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body).map_err(|error| Error::protocol(&self.node, error))
+        serde_json::from_slice(&self.body)
+            .map_err(|error| Error::protocol(&self.node, inert(&abridge(error.to_string()))))
     }
 }
 
@@ -341,12 +344,36 @@ impl Transport {
         lock(&self.pools).retain(|_, pool| *lock(&pool.heard) > since);
     }
 
-    /// Sends the call to one node and reads the whole answer.
+    /// Sends the call to one node of `cloud`, once, and reads the whole answer.
+    pub async fn ask_node(
+        &self,
+        cloud: &CloudId,
+        node: &str,
+        base: &Url,
+        call: &Call,
+        timeout: Duration,
+    ) -> Unverified<Result<Answer, Failure>> {
+        Unverified::new(cloud, self.attempt_noting(node, base, call, timeout).await.map_err(|missed| missed.failure))
+    }
+
+    /// Like [`Transport::ask_node`], for a streaming response. Only the headers are awaited, for at most `timeout`.
+    pub async fn open_stream(
+        &self,
+        cloud: &CloudId,
+        node: &str,
+        base: &Url,
+        call: &Call,
+        timeout: Duration,
+    ) -> Unverified<Result<reqwest::Response, Failure>> {
+        Unverified::new(cloud, self.open_at(node, base, call, timeout).await)
+    }
+
+    /// Like [`Transport::ask_node`], but **believes one cloud**.
     pub async fn attempt(&self, node: &str, base: &Url, call: &Call, timeout: Duration) -> Result<Answer, Failure> {
         self.attempt_noting(node, base, call, timeout).await.map_err(|missed| missed.failure)
     }
 
-    /// Like `attempt`, but the error also says whether the node's certificate was rejected, for better advice to the
+    /// Like `ask_node`, but the error also says whether the node's certificate was rejected, for better advice to the
     /// user.
     pub(crate) fn attempt_noting<'a>(
         &'a self,
@@ -370,13 +397,7 @@ impl Transport {
         let status = response.status();
         let headers = std::mem::take(response.headers_mut());
         self.report_stale(node, &headers);
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Lost(cause(&error)))? {
-            if body.len() + chunk.len() > MAX_ANSWER_BYTES {
-                return Err(Failure::Lost(format!("the answer exceeds {MAX_ANSWER_BYTES} bytes")).into());
-            }
-            body.extend_from_slice(&chunk);
-        }
+        let body = whole_body(response).await?;
         if status.is_success() {
             return Ok(Answer { status: status.as_u16(), body: body.into(), node: node.to_owned() });
         }
@@ -384,12 +405,11 @@ impl Transport {
         Err(Failure::Refused { problem: Box::new(problem(status.as_u16(), &headers, &body)), retry_after }.into())
     }
 
-    /// Opens a streaming response. Only the headers are awaited, for at most `timeout`.
+    /// Like [`Transport::open_stream`], but **believes one cloud**.
     pub async fn open(&self, base: &Url, call: &Call, timeout: Duration) -> Result<reqwest::Response, Failure> {
         self.open_at("", base, call, timeout).await
     }
 
-    /// Like `open`, for a node whose name is known.
     pub(crate) async fn open_at(
         &self,
         node: &str,
@@ -412,9 +432,9 @@ impl Transport {
             return Ok(response);
         }
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        let body = response.bytes().await.unwrap_or_default();
+        let body = tokio::time::timeout(timeout, whole_body(response)).await.ok().and_then(Result::ok);
         let retry_after = retry_after(&headers);
-        Err(Failure::Refused { problem: Box::new(problem(status, &headers, &body)), retry_after })
+        Err(Failure::Refused { problem: Box::new(problem(status, &headers, &body.unwrap_or_default())), retry_after })
     }
 
     /// Sends the request, and repeats it once if the credentials failed and have since been replaced. That is safe,
@@ -495,6 +515,17 @@ impl Transport {
         lock(&self.pools).insert(base.clone(), pool);
         Ok(response)
     }
+}
+
+async fn whole_body(mut response: reqwest::Response) -> Result<Vec<u8>, Failure> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Lost(cause(&error)))? {
+        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
+            return Err(Failure::Lost(format!("the answer exceeds {MAX_ANSWER_BYTES} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
 }
 
 /// Installs the rustls crypto provider. reqwest needs one for every connection, even without TLS.

@@ -10,3 +10,5 @@ pub(crate) mod credentials;
 pub mod error;
 pub mod http;
 pub(crate) mod node_name;
+pub mod one_cloud;
+mod pages;

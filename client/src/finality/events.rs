@@ -329,11 +329,12 @@ impl Client {
         content: Option<&Hash>,
         wait: Wait,
     ) -> Result<(), Error> {
-        let read = |route| async move {
-            match content {
-                Some(content) => Ok(self.levels(&route, tenant, &[(key, content)], self.patience()).await?[0]),
-                None => Ok(Some(self.event(&route, tenant, key).await?.level)),
-            }
+        let read = |cloud: crate::OneCloud| async move {
+            let level = match content {
+                Some(content) => self.levels(cloud.route(), tenant, &[(key, content)], self.patience()).await?[0],
+                None => Some(self.event(cloud.route(), tenant, key).await?.level),
+            };
+            Ok(crate::Unverified::new(cloud.first(), level))
         };
         let is_met = |level: &Option<Level>| level.filter(|level| wait.is_met_by(*level)).map(drop);
         match self.poll_clouds(self.patience(), read, is_met).await {

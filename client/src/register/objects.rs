@@ -224,19 +224,19 @@ impl Client {
         if matches!(route, Route::Only(_)) {
             self.send(route, &waiting(call.clone(), Duration::ZERO)).await?;
         }
-        let submit = |route| async move {
+        let submit = |cloud: crate::OneCloud| async move {
             let left = self.patience().after(begun.elapsed());
             let call = waiting(call.clone(), left.total.map_or(TURN, |left| left.min(TURN)));
             // Allow extra time, because the answer may come at the very end of the long poll.
             let patience = Patience { total: left.total.map(|left| left + GRACE), ..left };
-            let answer: ChangeAnswer = self.send_for(&route, &call, patience).await?.json()?;
+            let answer = cloud.with_patience(patience).json::<ChangeAnswer>(&call).await?;
             is_accepted.store(true, Relaxed);
             Ok(answer)
         };
         let in_force =
             |answer: &ChangeAnswer| (answer.standing == Standing::InForce).then_some((answer.id, answer.height));
         let undecided = match self.poll_clouds(Patience { again: true, ..self.patience() }, submit, in_force).await {
-            Ok(Ok((_, answer))) => return Ok(answer),
+            Ok(Ok((_, answer))) => return Ok(answer.believe("TODO")),
             // The change itself may have revoked the token.
             Ok(Err(error)) if error.code() == Some("unauthenticated") && is_accepted.load(Relaxed) => {
                 return Err(error.after_a_lost_attempt());
@@ -246,9 +246,12 @@ impl Client {
         };
         let said = || undecided.0.iter().filter_map(|(_, latest)| latest.as_ref()).filter(|it| has_answered(it));
         match said().map(|it| it.as_ref().ok()).collect::<Option<Vec<_>>>().as_deref() {
-            Some([first, ..]) => {
-                Ok(ChangeAnswer { id: first.id, standing: Standing::Waiting, height: None, sealed: false })
-            }
+            Some([first, ..]) => Ok(ChangeAnswer {
+                id: first.as_ref().believe("TODO").id,
+                standing: Standing::Waiting,
+                height: None,
+                sealed: false,
+            }),
             Some([]) if undecided.0.iter().all(|(_, latest)| latest.is_some()) => Err(undecided.silence()),
             _ => {
                 let each = undecided.describe(|it| if in_force(it).is_some() { "in force" } else { "waiting" });

@@ -58,6 +58,7 @@ pub mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod traffic;
+pub mod unverified;
 #[doc(hidden)]
 pub mod verdict;
 pub mod watch;

@@ -1,9 +1,105 @@
-//! Quotes untrusted text for display. IDs, sources and paths may contain anything, so printed shell commands pass them
-//! through [`word`] or [`option`], and messages through [`shown`]. That prevents a name from changing what a pasted
+//! Quotes untrusted text for display. IDs, sources and paths may contain anything, so printed shell commands are built
+//! with [`Command`], and messages pass them through [`shown`]. That prevents a name from changing what a pasted
 //! command does, or from being invisible on screen.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
+use std::fmt;
+
+/// A shell command for the user to paste. Its fixed words are literals, and every value is quoted, so no value can change what it does.
+///
+/// ```
+/// use tercet_core::quote::Command;
+///
+/// let command = Command::new("tercet event get").arg("a $(b)").option("--source", "-shop").words("--wait final");
+/// assert_eq!(command.to_string(), "tercet event get 'a $(b)' --source=-shop --wait final");
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+pub struct Command {
+    line: String,
+    /// The arguments from the first one that starts with a dash. They go after `--`, so that they are not read as options.
+    operands: String,
+}
+
+impl Command {
+    /// Starts with fixed words, such as `tercet service logs`.
+    pub fn new(words: &'static str) -> Self {
+        Self { line: words.to_owned(), operands: String::new() }
+    }
+
+    /// Starts with the path of a program.
+    pub fn program(path: impl AsRef<OsStr>) -> Self {
+        Self { line: word(path), operands: String::new() }
+    }
+
+    /// Adds fixed words: a subcommand, flags, or a placeholder such as `FILE`.
+    pub fn words(self, words: &'static str) -> Self {
+        self.push(words)
+    }
+
+    /// Adds a positional argument.
+    pub fn arg(self, value: impl fmt::Display) -> Self {
+        self.path(value.to_string())
+    }
+
+    /// Adds a positional argument that need not be UTF-8.
+    pub fn path(mut self, value: impl AsRef<OsStr>) -> Self {
+        let bytes = value.as_ref().as_encoded_bytes();
+        if self.operands.is_empty() && !matches!(bytes, [b'-', _, ..]) {
+            return self.push(&word(value));
+        }
+        self.operands = format!("{} {}", self.operands, word(value));
+        self
+    }
+
+    /// Adds an option with its value.
+    pub fn option(self, name: &'static str, value: impl fmt::Display) -> Self {
+        self.path_option(name, value.to_string())
+    }
+
+    /// Adds an option for each value, and so nothing for `None`.
+    pub fn options(self, name: &'static str, values: impl IntoIterator<Item = impl fmt::Display>) -> Self {
+        values.into_iter().fold(self, |command, value| command.option(name, value))
+    }
+
+    /// Adds an option whose value need not be UTF-8.
+    pub fn path_option(self, name: &'static str, value: impl AsRef<OsStr>) -> Self {
+        self.push(&option(name, value))
+    }
+
+    fn push(mut self, words: &str) -> Self {
+        self.line = format!("{} {words}", self.line);
+        self
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.operands.is_empty() { "" } else { " --" };
+        write!(f, "{}{separator}{}", self.line, self.operands)
+    }
+}
+
+/// Escapes a message from a source that may lie, for one line. Backticks mark a command for pasting, so they become double quotes around
+/// anything that a shell would expand, redirect or split into several commands.
+pub fn inert(text: &str) -> String {
+    let is_one_command = |span: &str| {
+        let has_syntax = |unquoted: &str| unquoted.contains(['$', ';', '|', '&', '<', '>', '(', ')', '\\', '"', '!']);
+        span.matches('\'').count().is_multiple_of(2) && !span.split('\'').step_by(2).any(has_syntax)
+    };
+    let text = escape(text);
+    let mut parts = text.split('`');
+    let mut out = parts.next().unwrap_or_default().to_owned();
+    while let Some(span) = parts.next() {
+        match parts.next() {
+            Some(rest) if is_one_command(span) => out.extend(["`", span, "`", rest]),
+            Some(rest) => out.extend(["\"", span, "\"", rest]),
+            None => out.extend(["\"", span]),
+        }
+    }
+    out
+}
 
 /// Quotes a text as one shell word that expands to exactly that text. Plain names stay unquoted.
 pub fn word(text: impl AsRef<OsStr>) -> String {
@@ -115,14 +211,29 @@ fn escaped(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
     use std::os::unix::ffi::OsStrExt;
-    use std::process::Command;
 
     /// What `shell` makes of these words.
     fn read_by(shell: &str, words: &[String]) -> Vec<Vec<u8>> {
         let script = format!("printf '%s\\0' {}", words.join(" "));
-        let output = Command::new(shell).args(["-c", &script]).output().expect("the shell starts");
+        let output = std::process::Command::new(shell).args(["-c", &script]).output().expect("the shell starts");
         assert!(output.status.success(), "{script}");
         output.stdout.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect()
+    }
+
+    #[test]
+    fn no_argument_of_a_command_becomes_an_option() {
+        let command = Command::new("tercet event get").arg("-").arg("--force").arg("b").option("--tenant", "shop");
+        assert_eq!(command.to_string(), "tercet event get - --tenant shop -- --force b");
+    }
+
+    #[test]
+    fn only_a_plain_command_stays_marked_for_pasting() {
+        for plain in ["set `max_pending`", "run `tercet event get 'a $(b)'` or `tercet status`"] {
+            assert_eq!(inert(plain), plain);
+        }
+        for hostile in ["`a $(b)`", "`a; b`", "`a \"'\" $b \"'\"`", "`a \\'; b \\'`", "`a\nb`", "`a 'b`", "a ` b"] {
+            assert!(!inert(hostile).contains('`'), "{hostile}");
+        }
     }
 
     #[test]
