@@ -30,6 +30,7 @@ use std::time::Duration;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::{Hash, NodeId};
+use tercet_core::quote::Command;
 use tercet_core::signature::SigningKey;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -307,9 +308,9 @@ async fn replica_config(config: &Config) -> Result<ReplicaConfig> {
     // Without its state, the node would start an empty history under the keys that signed the lost one.
     if config.data_dir.join(RESTORE_DIR).exists() && !raft.exists() {
         bail!(
-            "a restore into {} was interrupted or is still running; run `tercetd renew --cloud {} --from-backup FILE` to its end",
+            "a restore into {} was interrupted or is still running; run `{}` to its end",
             config.data_dir.display(),
-            cloud.cloud
+            Command::new("tercetd renew").option("--cloud", &cloud.cloud).words("--from-backup FILE")
         );
     }
     config.mark(&raft)?;

@@ -6,6 +6,7 @@ use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::Command;
 
 /// The response header that marks a read as possibly stale. Its value is [`Stale::as_str`].
 pub const STALE_HEADER: &str = "tercet-stale";
@@ -18,7 +19,8 @@ pub const NO_SIGNING_KEY: &str = "this node lacks its key of the current signer 
 
 /// The only remedy for a conviction.
 pub fn replace_advice(cloud: &CloudId) -> String {
-    format!("stop its nodes, and replace it with `tercetd renew --cloud {cloud} --replace`; see docs/replacing.md")
+    let renew = Command::new("tercetd renew").option("--cloud", cloud).words("--replace");
+    format!("stop its nodes, and replace it with `{renew}`; see docs/replacing.md")
 }
 
 /// What to do between the replacement of a cloud and the admission of its successor.

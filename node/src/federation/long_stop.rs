@@ -16,6 +16,7 @@ use std::time::Duration;
 use tercet_api::reason::Reason;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::mutant;
+use tercet_core::quote::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 const LONG_STOP: Duration = Duration::from_secs(60 * 60);
@@ -79,8 +80,8 @@ fn is_awaited(shared: &Shared, cloud: &CloudId) -> bool {
 fn advice(shared: &Shared, silent: &CloudId) -> String {
     format!(
         "this cloud was stopped for over an hour, so it may be an old copy of its disks, and cloud {silent} has not answered yet: \
-         start {silent}, or if these are the original disks, run `tercet backup not-a-copy --cloud {}`",
-        shared.me
+         start {silent}, or if these are the original disks, run `{}`",
+        Command::new("tercet backup not-a-copy").option("--cloud", &shared.me)
     )
 }
 

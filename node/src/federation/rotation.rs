@@ -19,6 +19,7 @@ use tercet_core::codec;
 use tercet_core::command::Command;
 use tercet_core::epochs::{self, MAX_NODES_PER_CLOUD, Opening, SIGNER_SETS_SINCE, SignerSet};
 use tercet_core::ids::NodeId;
+use tercet_core::quote;
 use tercet_core::records::Broken;
 use tercet_core::rejection::Rejection;
 use tercet_core::signature::{PublicKey, SigningKey};
@@ -200,7 +201,8 @@ pub(crate) fn missing_key(shared: &Shared) -> Option<String> {
         Ok(view.state.signing_keys().filter(|set| !set.is_epoch()).and_then(|set| set.key(&shared.node).copied()))
     });
     let is_missing = wanted.ok().flatten().is_some_and(|wanted| wanted != own_key(shared).public());
-    is_missing.then(|| format!("{NO_SIGNING_KEY}; run `tercet rotate node-keys --cloud {}`", shared.me))
+    let rotate = || quote::Command::new("tercet rotate node-keys").option("--cloud", &shared.me);
+    is_missing.then(|| format!("{NO_SIGNING_KEY}; run `{}`", rotate()))
 }
 
 /// Switches this node's key to the signer set that it has applied.

@@ -19,6 +19,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::reason::Reason;
+use tercet_core::quote::Command;
 use tercet_core::rejection::Code;
 use tokio::time::timeout;
 
@@ -100,7 +101,8 @@ impl Admission {
                 let cloud = &self.context.cloud;
                 let detail = format!(
                     "cloud {cloud} was replaced, and this value is its predecessor's; use a current client with the token \
-                     itself, or the value that `tercet token show --cloud {cloud}` prints now"
+                     itself, or the value that `{}` prints now",
+                    Command::new("tercet token show").option("--cloud", cloud)
                 );
                 Err(Problem::new(Code::Unauthenticated, detail).with("replaced", cloud.as_str()))
             }

@@ -17,7 +17,7 @@ use tercet_core::accounts::{self, Account, AccountId};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::Hash;
 use tercet_core::mutant;
-use tercet_core::quote::shown;
+use tercet_core::quote::{Command, shown};
 use tercet_core::records::{Broken, Records};
 use tercet_core::register::roots::Pass;
 use tercet_core::register::tokens::{AuthenticationSpec, BoundValue, PREFIX};
@@ -122,8 +122,9 @@ fn of_bound(context: &Context, value: &BoundValue, bearer: &str, replacements: u
     let own = &context.cloud;
     if value.cloud() != own {
         return Ok(Err(format!(
-            "this value is bound to cloud {}, and this node belongs to {own}; `tercet token show --cloud {own}` prints the right one",
-            value.cloud()
+            "this value is bound to cloud {}, and this node belongs to {own}; `{}` prints the right one",
+            value.cloud(),
+            Command::new("tercet token show").option("--cloud", own)
         )));
     }
     let caller = match context.admin_tokens.with_key(value.key()) {

@@ -5,6 +5,7 @@ pub use crate::base::code::Code;
 
 use crate::base::ids::{EventKey, Hash, HolderId, LeaseId, TenantId};
 use crate::base::limits::{MAX_AGENTS, MAX_KEYS, MAX_LEASES, MAX_TENANTS};
+use crate::base::quote::Command;
 use crate::base::records::Broken;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// This cloud does not know the tenant.
-    #[error("tenant {0} is unknown here; create it on every cloud with `tercet tenant create {0}`")]
+    #[error("tenant {0} is unknown here; create it on every cloud with `{create}`", create = Command::new("tercet tenant create").arg(.0))]
     UnknownTenant(TenantId),
     /// This cloud has no body of the event.
     #[error("event {key} of tenant {tenant} is unknown here; submit it first, or wait until this cloud has caught up")]
@@ -69,7 +70,8 @@ pub enum Rejection {
     TooLarge(String),
     /// This cloud does not know the role.
     #[error(
-        "tenant {tenant} has no role {lease} here; create it on every cloud with `tercet role create {lease} --tenant {tenant}`"
+        "tenant {tenant} has no role {lease} here; create it on every cloud with `{}`",
+        Command::new("tercet role create").arg(.lease).option("--tenant", .tenant)
     )]
     UnknownLease { tenant: TenantId, lease: LeaseId },
     /// The command would change a role's scope or the duration of its lease.
@@ -95,7 +97,8 @@ pub enum Rejection {
     BadGrant(String),
     /// This cloud does not know the agent.
     #[error(
-        "tenant {tenant} has no agent {agent} here; create it on every cloud with `tercet agent create {agent} --tenant {tenant}`"
+        "tenant {tenant} has no agent {agent} here; create it on every cloud with `{}`",
+        Command::new("tercet agent create").arg(.agent).option("--tenant", .tenant)
     )]
     UnknownAgent { tenant: TenantId, agent: HolderId },
     /// The tenant has reached its limit of agents.

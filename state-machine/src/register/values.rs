@@ -11,6 +11,7 @@ use super::{SECRETS, SYSTEM, history, rules};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, Hash};
+use crate::base::quote::Command;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, refuse};
 pub(crate) use crate::base::rules::ERASED_SINCE;
@@ -145,8 +146,8 @@ pub(super) fn check_not_deleted(records: &dyn Records, id: &ObjectId, spec: &[u8
         return Ok(());
     }
     let detail = format!(
-        "{id}: that value was erased when the secret was deleted; set it again with `tercet secret set {} --file -`",
-        id.name
+        "{id}: that value was erased when the secret was deleted; set it again with `{}`",
+        Command::new("tercet secret set").arg(&id.name).words("--file -")
     );
     refuse(Code::MissingReference, detail)
 }

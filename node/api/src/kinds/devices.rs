@@ -4,6 +4,7 @@ use super::Type::{
     Asn, Bool, Checked, Choice, Cores, Decimal, Files, Integer, List, Map, Name, Size, Table, Text, Time,
 };
 use super::{Field, Kind, Scope, Transition};
+use tercet_core::quote::Command;
 use tercet_core::services::{
     AttestationSpec, DeviceDefinition, EnrolmentSpec, GridSpec, HardwareRootSpec, NetworkSpec, OWN_GRID, SurveySpec,
     check_address, kind, normalize_places,
@@ -135,6 +136,6 @@ fn device_effects(change: &Transition<'_>) -> Vec<String> {
 }
 
 fn attestation_effects(change: &Transition<'_>) -> Vec<String> {
-    let verified = format!("each cloud verifies it; see `tercet device explain {}`", change.name);
+    let verified = format!("each cloud verifies it; see `{}`", Command::new("tercet device explain").arg(change.name));
     change.after.map(|_| verified).into_iter().collect()
 }

@@ -41,7 +41,7 @@ use serde_json::{Map, Value, json};
 use tercet_core::billing::Day;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::Hash;
-use tercet_core::quote::escape;
+use tercet_core::quote::{Command, escape};
 use tercet_core::time::WallMillis;
 
 /// The fields of an object, by their wire names.
@@ -222,7 +222,8 @@ impl Kind {
                 missing.insert(if matches!(field.ty, Type::List(_)) { json!([]) } else { stand_in });
                 to_generate.push(field.name);
             } else if field.is_required {
-                return Err(format!("missing field `{}`; see `tercet explain {}.{0}`", field.name, self.name));
+                let explain = Command::new("tercet explain").arg(format!("{}.{}", self.name, field.name));
+                return Err(format!("missing field `{}`; see `{explain}`", field.name));
             }
         }
         let mut spec = self.canonical(spec)?;

@@ -4,6 +4,7 @@
 use crate::controllers::{Controller, Raised, Reconciling, Round};
 use tercet_core::alerts::{self, ALERT, Severity};
 use tercet_core::billing::{self, By, Day, Month};
+use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
 
 const SUBJECT: &str = "usage";
@@ -34,7 +35,8 @@ impl Controller for FutureUsage {
             round.replica.read(|view| self.step(view.records))?;
             let says = match self.found {
                 Some(Some(month)) => {
-                    format!("some usage is dated {month}, which has not begun; see `tercet usage show --month {month}`")
+                    let show = Command::new("tercet usage show").option("--month", month);
+                    format!("some usage is dated {month}, which has not begun; see `{show}`")
                 }
                 // A new leader keeps an existing alert until its first search has ended.
                 None if round.objects.has(ALERT, &alerts::name(SUBJECT, WHAT)) => {

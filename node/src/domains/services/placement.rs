@@ -8,6 +8,7 @@ use std::time::Duration;
 use tercet_core::agents::Status;
 use tercet_core::alerts::{self, ALERT, NO_ENGINE, SILENT, Severity};
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
 use tercet_core::register;
 use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use tercet_core::services::rollout::Stage;
@@ -220,7 +221,8 @@ impl Placement {
         };
         let says = format!(
             "{device} {what}, and its replica stays because its volumes would be left behind; bring the device back, or give up \
-             that data with `tercet device drain {device} --abandon-volumes`"
+             that data with `{}`",
+            Command::new("tercet device drain").arg(device).words("--abandon-volumes")
         );
         round.alerts.push(Raised::new(name, "volume", Severity::High, says));
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::agents::Status;
 use tercet_core::alerts::Severity;
+use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
 use tercet_core::secrets::SECRET;
 use tercet_core::services::kind::{PLACEMENT, ROLLOUT, SERVICE};
@@ -290,7 +291,8 @@ fn raise_alerts(round: &mut Round<'_>, name: &str, rollout: &RolloutSpec, all_fa
         round.alerts.push(Raised::new(name, "certificate", Severity::High, says));
     }
     if all_fail {
-        let says = format!("every replica keeps failing, so none is moved; see `tercet service logs {name}`");
+        let logs = Command::new("tercet service logs").arg(name);
+        let says = format!("every replica keeps failing, so none is moved; see `{logs}`");
         round.alerts.push(Raised::new(name, "failing", Severity::Critical, says));
     }
 }

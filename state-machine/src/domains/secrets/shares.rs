@@ -7,6 +7,7 @@ use super::SecretSpec;
 use crate::base::declared::{Declared, Needs, ObjectId, Objects, other_spec};
 use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, FedId, Hash};
+use crate::base::quote::Command;
 use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::roots::Roots;
 pub use crate::base::rules::SHARED_SINCE;
@@ -186,8 +187,8 @@ pub(super) fn check_current(id: &ObjectId, spec: &SecretSpec, objects: &dyn Obje
         let key: Option<SealingKey> = other_spec(objects, &ObjectId::new(SEALING_KEY, cloud.as_str()))?;
         if key.is_some_and(|key| share.serial < key.serial()) {
             let detail = format!(
-                "{id}: that value is sealed to a former key of {cloud}; set it again with `tercet secret set {} --file -`",
-                id.name
+                "{id}: that value is sealed to a former key of {cloud}; set it again with `{}`",
+                Command::new("tercet secret set").arg(&id.name).words("--file -")
             );
             return refuse(Code::ChangeConflict, detail);
         }

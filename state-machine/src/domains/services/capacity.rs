@@ -9,6 +9,7 @@ use super::device::DeviceId;
 use super::kind::{DEVICE, MOVE, PLACEMENT, SERVICE};
 use super::service::ServiceDefinition;
 use crate::base::declared::{ObjectId, Objects, other_spec};
+use crate::base::quote::Command;
 use crate::base::rejection::{Answer, Code, refuse};
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -150,8 +151,8 @@ pub(super) fn check_updated<'a>(services: impl Iterator<Item = &'a ObjectId>, ob
     }
     check(&arrivals, objects, |service, device, why| {
         format!(
-            "service {service} would no longer fit on device {device}: {why}; a cluster administrator can move it first, with \
-             `tercet service place {service} --without {device}`"
+            "service {service} would no longer fit on device {device}: {why}; a cluster administrator can move it first, with `{}`",
+            Command::new("tercet service place").arg(service).option("--without", device)
         )
     })
 }

@@ -8,6 +8,7 @@ use super::rollout::RolloutSpec;
 use super::service::ServiceDefinition;
 use super::{RELEASES_SINCE, kind};
 use crate::base::declared::{Edit, ObjectId, Objects, other_spec};
+use crate::base::quote::Command;
 use crate::base::rejection::{Answer, Code, refuse};
 use std::collections::BTreeSet;
 
@@ -62,7 +63,8 @@ pub(super) fn check_kept(Edit { id, before, after }: &Edit<'_, PlacementSpec>, o
         if declared.is_some_and(|declared| declared.agent.is_some() && !declared.abandon_volumes) {
             let detail = format!(
                 "{id} would leave the service's volumes behind on {device}; to give up that data, run \
-                 `tercet device drain {device} --abandon-volumes`, or list the volumes in `disposable_volumes`"
+                 `{}`, or list the volumes in `disposable_volumes`",
+                Command::new("tercet device drain").arg(device).words("--abandon-volumes")
             );
             return refuse(Code::InvalidRequest, detail);
         }

@@ -22,6 +22,7 @@ use tercet_api::schemas::Bytes;
 use tercet_core::audit::{self, bundle::Subject, snapshot};
 use tercet_core::billing::rating::{Line, PriceBook, Unpriced};
 use tercet_core::billing::{self, Month, invoices, ledger};
+use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
 use tercet_core::rejection::Code;
 use utoipa::IntoParams;
@@ -147,7 +148,8 @@ fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<In
     found.ok_or_else(|| {
         let detail = format!(
             "{name} has no invoice for {month}: nothing was charged when that month closed, and usage that comes later goes on \
-             the next invoice; `tercet usage show {name} --month {month}` shows that month's usage"
+             the next invoice; `{}` shows that month's usage",
+            Command::new("tercet usage show").arg(&name).option("--month", month)
         );
         Problem::new(Code::NotFound, detail)
     })
