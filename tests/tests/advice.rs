@@ -135,7 +135,11 @@ fn roles_that_the_clouds_know_differently(cluster: &Cluster) {
         cluster.api().request("PUT", &url).json(&lease).send().ok();
     };
     put("aws", true, Value::Null);
-    advice_helps(cluster, "tercet role prefer primary web-1", "disagree whether the role is frozen");
+    succeeds(cluster, "tercet role prefer primary web-1");
+    let shown: Value =
+        serde_json::from_str(&succeeds(cluster, "tercet role show primary -o json 2>/dev/null")).unwrap();
+    assert_eq!(shown["clouds"][0]["frozen"], false, "two clouds overrule the third: {shown}");
+    put("aws", false, Value::Null);
     put("azure", false, json!("web-2"));
     advice_helps(cluster, "tercet role freeze primary", "disagree who is preferred");
     let handover = "tercet role handover primary --to web-1";

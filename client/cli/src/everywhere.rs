@@ -11,22 +11,29 @@ pub struct Told {
     pub done: Vec<CloudId>,
     /// The clouds at which the request failed, each with its error.
     pub failed: Vec<(CloudId, Error)>,
+    /// Whether the clouds in `done` suffice.
+    is_enough: bool,
 }
 
-/// Runs `act` for all clouds concurrently.
-pub async fn tell(client: &Client, act: impl AsyncFn(&CloudId) -> Result<(), Error>) -> Told {
+/// Runs `act` for all clouds concurrently. It waits for the slowest, because a cloud that lies may report success at once.
+pub async fn tell<T, E: Into<Error>>(client: &Client, act: impl AsyncFn(&CloudId) -> Result<T, E>) -> Told {
     let acted = join_all(client.clouds().iter().map(|cloud| act(&cloud.name))).await;
-    let mut told = Told { done: Vec::new(), failed: Vec::new() };
+    let mut told = Told { done: Vec::new(), failed: Vec::new(), is_enough: false };
     for (cloud, result) in client.clouds().iter().zip(acted) {
         match result {
-            Ok(()) => told.done.push(cloud.name.clone()),
-            Err(error) => told.failed.push((cloud.name.clone(), error)),
+            Ok(_) => told.done.push(cloud.name.clone()),
+            Err(error) => told.failed.push((cloud.name.clone(), error.into())),
         }
     }
-    told
+    Told { is_enough: told.failed.is_empty() || client.is_quorum(&told.done), ..told }
 }
 
 impl Told {
+    /// Makes `sum_up` fail if the request failed at a cloud that `is_needed` picks, even though a quorum has it.
+    pub fn needing(self, is_needed: impl Fn(&CloudId) -> bool) -> Self {
+        Self { is_enough: self.is_enough && !self.failed.iter().any(|(cloud, _)| is_needed(cloud)), ..self }
+    }
+
     /// Returns each failed cloud with its error message.
     pub fn reasons(&self) -> impl Iterator<Item = (&CloudId, String)> {
         self.failed.iter().map(|(cloud, error)| (cloud, Failure::from(error.clone()).message))
@@ -46,9 +53,12 @@ impl Told {
         }
     }
 
-    /// Fails with one combined error if any cloud failed.
+    /// Succeeds if a quorum of clouds has the change, and says which cloud lacks it. Otherwise it fails with one combined error.
     pub fn sum_up(self) -> Result<(), Failure> {
-        if self.failed.is_empty() {
+        if self.is_enough {
+            for (cloud, _) in &self.failed {
+                tercet::tell!("cloud {cloud} may lack the change; run the same command again when that cloud works");
+            }
             return Ok(());
         }
         let names = self.failed.iter().map(|(cloud, _)| cloud.as_str()).collect::<Vec<_>>().join(", ");
@@ -72,7 +82,7 @@ mod tests {
 
     fn told(failed: &[(&str, Error)]) -> Told {
         let failed = failed.iter().map(|(cloud, error)| (CloudId::new(*cloud).unwrap(), error.clone()));
-        Told { done: Vec::new(), failed: failed.collect() }
+        Told { done: Vec::new(), failed: failed.collect(), is_enough: false }
     }
 
     #[test]
@@ -86,6 +96,12 @@ mod tests {
         let one = told(&[("aws", silent)]).sum_up().unwrap_err();
         assert_eq!(one.code, NO_QUORUM);
         assert!(one.message.contains("not done on: aws; run the same command again"), "{}", one.message);
-        assert!(told(&[]).sum_up().is_ok());
+    }
+
+    #[test]
+    fn two_clouds_suffice_unless_the_third_is_needed() {
+        let two = || Told { is_enough: true, ..told(&[("aws", Error::NoQuorum("no answer".into()))]) };
+        assert!(two().needing(|cloud| cloud.as_str() == "gcp").sum_up().is_ok());
+        assert_eq!(two().needing(|cloud| cloud.as_str() == "aws").sum_up().unwrap_err().code, NO_QUORUM);
     }
 }

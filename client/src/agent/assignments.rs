@@ -6,12 +6,13 @@ use super::container::revision_of_spec;
 use super::host::Host;
 use super::replica::Order;
 use crate::base::files::{self, Readers};
-use crate::connection::client::{Patience, Route};
+use crate::connection::client::Patience;
 use crate::connection::error::Error;
 use crate::connection::http::Call;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::services::Assignment;
 use tercet_core::services::agreement::{Heights, Offer};
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 /// How long a cloud may take to answer a request for this device's assignments or for the trust bundle.
@@ -150,21 +152,17 @@ impl Assignments {
     }
 
     async fn refresh_epochs(&mut self) {
-        let client = &self.host.shared.client;
-        let shown = join_all(client.clouds().iter().map(|cloud| async move {
-            let (route, call) = (Route::Only(cloud.name.clone()), Call::get(&["v1", "trust"]));
-            let answer = timeout(TIMEOUT, client.send_for(&route, &call, Patience::once(TIMEOUT))).await.ok()?;
-            Some((&cloud.name, answer.ok()?.json::<TrustBundle>().ok()?))
-        }));
+        let client = self.host.shared.client.with_patience(Patience::once(TIMEOUT));
+        let shown = client.each_cloud(|cloud| async move { timeout(TIMEOUT, cloud.trust()).await.map_err(no_answer)? });
         let mut answered = Vec::new();
-        for (cloud, served) in shown.await.into_iter().flatten() {
+        for served in shown.await.into_iter().filter_map(|(_, served)| served.ok()) {
+            answered.push(served.cloud().clone());
             // `merge` accepts only epoch certificates signed by their cloud's root key (PROTOCOL.md, "Epoch
             // certificates"). So one cloud cannot fake a renewal of all clouds, which would make the device forget the
             // register heights that protect it from outdated assignments.
-            self.trust.merge(served.openings);
-            answered.push(cloud);
+            let _ = served.verify(|served| Ok::<_, Infallible>(self.trust.merge(served.openings)));
         }
-        if self.trust.genesis.is_quorum(self.trust.genesis.set(answered)) {
+        if self.trust.genesis.is_quorum(self.trust.genesis.set(&answered)) {
             self.epochs_due = None;
             if self.memory.follow_epochs(epochs(&self.trust)) {
                 crate::tell!("all clouds were renewed, so this device accepts an earlier state of the register");
@@ -202,6 +200,10 @@ impl Memory {
     }
 }
 
+fn no_answer(_: Elapsed) -> Error {
+    Error::NoQuorum("no answer".into())
+}
+
 fn epochs(trust: &TrustBundle) -> BTreeMap<CloudId, u32> {
     let keys = || trust.openings.iter().filter(|it| !it.is_root_update());
     let latest = |cloud: &CloudId| keys().filter(|it| it.cloud == *cloud).map(Opening::epoch_number).max();
@@ -211,19 +213,24 @@ fn epochs(trust: &TrustBundle) -> BTreeMap<CloudId, u32> {
 /// Reads this device's assignments from one cloud. If the answer lacks a service that has a replica here, the cloud is
 /// also asked for the register height at which that service was removed.
 async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Offer, Error> {
-    let (client, route) = (&host.shared.client, Route::Only(cloud.clone()));
     let call = Call::get(&["v1", "devices", host.device.as_str()]);
+    let get = |call: Call| async move {
+        let details = host.shared.client.only(cloud).json::<DeviceDetails>(&call).await?;
+        Ok::<_, Error>(
+            details.believe("`Heights::agree` needs a quorum for each assignment, and any cloud may ask for logs"),
+        )
+    };
     let read = async {
-        let details: DeviceDetails = client.send(&route, &call).await?.json()?;
+        let details = get(call.clone()).await?;
         host.logs.serve(cloud, &details.log_requests);
         let missing = held.iter().filter(|service| !details.assignments.contains_key(*service));
         let missing: Vec<&str> = missing.map(String::as_str).take(MAX_REMOVALS).collect();
         if missing.is_empty() || details.changed.is_none() {
             return Ok(details);
         }
-        client.send(&route, &call.clone().query("removed", missing.join(","))).await?.json()
+        get(call.clone().query("removed", missing.join(","))).await
     };
-    let mut details = timeout(TIMEOUT, read).await.map_err(|_| Error::NoQuorum("no answer".into()))??;
+    let mut details = timeout(TIMEOUT, read).await.map_err(no_answer)??;
     // A node from before register rules 6 sends no assignments, so derive them from the services that it lists.
     if details.assignments.is_empty() {
         let assignment = |(name, spec)| Some((String::clone(name), Assignment::new(revision_of_spec(spec)?, None)));

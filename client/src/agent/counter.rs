@@ -2,7 +2,6 @@
 //! counts later.
 
 use super::{Shared, try_once};
-use crate::connection::client::Route;
 use crate::connection::http::Call;
 use crate::{base::clock, lock};
 use futures::future::join_all;
@@ -61,7 +60,7 @@ async fn send_counts(shared: &Shared, cloud: &CloudId, device: &DeviceId, counte
         if !minutes.is_empty() {
             let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "counts"])
                 .json(&CountsRequest { boot, minutes });
-            match shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await {
+            match shared.client.only(cloud).with_patience(try_once()).send(&call).await {
                 Ok(_) => (sent, complained) = (upto, false),
                 Err(_) if std::mem::replace(&mut complained, true) => {}
                 Err(error) => crate::tell!("cannot send probe counts to cloud {cloud}: {error}; retrying"),

@@ -7,15 +7,17 @@
 
 use super::config::check_image;
 use super::{Shared, grant};
-use crate::connection::client::{Patience, Route};
-use crate::connection::error::Error;
+use crate::connection::agreed::Agreed;
+use crate::connection::client::Patience;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::Reply;
 use crate::lock;
 use futures::future::join_all;
 use reqwest::Method;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::deployments::{DeploymentAnswer, DeploymentRequest};
+use tercet_api::unverified::Unverified;
 use tercet_core::agents::{AGENT, AgentDefinition, Deployment, DeploymentSignature};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, LeaseId};
@@ -28,6 +30,8 @@ const CALL: Duration = Duration::from_secs(2);
 /// A majority of the three clouds. Any two majorities overlap, so every later holder of the role finds the deployed
 /// image that a majority recorded.
 const MAJORITY: usize = 2;
+
+type Answer = Unverified<DeploymentAnswer>;
 
 pub struct Deployed {
     shared: Arc<Shared>,
@@ -67,8 +71,8 @@ impl Deployed {
             let answers = self.read(&self.clouds(), CALL).await;
             let latest = lock(&self.known).latest.clone();
             if let Some(latest) = latest {
-                let behind = answers.iter().filter(|(_, known)| latest.is_later_than(known.deployment.as_ref()));
-                join_all(behind.map(|(cloud, _)| self.send(cloud, &latest))).await;
+                let behind = answers.iter().filter(|answer| latest.is_later_than(stored(answer)));
+                join_all(behind.map(|answer| self.send(answer.cloud(), &latest))).await;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -82,7 +86,7 @@ impl Deployed {
         // request, for the signing agent's key.
         let limit = (limit / 2).min(CALL);
         let answers = self.read(&voters, limit).await;
-        if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_newer(it))) {
+        if answers.iter().any(|answer| stored(answer).is_some_and(|it| self.is_newer(it))) {
             // A cloud returned a newer deployed image than this agent knows, but without a valid signature. Ask all
             // clouds, because a second cloud must confirm that image.
             self.read(&self.clouds(), limit).await;
@@ -97,19 +101,17 @@ impl Deployed {
         lock(&self.known).latest = Some(deployment.clone());
         self.apply(deployment.clone());
         let sent = join_all(self.shared.client.clouds().iter().map(|cloud| self.send(&cloud.name, &deployment))).await;
-        let recorded = sent.into_iter().flatten().filter(|stored| stored.deployment.as_ref() == Some(&deployment));
+        let recorded = sent.into_iter().flatten().filter(|answer| stored(answer) == Some(&deployment));
         recorded.count() >= grant.votes.len().min(MAJORITY)
     }
 
     /// Reads the role's deployed image from these clouds and returns their answers. Applies the latest authentic
     /// deployment, unless the container engine lacks its image.
-    async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<(CloudId, DeploymentAnswer)> {
+    async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<Answer> {
         let call = self.call(Method::GET);
         let answers = join_all(clouds.iter().map(|cloud| self.ask(cloud, &call, limit))).await;
-        let answers: Vec<_> =
-            clouds.iter().zip(answers).filter_map(|(cloud, it)| Some(((*cloud).clone(), it.ok()?))).collect();
-        let authentic =
-            join_all(answers.iter().map(|(_, answer)| timeout(limit, self.authentic(answer, &answers)))).await;
+        let answers = Vec::from_iter(answers.into_iter().flatten());
+        let authentic = join_all(answers.iter().map(|answer| timeout(limit, self.authentic(answer, &answers)))).await;
         let pending = {
             let mut known = lock(&self.known);
             for deployment in authentic.into_iter().flatten().flatten() {
@@ -140,19 +142,20 @@ impl Deployed {
     /// Returns the deployed image in one cloud's answer if it is new and authentic: a quorum of clouds returned it, or
     /// an agent that may hold roles (no witness) signed it (PROTOCOL.md, "Agents' reports"). Without this check, one
     /// Byzantine cloud could choose the image.
-    async fn authentic(&self, answer: &DeploymentAnswer, all: &[(CloudId, DeploymentAnswer)]) -> Option<Deployment> {
+    async fn authentic(&self, answer: &Answer, all: &[Answer]) -> Option<Deployment> {
         let Shared { client, fed, tenant, .. } = &*self.shared;
-        let deployment = answer.deployment.clone().filter(|it| self.is_newer(it) && check_image(&it.image).is_ok())?;
-        if client
-            .is_quorum(all.iter().filter(|(_, other)| other.deployment == answer.deployment).map(|(cloud, _)| cloud))
-        {
-            return Some(deployment);
+        let offered = stored(answer).filter(|it| self.is_newer(it) && check_image(&it.image).is_ok())?;
+        let agreed = client.agreed_among(all.iter().map(|other| other.as_ref().map(|other| other.deployment.clone())));
+        if let Some(agreed) = agreed.and_then(Agreed::into_inner).filter(|agreed| agreed == offered) {
+            return Some(agreed);
         }
-        let signed = answer.signed.as_ref()?;
+        let signed = answer.as_ref().map(|answer| answer.signed.as_ref());
+        let signed =
+            signed.believe("a quorum gives the key of the agent that it names, which must verify the signature")?;
         let sender = client.agreed_object(&ObjectId::new(AGENT, format!("{tenant}/{}", signed.agent))).await.ok()??;
         let sender: AgentDefinition = serde_json::from_value(sender.into_inner().spec?).ok()?;
         let key = sender.key.filter(|_| !sender.witness)?;
-        deployment.is_signed_by(fed, tenant, &self.role, &key, &signed.signature).then_some(deployment)
+        offered.is_signed_by(fed, tenant, &self.role, &key, &signed.signature).then(|| offered.clone())
     }
 
     fn is_newer(&self, deployment: &Deployment) -> bool {
@@ -184,7 +187,7 @@ impl Deployed {
         }
     }
 
-    async fn send(&self, cloud: &CloudId, deployment: &Deployment) -> Result<DeploymentAnswer, Error> {
+    async fn send(&self, cloud: &CloudId, deployment: &Deployment) -> Reply<DeploymentAnswer> {
         let shared = &self.shared;
         // The agent's key may have been rotated since the agent started.
         let mut secret = shared.secret.clone();
@@ -197,14 +200,19 @@ impl Deployed {
         self.ask(cloud, &call, CALL).await
     }
 
-    async fn ask(&self, cloud: &CloudId, call: &Call, limit: Duration) -> Result<DeploymentAnswer, Error> {
-        let answer = self.shared.client.send_for(&Route::Only(cloud.clone()), call, Patience::once(limit)).await?;
-        answer.json()
+    async fn ask(&self, cloud: &CloudId, call: &Call, limit: Duration) -> Reply<DeploymentAnswer> {
+        self.shared.client.only(cloud).with_patience(Patience::once(limit)).json(call).await
     }
 
     fn call(&self, method: Method) -> Call {
         Call::new(method, &["v1", "tenants", self.shared.tenant.as_str(), "leases", self.role.as_str(), "deployment"])
     }
+}
+
+/// The deployment that a cloud says it has stored.
+fn stored(answer: &Answer) -> Option<&Deployment> {
+    let deployment = answer.as_ref().map(|answer| answer.deployment.as_ref());
+    deployment.believe("it counts as that cloud's receipt, and `authentic` needs a quorum or a signature to use it")
 }
 
 /// The name of the file in the agent's folder that stores the role's deployed image. The dot keeps the name apart from

@@ -11,8 +11,8 @@ use crate::connection::client::Client;
 use crate::connection::context::{Context, ContextError, read_signing_key};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::OneCloud;
 use crate::domains::tenants::write_secret;
-use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use tercet_core::agents::{AgentSecret, Request, RequestSignature};
@@ -71,7 +71,7 @@ impl AgentKey {
     }
 
     /// Copies an agent's key file from the path that an earlier version of Tercet used to
-    /// [`path_for_new`](Self::path_for_new), if a cloud already knows this agent by that key. Declaring or registering
+    /// [`path_for_new`](Self::path_for_new), if a quorum of clouds knows this agent by that key. Declaring or registering
     /// the agent again then keeps its secret.
     pub async fn recognise(
         client: &Client,
@@ -84,17 +84,14 @@ impl AgentKey {
             return Ok(());
         }
         let (key, fed) = (Self::read(&old)?, context.trust_bundle()?.genesis.fed_id());
-        let asked = client.clouds().iter().map(|cloud| client.is_key_of(&cloud.name, tenant, agent, &fed, &key.secret));
-        let answers = join_all(asked).await;
-        if answers.iter().any(|answer| matches!(answer, Ok(true))) {
-            return key.write(&new);
-        }
-        // No cloud confirmed that the existing key file is this agent's. Fail only if no cloud clearly denied it
-        // either: an unreachable cloud may be the only one that knows the agent, but must not block the creation of a
-        // new agent.
-        let is_no =
-            |answer: &Result<bool, Error>| answer.as_ref().err().is_none_or(|it| it.code() == Some("unknown_agent"));
-        if answers.iter().any(is_no) { Ok(()) } else { answers.into_iter().try_for_each(|answer| answer.map(drop)) }
+        let (fed, secret) = (&fed, &key.secret);
+        let read = |cloud: OneCloud| async move {
+            let is_its = cloud.is_key_of(tenant, agent, fed, secret).await;
+            is_its.or_else(|error| error.recover(|problem| (problem.code == "unknown_agent").then_some(false)))
+        };
+        // On one cloud's word, the secret of another tenant's agent could become this agent's too.
+        let is_its = *client.quorum(&format!("whether {} is the key of agent {agent}", old.display()), read).await?;
+        if is_its { key.write(&new) } else { Ok(()) }
     }
 
     /// Reads an agent's key file, or creates one with a random secret. Also returns whether the file is new.

@@ -4,8 +4,8 @@
 use super::config::MOST_OFTEN;
 use super::{Shared, try_once};
 use crate::base::clock;
-use crate::connection::client::Route;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::ReplyError;
 use futures::future::join_all;
 use reqwest::Method;
 use std::sync::Arc;
@@ -76,9 +76,9 @@ async fn send_status(
         request = DeviceStatusRequest::new(*boots.borrow_and_update(), sequence, status);
         let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "status"]).json(&request);
         let call = secret.sign(&shared.fed, cloud, call);
-        let answer = shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await;
-        let pause = match answer.and_then(|answer| answer.json::<DeviceStatusAnswer>()) {
+        let pause = match shared.client.only(cloud).with_patience(try_once()).json::<DeviceStatusAnswer>(&call).await {
             Ok(answer) => {
+                let answer = answer.believe("it sets the boot number of the reports to that cloud alone");
                 if answer.boot > request.boot {
                     boot.send_modify(|boot| *boot = answer.boot.saturating_add(1).max(*boot));
                     // Pause, or two processes that report for one device would raise each other's boot number (which
@@ -88,9 +88,9 @@ async fn send_status(
                 complained = false;
                 RESEND
             }
-            Err(error) if error.code() == Some("bad_signature") && secret.reload() => continue,
+            Err(error) if has_code(&error, "bad_signature") && secret.reload() => continue,
             // A node of an older version has no route for a device's status, and reads the agent's heartbeats instead.
-            Err(error) if error.code() == Some("not_found") => RESEND,
+            Err(error) if has_code(&error, "not_found") => RESEND,
             Err(error) => {
                 if !std::mem::replace(&mut complained, true) {
                     crate::tell!("cannot send the status of the replicas to cloud {cloud}: {error}; retrying");
@@ -132,10 +132,11 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
         let report = report.sign(&shared.fed, &secret.key.secret);
         secret.find_signing_key();
         let call = secret.sign(&shared.fed, cloud, Call::new(Method::POST, &["federation", "consensus"]).json(&report));
-        match shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await {
+        match shared.client.only(cloud).with_patience(try_once()).send(&call).await {
             Ok(answer) => {
                 // Report several times within the period after which the cloud considers a silent agent stale, or the
                 // agent would be stale between reports.
+                let answer = answer.believe("it sets the pause between the reports to that cloud alone, within bounds");
                 let stale = answer.json::<AgentAnswer>().map(|taken| Duration::from_millis(taken.agent.stale_ms));
                 pause =
                     stale.map_or(shared.report_every, |stale| shared.report_every.min(stale / REPORTS).max(MOST_OFTEN));
@@ -145,7 +146,7 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
                 is_known = true;
                 contested &= std::mem::take(&mut overtaken);
             }
-            Err(error) if error.code() == Some("replayed_report") => {
+            Err(error) if has_code(&error, "replayed_report") => {
                 // The cloud rejected the report as a replay. Raise the boot number, which orders the runs of an agent,
                 // only if the cloud knows a higher one. Otherwise this report merely arrived twice.
                 if let Some(later) = latest_boot(shared, cloud).await.filter(|latest| *latest > boot) {
@@ -161,7 +162,7 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
                     continue;
                 }
             }
-            Err(error) if error.code() == Some("bad_signature") && secret.reload() => continue,
+            Err(error) if has_code(&error, "bad_signature") && secret.reload() => continue,
             Err(error) => {
                 if !std::mem::replace(&mut complained, true) {
                     crate::tell!("cloud {cloud} did not accept the report: {error}");
@@ -177,6 +178,12 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
 
 /// The highest boot number (which identifies one run of an agent) that the cloud has seen from this agent.
 async fn latest_boot(shared: &Shared, cloud: &CloudId) -> Option<u64> {
-    let agents = shared.client.agents(&Route::Only(cloud.clone()), &shared.tenant).await.ok()?;
-    agents.into_iter().find(|agent| agent.agent == shared.id)?.boot
+    let agents = shared.client.only(cloud).agents(&shared.tenant).await.ok()?;
+    let boot = agents.map(|agents| agents.into_iter().find(|agent| agent.agent == shared.id)?.boot);
+    boot.believe("it sets the boot number of the reports to that cloud alone")
+}
+
+/// Whether a cloud refused one of the agent's requests with this code.
+pub(super) fn has_code(error: &ReplyError, code: &str) -> bool {
+    error.clone().believe("it decides only when the agent sends the request to that cloud again").code() == Some(code)
 }

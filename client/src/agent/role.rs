@@ -10,8 +10,9 @@ use super::hooks::{self, Hooks};
 use super::tenure::{Promoted, Tenure};
 use super::watchdog::Watchdog;
 use super::wish::{NOT_AGAIN, Wish};
-use super::{Deployment, EngineError, Shared, grant, progress, try_once};
-use crate::connection::client::{Patience, Route};
+use super::{Deployment, EngineError, Shared, grant, progress};
+use crate::connection::client::Patience;
+use crate::connection::one_cloud::OneCloud;
 use crate::domains::leases::{Candidate, Held, LeaderView};
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -452,10 +453,8 @@ impl Role {
     /// since it became preferred.
     async fn report_if_preferred(&self) {
         let shared = &self.shared;
-        let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, try_once()).await else {
-            return;
-        };
-        let wish = self.wish.since(view.preferred_holder.as_ref());
+        let Some(preferred) = self.agreed(|view| view.preferred_holder.clone()).await else { return };
+        let wish = self.wish.since(preferred.as_ref());
         if wish.is_some_and(|(preferred, since)| preferred == shared.id && since.elapsed() < EAGER_REPORTING) {
             shared.report_now.send_replace(());
         }
@@ -488,10 +487,7 @@ impl Role {
     /// on that value.
     async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
         let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(READ_TIMEOUT));
-        let read = |cloud: crate::OneCloud| async move {
-            let view = client.leader_at(cloud.route(), tenant, &self.config.name, patience).await?;
-            Ok(crate::Unverified::new(cloud.first(), view))
-        };
+        let read = |cloud: OneCloud| async move { cloud.leader(tenant, &self.config.name).await };
         Some(client.poll_clouds(patience, read, |view| Some(part(view))).await.ok()?.ok()?.0.into_inner())
     }
 }

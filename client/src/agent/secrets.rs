@@ -10,9 +10,10 @@ pub(super) use redact::Redactor;
 
 use super::Shared;
 use super::key::Secret;
-use crate::connection::client::{Patience, Route};
-use crate::connection::error::Error;
+use super::reporter::has_code;
+use crate::connection::client::Patience;
 use crate::connection::http::{Answer, Call};
+use crate::connection::one_cloud::Reply;
 use crate::{base::clock, lock};
 use assemble::{Value, assemble};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -95,14 +96,14 @@ impl Secrets {
         route: &str,
         purpose: Purpose<'_>,
         body: impl Fn(Proof) -> T,
-    ) -> Result<Answer, Error> {
+    ) -> Reply<Answer> {
         let mut key = lock(&self.key).clone();
         loop {
             let proof = Proof::new(&self.shared.fed, self.device.as_str(), purpose, clock::now(), &key.key.secret.0);
             let call = Call::new(Method::POST, &["v1", "devices", self.device.as_str(), route]).json(&body(proof));
             let call = key.sign(&self.shared.fed, cloud, call);
-            match self.shared.client.send_for(&Route::Only(cloud.clone()), &call, Patience::once(CALL)).await {
-                Err(error) if error.code() == Some("bad_signature") && key.reload() => *lock(&self.key) = key.clone(),
+            match self.shared.client.only(cloud).with_patience(Patience::once(CALL)).send(&call).await {
+                Err(error) if has_code(&error, "bad_signature") && key.reload() => *lock(&self.key) = key.clone(),
                 answer => return answer,
             }
         }
@@ -147,8 +148,9 @@ impl Secrets {
         }
         let (mut answers, mut errors, mut lacks) = (Vec::new(), Vec::new(), None);
         while let Some((cloud, answer)) = asked.next().await {
-            match answer.map(|answer| answer.json::<SecretValues>()) {
+            match answer.map(|answer| answer.try_map(|answer| answer.json::<SecretValues>())) {
                 Ok(Ok(answer)) => {
+                    let answer = answer.believe("`assemble` accepts a value only with its agreed id, or from a quorum");
                     answers.push((cloud, answer));
                     match assemble(service, revision, &answers, |clouds| client.is_quorum(clouds)) {
                         Ok(values) => return Ok(Arc::new(values)),
@@ -156,8 +158,8 @@ impl Secrets {
                     }
                 }
                 // The JSON parser's error is not passed on, because it could quote a secret's value.
-                Ok(Err(_)) => errors.push((false, "a cloud's answer is not understood; upgrade tercet".to_owned())),
-                Err(error) => errors.push((error.code().is_some(), error.to_string())),
+                Ok(Err(_)) => errors.push((false, format!("the answer of {cloud} is not understood; upgrade tercet"))),
+                Err(error) => errors.push((error.cloud().is_some(), error.to_string())),
             }
         }
         // Prefer a cloud's rejection to a connection error, because a rejection explains more.

@@ -4,6 +4,7 @@
 use super::config::check_image;
 use super::{Deployment, Shared, try_once};
 use crate::connection::error::Error;
+use crate::domains::leases::Views;
 use crate::lock;
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -161,8 +162,10 @@ impl Serving {
     }
 
     async fn not_leader(&self, role: &LeaseId) -> Answer {
-        let known = self.shared.client.leader_within(&self.shared.tenant, role, try_once()).await.ok();
-        let leader = known.and_then(|known| known.leader);
+        let (client, clouds) = (self.shared.client.with_patience(try_once()), self.shared.client.clouds().len());
+        let views =
+            Views::ask(&client, &self.shared.tenant, role).await.ok().filter(|it| it.unconfirmed(clouds).is_none());
+        let leader = views.as_ref().and_then(|views| Some(views.holder(clouds)?.0));
         let text =
             leader.as_ref().map_or_else(|| format!("nobody holds {role}"), |leader| format!("{leader} holds {role}"));
         (StatusCode::MISDIRECTED_REQUEST, json!({ "code": "not_leader", "detail": text, "leader": leader }))

@@ -2,6 +2,7 @@
 //! that agents make are the same in all versions.
 
 use crate::{connection::http, lock};
+use reqwest::redirect::Policy;
 use reqwest::{Method, Response, Url};
 use serde::Deserialize;
 use serde_json::Value;
@@ -103,8 +104,8 @@ impl Socket {
         http::install_provider();
         // The container engine's Unix socket needs no TLS. An empty list of TLS root certificates keeps reqwest from
         // loading the system's.
-        let client = reqwest::Client::builder().unix_socket(socket).tls_certs_only([]).no_proxy().build()?;
-        let this = Self { client, version: Mutex::default() };
+        let client = reqwest::Client::builder().unix_socket(socket).tls_certs_only([]).no_proxy();
+        let this = Self { client: client.redirect(Policy::none()).build()?, version: Mutex::default() };
         this.learn_version().await?;
         Ok(this)
     }

@@ -4,7 +4,7 @@
 
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Outcome};
-use crate::connection::one_cloud::{OneCloud, Reply, believed};
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed};
 use futures::future::{FutureExt, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
@@ -97,6 +97,26 @@ impl Client {
         self.poll_clouds(self.patience(), read, part).await.unwrap_or_else(|it| Err(it.error(what, unconfirmed)))
     }
 
+    /// Like [`Client::quorum`], but a [`Route::Only`] gets the answer of its cloud. That is for a user who asks for one cloud's view, and
+    /// never for a value that is signed.
+    pub async fn quorum_unless_only<T, F>(
+        &self,
+        route: &Route,
+        what: &str,
+        read: impl Fn(OneCloud) -> F,
+    ) -> Result<T, Error>
+    where
+        T: PartialEq + Clone,
+        F: Future<Output = Reply<T>>,
+    {
+        match route {
+            Route::Only(cloud) => {
+                Ok(read(self.only(cloud)).await?.believe("the user asked for the view of this cloud"))
+            }
+            _ => Ok(self.quorum(what, read).await?.into_inner()),
+        }
+    }
+
     /// Calls `read` once for each cloud, all at the same time. It waits for the slowest, so give it a client with a short timeout.
     pub async fn each_cloud<T, F>(&self, read: impl Fn(OneCloud) -> F) -> Vec<(CloudId, Reply<T>)>
     where
@@ -115,6 +135,16 @@ impl Client {
     /// The highest value that a quorum of clouds reach or exceed among these answers.
     pub fn reached_among<T: Ord>(&self, answers: impl IntoIterator<Item = Unverified<T>>) -> Option<Agreed<T>> {
         unverified::reached(self.addresses.genesis(), answers).map(Agreed)
+    }
+
+    /// The refusal whose code a quorum of clouds gave among these errors. It prefers a text that two of them share.
+    pub(crate) fn refusal_among(&self, errors: &[ReplyError]) -> Option<Error> {
+        let code = |error: &ReplyError| error.refusal().map(|problem| problem.code.clone());
+        let codes = errors.iter().filter_map(|error| Some(Unverified::new(error.cloud()?, code(error)?)));
+        let agreed = self.agreed_among(codes)?.into_inner();
+        let support = |error: &&ReplyError| errors.iter().filter(|other| other.refusal() == error.refusal()).count();
+        let error = errors.iter().filter(|error| code(error).as_ref() == Some(&agreed)).max_by_key(support)?;
+        Some(error.clone().confirmed(errors.iter().filter(|other| other.cloud() != error.cloud())).into())
     }
 
     /// Whether these clouds form a quorum.

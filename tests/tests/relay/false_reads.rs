@@ -42,7 +42,7 @@ fn one_cloud_makes_no_command_and_no_page_show_a_false_holder() {
 }
 
 #[test]
-fn a_backup_that_is_not_encrypted_or_names_another_cloud_is_not_saved() {
+fn a_cloud_spoils_only_its_own_backup_and_one_that_fails_a_check_is_not_saved() {
     let cluster = Cluster::small();
     let [policy, backup] = ["policy.toml", "backup.age"].map(|name| cluster.scratch().join(name).display().to_string());
     let recipient = "age1zxffaklf8w2jm0z87yxn4vrjzuw4s9x4qcleuyh56dsu7hjuc4jsr5vjhe";
@@ -59,6 +59,18 @@ fn a_backup_that_is_not_encrypted_or_names_another_cloud_is_not_saved() {
             check(done.stderr.contains(says), || done.stderr.clone())
         });
     }
+
+    let every = ["backup", "create", &backup, "--policy", "nightly", "--every-cloud"];
+    let stored = |cloud: &str| std::fs::read(cluster.scratch().join(cloud).join("backup.age")).unwrap();
+    eventually("every cloud is backed up", LIMIT, || {
+        let done = cluster.cli().run(&every);
+        check(done.code == 0 && !done.stderr.contains("no backup of"), || done.stderr.clone())
+    });
+    let before = ["aws", "azure", "gcp"].map(stored);
+    assert!(liar.cli.run(&every).ok().stderr.contains("no backup of aws"));
+    let is_kept = Vec::from_iter(["aws", "azure", "gcp"].map(stored).iter().zip(&before).map(|(new, old)| new == old));
+    assert_eq!(is_kept, [true, false, false]);
+    assert_ne!(liar.cli.json(&every[..5])["cloud"], "aws");
 }
 
 #[test]
@@ -76,6 +88,40 @@ fn one_cloud_cannot_drop_imported_usage_by_calling_it_counted() {
     let imported = liar.cli.json(&["usage", "import", &rows, "--type", "u"]);
     eventually("the stand-in logs a false answer", LIMIT, || check(liar.batches() > 0, || imported.to_string()));
     assert_eq!([&imported["new"], &imported["existing"]], [count, 0]);
+}
+
+#[test]
+fn one_cloud_switches_off_no_duplicate_check_and_changes_no_verdict_or_report() {
+    let cluster = Cluster::small();
+    let [terms, rows] = ["terms.toml", "usage.csv"].map(|name| cluster.scratch().join(name).display().to_string());
+    let objects = "meter = [{ name = 'm', type = 'u', quantity = 'n' }]\ncustomer = [{ name = 'c', tier = 'silver', concurrency = 1 }]";
+    std::fs::write(&terms, objects).unwrap();
+    cluster.cli().run(&["apply", "-f", &terms]).ok();
+    cluster.cli().run(&["account", "create", "clerk", "--right", "default=operator"]).ok();
+    let token = cluster.cli().json(&["token", "create", "test", "--account", "clerk"]);
+    let [token_file, context] = ["clerk.token", "clerk.toml"].map(|name| cluster.data_dir().join(name));
+    tercet::tenants::write_secret(&token_file, token["token"].as_str().unwrap().as_bytes()).unwrap();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    let lying = std::fs::read_to_string(cluster.data_dir().join("lying.toml")).unwrap();
+    std::fs::write(&context, lying.replace("admin.token", "clerk.token")).unwrap();
+    let import = |cli: &Cli, id: &str| {
+        let lines = String::from_iter((1..=5).map(|n| format!("{id}{n},2024-03-03T09:00:0{n}Z,{n}001\n")));
+        std::fs::write(&rows, format!("id,time,n\n{lines}")).unwrap();
+        cli.run(&["usage", "import", &rows, "--type", "u", "--customer", "c"])
+    };
+    import(&cluster.cli(), "a").ok();
+
+    liar.replace(r#""meters":\[[^\]]*\]"#, r#""meters":[]"#);
+    let again = import(&Cli::with_context(context), "b").expect(3);
+    assert!(again.stderr.contains("look like counted usage"), "{again:?}");
+
+    liar.replace(r#""allowed":false"#, r#""allowed":true"#);
+    liar.cli.run(&["usage", "check", "c", "--running", "1", "--cloud", "aws"]).ok();
+    liar.cli.run(&["usage", "check", "c", "--running", "1"]).expect(3);
+
+    liar.replace("15005", "99999");
+    let shown = |flags: &[&str]| liar.cli.json(&[&["usage", "show", "c", "--month", "2024-03"], flags].concat()).to_string();
+    assert!(shown(&["--cloud", "aws"]).contains("99999") && shown(&[]).contains("15005"));
 }
 
 #[test]
@@ -101,6 +147,24 @@ fn one_cloud_cannot_pass_off_changed_rows_as_erased_usage() {
         assert_ne!(done.code, 0);
         check(done.stderr.contains("the ids that are in use"), || done.stderr.clone())
     });
+}
+
+#[test]
+fn a_role_is_frozen_with_two_clouds_and_keeps_their_settings() {
+    let cluster = Cluster::small();
+    cluster.cli().run(&["role", "create", "db"]).ok();
+    cluster.cli().run(&["role", "create", "vault", "--scope", "strict"]).ok();
+    // The stand-in refuses every write.
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    liar.replace(r#""preferredHolder":null"#, r#""preferredHolder":"eve""#);
+    for role in ["db", "vault"] {
+        let done = liar.cli.run(&["role", "freeze", role]).expect(0);
+        assert!(done.stderr.contains("cloud aws may lack the change"), "{}", done.stderr);
+        let shown = cluster.cli().json(&["role", "show", role]);
+        assert_eq!((&shown["frozen"], &shown["preferredHolder"]), (&json!(true), &Value::Null));
+    }
+    liar.cli.run(&["role", "thaw", "db"]).ok();
+    assert_ne!(liar.cli.run(&["role", "thaw", "vault", "--timeout", "2s"]).code, 0, "a strict role needs all three");
 }
 
 #[test]

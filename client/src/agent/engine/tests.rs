@@ -113,3 +113,14 @@ async fn an_engine_is_understood_after_it_was_upgraded() {
     played.lock().unwrap().speaks = 44;
     assert_eq!(engine.could_run(&belongs, &web).await, Ok(()));
 }
+
+#[tokio::test]
+async fn a_redirect_of_the_engine_is_not_followed() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("engine.sock");
+    let router = Router::new()
+        .route("/version", axum::routing::get(async || axum::response::Redirect::temporary("/elsewhere")))
+        .fallback(async || r#"{"ApiVersion": "1.41"}"#);
+    tokio::spawn(axum::serve(tokio::net::UnixListener::bind(&socket).unwrap(), router).into_future());
+    assert!(Engine::connect(&socket).await.is_err());
+}

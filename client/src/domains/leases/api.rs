@@ -4,6 +4,7 @@ use crate::base::clock;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
 use crate::connection::http::{Answer, Call};
+use crate::connection::one_cloud::{OneCloud, Reply, believed, released};
 use reqwest::Method;
 use serde::Deserialize;
 use std::time::Duration;
@@ -52,22 +53,158 @@ fn call(method: Method, tenant: &TenantId, more: &[&str]) -> Call {
     Call::new(method, &[&["v1", "tenants", tenant.as_str(), "leases"], more].concat())
 }
 
-impl Client {
+impl OneCloud {
     /// Creates the lease on one cloud, or changes its preferred holder and frozen flag. The history records `asked`,
     /// with the time at which the cloud received the request.
-    pub async fn put_lease(&self, cloud: &CloudId, spec: &Spec, asked: &Asked) -> Result<LeaseView, Error> {
+    pub async fn put_lease(&self, spec: &Spec, asked: &Asked) -> Reply<LeaseView> {
         let call = call(Method::PUT, &spec.tenant, &[spec.lease.as_str()]);
         let call = call.json(&LeaseRequest::new(spec, asked)).once();
-        Ok(self.send(&Route::Only(cloud.clone()), &call).await?.json::<LeaseAnswer>()?.lease)
+        Ok(self.json(&call).await?.map(|answer: LeaseAnswer| answer.lease))
     }
 
     /// A tenant's leases on one cloud.
-    pub async fn leases(&self, cloud: &CloudId, tenant: &TenantId) -> Result<Vec<LeaseView>, Error> {
-        let answer = self.send(&Route::Only(cloud.clone()), &call(Method::GET, tenant, &[])).await?;
-        Ok(answer.json::<Leases>()?.leases)
+    pub async fn leases(&self, tenant: &TenantId) -> Reply<Vec<LeaseView>> {
+        Ok(self.json(&call(Method::GET, tenant, &[])).await?.map(|answer: Leases| answer.leases))
     }
 
-    /// Reads a lease from one cloud's Raft leader, including the time until `candidate` may claim it.
+    /// Reads a lease from one cloud's Raft leader, including the time until `candidate` may claim it. The result names this role and
+    /// the cloud that answered.
+    pub async fn lease(
+        &self,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        candidate: Option<&HolderId>,
+        patience: Patience,
+    ) -> Reply<LeaseView> {
+        let call = call(Method::GET, tenant, &[lease.as_str()]).query_if("candidate", candidate);
+        let answer = self.send_soon(call, patience).await?;
+        let cloud = answer.cloud().clone();
+        Ok(answer.try_map(|answer| {
+            let view = answer.json::<LeaseAnswer>()?.lease;
+            if view.cloud != cloud {
+                let why = format!("it answers for cloud {}, but the context lists it under {cloud}", view.cloud);
+                return Err(Error::protocol(answer.node, why));
+            }
+            let is_this_role = (&view.tenant, &view.name) == (tenant, lease);
+            if is_this_role { Ok(view) } else { Err(Error::protocol(answer.node, "it is about another role")) }
+        })?)
+    }
+
+    /// The latest changes of a lease on one cloud, the newest first.
+    pub async fn lease_history(&self, tenant: &TenantId, lease: &LeaseId, limit: u64) -> Reply<Vec<Change>> {
+        let call = call(Method::GET, tenant, &[lease.as_str(), "history"]).query("limit", limit);
+        Ok(self.json(&call).await?.map(|answer: LeaseHistory| answer.changes))
+    }
+
+    /// Asks one cloud for its vote. The vote is not verified here; `Campaign::hear` does that.
+    pub async fn vote_on_lease(&self, signed: &SignedClaim, within: Duration) -> Reply<SignedVote> {
+        let claim = &signed.claim;
+        let call = call(Method::POST, &claim.tenant, &[claim.lease.as_str(), "votes"]);
+        let answer = self.send_soon(call.json(&ClaimRequest::from(signed)), Patience::once(within)).await?;
+        Ok(answer.try_map(|answer| answer.json::<VoteAnswer>())?.map(|answer| answer.vote(claim.clone())))
+    }
+
+    pub(super) async fn send_release(&self, release: &Release, is_abandoned: bool, within: Duration) -> Reply<()> {
+        let call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
+        let call = call.query_if("abandoned", is_abandoned.then_some(true)).json(&ReleaseRequest::from(release));
+        Ok(self.send_soon(call, Patience::through_outages(Some(within))).await?.map(drop))
+    }
+
+    /// Shows a grant to one cloud, so that it learns the current holder.
+    pub async fn show_grant(&self, grant: &Grant, within: Duration) -> Reply<()> {
+        let claim = &grant.claim;
+        let call = call(Method::PUT, &claim.tenant, &[claim.lease.as_str(), "grant"]);
+        let call = call.json(&GrantRequest::from(grant));
+        Ok(self.send_soon(call, Patience::through_outages(Some(within))).await?.map(drop))
+    }
+
+    /// Sends a call, and resends it early if no answer comes. Otherwise a holder could lose its lease while it waits on
+    /// a connection that a NAT has dropped.
+    async fn send_soon(&self, call: Call, patience: Patience) -> Reply<Answer> {
+        let call = bounded(call, patience);
+        let silence = patience.total.map_or(call.attempt_timeout, |total| total / RESEND_DIVISOR);
+        self.with_patience(patience).send_hedged(&call, silence).await
+    }
+
+    /// A lease's holder and candidates, as one cloud knows them.
+    pub async fn leader(&self, tenant: &TenantId, lease: &LeaseId) -> Reply<LeaderView> {
+        let call = Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", lease);
+        Ok(self.json::<Leader>(&bounded(call, self.client().patience())).await?.map(LeaderView::from))
+    }
+
+    /// The holder and the candidates of every role that the token may see, as one cloud knows them.
+    pub async fn leaders(&self) -> Reply<Vec<ListedLeader>> {
+        self.list_all(&Call::get(&["federation", "leader"]), |page: Leaders| (page.leaders, page.next)).await
+    }
+
+    /// Registers an agent on one cloud, or changes it.
+    pub async fn put_agent(&self, agent: &Agent) -> Reply<()> {
+        let path = ["v1", "tenants", agent.tenant.as_str(), "agents", agent.agent.as_str()];
+        Ok(self.send(&Call::new(Method::PUT, &path).json(&AgentRequest::from(agent)).once()).await?.map(drop))
+    }
+
+    /// Whether a cloud has this secret for the agent. Clouds never reveal secrets, so this sends a deliberately old
+    /// report: the cloud refuses it as a replay only if its MAC is correct.
+    pub async fn is_key_of(
+        &self,
+        tenant: &TenantId,
+        agent: &HolderId,
+        fed: &FedId,
+        secret: &AgentSecret,
+    ) -> Reply<bool> {
+        let (tenant, agent, standing, mac) = (tenant.clone(), agent.clone(), Vec::new(), Hash([0; 32]));
+        let sent_at = clock::now();
+        let report = Report { tenant, agent, boot: 0, sequence: 0, sent_at, standing, mac }.sign(fed, secret);
+        let call = Call::new(Method::POST, &["federation", "consensus"]).json(&report);
+        self.parsed(&call, |_| Ok(true)).await.or_else(|error| {
+            error.recover(|problem| match problem.code.as_str() {
+                "replayed_report" => Some(true),
+                "bad_signature" => Some(false),
+                _ => None,
+            })
+        })
+    }
+
+    /// A tenant's agents as one cloud knows them.
+    pub async fn agents(&self, tenant: &TenantId) -> Reply<Vec<AgentView>> {
+        let answer = self.json(&Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
+        Ok(answer.map(|Agents { mut agents, .. }| {
+            for agent in &mut agents {
+                // An older node returns the reasons for not being ready inside `standing`, as the agent sent them.
+                agent.unready.append(&mut Standing::take_reasons(&mut agent.standing));
+            }
+            agents
+        }))
+    }
+
+    /// Fetches the current trust bundle. The caller must check that it belongs to the federation that the caller
+    /// trusts.
+    pub async fn trust(&self) -> Reply<TrustBundle> {
+        self.json(&Call::get(&["v1", "trust"])).await
+    }
+}
+
+released! {
+    fn lease_history(tenant: &TenantId, lease: &LeaseId, limit: u64) -> Vec<Change>;
+    fn leaders() -> Vec<ListedLeader>;
+    fn agents(tenant: &TenantId) -> Vec<AgentView>;
+}
+
+impl Client {
+    /// Like [`OneCloud::put_lease`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn put_lease(&self, cloud: &CloudId, spec: &Spec, asked: &Asked) -> Result<LeaseView, Error> {
+        believed(self.only(cloud).put_lease(spec, asked).await)
+    }
+
+    /// Like [`OneCloud::leases`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn leases(&self, cloud: &CloudId, tenant: &TenantId) -> Result<Vec<LeaseView>, Error> {
+        believed(self.only(cloud).leases(tenant).await)
+    }
+
+    /// Like [`OneCloud::lease`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn lease(
         &self,
         cloud: &CloudId,
@@ -76,116 +213,57 @@ impl Client {
         candidate: Option<&HolderId>,
         patience: Patience,
     ) -> Result<LeaseView, Error> {
-        let call = call(Method::GET, tenant, &[lease.as_str()]).query_if("candidate", candidate);
-        let answer = self.send_soon(cloud, call, patience).await?;
-        let view = answer.json::<LeaseAnswer>()?.lease;
-        if view.cloud != *cloud {
-            let why = format!("it answers for cloud {}, but the context lists it under {cloud}", view.cloud);
-            return Err(Error::Protocol { node: answer.node, why });
-        }
-        Ok(view)
+        believed(self.only(cloud).lease(tenant, lease, candidate, patience).await)
     }
 
-    /// The latest changes of a lease on one cloud, the newest first.
-    pub async fn lease_history(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        lease: &LeaseId,
-        limit: u64,
-    ) -> Result<Vec<Change>, Error> {
-        let call = call(Method::GET, tenant, &[lease.as_str(), "history"]).query("limit", limit);
-        Ok(self.send(route, &call).await?.json::<LeaseHistory>()?.changes)
-    }
-
-    /// Asks one cloud for its vote. The vote is not verified here; `Campaign::hear` does that.
+    /// Like [`OneCloud::vote_on_lease`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn vote_on_lease(
         &self,
         cloud: &CloudId,
         signed: &SignedClaim,
         within: Duration,
     ) -> Result<SignedVote, Error> {
-        let claim = &signed.claim;
-        let call = call(Method::POST, &claim.tenant, &[claim.lease.as_str(), "votes"]);
-        let call = call.json(&ClaimRequest::from(signed));
-        let answer = self.send_soon(cloud, call, Patience::once(within)).await?;
-        Ok(answer.json::<VoteAnswer>()?.vote(claim.clone()))
+        believed(self.only(cloud).vote_on_lease(signed, within).await)
     }
 
-    /// Sends a release of the lease to one cloud.
+    /// Sends a release of the lease to one cloud. It **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn release_lease(&self, cloud: &CloudId, release: &Release, within: Duration) -> Result<(), Error> {
-        self.send_release(cloud, release, false, within).await
+        believed(self.only(cloud).send_release(release, false, within).await)
     }
 
-    pub(super) async fn send_release(
-        &self,
-        cloud: &CloudId,
-        release: &Release,
-        is_abandoned: bool,
-        within: Duration,
-    ) -> Result<(), Error> {
-        let call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
-        let call = call.query_if("abandoned", is_abandoned.then_some(true)).json(&ReleaseRequest::from(release));
-        self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
-    }
-
-    /// Shows a grant to one cloud, so that it learns the current holder.
+    /// Like [`OneCloud::show_grant`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn show_grant(&self, cloud: &CloudId, grant: &Grant, within: Duration) -> Result<(), Error> {
-        let claim = &grant.claim;
-        let call = call(Method::PUT, &claim.tenant, &[claim.lease.as_str(), "grant"]);
-        let call = call.json(&GrantRequest::from(grant));
-        self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
+        believed(self.only(cloud).show_grant(grant, within).await)
     }
 
-    /// Sends a call, and resends it early if no answer comes. Otherwise a holder could lose its lease while it waits on
-    /// a connection that a NAT has dropped.
-    async fn send_soon(&self, cloud: &CloudId, call: Call, patience: Patience) -> Result<Answer, Error> {
-        let (route, call) = (Route::Only(cloud.clone()), bounded(call, patience));
-        let silence = patience.total.map_or(call.attempt_timeout, |total| total / RESEND_DIVISOR);
-        self.send_in_time(&route, &call, patience, silence).await
-    }
-
-    /// A lease's holder and candidates, according to the first cloud that answers.
+    /// Like [`OneCloud::leader`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn leader(&self, tenant: &TenantId, lease: &LeaseId) -> Result<LeaderView, Error> {
-        self.leader_within(tenant, lease, self.patience()).await
+        believed(self.one_cloud(&Route::Any).leader(tenant, lease).await)
     }
 
-    /// The holder and the candidates of every role that the token may see, as one cloud knows them.
-    pub async fn leaders(&self, route: &Route) -> Result<Vec<ListedLeader>, Error> {
-        self.pages(route, &["federation", "leader"], |page: Leaders| (page.leaders, page.next)).await
-    }
-
-    /// Like [`Client::leader`], with another timeout than the client's.
+    /// Like [`Client::leader`], with another timeout than the client's. It **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn leader_within(
         &self,
         tenant: &TenantId,
         lease: &LeaseId,
         patience: Patience,
     ) -> Result<LeaderView, Error> {
-        self.leader_at(&Route::Any, tenant, lease, patience).await
+        believed(self.one_cloud(&Route::Any).with_patience(patience).leader(tenant, lease).await)
     }
 
-    pub(crate) async fn leader_at(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        lease: &LeaseId,
-        patience: Patience,
-    ) -> Result<LeaderView, Error> {
-        let call = Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", lease);
-        let answer = self.send_for(route, &bounded(call, patience), patience).await?;
-        Ok(answer.json::<Leader>()?.into())
-    }
-
-    /// Registers an agent on one cloud, or changes it.
+    /// Like [`OneCloud::put_agent`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn put_agent(&self, cloud: &CloudId, agent: &Agent) -> Result<(), Error> {
-        let path = ["v1", "tenants", agent.tenant.as_str(), "agents", agent.agent.as_str()];
-        let call = Call::new(Method::PUT, &path).json(&AgentRequest::from(agent)).once();
-        self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
+        believed(self.only(cloud).put_agent(agent).await)
     }
 
-    /// Whether a cloud has this secret for the agent. Clouds never reveal secrets, so this sends a deliberately old
-    /// report: the cloud refuses it as a replay only if its MAC is correct.
+    /// Like [`OneCloud::is_key_of`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn is_key_of(
         &self,
         cloud: &CloudId,
@@ -194,32 +272,13 @@ impl Client {
         fed: &FedId,
         secret: &AgentSecret,
     ) -> Result<bool, Error> {
-        let (tenant, agent, standing, mac) = (tenant.clone(), agent.clone(), Vec::new(), Hash([0; 32]));
-        let sent_at = clock::now();
-        let report = Report { tenant, agent, boot: 0, sequence: 0, sent_at, standing, mac }.sign(fed, secret);
-        let call = Call::new(Method::POST, &["federation", "consensus"]).json(&report);
-        match self.send(&Route::Only(cloud.clone()), &call).await {
-            Err(error) if error.code() == Some("replayed_report") => Ok(true),
-            Err(error) if error.code() == Some("bad_signature") => Ok(false),
-            answer => answer.map(|_| true),
-        }
+        believed(self.only(cloud).is_key_of(tenant, agent, fed, secret).await)
     }
 
-    /// A tenant's agents as one cloud knows them.
-    pub async fn agents(&self, route: &Route, tenant: &TenantId) -> Result<Vec<AgentView>, Error> {
-        let answer = self.send(route, &Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
-        let mut agents = answer.json::<Agents>()?.agents;
-        for agent in &mut agents {
-            // An older node returns the reasons for not being ready inside `standing`, as the agent sent them.
-            agent.unready.append(&mut Standing::take_reasons(&mut agent.standing));
-        }
-        Ok(agents)
-    }
-
-    /// Fetches the current trust bundle. The caller must check that it belongs to the federation that the caller
-    /// trusts.
+    /// Like [`OneCloud::trust`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn trust(&self) -> Result<TrustBundle, Error> {
-        self.send(&Route::Any, &Call::get(&["v1", "trust"])).await?.json()
+        believed(self.one_cloud(&Route::Any).trust().await)
     }
 }
 

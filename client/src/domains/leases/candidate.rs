@@ -1,18 +1,20 @@
 //! Leader election from the candidate's side: acquires a lease and renews it. The pure `Campaign` makes the decisions; this module adds
 //! the clock, the requests and the waiting. An unresponsive cloud never delays a quorum of the others.
 
-use super::boottime;
+use super::{LeaseView, boottime};
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
+use crate::connection::one_cloud::{OneCloud, ReplyError};
 use crate::lock;
+use futures::future::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
-use tercet_core::leases::{Campaign, Grant, Look, Plan, Release, Scope, SignedVote, Spec, Unusable};
+use tercet_core::leases::{Campaign, Grant, Look, Plan, Release, SignedVote, Spec, TOKEN_SPREAD, Unusable};
 use tercet_core::signature::SigningKey;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -72,9 +74,9 @@ struct Shared {
     unaware: Mutex<BTreeSet<CloudId>>,
     /// Each request that is showing the grant holds a receiver, so that a release can wait for those requests.
     showing: watch::Sender<()>,
-    /// The latest `forbidden` error from a vote request. A read-only token can poll a lease, so only a vote request
-    /// reveals the missing permission.
-    forbidden: Mutex<Option<String>>,
+    /// The errors of the latest vote requests. A read-only token can poll a lease, so only a vote request reveals the
+    /// missing permission.
+    refusals: Mutex<BTreeMap<CloudId, ReplyError>>,
     /// The latest release that this candidate sent.
     released: Mutex<Option<Arc<Release>>>,
     renewed: watch::Sender<()>,
@@ -106,7 +108,7 @@ impl Candidate {
         lease: LeaseId,
         holder: HolderId,
     ) -> Result<Self, Error> {
-        let spec = spec(&client, &trust, &tenant, &lease).await?;
+        let spec = spec(&client, &tenant, &lease).await?;
         let seed: [u8; 32] = crate::random();
         let duration = Duration::from_millis(u64::from(spec.duration_ms));
         let (genesis, openings) = (trust.genesis.clone(), trust.openings.clone());
@@ -121,7 +123,7 @@ impl Candidate {
             duration,
             unaware: Mutex::default(),
             showing: watch::Sender::new(()),
-            forbidden: Mutex::default(),
+            refusals: Mutex::default(),
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
@@ -134,7 +136,7 @@ impl Candidate {
         self.waiting.subscribe()
     }
 
-    /// Whether the error in the latest [`Waiting::Clouds`] is a cloud's refusal with the code `forbidden`.
+    /// Whether the error in the latest [`Waiting::Clouds`] is the refusal `forbidden`, from so many clouds that the rest cannot grant the lease.
     pub fn is_forbidden(&self) -> bool {
         self.is_forbidden.load(Relaxed)
     }
@@ -173,13 +175,15 @@ impl Candidate {
 
     /// Returns once enough clouds have voted for this candidate. Each poll stores its reason for waiting in `found`.
     async fn win(&self, found: &mut Option<Waiting>) {
+        let mut grace = POLL_GRACE;
         loop {
-            let (plan, waiting) = self.poll_voters().await;
+            let (plan, waiting) = self.poll_voters(&mut grace).await;
             *found = Some(waiting.clone());
             let pause = match plan {
                 Plan::Ask if self.shared.round().await => return,
                 Plan::Ask => {
-                    if let Some(why) = lock(&self.shared.forbidden).take() {
+                    let refusals = std::mem::take(&mut *lock(&self.shared.refusals));
+                    if let Some(why) = self.shared.forbidden(&refusals) {
                         self.is_forbidden.store(true, Relaxed);
                         self.set_waiting(Waiting::Clouds(why));
                     }
@@ -218,82 +222,96 @@ impl Candidate {
         });
     }
 
-    /// Polls all voters for the lease's state. Returns as soon as enough are ready to vote, or shortly after enough
+    /// Polls all voters for the lease's state. Returns as soon as enough are ready to vote, or `grace` after enough
     /// have answered that the candidate must wait.
-    async fn poll_voters(&self) -> (Plan, Waiting) {
-        let patience = Patience::once(POLL_TIMEOUT.min(self.shared.duration));
-        let ask = |cloud| self.shared.client.lease(cloud, &self.tenant, &self.lease, Some(&self.holder), patience);
-        let mut asked: FuturesUnordered<_> = self.shared.voters.iter().map(ask).collect();
-        let (mut looks, mut frozen, mut why): (Vec<Look>, _, _) = (Vec::new(), false, None);
+    async fn poll_voters(&self, grace: &mut Duration) -> (Plan, Waiting) {
+        let Self { shared, tenant, lease, holder, .. } = self;
+        let patience = Patience::once(POLL_TIMEOUT.min(shared.duration));
+        let ask = |cloud| async move { shared.client.only(cloud).lease(tenant, lease, Some(holder), patience).await };
+        let mut asked: FuturesUnordered<_> =
+            shared.voters.iter().map(|it| ask(it).map(move |view| (it, view))).collect();
+        let (mut looks, mut frozen, mut errors, mut why) = (Vec::new(), BTreeSet::new(), BTreeMap::new(), None);
         let mut until = Instant::now() + POLL_TIMEOUT;
         let mut plan = Plan::Unreachable;
-        loop {
-            let answer = match timeout_at(until, asked.next()).await {
-                Ok(Some(answer)) => answer,
-                Ok(None) => break,
-                Err(_) => {
-                    why = why.or_else(|| Some(Error::NoQuorum("a cloud has not answered in time".into())));
-                    break;
-                }
-            };
+        while let Ok(Some((cloud, answer))) = timeout_at(until, asked.next()).await {
             match answer {
                 Ok(view) => {
-                    frozen |= view.frozen;
+                    let view =
+                        view.believe("a candidate acts only on what enough voters say, and verifies their votes");
+                    frozen.extend(view.frozen.then_some(cloud));
                     looks.push(view.look());
                 }
-                Err(error) => why = Some(error),
+                Err(error) => {
+                    why = Some(error.to_string());
+                    errors.insert(cloud.clone(), error);
+                }
             }
-            plan = self.shared.campaign().plan(&looks);
+            plan = shared.campaign().plan(&without_outliers(&looks));
             match plan {
                 Plan::Ask => break,
-                Plan::Wait(_) => until = until.min(Instant::now() + POLL_GRACE),
+                Plan::Wait(_) => until = until.min(Instant::now() + *grace),
                 Plan::Unreachable => {}
             }
         }
-        let waiting = match (&plan, why) {
-            (Plan::Ask | Plan::Wait(_), _) => Waiting::Turn,
-            (Plan::Unreachable, None) if frozen => Waiting::Frozen,
-            (Plan::Unreachable, why) => {
-                self.is_forbidden.store(why.as_ref().and_then(Error::code) == Some("forbidden"), Relaxed);
-                Waiting::Clouds(why.map_or_else(|| "too few may vote now".to_owned(), |why| why.to_string()))
+        // A cloud that quickly and falsely says "wait" must not keep the candidate from ever hearing a distant cloud.
+        let is_cut_short = !asked.is_empty() && plan != Plan::Ask && looks.iter().any(|it| it.free_in_ms == Some(0));
+        *grace = if is_cut_short { POLL_TIMEOUT.min(*grace * 2) } else { POLL_GRACE };
+        let waiting = match plan {
+            Plan::Ask | Plan::Wait(_) => Waiting::Turn,
+            Plan::Unreachable if shared.needs_one_of(&frozen) => Waiting::Frozen,
+            Plan::Unreachable => {
+                let forbidden = shared.forbidden(&errors);
+                self.is_forbidden.store(forbidden.is_some(), Relaxed);
+                let otherwise =
+                    if asked.is_empty() { "too few may vote now" } else { "a cloud has not answered in time" };
+                Waiting::Clouds(forbidden.or(why).unwrap_or_else(|| otherwise.to_owned()))
             }
         };
         (plan, waiting)
     }
 }
 
+/// Leaves out each cloud that accepts none of the fencing tokens that another cloud accepts. A candidate never lowers its token, so
+/// after one claim with a token that a Byzantine cloud demanded, the other clouds would refuse it for good.
+fn without_outliers(looks: &[Look]) -> Vec<Look> {
+    let is_near = |a: &Look, b: &Look| a.cloud != b.cloud && a.least_token.abs_diff(b.least_token) <= 2 * TOKEN_SPREAD;
+    looks.iter().filter(|look| looks.len() == 1 || looks.iter().any(|other| is_near(look, other))).cloned().collect()
+}
+
 /// Reads the lease's scope and duration, on which a quorum of clouds must agree. Otherwise one Byzantine cloud could
 /// name itself as the only voter (compare PROTOCOL.md section 14, "Fencing").
-async fn spec(client: &Client, trust: &TrustBundle, tenant: &TenantId, lease: &LeaseId) -> Result<Spec, Error> {
+async fn spec(client: &Client, tenant: &TenantId, lease: &LeaseId) -> Result<Spec, Error> {
     let patience = client.patience();
-    let ask = |cloud| client.lease(cloud, tenant, lease, None, patience);
-    let mut asked: FuturesUnordered<_> = client.clouds().iter().map(|cloud| ask(&cloud.name)).collect();
-    let mut said: Vec<(CloudId, Spec)> = Vec::new();
-    let mut why = Error::NoQuorum("too few clouds agree on the scope and lease of this role".into());
-    while let Some(answer) = asked.next().await {
-        match answer {
-            Ok(view) => {
-                let spec = view.spec();
-                said.push((view.cloud, spec.clone()));
-                let alike = said
-                    .iter()
-                    .filter(|(_, other)| (&other.scope, other.duration_ms) == (&spec.scope, spec.duration_ms));
-                let clouds: BTreeSet<&CloudId> = alike.map(|(cloud, _)| cloud).collect();
-                if Scope::Global.is_met(&trust.genesis, &clouds) {
-                    return Ok(spec);
-                }
-            }
-            // Keep a refusal in preference to other errors, because it is more informative than a timeout.
-            Err(error) if !matches!(why, Error::Refused(_)) => why = error,
-            Err(_) => {}
-        }
+    let read = |cloud: OneCloud| async move { cloud.lease(tenant, lease, None, patience).await };
+    let fixed = |view: &LeaseView| Some(Spec { preferred: None, frozen: false, ..view.spec() });
+    // The scope and the duration never change, so a cloud that has answered is not asked again.
+    match client.poll_clouds(Patience { again: false, ..patience }, read, fixed).await {
+        Ok(decided) => Ok(decided?.0.into_inner()),
+        Err(undecided) => Err(undecided.error(&format!("the scope and lease of role {lease}"), |_| "it has the role")),
     }
-    Err(why)
+}
+
+/// Whether a voter refused with this code.
+fn has_code(error: &ReplyError, code: &str) -> bool {
+    error.clone().believe("it counts only with enough voters, or has the grant shown to that voter").code()
+        == Some(code)
 }
 
 impl Shared {
     fn campaign(&self) -> MutexGuard<'_, Campaign> {
         lock(&self.campaign)
+    }
+
+    /// Whether the other voters are too few for a grant.
+    fn needs_one_of(&self, clouds: &BTreeSet<&CloudId>) -> bool {
+        let others = self.voters.iter().filter(|voter| !clouds.contains(voter)).collect();
+        !self.campaign().spec().scope.is_met(&self.trust.genesis, &others)
+    }
+
+    /// The message of the refusal `forbidden`, if so many voters gave it that there can be no grant.
+    fn forbidden(&self, errors: &BTreeMap<CloudId, ReplyError>) -> Option<String> {
+        let forbidding = BTreeSet::from_iter(errors.keys().filter(|cloud| has_code(&errors[*cloud], "forbidden")));
+        forbidding.last().filter(|_| self.needs_one_of(&forbidding)).map(|cloud| errors[*cloud].to_string())
     }
 
     /// Sends one claim to all voters, and returns whether it was granted. Returns once enough have voted, all have
@@ -305,9 +323,10 @@ impl Shared {
         for cloud in self.voters.clone() {
             let (shared, signed, answered) = (self.clone(), signed.clone(), answered.clone());
             tokio::spawn(async move {
-                let vote = shared.client.vote_on_lease(&cloud, &signed, shared.duration).await;
-                match vote {
+                let voter = shared.client.only(&cloud);
+                match voter.vote_on_lease(&signed, shared.duration).await {
                     Ok(vote) => {
+                        let vote = vote.believe("`Campaign::hear` counts a vote only if its signatures verify");
                         shared.follow_root_updates();
                         let heard = shared.campaign().hear(vote.clone());
                         if let Err(Unusable::NotVoted(_)) = heard {
@@ -318,16 +337,15 @@ impl Shared {
                             }
                         } else if let Some(release) = shared.released_meanwhile(&vote) {
                             // The release may have reached this cloud before the claim did, so send it again.
-                            let _ = shared.client.release_lease(&cloud, &release, SEND_TIMEOUT).await;
+                            let _ = voter.send_release(&release, false, SEND_TIMEOUT).await;
                         }
                     }
                     Err(error) => {
                         tracing::debug!(%cloud, %error, "no vote");
-                        if error.code() == Some("stale_token") {
-                            lock(&shared.unaware).insert(cloud);
-                        } else if error.code() == Some("forbidden") {
-                            *lock(&shared.forbidden) = Some(error.to_string());
+                        if has_code(&error, "stale_token") {
+                            lock(&shared.unaware).insert(cloud.clone());
                         }
+                        lock(&shared.refusals).insert(cloud, error);
                     }
                 }
                 // The send fails harmlessly if the round has already ended.
@@ -376,7 +394,7 @@ impl Shared {
         for cloud in std::mem::take(&mut *lock(&self.unaware)) {
             let (shared, grant, showing) = (self.clone(), grant.clone(), self.showing.subscribe());
             tokio::spawn(async move {
-                if let Err(error) = shared.client.show_grant(&cloud, &grant, SEND_TIMEOUT).await {
+                if let Err(error) = shared.client.only(&cloud).show_grant(&grant, SEND_TIMEOUT).await {
                     tracing::debug!(%cloud, %error, "the grant was not shown");
                 }
                 drop(showing);
@@ -394,8 +412,8 @@ impl Shared {
         for cloud in self.voters.clone() {
             let (shared, release, confirm) = (self.clone(), release.clone(), confirm.clone());
             tokio::spawn(async move {
-                match shared.client.send_release(&cloud, &release, is_abandoned, SEND_TIMEOUT).await {
-                    Ok(()) => {
+                match shared.client.only(&cloud).send_release(&release, is_abandoned, SEND_TIMEOUT).await {
+                    Ok(_) => {
                         let _ = confirm.send(cloud);
                     }
                     Err(error) => tracing::debug!(%cloud, %error, "not released"),
@@ -491,19 +509,21 @@ fn random(most: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Unverified;
     use crate::connection::client::tests::client_of_played;
     use axum::extract::RawQuery;
     use axum::{Json, Router};
-    use serde_json::json;
+    use serde_json::{Value, json};
+    use tercet_core::rejection::Code;
 
-    /// A cloud that tells what the lease is like, and never whether it is free for somebody.
-    async fn cloud(name: &'static str) -> u16 {
+    /// A cloud that tells what the lease is like, with these fields changed. It tells a candidate only after `delay`.
+    async fn cloud(name: &'static str, delay: Duration, changed: Value) -> u16 {
+        let mut lease = json!({ "tenant": "shop", "name": "primary", "cloud": name, "scope": "global", "freeInMs": 0,
+            "leaseDurationMs": 3000, "leaseTransitions": 0, "leastToken": 1, "frozen": false });
+        lease.as_object_mut().unwrap().extend(changed.as_object().cloned().unwrap_or_default());
         let answer = move |RawQuery(candidate): RawQuery| async move {
-            if candidate.is_some() {
-                std::future::pending::<()>().await;
-            }
-            Json(json!({ "lease": { "tenant": "shop", "name": "primary", "cloud": name, "scope": "global",
-                "leaseDurationMs": 3000, "leaseTransitions": 0, "leastToken": 1, "frozen": false } }))
+            tokio::time::sleep(if candidate.is_some() { delay } else { Duration::ZERO }).await;
+            Json(json!({ "lease": lease }))
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -511,14 +531,47 @@ mod tests {
         port
     }
 
-    #[tokio::test]
-    async fn who_waits_gives_up_in_time_though_no_cloud_answers() {
-        let [aws, azure, gcp] = [cloud("aws").await, cloud("azure").await, cloud("gcp").await];
-        let client = Arc::new(client_of_played([&[aws], &[azure], &[gcp]]));
+    /// A candidate to which aws lies, and which hears from aws, azure and gcp after these delays.
+    async fn candidate(lie: Value, delays_ms: [u64; 3]) -> Candidate {
+        let [first, second, third] = delays_ms.map(Duration::from_millis);
+        let (aws, azure) = (cloud("aws", first, lie).await, cloud("azure", second, Value::Null).await);
+        let client = Arc::new(client_of_played([&[aws], &[azure], &[cloud("gcp", third, Value::Null).await]]));
         let trust = serde_json::from_str(include_str!("../../../../docs/vectors/trust.json")).unwrap();
         let (tenant, lease) = (TenantId::new("shop").unwrap(), LeaseId::new("primary").unwrap());
         let candidate = Candidate::new(client, trust, tenant, lease, HolderId::new("ada").unwrap()).await;
-        let candidate = candidate.unwrap_or_else(|error| panic!("{error}"));
+        candidate.unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    #[tokio::test]
+    async fn one_cloud_neither_stalls_a_candidate_nor_chooses_its_claim() {
+        for lie in [
+            json!({ "freeInMs": u64::MAX }),
+            json!({ "leastToken": 1_u64 << 31 }),
+            json!({ "name": "other" }),
+            json!({ "leaseDurationMs": 600_000 }),
+        ] {
+            let (candidate, mut grace) = (candidate(lie.clone(), [0, 0, 120]).await, POLL_GRACE);
+            let polls = async { while candidate.poll_voters(&mut grace).await.0 != Plan::Ask {} };
+            timeout(Duration::from_secs(20), polls).await.unwrap_or_else(|_| panic!("{lie}"));
+            let claim = candidate.shared.campaign().ask(boottime()).claim;
+            assert_eq!((claim.lease.as_str(), claim.token, claim.duration_ms), ("primary", 1, 3000), "{lie}");
+        }
+    }
+
+    #[tokio::test]
+    async fn one_cloud_makes_no_role_look_forbidden() {
+        let candidate = candidate(Value::Null, [0; 3]).await;
+        let forbids = |cloud: &str| {
+            let (cloud, problem) = (cloud.parse().unwrap(), crate::error::problem(Code::Forbidden, String::new()));
+            (CloudId::clone(&cloud), ReplyError::from(Unverified::new(&cloud, Error::Refused(problem))))
+        };
+        assert!(candidate.shared.forbidden(&[forbids("aws")].into()).is_none());
+        assert!(candidate.shared.forbidden(&[forbids("aws"), forbids("gcp")].into()).is_some());
+    }
+
+    #[tokio::test]
+    async fn who_waits_gives_up_in_time_though_no_cloud_answers() {
+        let candidate = candidate(Value::Null, [3_600_000; 3]).await;
         // From here on nothing happens but that time goes by, and it does so at once.
         tokio::time::pause();
         let (begun, patience) = (Instant::now(), Duration::from_secs(3));

@@ -1,16 +1,17 @@
 //! Hands a role to another agent. The successor becomes the preferred holder, the holder releases the role to it, and the earlier
 //! preference is restored.
 
-use super::Views;
-use crate::connection::client::{Client, Patience, Route};
+use super::{AgentView, LeaderView, Views};
+use crate::connection::client::{Client, Patience};
 use crate::connection::error::Error;
 use crate::connection::error::OperationError::{self, Failed, Refused, TimedOut};
-use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply};
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::time::Duration;
-use tercet_api::agents::Leader;
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Scope, Spec};
+use tercet_core::quote::Command;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -64,13 +65,14 @@ impl Handover {
             return Err(Refused(format!("{to} already holds role {name}; there is nothing to hand over")));
         }
         if before.frozen {
-            let why = format!(
-                "role {name} is frozen, so it cannot change hands; run `tercet role thaw {name} --tenant {tenant}` first"
-            );
-            return Err(Refused(why));
+            let thaw = Command::new("tercet role thaw").arg(name).option("--tenant", tenant);
+            return Err(Refused(format!("role {name} is frozen, so it cannot change hands; run `{thaw}` first")));
         }
         let from = holder.as_ref();
-        let read = |route| obstacle(client, route, (tenant, name), from, to);
+        let read = |cloud: OneCloud| async move {
+            let known = cloud.leader(tenant, name).await?.zip(cloud.agents(tenant).await?);
+            Ok(known.map(|(election, agents)| obstacle(&election, &agents, name, from, to)))
+        };
         expect_none(client, &format!("whether {to} is ready"), read).await?;
         if !force {
             expect_caught_up(client, tenant, name, to).await?;
@@ -95,8 +97,8 @@ impl Handover {
         let (to, begun, mut missed) = (&self.to, Instant::now(), Vec::new());
         let moving = async {
             // The holder acts on the preference of two clouds, so a Byzantine cloud's refusal must not end the handover.
-            let may_veto = matches!(self.role.scope, Scope::Cloud(_));
-            missed = client.put_lease_at_all(&self.wanted(), asked, may_veto).await?;
+            let is_only_voter = |cloud: &CloudId| matches!(&self.role.scope, Scope::Cloud(only) if only == cloud);
+            missed = client.put_lease_at_all(&self.wanted(), asked, |cloud, _| is_only_voter(cloud)).await?;
             Ok::<_, OperationError>((self.wait(client, timeout).await?, begun.elapsed()))
         };
         let result = tokio::select! {
@@ -121,8 +123,8 @@ impl Handover {
 
     /// Returns the successor's fencing token once it leads.
     async fn wait(&self, client: &Client, timeout: Duration) -> Result<u64, OperationError> {
-        let Self { role: Spec { tenant, lease: name, .. }, from, to } = self;
-        let (begun, mut won) = (Instant::now(), false);
+        let Self { role: Spec { tenant, lease: name, scope, .. }, from, to } = self;
+        let (begun, mut won, mut voters) = (Instant::now(), false, BTreeSet::new());
         loop {
             let views = Views::ask(client, tenant, name).await?;
             let token = views.holder(client.clouds().len()).and_then(|(holder, token)| (holder == to).then_some(token));
@@ -131,8 +133,16 @@ impl Handover {
             {
                 return Ok(token);
             }
-            // Too few answers do not show that the successor has lost the role.
-            let is_known = views.unknown(client.clouds().len()).is_none();
+            // Too few answers do not show that the successor has lost the role, and nor does one voter that denies its vote.
+            let (voting, others): (Vec<_>, Vec<_>) =
+                views.views.iter().partition(|it| it.holder_identity.as_ref() == Some(to));
+            voters.extend(voting.into_iter().map(|view| view.cloud.clone()));
+            let is_known = match scope {
+                Scope::Global => {
+                    client.is_quorum(others.into_iter().map(|it| &it.cloud).filter(|it| voters.contains(*it)))
+                }
+                _ => views.unknown(client.clouds().len()).is_none(),
+            };
             if won && token.is_none() && is_known {
                 let why = format!("{to} acquired {name} but released it again; see that agent's output for the reason");
                 return Err(Failed(format!("{why}; the handover is cancelled")));
@@ -159,9 +169,11 @@ impl Handover {
         (now, then): (&HolderId, Option<&HolderId>),
         asked: &Asked,
     ) -> Result<(), Error> {
-        let view = client.lease(cloud, &self.role.tenant, &self.role.lease, None, client.patience()).await?;
+        let cloud = client.only(cloud);
+        let view = cloud.lease(&self.role.tenant, &self.role.lease, None, client.patience()).await?;
+        let view = view.believe("its settings are written back to that cloud alone");
         if view.preferred_holder.as_ref() == Some(now) {
-            client.put_lease(cloud, &Spec { preferred: then.cloned(), ..view.spec() }, asked).await?;
+            let _ = cloud.put_lease(&Spec { preferred: then.cloned(), ..view.spec() }, asked).await?;
         }
         Ok(())
     }
@@ -177,36 +189,31 @@ pub async fn expect_caught_up(
 ) -> Result<(), OperationError> {
     let patience = client.patience();
     let waiting = client.with_patience(Patience { total: patience.total.map(|total| total + CATCH_UP), ..patience });
-    expect_none(&waiting, &format!("whether {to} has caught up"), |route| lag(client, route, (tenant, name), to)).await
+    expect_none(&waiting, &format!("whether {to} has caught up"), |cloud| lag(cloud, tenant, name, to)).await
 }
 
 /// Succeeds if a quorum of clouds sees no reason to refuse.
-async fn expect_none<F>(client: &Client, what: &str, reason: impl Fn(Route) -> F) -> Result<(), OperationError>
+async fn expect_none<F>(client: &Client, what: &str, reason: impl Fn(OneCloud) -> F) -> Result<(), OperationError>
 where
-    F: Future<Output = Result<Option<String>, Error>>,
+    F: Future<Output = Reply<Option<String>>>,
 {
-    let (_, reason) = client.agreed_by(what, reason, |reason| Some(reason.is_some())).await?;
-    reason.map_or(Ok(()), |why| Err(Refused(why)))
-}
-
-async fn election(client: &Client, route: &Route, (tenant, name): (&TenantId, &LeaseId)) -> Result<Leader, Error> {
-    client.send(route, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await?.json()
+    let (is_refused, reason) = client.quorum_by(what, reason, |reason| Some(reason.is_some())).await?;
+    if *is_refused { Err(Refused(reason.map(Option::unwrap_or_default).to_string())) } else { Ok(()) }
 }
 
 /// The reason, according to one cloud, why `from` cannot hand the role to `to`; `None` if it can.
-async fn obstacle(
-    client: &Client,
-    route: Route,
-    role @ (tenant, name): (&TenantId, &LeaseId),
+fn obstacle(
+    LeaderView { candidates, .. }: &LeaderView,
+    agents: &[AgentView],
+    name: &LeaseId,
     from: Option<&HolderId>,
     to: &HolderId,
-) -> Result<Option<String>, Error> {
-    let (candidates, agents) = (election(client, &route, role).await?.candidates, client.agents(&route, tenant).await?);
+) -> Option<String> {
     let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
     let kept = from.filter(keeps).map(|holder| {
         format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
     });
-    Ok(match candidates.iter().find(|candidate| candidate.agent == *to).map(|candidate| candidate.ready) {
+    match candidates.iter().find(|candidate| candidate.agent == *to).map(|candidate| candidate.ready) {
         Some(true) => kept,
         Some(false) => {
             let why = agents.iter().find(|agent| agent.agent == *to).and_then(|agent| agent.unready.get(name));
@@ -219,31 +226,32 @@ async fn obstacle(
             let kept = kept.map_or_else(String::new, |kept| format!("; {kept}"));
             Some(format!("{to} is not a live agent of role {name} (live agents: {known}){kept}"))
         }
-    })
+    }
 }
 
 /// Waits for agent `to` to catch up, according to one cloud. Returns the reason for refusal if it is still behind after
 /// `CATCH_UP`.
-async fn lag(
-    client: &Client,
-    route: Route,
-    role @ (_, name): (&TenantId, &LeaseId),
-    to: &HolderId,
-) -> Result<Option<String>, Error> {
-    let (begun, mut candidates) = (Instant::now(), election(client, &route, role).await?.candidates);
-    let Some(ahead) = candidates.iter().max_by_key(|candidate| candidate.epoch).cloned() else { return Ok(None) };
-    while let Some(epoch) = candidates.iter().find(|it| it.agent == *to && it.epoch < ahead.epoch).map(|it| it.epoch) {
-        if begun.elapsed() >= CATCH_UP {
-            return Ok(Some(format!(
+async fn lag(cloud: OneCloud, tenant: &TenantId, name: &LeaseId, to: &HolderId) -> Reply<Option<String>> {
+    let (begun, mut election) = (Instant::now(), cloud.leader(tenant, name).await?);
+    let ahead = election.as_ref().map(|it| it.candidates.iter().max_by_key(|candidate| candidate.epoch).cloned());
+    loop {
+        let why = election.zip(ahead.as_ref()).map(|(election, ahead)| {
+            let ahead = ahead.as_ref()?;
+            let epoch = election.candidates.iter().find(|it| it.agent == *to && it.epoch < ahead.epoch)?.epoch;
+            Some(format!(
                 "agent {to} is too far behind to lead role {name}: its epoch is {epoch}, and it did not reach the epoch of {} ({}) \
                  within {CATCH_UP:?}; wait until it has caught up, or pass --force to accept the loss of what it lacks",
                 ahead.agent, ahead.epoch
-            )));
+            ))
+        });
+        let is_behind =
+            why.as_ref().map(Option::is_some).believe("it only has that cloud asked again, for a few seconds");
+        if !is_behind || begun.elapsed() >= CATCH_UP {
+            return Ok(why);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        candidates = election(client, &route, role).await?.candidates;
+        election = cloud.leader(tenant, name).await?;
     }
-    Ok(None)
 }
 
 /// Whether an agent reports that it leads with this token, which means that its promotion has finished.
@@ -254,12 +262,12 @@ async fn leads(
     agent: &HolderId,
     token: u64,
 ) -> Result<bool, Error> {
-    let read = |route| async move {
-        let agents = client.agents(&route, tenant).await?;
+    let read = |cloud: OneCloud| async move { cloud.agents(tenant).await };
+    let owns = |agents: &Vec<AgentView>| {
         let standing = agents.iter().filter(|view| view.agent == *agent).flat_map(|view| &view.standing);
         let mut owned =
             standing.filter(|standing| standing.lease == *name).filter_map(|standing| standing.owns.as_ref());
-        Ok(owned.any(|owned| owned.token == token))
+        Some(owned.any(|owned| owned.token == token))
     };
-    Ok(*client.agreed(&format!("whether {agent} leads"), read).await?)
+    Ok(*client.quorum_by(&format!("whether {agent} leads"), read, owns).await?.0)
 }

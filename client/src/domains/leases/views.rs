@@ -4,17 +4,20 @@
 use super::LeaseView;
 use crate::connection::client::Client;
 use crate::connection::error::{Error, OperationError};
-use futures::future::join_all;
+use crate::connection::one_cloud::{OneCloud, ReplyError};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Scope, Spec};
+use tercet_core::quote::Command;
 use tercet_core::rejection::Code;
 use tokio::time::{Instant, timeout_at};
 
 /// The extra wait for the remaining clouds once enough have answered.
 const GRACE: Duration = Duration::from_millis(300);
+/// The same if those that have answered differ: one of them may lie, and then the last cloud decides.
+const DISPUTE_GRACE: Duration = Duration::from_secs(2);
 
 /// Every cloud's answer about one role.
 #[derive(Debug, Clone, Default)]
@@ -67,33 +70,41 @@ impl<'a> Holder<'a> {
 }
 
 impl Views {
-    /// Asks all clouds about a role, and fails if none of them returns it. Once enough have answered, the others get
-    /// only a short grace period.
+    /// Asks all clouds about a role, and fails if none of them returns it, or if a quorum refuses. Once enough have answered, the
+    /// others get only a short grace period.
     pub async fn ask(client: &Client, tenant: &TenantId, lease: &LeaseId) -> Result<Self, Error> {
         let (patience, clouds, mut this) = (client.patience(), client.clouds().len(), Self::default());
-        let answers = client.gather(
-            |cloud| async move {
-                let view = client.lease(&cloud, tenant, lease, None, patience).await?;
-                // Refuse an answer about another role: a change based on it would be written to that role.
-                if (&view.cloud, &view.tenant, &view.name) != (&cloud, tenant, lease) {
-                    return Err(Error::protocol(&cloud, "it is about another role or cloud"));
-                }
-                Ok(view)
-            },
+        let mut errors = Vec::new();
+        let answers = client.gather_for(
+            |cloud| async move { client.only(&cloud).lease(tenant, lease, None, patience).await },
             |cloud, answer| {
                 match answer {
-                    Ok(view) => this.views.push(view),
+                    Ok(view) => this.views.push(view.believe("a view names its cloud, and `Views` counts the clouds")),
                     Err(error) => {
-                        if error.code() == Some(Code::UnknownLease.as_str()) {
+                        let refusal = error.clone().believe("it counts as that cloud's view, like any other answer");
+                        if refusal.code() == Some(Code::UnknownLease.as_str()) {
                             this.unaware.insert(cloud.clone());
                         }
-                        this.silent.insert(cloud, error);
+                        this.silent.insert(cloud, error.clone().into());
+                        errors.push(error);
                     }
                 }
-                Holder::among(clouds, &this.answers()) != Holder::Unknown
+                let differ =
+                    |same: fn(&LeaseView, &LeaseView) -> bool| !this.views.windows(2).all(|it| same(&it[0], &it[1]));
+                match Holder::among(clouds, &this.answers()) {
+                    Holder::Unknown => client.refusal_among(&errors).map(|_| DISPUTE_GRACE),
+                    Holder::Vacant if differ(|a, b| ballot(a) == ballot(b)) => Some(DISPUTE_GRACE),
+                    _ if differ(|a, b| a.spec() == b.spec()) => Some(DISPUTE_GRACE),
+                    _ => Some(GRACE),
+                }
             },
         );
         answers.await;
+        // A role of scope `cloud` may exist only in that cloud.
+        let is_own = |view: &LeaseView| !this.unaware.is_empty() && view.scope == Scope::Cloud(view.cloud.clone());
+        if let Some(refusal) = client.refusal_among(&errors).filter(|_| !this.views.iter().any(is_own)) {
+            return Err(refusal);
+        }
         if this.views.is_empty() {
             let refused = this.silent.into_values().max_by_key(|error| matches!(error, Error::Refused(_)));
             return Err(refused.unwrap_or_else(|| Error::Invalid("the context names no cloud".into())));
@@ -106,7 +117,10 @@ impl Views {
     pub async fn list(client: &Client, tenant: &TenantId) -> (BTreeMap<LeaseId, Self>, BTreeMap<CloudId, Error>) {
         let (mut lists, mut silent) = (BTreeMap::new(), BTreeMap::new());
         let answers = client.gather(
-            |cloud| async move { client.leases(&cloud, tenant).await },
+            |cloud| async move {
+                let listed = client.only(&cloud).leases(tenant).await?;
+                Ok(listed.believe("each view is kept only if it names this cloud, and `Views` counts the clouds"))
+            },
             |cloud, answer| {
                 match answer {
                     Ok(listed) => drop(lists.insert(cloud, listed)),
@@ -134,16 +148,17 @@ impl Views {
         roles
     }
 
-    /// Returns the settings to write to all clouds after `change`. The clouds must agree on the settings that `change`
+    /// Returns the settings to write to all clouds after `change`. Most clouds must agree on each setting that `change`
     /// leaves alone; otherwise one cloud's answer would overwrite the others.
     pub fn changed(&self, change: impl Fn(&mut Spec)) -> Result<Spec, OperationError> {
         self.expect_one_kind()?;
-        let before: Vec<Spec> = self.views.iter().map(LeaseView::spec).collect();
-        let mut specs = before.clone();
-        specs.iter_mut().for_each(change);
-        let mut spec = specs[0].clone();
+        let mut specs: Vec<Spec> = self.views.iter().map(LeaseView::spec).collect();
+        specs.iter_mut().for_each(&change);
+        let kind = |spec: &Spec| Spec { preferred: None, frozen: false, ..spec.clone() };
+        let spec = majority(&specs, kind).unwrap_or_else(|| kind(&specs[0]));
         // The suggested commands name the tenant, because the user's context may default to another one.
-        let name = format!("{} --tenant {}", spec.lease, spec.tenant);
+        let role = |words| Command::new(words).arg(&spec.lease);
+        let suggest = |command: Command| format!("`{}`", command.option("--tenant", &spec.tenant));
         let refuse = |what: &str, said: &dyn Fn(&Spec) -> String, repair: String| {
             let said: Vec<String> =
                 self.views.iter().zip(&specs).map(|(view, spec)| format!("{}: {}", view.cloud, said(spec))).collect();
@@ -152,22 +167,22 @@ impl Views {
                 said.join(", ")
             )))
         };
-        if specs.iter().any(|other| other.frozen != spec.frozen) {
-            let repair = format!("`tercet role freeze {name}` or `tercet role thaw {name}`");
+        let Some(frozen) = majority(&specs, |spec| spec.frozen) else {
+            let repair = ["tercet role freeze", "tercet role thaw"].map(role).map(suggest).join(" or ");
             return refuse("whether the role is frozen", &|spec| spec.frozen.to_string(), repair);
-        }
-        if specs.iter().any(|other| other.preferred != spec.preferred) {
+        };
+        let preferred = majority(&specs, |spec| spec.preferred.clone());
+        if preferred.is_none() {
             // If the clouds disagree on both settings, let a freeze or thaw through. Otherwise each repair command
             // would demand that the other one be run first.
-            if before.iter().all(|other| other.frozen == before[0].frozen) {
-                let repair = format!("`tercet role prefer {name} ID` (or --nobody in place of ID)");
+            if majority(&self.views, |view| view.frozen).is_some() {
+                let repair = suggest(role("tercet role prefer").words("ID")) + " (or --nobody in place of ID)";
                 let said = |spec: &Spec| spec.preferred.as_ref().map_or("nobody", HolderId::as_str).to_owned();
                 return refuse("who is preferred", &said, repair);
             }
             crate::tell!("the clouds also disagree on the preferred holder, so the preference is removed");
-            spec.preferred = None;
         }
-        Ok(spec)
+        Ok(Spec { frozen, preferred: preferred.flatten(), ..spec })
     }
 
     /// Fails if only one cloud answered, because a change that is written to all clouds must not rest on one answer.
@@ -178,11 +193,11 @@ impl Views {
         Err(Error::NoQuorum(format!("only {cloud} answers, and two clouds must agree on role {name}{others}")))
     }
 
-    /// Fails if the clouds disagree on the role's scope or duration. These never change, so the only remedy is a role
+    /// Fails unless most clouds agree on the role's scope and duration. These never change, so the only remedy is a role
     /// with another name.
     pub fn expect_one_kind(&self) -> Result<(), OperationError> {
         let kind = |view: &LeaseView| (view.scope.clone(), view.lease_duration_ms);
-        if self.views.iter().all(|view| kind(view) == kind(&self.views[0])) {
+        if self.views.is_empty() || majority(&self.views, kind).is_some() {
             return Ok(());
         }
         let said =
@@ -251,10 +266,7 @@ impl Views {
     }
 
     fn answers(&self) -> Vec<(&CloudId, Option<Ballot<'_>>)> {
-        let known = self
-            .views
-            .iter()
-            .map(|view| (&view.cloud, Some((&view.scope, view.holder_identity.as_ref().zip(view.fencing_token)))));
+        let known = self.views.iter().map(|view| (&view.cloud, Some(ballot(view))));
         known.chain(self.unaware.iter().map(|cloud| (cloud, None))).collect()
     }
 }
@@ -269,6 +281,17 @@ impl Client {
     ) where
         F: Future<Output = Result<T, Error>>,
     {
+        self.gather_for(ask, |cloud, answer| take(cloud, answer).then_some(GRACE)).await;
+    }
+
+    /// Like [`Client::gather`], but `take` returns the grace period.
+    async fn gather_for<T, E: From<Error>, F>(
+        &self,
+        ask: impl Fn(CloudId) -> F,
+        mut take: impl FnMut(CloudId, Result<T, E>) -> Option<Duration>,
+    ) where
+        F: Future<Output = Result<T, E>>,
+    {
         let (mut asked, mut left, mut until) = (FuturesUnordered::new(), BTreeSet::new(), None);
         for cloud in self.clouds() {
             let (name, answer) = (cloud.name.clone(), ask(cloud.name.clone()));
@@ -282,38 +305,35 @@ impl Client {
             };
             let Some((cloud, answer)) = answer else { break };
             left.remove(&cloud);
-            if take(cloud, answer) {
-                until = until.or(Some(Instant::now() + GRACE));
-            }
+            until = until.or(take(cloud, answer).map(|grace| Instant::now() + grace));
         }
         for cloud in left {
-            take(cloud, Err(Error::NoQuorum(format!("no answer within {GRACE:?} of the others"))));
+            take(cloud, Err(Error::NoQuorum("no answer soon after the others".into()).into()));
         }
     }
 
-    /// Changes a lease on every cloud that answers. Fails if any cloud refuses, or unless a majority succeeds. Returns
-    /// the clouds that failed, each with its error.
+    /// Changes a lease on every cloud that answers, and returns the clouds that failed, each with its error. It fails unless a
+    /// majority succeeds, and also if any cloud refuses, so it **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn put_lease_at_majority(&self, spec: &Spec, asked: &Asked) -> Result<Vec<(CloudId, Error)>, Error> {
-        self.put_lease_at_all(spec, asked, true).await
+        self.put_lease_at_all(spec, asked, |_, error| error.cloud().is_some()).await
     }
 
-    /// As [`Self::put_lease_at_majority`]. Without `may_veto`, a cloud that refuses counts like one that does not answer.
+    /// Changes a lease on every cloud, and returns those that failed. It fails without a quorum, and on an error that `is_fatal` picks.
     pub(super) async fn put_lease_at_all(
         &self,
         spec: &Spec,
         asked: &Asked,
-        may_veto: bool,
+        is_fatal: impl Fn(&CloudId, &ReplyError) -> bool,
     ) -> Result<Vec<(CloudId, Error)>, Error> {
-        let mut puts = Vec::new();
-        for cloud in self.clouds() {
-            puts.push(async move { Some((cloud.name.clone(), self.put_lease(&cloud.name, spec, asked).await.err()?)) });
+        let replies = self.each_cloud(|cloud: OneCloud| async move { cloud.put_lease(spec, asked).await }).await;
+        let is_enough = self.is_quorum(replies.iter().filter(|(_, reply)| reply.is_ok()).map(|(cloud, _)| cloud));
+        let (clouds, errors): (Vec<_>, Vec<_>) = replies.into_iter().filter_map(|it| Some((it.0, it.1.err()?))).unzip();
+        let fatal = clouds.iter().zip(&errors).find(|(cloud, error)| is_fatal(cloud, error)).map(|(_, error)| error);
+        match fatal.or(errors.first().filter(|_| !is_enough)) {
+            Some(error) => Err(self.refusal_among(&errors).unwrap_or_else(|| error.clone().into())),
+            None => Ok(clouds.into_iter().zip(errors.into_iter().map(Error::from)).collect()),
         }
-        let mut failed = Vec::from_iter(join_all(puts).await.into_iter().flatten());
-        let refused = failed.iter().position(|(_, error)| matches!(error, Error::Refused(_)));
-        if may_veto && refused.is_some() || 2 * failed.len() >= self.clouds().len() && !failed.is_empty() {
-            return Err(failed.swap_remove(refused.unwrap_or(0)).1);
-        }
-        Ok(failed)
     }
 }
 
@@ -324,6 +344,15 @@ fn confirmed_scope<'a>(clouds: usize, answers: &[(&CloudId, Option<Ballot<'a>>)]
     let mut scopes = answers.iter().filter_map(|(_, it)| Some((*it)?.0)).filter(|scope| support(scope) > clouds / 2);
     let first = scopes.next()?;
     scopes.all(|scope| scope == first).then_some(first)
+}
+
+fn ballot(view: &LeaseView) -> Ballot<'_> {
+    (&view.scope, view.holder_identity.as_ref().zip(view.fencing_token))
+}
+
+/// What `part` takes from more than half of the items.
+fn majority<T, K: PartialEq>(items: &[T], part: impl Fn(&T) -> K) -> Option<K> {
+    items.iter().map(&part).find(|it| 2 * items.iter().filter(|other| part(other) == *it).count() > items.len())
 }
 
 fn votes_needed(scope: &Scope, clouds: usize) -> usize {
@@ -412,6 +441,14 @@ mod tests {
             assert!(refused.to_string().contains(part), "{refused}");
         }
         assert_eq!(views.changed(|spec| spec.preferred = None).unwrap().preferred, None);
+    }
+
+    #[test]
+    fn one_cloud_with_other_settings_neither_blocks_a_change_nor_gets_them_into_it() {
+        let mut views =
+            views(&[("aws", true, Some("eve")), ("azure", false, Some("ann")), ("gcp", false, Some("ann"))]);
+        views.views[0].lease_duration_ms = 600_000;
+        assert_eq!(views.changed(|_| {}).unwrap(), views.views[1].spec());
     }
 
     #[test]

@@ -48,7 +48,7 @@ const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
 /// candidate exceeds the lowest token that a quorum accepts by at most this margin. A cloud accepts at most twice this
 /// margin above its own minimum, so a Byzantine party needs tens of thousands of tenures, not one, to use up the
 /// tokens.
-const TOKEN_SPREAD: u64 = 1 << 16;
+pub const TOKEN_SPREAD: u64 = 1 << 16;
 
 /// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
 const MAX_RANK_DELAY: Duration = Duration::from_secs(1);

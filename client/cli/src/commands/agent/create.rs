@@ -15,6 +15,7 @@ use tercet::objects::{Author, parse_spec};
 use tercet_core::agents::{Agent, AgentDefinition};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{HolderId, TenantId};
+use tercet_core::quote::Command;
 use tercet_core::register::change::secret_content;
 
 #[derive(Debug, Args)]
@@ -86,7 +87,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         }
         let agent =
             Agent { tenant: tenant.clone(), agent: command.id.clone(), secret: key.secret, weight, witness, stale_ms };
-        let told = everywhere::tell(client, async |cloud| client.put_agent(cloud, &agent).await).await;
+        let told = everywhere::tell(client, async |cloud| client.only(cloud).put_agent(&agent).await).await;
         told.complain();
         done = told.sum_up();
     }
@@ -139,10 +140,10 @@ fn warn_if_key_is_missing(cluster: &Cluster<'_>, tenant: &TenantId, agent: &Hold
     let key = AgentKey::signing_path(&file);
     if !key.exists() {
         cluster.globals.warn(format!(
-            "the agent's signing key is not in {}; if it is lost, delete {}, run `tercet agent create {agent} --tenant {tenant}`, \
-             and copy both new files to its machine",
+            "the agent's signing key is not in {}; if it is lost, delete {}, run `{}`, and copy both new files to its machine",
             key.display(),
-            file.display()
+            file.display(),
+            Command::new("tercet agent create").arg(agent).option("--tenant", tenant)
         ));
     }
 }

@@ -4,7 +4,8 @@ use crate::exit::Failure;
 use crate::output::{self, Colour, listed, paint};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
-use serde_json::json;
+use std::collections::BTreeMap;
+use tercet::leases::AgentView;
 use tercet_core::agents::Status;
 
 #[derive(Debug, Args)]
@@ -21,10 +22,11 @@ pub struct List {
 
 pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
-    let agents = client.agents(&globals.reading(), &command.tenant.tenant(&context)?).await?;
-    if globals.is_json() {
-        return output::json(&json!({ "agents": agents }));
-    }
+    let agents = globals.one_cloud(&client).agents(&command.tenant.tenant(&context)?).await?;
+    globals.show(agents.map(|agents| BTreeMap::from([("agents", agents)])), |shown| table(&shown["agents"]))
+}
+
+fn table(agents: &[AgentView]) -> String {
     let rows = agents.iter().map(|agent| {
         let status = match agent.status {
             Status::Alive => paint(Colour::Green, "alive"),
@@ -48,5 +50,5 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
         let weight = if agent.witness { "witness".to_owned() } else { agent.weight.to_string() };
         vec![agent.agent.to_string(), status, heard, weight, listed(stands, ", "), listed(owns, ", ")]
     });
-    output::print(&output::table(&["agent", "status", "last report", "weight", "candidate for", "holds"], rows))
+    output::table(&["agent", "status", "last report", "weight", "candidate for", "holds"], rows)
 }

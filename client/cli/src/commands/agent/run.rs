@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tercet::agent::{AgentKey, Config};
 use tercet::client::Patience;
+use tercet_core::quote::Command;
 
 /// How long one call to a cloud may take.
 const CALL: Duration = Duration::from_secs(15);
@@ -60,7 +61,7 @@ pub async fn run(globals: &Globals, command: &Run) -> Result<(), Failure> {
     let config = Config::read(&command.config)?;
     let path = command.key.clone().unwrap_or_else(|| AgentKey::find(&context, &tenant, &config.id));
     if !path.exists() {
-        let create = format!("tercet agent create {} --tenant {tenant}", config.id);
+        let create = Command::new("tercet agent create").arg(&config.id).option("--tenant", &tenant);
         return Err(Failure::usage(format!(
             "agent {} has no key at {}; copy it there, or run `{create}`",
             config.id,

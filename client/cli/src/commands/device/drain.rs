@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tercet::Agreed;
+use tercet::{Agreed, OneCloud};
 use tercet_api::devices::DeviceDetails;
 use tercet_core::agents::Status;
 use tercet_core::services::rollout::TTL_MARGIN_MS;
@@ -119,7 +119,7 @@ async fn wait(
     staying: &BTreeSet<String>,
 ) -> Result<(), Failure> {
     let (begun, mut said, mut has_unmanaged) = (Instant::now(), BTreeSet::new(), false);
-    let read = |route| async move { cluster.client.device_details(&route, device).await };
+    let read = |cloud: OneCloud| async move { cloud.device_details(device).await };
     let services = |details: &DeviceDetails| {
         let reported = details.containers.iter().flatten().filter(|_| details.view.status == Some(Status::Alive));
         let reported = reported.filter(|_| details.engine_error.is_none());
@@ -134,7 +134,7 @@ async fn wait(
         )
     };
     loop {
-        let left = cluster.client.agreed_by(&format!("the services on {device}"), read, services).await?.0.into_inner();
+        let left = cluster.client.quorum_by(&format!("the services on {device}"), read, services).await?.0.into_inner();
         if left.is_empty() {
             break;
         }

@@ -13,7 +13,7 @@ use tercet::files::{self, Readers};
 use tercet_core::accounts::Account;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, HolderId};
-use tercet_core::quote::option;
+use tercet_core::quote::Command;
 use tercet_core::services::kind::ENROLMENT;
 use tercet_core::time::WallMillis;
 
@@ -83,11 +83,9 @@ pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
     if !change.plan && put.as_ref().err().is_none_or(|failure| failure.code == WAITING) {
         let key = AgentKey::find(&cluster.context, &tenant, device);
         pack(&cluster.context, device, &key, &account, token, out)?;
-        let context = option("--context", out.join("context.toml"));
-        tercet::tell!(
-            "copy {} (secret) to the machine, and run there: tercet {context} device run {device}",
-            out.display()
-        );
+        let run =
+            Command::new("tercet").path_option("--context", out.join("context.toml")).words("device run").arg(device);
+        tercet::tell!("copy {} (secret) to the machine, and run there: {run}", out.display());
     }
     put
 }

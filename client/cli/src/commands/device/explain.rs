@@ -21,16 +21,16 @@ pub struct Explain {
 
 pub async fn run(globals: &Globals, command: &Explain) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
-    let found = client.device(&globals.reading(), &command.device).await?;
-    if globals.is_json() {
-        return output::json(&found);
-    }
-    let rows = found.reasons.into_iter().map(|Reason { field, known, why }| {
+    globals.show(globals.one_cloud(&client).device(&command.device).await?, |found| table(&found.reasons))
+}
+
+fn table(reasons: &[Reason]) -> String {
+    let rows = reasons.iter().cloned().map(|Reason { field, known, why }| {
         let (value, evidence, confidence) = known.map_or(("-".into(), "unknown".into(), 0), |it| {
             (it.value, output::text(&json!(it.evidence)), it.confidence)
         });
         let row = [output::text(&json!(field)), value, evidence, format!("{:.2}", f64::from(confidence) / 1000.0), why];
         row.map(|text| text.replace(char::is_control, " ")).to_vec()
     });
-    output::print(&output::table(&["field", "value", "evidence", "confidence", "why"], rows))
+    output::table(&["field", "value", "evidence", "confidence", "why"], rows)
 }

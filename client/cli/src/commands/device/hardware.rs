@@ -8,9 +8,9 @@ use crate::session::{Globals, read_file};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use std::path::PathBuf;
-use tercet::clock;
 use tercet::context::read_signing_key;
 use tercet::tenants::read_or_make_key;
+use tercet::{OneCloud, clock};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::Hash;
 use tercet_core::services::kind::{ATTESTATION, HARDWARE_ROOT};
@@ -103,8 +103,8 @@ pub struct Options {
 pub async fn attest(globals: &Globals, command: &Attest) -> Result<(), Failure> {
     let (cluster, device) = (Cluster::of(globals)?, command.device.as_str());
     let client = &cluster.client;
-    let challenge = |route| async move { Ok(client.device(&route, &command.device).await?.challenge) };
-    let challenge = *client.agreed(&format!("the challenge of device {device}"), challenge).await?;
+    let challenge = |cloud: OneCloud| async move { Ok(cloud.device(&command.device).await?.map(|it| it.challenge)) };
+    let challenge = *client.quorum(&format!("the challenge of device {device}"), challenge).await?;
     if command.challenge {
         let data = format!("{challenge}{}", Hash([0; 32]));
         return if globals.is_json() { output::json(&json!({ "reportData": data })) } else { output::print(&data) };

@@ -28,7 +28,7 @@ pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
         let placed = fleet.placements.iter().filter(|(_, devices)| devices.contains(&device.id));
         placed.map(|(name, _)| name.as_str()).collect()
     };
-    let alerts = cluster.client.objects(&globals.reading(), Some(ALERT), false).await?.objects;
+    let alerts = fleet::of_kind(&cluster, ALERT).await?;
     let alerts: BTreeSet<String> = alerts.into_iter().map(|alert| alert.name).collect();
     let lacks_engine = |device: &Device| alerts.contains(&alerts::name(device.id.as_str(), NO_ENGINE));
     let availability = Availability::default();

@@ -2,16 +2,16 @@
 
 use super::run::stopped;
 use super::{Views, Which, put_everywhere};
-use crate::everywhere::Told;
 use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use tercet::client::Patience;
-use tercet::leases::{self, LeaseView, expect_caught_up};
+use tercet::leases::{self, expect_caught_up};
 use tercet_core::ids::HolderId;
 use tercet_core::leases::Spec;
+use tercet_core::quote::Command;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -102,9 +102,10 @@ async fn change(globals: &Globals, which: &Which, change: impl Fn(&mut Spec)) ->
     let views = Views::ask(&client, &which.tenant.tenant(&context)?, &which.name).await?;
     views.expect_two()?;
     let spec = views.changed(change)?;
-    let before = views.views.iter().map(LeaseView::spec).find(|before| *before != spec).unwrap_or_else(|| spec.clone());
+    let before = views.prevailing().spec();
     if !which.plan {
-        put_everywhere(&client, &spec, &asked).await?;
+        // One cloud that stays frozen blocks a `strict` role.
+        put_everywhere(&client, &spec, &asked, !spec.frozen).await?;
     }
     show(globals, which.plan, &before, &spec)
 }
@@ -139,14 +140,17 @@ pub async fn handover(globals: &Globals, command: &Handover) -> Result<(), Failu
         return show(globals, true, &handover.role, &handover.wanted());
     }
     let report = handover.run(&client, &asked, timeout, stopped()).await;
-    Told { done: Vec::new(), failed: report.missed }.complain();
+    for (cloud, error) in &report.missed {
+        tercet::tell!("cloud {cloud}: {error}");
+    }
     let then = report.preferred.as_ref();
     if let Some(was) = handover.role.preferred.as_ref().filter(|was| Some(*was) != then) {
         tercet::tell!("{to} is now the preferred holder, because {was} would otherwise take {name} back");
     }
     for (cloud, now, error) in report.not_restored {
-        let then = then.map_or("--nobody", HolderId::as_str);
-        let prefer = globals.command(&command.which.tenant, &format!("role prefer {name} {then}"));
+        let prefer = Command::new("tercet role prefer").arg(name);
+        let prefer = if let Some(then) = then { prefer.arg(then) } else { prefer.words("--nobody") };
+        let prefer = globals.suggest(&command.which.tenant, prefer);
         tercet::tell!("cloud {cloud} may still prefer {now}: {error}; run `{prefer}` when it answers");
     }
     let (token, took) = report.result.map(|(token, took)| (token, took.as_millis()))?;

@@ -1,6 +1,6 @@
 //! `tercet role create`.
 
-use super::{Views, Which, put_everywhere, put_where_they_answer};
+use super::{Views, Which, put_everywhere};
 use crate::declared::kinds::ROLE;
 use crate::declared::one::put;
 use crate::declared::{AccountArgs, Cluster};
@@ -78,7 +78,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     if let Ok(known) = Views::ask(client, &spec.tenant, &spec.lease).await
         && known.expect_two().is_ok()
     {
-        exists = known.silent.is_empty();
+        exists = true;
         // Repeating the command neither thaws the role nor forgets its preferred holder.
         let known = known.changed(|known| known.preferred = spec.preferred.clone().or(known.preferred.take()))?;
         let is_other = command.scope.is_some() && known.scope != spec.scope
@@ -98,11 +98,9 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
             Some(author) => declare(&cluster, &author, &spec, asked.why.as_deref().unwrap_or_default()).await?,
             None => false,
         };
-        match is_declared {
-            // The preferred holder is a runtime setting and is not declared, so it is sent to each cloud.
-            true if command.preferred.is_some() => put_where_they_answer(client, &spec, &asked).await?,
-            true => {}
-            false => put_everywhere(client, &spec, &asked).await?,
+        // The preferred holder is a runtime setting and is not declared, so it is sent to each cloud.
+        if !is_declared || command.preferred.is_some() {
+            put_everywhere(client, &spec, &asked, !is_declared).await?;
         }
     }
     if globals.is_json() {

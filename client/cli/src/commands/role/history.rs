@@ -5,10 +5,11 @@ use crate::exit::Failure;
 use crate::output::{self, Colour, paint};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
+use serde::Serialize;
 use serde_json::json;
 use tercet::client::Route;
 use tercet_core::ids::{HolderId, LeaseId};
-use tercet_core::leases::{Because, Scope, What};
+use tercet_core::leases::{Because, Change, Scope, What};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -35,23 +36,31 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     let tenant = command.tenant.tenant(&context)?;
     // A role whose scope is one cloud has history only in that cloud.
     let views = Views::ask(&client, &tenant, &command.name).await?;
-    let lease_ms = views.prevailing().lease_duration_ms;
+    let lease_duration_ms = views.prevailing().lease_duration_ms;
     let route = match (globals.reading(), views.scope()) {
         (Route::Any, Scope::Cloud(cloud)) => Route::Only(cloud),
         (route, _) => route,
     };
-    let changes = client.lease_history(&route, &tenant, &command.name, command.limit).await?;
-    if globals.is_json() {
-        return output::json(&json!({ "changes": changes, "leaseDurationMs": lease_ms }));
-    }
-    let rows = changes.into_iter().map(|change| {
-        let (what, holder, token, details) = describe(change.what, lease_ms);
+    let changes = client.one_cloud(&route).lease_history(&tenant, &command.name, command.limit).await?;
+    globals.show(changes.map(|changes| Record { changes, lease_duration_ms }), table)
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    changes: Vec<Change>,
+    lease_duration_ms: u32,
+}
+
+fn table(record: &Record) -> String {
+    let rows = record.changes.iter().cloned().map(|change| {
+        let (what, holder, token, details) = describe(change.what, record.lease_duration_ms);
         let when = output::moment(&json!(change.time.0));
         let why = [details, change.why.unwrap_or_default()].into_iter().filter(|text| !text.is_empty());
         let by = change.by.unwrap_or_default();
         vec![change.number.to_string(), when, what, holder, token, by, why.collect::<Vec<_>>().join("; ")]
     });
-    output::print(&output::table(&["change", "when", "what", "holder", "token", "by", "why"], rows))
+    output::table(&["change", "when", "what", "holder", "token", "by", "why"], rows)
 }
 
 fn describe(what: What, lease_ms: u32) -> (String, String, String, String) {
@@ -68,7 +77,7 @@ fn describe(what: What, lease_ms: u32) -> (String, String, String, String) {
             let why = match because {
                 Because::First => "the first holder".to_owned(),
                 Because::Expired => {
-                    let silent_ms = u64::from(lease_ms) + vacant_ms;
+                    let silent_ms = vacant_ms.saturating_add(lease_ms.into());
                     format!(
                         "the previous holder was silent for {silent_ms} ms; its lease expired {vacant_ms} ms earlier"
                     )

@@ -6,6 +6,7 @@ use crate::output;
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use serde_json::json;
+use tercet::Error;
 use tercet_core::ids::LeaseId;
 
 #[derive(Debug, Args)]
@@ -24,7 +25,8 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     for (cloud, error) in &silent {
         tercet::tell!("cloud {cloud}: {error}");
     }
-    if roles.is_empty()
+    let refusals = silent.values().filter(|error| matches!(error, Error::Refused(it) if !it.retryable)).count();
+    if (roles.is_empty() || 2 * refusals > clouds)
         && 2 * silent.len() >= clouds
         && let Some((_, why)) = silent.pop_last()
     {

@@ -10,14 +10,14 @@ pub mod verify;
 
 pub use run::{stopped, stopping};
 
-use crate::everywhere::{self, Told};
+use crate::everywhere;
 use crate::exit::Failure;
 use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand};
 use tercet::Client;
 use tercet::leases::Views;
-use tercet_core::ids::LeaseId;
-use tercet_core::leases::{Asked, Spec};
+use tercet_core::ids::{CloudId, LeaseId};
+use tercet_core::leases::{Asked, Scope, Spec};
 
 /// Leader election: create, acquire and hand over roles
 #[derive(Debug, Subcommand)]
@@ -120,15 +120,15 @@ fn warn_if_unconfirmed(globals: &Globals, views: &Views, clouds: usize) {
     }
 }
 
-/// Sends a role's settings to every cloud, and reports those that fail. A majority must accept them.
-async fn put_where_they_answer(client: &Client, spec: &Spec, asked: &Asked) -> Result<(), Failure> {
-    Told { done: Vec::new(), failed: client.put_lease_at_majority(spec, asked).await? }.complain();
-    Ok(())
-}
-
-/// Sends a role's settings to every cloud, and fails unless all accept them.
-async fn put_everywhere(client: &Client, spec: &Spec, asked: &Asked) -> Result<(), Failure> {
-    let told = everywhere::tell(client, async |cloud| client.put_lease(cloud, spec, asked).await.map(drop)).await;
+/// Sends a role's settings to every cloud. A quorum must accept them, and the only voter of a role of scope `cloud`. With `to_grant`,
+/// so must every cloud that a grant needs, which is all of them for a `strict` role.
+async fn put_everywhere(client: &Client, spec: &Spec, asked: &Asked, to_grant: bool) -> Result<(), Failure> {
+    let told = everywhere::tell(client, async |cloud| client.only(cloud).put_lease(spec, asked).await).await;
     told.complain();
-    told.sum_up()
+    let is_needed = |cloud: &CloudId| match &spec.scope {
+        Scope::Cloud(only) => only == cloud,
+        Scope::Strict => to_grant,
+        Scope::Global => false,
+    };
+    told.needing(is_needed).sum_up()
 }

@@ -11,6 +11,7 @@ use tercet::client::Patience;
 use tercet::leases::{Candidate, Held, Waiting, boottime};
 use tercet::supervised::Kept;
 use tercet_core::ids::{HolderId, LeaseId};
+use tercet_core::quote::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -74,7 +75,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let tenant = command.tenant.tenant(&context)?;
     let holder = command.candidate.clone().map_or_else(this_machine, Ok)?;
     let (trust, name) = (context.trust_bundle()?, command.name.clone());
-    let thaw = globals.command(&command.tenant, &format!("role thaw {name}"));
+    let thaw = globals.suggest(&command.tenant, Command::new("tercet role thaw").arg(&name));
     // One signal listener lives for the whole run, because a signal between two listeners would be lost.
     let mut stop = std::pin::pin!(stopped());
     // The candidate is created only once, because the clouds may not answer yet after an outage.
@@ -119,7 +120,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
 }
 
 /// Says why the role is not held yet, whenever that changes.
-async fn tell(candidate: &Candidate, thaw: &str) {
+async fn tell(candidate: &Candidate, thaw: &Command) {
     let mut waiting = candidate.waiting();
     while waiting.changed().await.is_ok() {
         match &*waiting.borrow_and_update() {

@@ -7,7 +7,10 @@ use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use serde_json::json;
 use tercet::leases::LeaseView;
+use tercet_api::unverified::{self, Unverified};
 use tercet_core::ids::LeaseId;
+use tercet_core::leases::Scope;
+use tercet_core::time::WallMillis;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -35,10 +38,12 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let of_holder = |view: &&LeaseView| {
         holder.is_some() && view.scope == first.scope && view.fencing_token == holder.map(|(_, token)| token)
     };
-    let best = views.views.iter().filter(of_holder).max_by_key(|view| view.renew_time.clone());
-    let transitions = views.views.iter().map(|view| view.lease_transitions).max().unwrap_or(0);
-    let acquired = views.views.iter().filter(of_holder).find_map(|view| view.acquire_time.clone());
-    let renewed = best.and_then(|view| view.renew_time.clone());
+    let transitions = reached(&first.scope, views.views.iter(), |view| Some(view.lease_transitions)).unwrap_or(0);
+    let time = |of: fn(&LeaseView) -> Option<&str>| {
+        let time = |view: &LeaseView| WallMillis::from_rfc3339(of(view)?);
+        reached(&first.scope, views.views.iter().filter(of_holder), time).map(|time| time.to_rfc3339())
+    };
+    let (acquired, renewed) = (time(|view| view.acquire_time.as_deref()), time(|view| view.renew_time.as_deref()));
     let unknown = views.unknown(client.clouds().len()).map(Failure::from);
     if globals.is_json() {
         let silent: Vec<_> = views.silent.keys().collect();
@@ -89,4 +94,16 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     });
     output::print(&output::table(&["cloud", "its vote", "token", "renewal", ""], rows))?;
     unknown.map_or(Ok(()), Err)
+}
+
+/// The highest value that two clouds reach, or that of the role's only voter.
+fn reached<'a, T: Ord>(
+    scope: &Scope,
+    mut views: impl Iterator<Item = &'a LeaseView>,
+    value: impl Fn(&LeaseView) -> Option<T>,
+) -> Option<T> {
+    match scope {
+        Scope::Cloud(only) => value(views.find(|view| view.cloud == *only)?),
+        _ => unverified::reached(None, views.filter_map(|view| Some(Unverified::new(&view.cloud, value(view)?)))),
+    }
 }
