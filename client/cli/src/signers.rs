@@ -1,23 +1,22 @@
 //! Root keys and the context's trust bundle, for the commands that need root keys or change a cloud's signer set.
 
 use crate::exit::{Failure, OTHER};
+use crate::output::listed;
 use futures::future::join_all;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use tercet::client::{Client, Patience, Route};
+use tercet::client::{Client, Route};
 use tercet::context::{Context, read_signing_key};
 use tercet::files::{self, Readers};
 use tercet::http::Call;
 use tercet::status::NODE_TIMEOUT;
-use tercet_api::diagnostics::{Diagnostics, OlderClient};
-use tercet_core::certificate::TrustBundle;
-use tercet_core::epochs::Opening;
+use tercet_api::diagnostics::Diagnostics;
+use tercet_api::unverified::{ANSWERED_BY, Unverified};
+use tercet_core::epochs::{Opening, SignerSet};
 use tercet_core::ids::CloudId;
 use tercet_core::roots::Roots;
 use tercet_core::signature::SigningKey;
-
-/// How long a cloud may take to give its trust bundle. One that is down is left out.
-const TRUST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The root keys in force, after the updates that the client has heard of. So call it after a request.
 pub fn roots_in_force(context: &Context, client: &Client) -> Result<Roots, Failure> {
@@ -107,15 +106,15 @@ fn root_key_path(context: &Context, cloud: &CloudId) -> PathBuf {
 
 /// Adds the keys and root updates that the clouds know to the context's trust bundle. Returns whether the file changed.
 pub async fn update_trust_file(context: &Context, client: &Client) -> Result<bool, Failure> {
-    let call = Call::get(&["v1", "trust"]);
-    let routes: Vec<Route> = client.clouds().iter().map(|cloud| Route::Only(cloud.name.clone())).collect();
-    let answers =
-        join_all(routes.iter().map(|route| client.send_for(route, &call, Patience::once(TRUST_TIMEOUT)))).await;
-    let mut served: Vec<_> = answers.into_iter().map(|answer| answer?.json::<TrustBundle>()).collect();
-    if served.iter().all(Result::is_err) {
-        served.swap_remove(0)?;
-    }
-    add_to_trust_file(context, served.into_iter().flatten().flat_map(|trust| trust.openings))
+    let mut trust = context.trust_bundle()?;
+    client.refresh_trust(&Route::Any, &mut trust).await?;
+    add_to_trust_file(context, trust.openings)
+}
+
+/// All that a root key signs with a signer set.
+pub fn describe_set(set: &SignerSet) -> String {
+    let keys = listed(set.keys.iter().map(|(node, key)| format!("{node} {key}")), ", ");
+    format!("signer set {} of {} in epoch {}, with its new keys: {keys}", set.serial, set.cloud, set.epoch)
 }
 
 /// Adds epochs and signer sets to the context's trust bundle. Returns whether the file changed.
@@ -132,17 +131,28 @@ pub fn add_to_trust_file(context: &Context, keys: impl IntoIterator<Item = Openi
 pub const OLDER_CLIENTS: &str =
     "clients from before 0.2.3 lose their roles, and cannot verify events, once nodes or node keys change";
 
-/// The clients that a new signer set would break, as all nodes that answer have seen them. It also warns of them on stderr.
-pub async fn warn_of_older_clients(globals: &crate::session::Globals, client: &Client) -> Vec<OlderClient> {
-    let call = tercet::http::Call::get(&["v1", "diagnostics"]);
-    let nodes = client.clouds().iter().flat_map(|cloud| &cloud.nodes);
-    let asked = nodes.map(|node| client.transport().attempt(node.id.as_str(), &node.url, &call, NODE_TIMEOUT));
-    let answers = futures::future::join_all(asked).await.into_iter().flatten();
-    let seen = answers.filter_map(|answer| answer.json::<Diagnostics>().ok()).flat_map(|it| it.older_clients);
-    let seen = Vec::from_iter(seen.collect::<std::collections::BTreeSet<_>>());
-    if !seen.is_empty() && !globals.is_json() {
-        let names: Vec<String> = seen.iter().map(ToString::to_string).collect();
-        tercet::tell!("warning: {OLDER_CLIENTS}. Upgrade these older clients first: {}", names.join(", "));
+/// The clients that a new signer set would break, each with a cloud that has seen it. It also warns of them on stderr.
+pub async fn warn_of_older_clients(globals: &crate::session::Globals, client: &Client) -> Vec<Value> {
+    let (call, transport) = (&Call::get(&["v1", "diagnostics"]), client.transport());
+    let asked = client.clouds().iter().flat_map(|cloud| {
+        cloud.nodes.iter().map(|node| transport.ask_node(&cloud.name, node.id.as_str(), &node.url, call, NODE_TIMEOUT))
+    });
+    let mut seen = BTreeMap::new();
+    for answer in join_all(asked).await {
+        let cloud = answer.cloud().clone();
+        let older = answer.map(|it| Some(it.ok()?.json::<Diagnostics>().ok()?.older_clients));
+        for older in older.believe("it is only a warning, which names the cloud").into_iter().flatten() {
+            seen.entry(older).or_insert_with(|| cloud.clone());
+        }
     }
-    seen
+    if !seen.is_empty() {
+        let names = listed(seen.iter().map(|(older, cloud)| Unverified::new(cloud, older)), ", ");
+        globals.tell(&format!("warning: {OLDER_CLIENTS}. Upgrade these older clients first: {names}"));
+    }
+    let named = |(older, cloud)| {
+        let mut older = json!(older);
+        older[ANSWERED_BY] = json!(cloud);
+        older
+    };
+    seen.into_iter().map(named).collect()
 }

@@ -12,10 +12,11 @@ use crate::connection::error::{Error, Problem};
 use crate::connection::http::Call;
 use crate::lock;
 use reqwest::Url;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
-use tercet_api::members::{LISTS_FILE, MemberLists, parse_root_updates, parse_versions};
+use tercet_api::members::{LISTS_FILE, MemberLists, parse_root_updates, parse_versions, usual_spelling};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::{CLOUDS, Genesis};
@@ -86,9 +87,30 @@ impl Addresses {
         self.genesis.get_or_init(|| Some(self.context.as_ref()?.trust_file().ok()?.genesis)).as_ref()
     }
 
+    /// The context's trust bundle, as it is now.
+    pub fn trust_bundle(&self) -> Option<TrustBundle> {
+        self.context.as_ref()?.trust_bundle().ok()
+    }
+
     /// The root keys in force, as far as this client has heard and can verify.
     pub fn roots(&self) -> Option<Roots> {
         lock(&self.known).roots.clone()
+    }
+
+    /// The verified lists, and the nodes against which a new list of `cloud` is checked: those of cluster.toml, and the other clouds'
+    /// nodes in the context and in their lists.
+    pub fn members_for_signing(&self, cloud: &CloudId) -> (MemberLists, Vec<(CloudId, ListedNode)>) {
+        let lists = Some(lock(&self.known)).filter(|known| known.roots.is_some()).map(|known| known.lists.clone());
+        let (lists, context) = (lists.unwrap_or_default(), self.context.iter());
+        let owns = |list: &MemberList, it: &ListedNode| {
+            owner_of_name(&it.node, self.clouds().iter().map(|cloud| &cloud.name)) == Some(&list.cloud)
+        };
+        let listed = lists.lists.iter().flat_map(|list| {
+            list.members().filter(move |it| owns(list, it)).map(|it| (list.cloud.clone(), it.clone()))
+        });
+        let others = context.clone().flat_map(nodes_in).chain(listed).filter(|(of, _)| of != cloud);
+        let nodes = context.flat_map(nodes_in_cluster_toml).chain(others).collect();
+        (lists, nodes)
     }
 
     pub fn clouds(&self) -> &[Cloud] {
@@ -163,10 +185,13 @@ impl Addresses {
             return false;
         };
         let mut offered_lists = offered.lists.into_iter().take(CLOUDS);
+        // A stored list is kept even if it takes another cloud's name or address.
+        let configured = sender.map(|_| nodes_in(context)).unwrap_or_default();
         let is_changed = match roots.as_mut() {
-            Some(roots) => lists.adopt(roots, offered.root_updates, offered_lists),
+            Some(roots) => lists.adopt_checked(roots, offered.root_updates, offered_lists.collect(), &configured),
             None => offered_lists
                 .find(|list| sender == Some(&list.cloud) && list.check_form().is_ok())
+                .filter(|list| lists.check_claims(list, &configured).is_ok())
                 .is_some_and(|list| lists.insert(list)),
         };
         if !is_changed {
@@ -210,6 +235,39 @@ impl Drop for Addresses {
             next = generation.next.take();
         }
     }
+}
+
+/// The context's nodes, of which it has only the client addresses.
+fn nodes_in(context: &Context) -> Vec<(CloudId, ListedNode)> {
+    let listed = |node: &NodeAddress| {
+        let url = Url::parse(&node.url).ok();
+        let address = url.and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?)));
+        ListedNode::new(node.id.clone(), "", address.unwrap_or_default())
+    };
+    context.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |it| (cloud.name.clone(), listed(it)))).collect()
+}
+
+/// The nodes in the cluster.toml beside the context, if that is in the cluster folder.
+fn nodes_in_cluster_toml(context: &Context) -> Vec<(CloudId, ListedNode)> {
+    #[derive(Deserialize)]
+    struct File {
+        clouds: Vec<Section>,
+    }
+    #[derive(Deserialize)]
+    struct Section {
+        name: CloudId,
+        nodes: Vec<Entry>,
+    }
+    #[derive(Deserialize)]
+    struct Entry {
+        id: NodeId,
+        peer_addr: String,
+        client_addr: String,
+    }
+    let text = std::fs::read_to_string(context.folder().join("cluster.toml")).unwrap_or_default();
+    let listed = |it: Entry| ListedNode::new(it.id, usual_spelling(&it.peer_addr), usual_spelling(&it.client_addr));
+    let clouds = toml::from_str::<File>(&text).into_iter().flat_map(|file| file.clouds);
+    clouds.flat_map(|Section { name, nodes }| nodes.into_iter().map(move |it| (name.clone(), listed(it)))).collect()
 }
 
 /// The value of [`Known::replaced`]. A kept list is no successor's, whichever epoch a predecessor's root key gave it.
@@ -294,7 +352,7 @@ impl Client {
 mod root_update_tests;
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use std::path::Path;
     use tercet_core::genesis::{Genesis, Voter};
@@ -365,7 +423,15 @@ mod tests {
         let nodes = [("aws-2", "gcp.example:1"), ("aws-3", "liar:1"), ("gcp-1", "liar:1"), ("gcp-2", "liar:1")];
         let nodes = nodes.map(|(name, address)| ListedNode::new(NodeId::new(name).unwrap(), "peer:1", address));
         let list = MemberList::unsigned(cloud("aws"), 0, 1, nodes.into());
-        addresses.take(MemberLists::new(vec![list.signed_by(&genesis().fed_id(), &root("aws"))]), &cloud("aws"));
+        let signed = |list: MemberList| MemberLists::new(vec![list.signed_by(&genesis().fed_id(), &root("aws"))]);
+        for at in [0, 2, 3] {
+            let one = MemberList::unsigned(cloud("aws"), 0, 1, vec![list.nodes[at].clone()]);
+            addresses.take(signed(one), &cloud("aws"));
+            assert!(addresses.lacks("aws=0.1"), "{at} was not refused");
+        }
+        // An earlier release has stored it.
+        std::fs::write(folder.path().join(LISTS_FILE), signed(list).to_file()).unwrap();
+        addresses.read_file();
         assert_eq!(aws(&addresses), ["aws-1 aws.example:1", "aws-2 gcp.example:1", "aws-3 liar:1"]);
         let at = |node, host| addresses.cloud_at(node, &format!("https://{host}:1").parse().unwrap()).cloned();
         for node in ["aws-3", "gcp-1", "gcp-2", ""] {
@@ -383,6 +449,9 @@ mod tests {
             addresses.take(list(1, &["-aws-1", "aws-2"], "gcp"), &cloud("gcp"));
             assert_eq!(aws(&addresses), ["aws-1 aws.example:1"]);
             addresses.take(list(1, &["-aws-1", "aws-2", "gcp-1", "gcp-2"], "aws"), &cloud("aws"));
+            assert_eq!(aws(&addresses), ["aws-1 aws.example:1"]);
+            addresses.take(list(1, &["-aws-1", "aws-2", "-gcp-1"], "aws"), &cloud("aws"));
+            assert_eq!(addresses.clouds()[2].nodes.len(), 1);
             assert_eq!(aws(&addresses), ["aws-2 new:2"]);
             assert_eq!(folder.path().join(LISTS_FILE).exists(), has_trust);
         }

@@ -3,9 +3,10 @@
 #[cfg(feature = "schemas")]
 use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{CloudId, NodeId};
-use tercet_core::members::{ListedNode, MemberList};
+use tercet_core::members::{ListedNode, MemberList, owner_of_name};
 use tercet_core::roots::{RootUpdate, Roots};
 
 /// Names the versions of the member lists that a node holds, and its number of root updates, as in
@@ -39,6 +40,19 @@ pub fn parse_versions(header: &str) -> impl Iterator<Item = (&str, (u32, u32))> 
 /// The number of root updates in a [`VERSIONS_HEADER`].
 pub fn parse_root_updates(header: &str) -> usize {
     header.split(',').find_map(|item| item.trim().strip_prefix(ROOT_UPDATES)?.parse().ok()).unwrap_or(0)
+}
+
+/// The nodes that a reader's own files name, each with its cloud. An address that the reader does not know is empty.
+pub type Configured = [(CloudId, ListedNode)];
+
+/// An address as nodes write it: a host name is in lower case, and has no final dot.
+pub fn usual_spelling(address: &str) -> String {
+    let named = || {
+        let (host, port) = address.rsplit_once(':')?;
+        Some(format!("{}:{}", host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase(), port.parse::<u16>().ok()?))
+    };
+    let numeric = address.parse::<std::net::SocketAddr>().ok().map(|it| it.to_string());
+    numeric.or_else(named).unwrap_or_else(|| address.to_owned())
 }
 
 /// The latest signed member list of each cloud whose membership has changed, and the root updates that verify them.
@@ -84,6 +98,46 @@ impl MemberLists {
             is_changed |= self.lacks(&list) && list.check_under(roots).is_ok() && self.insert(list);
         }
         is_changed
+    }
+
+    /// Like [`Self::adopt`], but refuses a list that takes another cloud's node name or address.
+    pub fn adopt_checked(
+        &mut self,
+        roots: &mut Roots,
+        updates: Vec<RootUpdate>,
+        mut lists: Vec<MemberList>,
+        configured: &Configured,
+    ) -> bool {
+        // One of these lists may remove the node whose address another one reuses.
+        let mut all = self.clone();
+        if !all.adopt(roots, updates, lists.clone()) {
+            return false;
+        }
+        lists.retain(|list| all.check_claims(list, configured).is_ok());
+        self.adopt(roots, Vec::new(), lists)
+    }
+
+    /// Fails if a member of `list` has another cloud's node name, or the address of another cloud's configured node that these lists
+    /// have not removed. Addresses that only lists name do not count, or a cloud could block another's list by naming them first.
+    pub fn check_claims(&self, list: &MemberList, configured: &Configured) -> Result<(), String> {
+        for ListedNode { node, peer_addr, client_addr, .. } in list.members() {
+            let known = configured.iter().find(|(_, it)| it.node == *node).map(|(cloud, _)| cloud);
+            let clouds = configured.iter().map(|(cloud, _)| cloud).chain([&list.cloud]);
+            if let Some(owner) = known.or_else(|| owner_of_name(node, clouds)).filter(|it| **it != list.cloud) {
+                return Err(format!("the name {node} belongs to {owner}"));
+            }
+            let wanted = [peer_addr, client_addr].map(|it| usual_spelling(it));
+            let holds = |(cloud, other): &&(CloudId, ListedNode)| {
+                *cloud != list.cloud
+                    && !self.of(cloud).is_some_and(|theirs| theirs.is_removed(&other.node))
+                    && [&other.peer_addr, &other.client_addr].iter().any(|it| wanted.contains(&usual_spelling(it)))
+            };
+            // A configured address overrides the list's.
+            if let Some((_, other)) = configured.iter().find(holds).filter(|_| known.is_none()) {
+                return Err(format!("{node} has an address of {}", other.node));
+            }
+        }
+        Ok(())
     }
 
     pub fn of(&self, cloud: &CloudId) -> Option<&MemberList> {
@@ -195,6 +249,35 @@ pub struct MemberChange {
 impl MemberChange {
     pub fn new(add: Option<ListedNode>, remove: Vec<NodeId>) -> Self {
         Self { add, remove }
+    }
+
+    /// The voters once this change is complete.
+    pub fn voters_after(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let staying = voters.iter().filter(|node| !self.remove.contains(node));
+        staying.chain(self.add.as_ref().map(|new| &new.node)).cloned().collect()
+    }
+
+    /// The next step that needs a signature, or `Done`, with the nodes of its list. The leader and the client each compute it.
+    pub fn next_step(&self, list: &MemberList, voters: &BTreeSet<NodeId>) -> (MemberStep, Vec<ListedNode>) {
+        let mut nodes = list.nodes.clone();
+        let spelled = |it: &ListedNode| {
+            ListedNode::new(it.node.clone(), usual_spelling(&it.peer_addr), usual_spelling(&it.client_addr))
+        };
+        let add = self.add.as_ref().map(spelled);
+        if let Some(new) = add.filter(|new| !voters.contains(&new.node) && list.get(&new.node) != Some(new)) {
+            match nodes.iter_mut().find(|it| it.node == new.node) {
+                Some(learner) => *learner = new,
+                None => nodes.push(new),
+            }
+            return (MemberStep::SignList, nodes);
+        }
+        nodes.iter_mut().for_each(|it| it.removed |= self.remove.contains(&it.node));
+        let step = match self.voters_after(voters) == *voters {
+            true if nodes == list.nodes => MemberStep::Done,
+            true => MemberStep::SignList,
+            false => MemberStep::SignListAndSigners,
+        };
+        (step, nodes)
     }
 }
 

@@ -199,9 +199,16 @@ impl Federation {
             MemberStep::SignListAndSigners => signers.as_ref().is_some_and(is_next_set),
             _ => signers.is_none(),
         };
-        if !has_its_signers
-            || plan.list.as_ref().is_none_or(|planned| planned.bytes(&shared.fed) != list.bytes(&shared.fed))
-        {
+        // The client takes addresses from its own cluster.toml. This node's may have other routes, which override the list's.
+        let compared = |mut list: MemberList| {
+            for it in list.nodes.iter_mut().filter(|it| change.add.as_ref().is_none_or(|new| new.node != it.node)) {
+                if self.members().0.configured.node(&it.node).is_some() {
+                    (it.peer_addr, it.client_addr) = Default::default();
+                }
+            }
+            list.bytes(&shared.fed)
+        };
+        if !has_its_signers || plan.list.map(compared) != Some(compared(list.clone())) {
             return Err(ChangeError::Outdated);
         }
         let request = members::Command::Request(Change::new(list, signers.clone()));

@@ -202,7 +202,8 @@ impl Members {
         }
     }
 
-    /// Verifies lists from any source, and uses the newer ones once they are on disk. Invalid ones are ignored.
+    /// Verifies lists from any source, and uses the newer ones once they are on disk. Invalid ones are ignored, and so are those that
+    /// take another cloud's name or address.
     pub(crate) fn merge(&self, offered: Vec<MemberList>) -> io::Result<()> {
         self.adopt(Vec::new(), offered)
     }
@@ -213,7 +214,10 @@ impl Members {
         let save = lock(save);
         let (mut lists, mut roots) = (self.lists(), Roots::clone(&self.roots()));
         let usable = offered.into_iter().take(CLOUDS).filter(|list| is_usable(configured, cloud, list));
-        if lists.adopt(&mut roots, updates, usable) {
+        // This cloud's leader has checked its own list, and the Raft group needs it.
+        let (own, others): (Vec<_>, Vec<_>) = usable.partition(|list| list.cloud == *cloud);
+        let has_new = lists.adopt(&mut roots, updates, own);
+        if lists.adopt_checked(&mut roots, Vec::new(), others, &listed_nodes(&configured.clouds)) || has_new {
             save(&lists)?;
             tracing::info!(versions = lists.header(), "new member list or root update");
             current.send_replace(Arc::new(Current::new(configured, roots, lists)));
@@ -274,6 +278,12 @@ fn names(cloud: &CloudEntry, node: &NodeId) -> bool {
 pub(crate) fn entry_of(listed: &ListedNode) -> Option<NodeEntry> {
     let (peer_addr, client_addr) = (listed.peer_addr.parse().ok()?, listed.client_addr.parse().ok()?);
     Some(NodeEntry { node: listed.node.clone(), peer_addr, client_addr })
+}
+
+/// The nodes of a cluster.toml, to check member lists against.
+pub(crate) fn listed_nodes(clouds: &[CloudEntry]) -> Vec<(CloudId, ListedNode)> {
+    let listed = |it: &NodeEntry| ListedNode::new(it.node.clone(), it.peer_addr, it.client_addr);
+    clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |it| (cloud.cloud.clone(), listed(it)))).collect()
 }
 
 /// Node names for a message.

@@ -29,7 +29,7 @@ pub(super) fn plan(now: &Situation, change: &MemberChange) -> Result<MemberPlan,
     let add = change.add.as_ref().map(|new| now.check_new(new, &change.remove)).transpose()?;
     now.check_removals(change)?;
     let staying: BTreeSet<_> = now.voters.iter().filter(|node| !change.remove.contains(node)).cloned().collect();
-    let after: BTreeSet<_> = staying.iter().chain(add.as_ref().map(|new| &new.node)).cloned().collect();
+    let after = change.voters_after(&now.voters);
     let plan = MemberPlan::new(now.voters.iter().cloned().collect(), after.iter().cloned().collect());
     if now.is_reconciling {
         return Ok(plan.with_step(
@@ -41,29 +41,21 @@ pub(super) fn plan(now: &Situation, change: &MemberChange) -> Result<MemberPlan,
     if after != now.voters {
         now.check_quorum(&staying, &after)?;
     }
-    if let Some(new) = add.filter(|new| !now.voters.contains(&new.node) && now.list.get(&new.node) != Some(new)) {
-        let detail = format!("adding {} as a learner", new.node);
-        let list = now.next_list(|nodes| match nodes.iter_mut().find(|it| it.node == new.node) {
-            Some(learner) => *learner = new,
-            None => nodes.push(new),
-        })?;
-        return Ok(plan.with_step(MemberStep::SignList, detail, Some(list)));
-    }
-    let leaving: Vec<_> = change.remove.iter().filter(|node| now.list.is_member(node)).collect();
-    let without_leaving =
-        || now.next_list(|nodes| nodes.iter_mut().for_each(|it| it.removed |= leaving.contains(&&it.node)));
-    if after == now.voters {
-        if leaving.is_empty() {
-            return Ok(plan);
+    let (step, nodes) = MemberChange::new(add, change.remove.clone()).next_step(&now.list, &now.voters);
+    let detail = match step {
+        MemberStep::Done => return Ok(plan),
+        MemberStep::SignList if after == now.voters => {
+            format!("removing the learner {}", joined(change.remove.iter().filter(|node| now.list.is_member(node))))
         }
-        let detail = format!("removing the learner {}", joined(leaving.iter().copied()));
-        return Ok(plan.with_step(MemberStep::SignList, detail, Some(without_leaving()?)));
-    }
-    if let Some(detail) = after.iter().find_map(|node| now.wait_for(node)) {
-        return Ok(plan.with_step(MemberStep::Wait, detail, None));
-    }
-    let detail = format!("making {} the voters, with new signing keys", joined(&after));
-    Ok(plan.with_step(MemberStep::SignListAndSigners, detail, Some(without_leaving()?)))
+        MemberStep::SignList => format!("adding {} as a learner", joined(after.difference(&now.voters))),
+        _ => match after.iter().find_map(|node| now.wait_for(node)) {
+            Some(detail) => return Ok(plan.with_step(MemberStep::Wait, detail, None)),
+            None => format!("making {} the voters, with new signing keys", joined(&after)),
+        },
+    };
+    let list = MemberList::unsigned(now.list.cloud.clone(), now.list.epoch, now.next_serial, nodes);
+    list.check_form()?;
+    Ok(plan.with_step(step, detail, Some(list)))
 }
 
 impl Situation {
@@ -155,13 +147,6 @@ impl Situation {
 
     fn health_of(&self, node: &NodeId) -> MemberHealth {
         self.health.get(node).copied().unwrap_or(MemberHealth::Unreachable)
-    }
-
-    fn next_list(&self, edit: impl FnOnce(&mut Vec<ListedNode>)) -> Result<MemberList, String> {
-        let mut nodes = self.list.nodes.clone();
-        edit(&mut nodes);
-        let list = MemberList::unsigned(self.list.cloud.clone(), self.list.epoch, self.next_serial, nodes);
-        list.check_form().map(|()| list)
     }
 }
 

@@ -142,7 +142,15 @@ fn only_a_newer_list_with_its_clouds_signature_changes_the_members() {
 #[test]
 fn a_byzantine_cloud_can_neither_claim_nor_remove_another_clouds_nodes() {
     let members = Members::in_memory(directory(), node("aws-1"));
-    members.merge(signed(list("gcp", 1, &["gcp-1", "-aws-1", "azure-1", "aws-2"]), "gcp")).unwrap();
+    let mut at_another = list("gcp", 1, &["gcp-1", "gcp-2"]);
+    at_another.nodes[1].client_addr = "configured:2".into();
+    for list in [list("gcp", 1, &["gcp-1", "azure-1"]), list("gcp", 1, &["gcp-1", "aws-2"]), at_another] {
+        members.merge(signed(list, "gcp")).unwrap();
+        assert_eq!(members.versions(), None);
+    }
+    // An earlier release has stored such a list.
+    let saved = MemberLists::new(signed(list("gcp", 1, &["gcp-1", "-aws-1", "azure-1", "aws-2"]), "gcp"));
+    let members = Members::new(directory(), node("aws-1"), saved, Box::new(|_| Ok(())));
     assert_eq!(members.nodes_of(&cloud("gcp")), [node("gcp-1")]);
     assert!(!members.is_removed(&node("aws-1")) && members.entry(&node("aws-2")).is_none());
 }

@@ -1,20 +1,25 @@
 //! `tercet member add`, `remove` and `replace`: show the plan, then take its steps until the cloud reports that none is left.
 
 use super::cloud_of;
-use crate::exit::{Failure, TIMED_OUT};
+use crate::exit::{Failure, REFUSED, TIMED_OUT};
 use crate::output::{self, listed};
 use crate::session::Globals;
-use crate::signers::{read_root_key, roots_in_force, update_trust_file, warn_of_older_clients};
+use crate::signers::{
+    add_to_trust_file, describe_set, read_root_key, roots_in_force, update_trust_file, warn_of_older_clients,
+};
 use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::http::{Call, Failure as Attempt};
-use tercet::{Client, ConnectionFault, Error};
+use tercet::{Client, ConnectionFault, Error, NextStep};
 use tercet_api::members::{MemberChange, MemberPlan, MemberStep};
-use tercet_core::ids::{CloudId, FedId, NodeId};
-use tercet_core::members::ListedNode;
+use tercet_core::certificate::TrustBundle;
+use tercet_core::epochs::SignerSet;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::members::{ListedNode, MemberList};
+use tercet_core::quote::inert;
 use tercet_core::signature::SigningKey;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +27,9 @@ use tokio::time::{Instant, sleep};
 const DEFAULT_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// How long a cloud may be without a leader once the change has begun.
 const STEP_PATIENCE: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(200);
+/// How many steps one command signs. A change has two, and a conflict repeats one.
+const MAX_SIGNED_STEPS: u32 = 6;
 /// How long the new node may take to answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -103,11 +110,12 @@ pub async fn run(
     let (context, client) = globals.asking()?;
     let change = MemberChange::new(new.map(|it| ListedNode::new(it.node, it.peer_addr, it.client_addr)), remove);
     let cloud = cloud_of(globals, &client, change.remove.iter().chain(change.add.as_ref().map(|it| &it.node)))?;
-    let plan = client.plan_members(&cloud, &change).await?;
+    let trust = context.trust_bundle()?;
+    let plan = client.next_member_step(&cloud, &change, &trust).await?.plan;
     let roots = roots_in_force(&context, &client)?;
     let root_key = read_root_key(&context, &cloud, options.root_key.as_deref(), &roots)?;
     if let Some(new) = change.add.as_ref().filter(|new| !plan.voters_now.contains(&new.node)) {
-        expect_running(&client, new).await?;
+        expect_running(&client, &cloud, new).await?;
     }
     if !globals.is_json() {
         output::print(&describe(&cloud, &change, &plan))?;
@@ -115,14 +123,14 @@ pub async fn run(
     let older = warn_of_older_clients(globals, &client).await;
     if !options.plan {
         let client = globals.client(&context, Patience::through_outages(Some(STEP_PATIENCE)))?;
-        let done = complete(globals, &client, (&cloud, &change), (roots.fed_id(), &root_key)).await;
+        let done = complete(globals, &client, (&cloud, &change, &plan.voters_after), (&trust, &root_key)).await;
         let updated = update_trust_file(&context, &client).await;
-        done.and(updated)?;
+        add_to_trust_file(&context, [done?.into()]).and(updated)?;
     }
     if globals.is_json() {
-        let MemberPlan { voters_now, voters_after, .. } = plan;
+        let MemberPlan { voters_now, voters_after, list, .. } = plan;
         return output::json(
-            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "applied": !options.plan, "olderClients": older }),
+            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "list": list, "applied": !options.plan, "olderClients": older }),
         );
     }
     if options.plan {
@@ -131,20 +139,26 @@ pub async fn run(
     output::print(&format!("Done. The voters of {cloud} are {}.", listed(&plan.voters_after, ", ")))
 }
 
+/// Takes the steps that lead to the voters of the plan that was shown, and returns their signer set.
 async fn complete(
     globals: &Globals,
     client: &Client,
-    (cloud, change): (&CloudId, &MemberChange),
-    (fed, root_key): (&FedId, &SigningKey),
-) -> Result<(), Failure> {
-    let (begun, mut shown) = (Instant::now(), String::new());
+    (cloud, change, voters): (&CloudId, &MemberChange, &[NodeId]),
+    (trust, root_key): (&TrustBundle, &SigningKey),
+) -> Result<SignerSet, Failure> {
+    let (begun, mut shown, mut signatures) = (Instant::now(), String::new(), 0..MAX_SIGNED_STEPS);
+    let tell = |text: &str| globals.tell(&format!("{:>4}s  {text}", begun.elapsed().as_secs()));
     loop {
-        let plan = client.plan_members(cloud, change).await?;
-        if plan.step == MemberStep::Done {
-            return Ok(());
+        let NextStep { plan, signers, .. } = client.next_member_step(cloud, change, trust).await?;
+        if plan.voters_after != voters {
+            let why = format!("the voters of {cloud} have changed meanwhile; run the command again");
+            return Err(Failure::new(REFUSED, why));
         }
-        if plan.detail != shown && !globals.is_json() {
-            tercet::tell!("{:>4}s  {}", begun.elapsed().as_secs(), plan.detail);
+        if plan.step == MemberStep::Done {
+            return Ok(signers);
+        }
+        if plan.detail != shown {
+            tell(&plan.detail);
         }
         if begun.elapsed() > globals.timeout.unwrap_or(DEFAULT_LIMIT) {
             let why = format!(
@@ -153,25 +167,49 @@ async fn complete(
             );
             return Err(Failure::new(TIMED_OUT, why));
         }
-        match client.take_member_step(change, &plan, fed, root_key).await {
+        if let Some(list) = plan.list {
+            if signatures.next().is_none() {
+                let why = format!(
+                    "{cloud} has not completed the change after {MAX_SIGNED_STEPS} signed steps; see `tercet member list`, and check \
+                     that its nodes have the addresses of this folder's cluster.toml"
+                );
+                return Err(Failure::new(REFUSED, why));
+            }
+            let set = match plan.step {
+                MemberStep::SignListAndSigners => Some(client.next_signers(&signers, voters).await?),
+                _ => None,
+            };
+            tell(&format!("signing {}", describe_list(&list, ", ")));
+            set.iter().for_each(|set| tell(&format!("signing {}", describe_set(set))));
+            let taken =
+                client.only(cloud).sign_member_step(change, (list, set), &trust.genesis.fed_id(), root_key).await;
             // An earlier attempt of this request, or another operator, has taken a step meanwhile.
-            Err(error) if error.code() == Some("change_conflict") => {}
-            taken => taken?,
+            drop(taken.or_else(|error| error.recover(|it| (it.code == "change_conflict").then_some(())))?);
         }
         shown = plan.detail;
         sleep(POLL).await;
     }
 }
 
+/// All that a root key signs with a member list.
+fn describe_list(list: &MemberList, between: &str) -> String {
+    let nodes = list.nodes.iter().map(|it| {
+        let removed = if it.removed { ", removed" } else { "" };
+        format!("{between}{} (peer {}, client {}{removed})", it.node, it.peer_addr, it.client_addr)
+    });
+    format!("member list {} of {} in epoch {}{}", list.serial, list.cloud, list.epoch, String::from_iter(nodes))
+}
+
 /// Checks that the new node answers. This catches a mistyped address or a node that was not started, before its name is
 /// used up.
-async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure> {
+async fn expect_running(client: &Client, cloud: &CloudId, new: &ListedNode) -> Result<(), Failure> {
     let ListedNode { node, client_addr, .. } = new;
     let url = format!("https://{client_addr}")
         .parse()
         .map_err(|_| Error::Invalid(format!("{client_addr} is not HOST:PORT")))?;
     let status = Call::get(&["v1", "status"]);
-    let answer = client.transport().attempt(node.as_str(), &url, &status, PROBE_TIMEOUT).await;
+    let answer = client.transport().ask_node(cloud, node.as_str(), &url, &status, PROBE_TIMEOUT).await;
+    let answer = answer.believe("the new node speaks of itself, and a lie can only prevent that it is added");
     let fault = answer.as_ref().err().and_then(Attempt::fault);
     let named = match answer {
         Ok(answer) => answer.json::<Value>()?.get("node").cloned(),
@@ -190,12 +228,12 @@ async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure
                 }
                 _ => "Prepare it with `tercetd join --help`, start it, and check the address",
             };
-            return Err(Failure::usage(format!("{node} does not answer at {client_addr}: {why}. {advice}")));
+            return Err(Failure::usage(format!("{node} does not answer at {client_addr}: {}. {advice}", inert(&why))));
         }
     };
     // Check that the address belongs to this node, because a voter's addresses cannot be corrected later. A node that
     // is still starting does not report its name.
-    match named.as_ref().and_then(Value::as_str).filter(|name| *name != node.as_str()) {
+    match named.as_ref().and_then(|name| NodeId::new(name.as_str()?).ok()).filter(|name| name != node) {
         Some(other) => Err(Failure::usage(format!(
             "{client_addr} is the client address of {other}, not of {node}; use the addresses that `tercetd join` printed for {node}"
         ))),
@@ -215,6 +253,7 @@ fn describe(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan) -> String
     for (label, voters) in [("now:  ", &plan.voters_now), ("after:", &plan.voters_after)] {
         lines.push(format!("  voters {label} {} (quorum {})", listed(voters, ", "), voters.len() / 2 + 1));
     }
+    lines.extend(plan.list.iter().map(|list| format!("  first to sign: {}", describe_list(list, "\n    "))));
     let count = plan.voters_after.len();
     if count == 1 {
         lines.push("  warning: with one node, the cloud's state has no second copy in this cloud".into());

@@ -7,6 +7,7 @@ use clap::Args;
 use futures::future::join_all;
 use serde_json::json;
 use tercet_api::members::{MemberStatus, Membership};
+use tercet_core::quote::inert;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -21,9 +22,13 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let clouds = client.clouds().iter().map(|cloud| &cloud.name);
     let clouds = clouds.filter(|cloud| globals.cloud.as_ref().is_none_or(|wanted| wanted == *cloud));
     let (mut answers, mut failure) = (Vec::new(), None);
-    for answer in join_all(clouds.map(|cloud| client.membership(cloud))).await {
+    for answer in join_all(clouds.map(async |cloud| client.only(cloud).membership().await)).await {
         match answer {
-            Ok(membership) => answers.push(membership),
+            Ok(answer) => {
+                let cloud = answer.cloud().clone();
+                let said = answer.believe("it is printed under the name of the cloud that was asked");
+                answers.push(Membership::new(cloud, said.nodes, said.changing));
+            }
             Err(error) => failure = failure.or(Some(Failure::from(error))),
         }
     }
@@ -39,7 +44,7 @@ fn show(globals: &Globals, clouds: &[Membership]) -> Result<(), Failure> {
     }
     let row = |cloud: &Membership, it: &MemberStatus| {
         let [role, health] = [json!(it.role), json!(it.health)].map(|word| output::text(&word));
-        vec![cloud.cloud.to_string(), it.node.to_string(), role, health, it.peer_addr.clone(), it.client_addr.clone()]
+        vec![cloud.cloud.to_string(), it.node.to_string(), role, health, inert(&it.peer_addr), inert(&it.client_addr)]
     };
     let rows = clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |it| row(cloud, it)));
     output::print(&output::table(&["CLOUD", "NODE", "ROLE", "HEALTH", "PEER ADDRESS", "CLIENT ADDRESS"], rows))?;

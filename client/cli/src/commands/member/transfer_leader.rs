@@ -23,9 +23,7 @@ pub struct TransferLeader {
 pub async fn run(globals: &Globals, command: &TransferLeader) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
     let cloud = cloud_of(globals, &client, &command.node)?;
-    let leader = client.transfer_leader(&cloud, command.node.as_ref()).await?;
-    if globals.is_json() {
-        return output::json(&json!({ "cloud": cloud, "leader": leader }));
-    }
-    output::print(&format!("{leader} leads {cloud}"))
+    let leader = client.only(&cloud).transfer_leader(command.node.as_ref()).await?;
+    let answer = leader.map(|leader| json!({ "cloud": cloud, "leader": leader }));
+    globals.show(answer, |it| format!("{} leads {cloud}", output::text(&it["leader"])))
 }

@@ -3,18 +3,21 @@
 use crate::exit::{Failure, REFUSED, WAITING};
 use crate::output::{self, listed};
 use crate::session::{DEFAULT_TIMEOUT, Globals};
-use crate::signers::{add_to_trust_file, read_root_key, roots_in_force, update_trust_file};
+use crate::signers::{add_to_trust_file, describe_set, read_root_key, roots_in_force, update_trust_file};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use tercet::client::{Client, Route};
 use tercet::context::Context;
+use tercet::{Client, Error, OneCloud};
+use tercet_api::unverified::Unverified;
 use tercet_core::epochs::SignerSet;
-use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::signature::SigningKey;
 
 const POLL: Duration = Duration::from_millis(100);
+/// How long the third cloud may take to see a new set after the second has.
+const THIRD_CLOUD_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -51,6 +54,8 @@ struct Rotation {
     seen_by: Vec<CloudId>,
     #[serde(skip)]
     root: SigningKey,
+    #[serde(skip)]
+    current: SignerSet,
 }
 
 pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
@@ -58,10 +63,11 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
         globals.required_cloud("--root-key is the key of one cloud")?;
     }
     let (context, client) = globals.asking()?;
-    let genesis = context.trust_bundle()?.genesis;
+    let trust = context.trust_bundle()?;
+    let genesis = &trust.genesis;
     let mut rotations = Vec::new();
     for cloud in genesis.clouds().filter(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud)) {
-        let current = client.signers(&Route::Only(cloud.clone())).await?.current;
+        let (current, _) = client.signers_in_force(cloud, &trust).await?;
         let root = read_root_key(&context, cloud, command.root_key.as_deref(), &roots_in_force(&context, &client)?)?;
         let (epoch, serial, nodes) = (current.epoch, current.serial + 1, current.nodes().cloned().collect());
         rotations.push(Rotation {
@@ -72,6 +78,7 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
             state: "planned",
             seen_by: Vec::new(),
             root,
+            current,
         });
     }
     crate::signers::warn_of_older_clients(globals, &client).await;
@@ -84,7 +91,10 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
     // All clouds prepare first, so that one stopped node leaves every cloud as it was.
     let mut sets = Vec::new();
     for rotation in &mut rotations {
-        sets.push(prepare(&client, &genesis, rotation).await?);
+        let set = client.next_signers(&rotation.current, &rotation.nodes).await?;
+        globals.tell(&format!("signing {}", describe_set(&set)));
+        sets.push(set.signed_by(&genesis.fed_id(), &rotation.root));
+        rotation.state = "prepared";
     }
     update_trust_file(&context, &client).await?;
     add_to_trust_file(&context, sets.iter().cloned().map(Into::into))?;
@@ -94,17 +104,17 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
     }
     for (rotation, set) in rotations.iter_mut().zip(&sets) {
         globals.tell(&format!("switching {} to signer set {}", set.cloud, set.serial));
-        client.commit_signers(&Route::Only(set.cloud.clone()), set).await?;
-        rotation.seen_by = wait_until_seen(&client, &genesis, set, globals.timeout.unwrap_or(DEFAULT_TIMEOUT)).await;
+        drop(client.only(&set.cloud).commit_signers(set).await?);
+        rotation.seen_by = wait_until_seen(&client, set, globals.timeout.unwrap_or(DEFAULT_TIMEOUT)).await;
         rotation.state = if rotation.seen_by.is_empty() { "committed" } else { "in use" };
     }
     show(globals, &rotations, &distribute(&context))?;
-    match rotations.iter().find(|rotation| rotation.seen_by.len() + 1 < genesis.voters.len()) {
+    match rotations.iter().find(|rotation| !client.is_quorum(rotation.seen_by.iter().chain([&rotation.cloud]))) {
         None => Ok(()),
         Some(Rotation { cloud, .. }) => Err(Failure::new(
             WAITING,
             format!(
-                "not every other cloud has seen the new keys of {cloud} yet; each learns them when it connects (see `tercet status`)"
+                "too few other clouds have seen the new keys of {cloud} yet; each learns them when it connects (see `tercet status`)"
             ),
         )),
     }
@@ -115,7 +125,8 @@ async fn expect_running(client: &Client, rotation: &Rotation) -> Result<(), Fail
     let call = tercet::http::Call::get(&["livez"]);
     let known = client.cloud(&rotation.cloud)?;
     for node in known.nodes.iter().filter(|node| rotation.nodes.contains(&node.id)) {
-        if client.transport().attempt(node.id.as_str(), &node.url, &call, call.attempt_timeout).await.is_err() {
+        let asked = client.transport().ask_node(&known.name, node.id.as_str(), &node.url, &call, call.attempt_timeout);
+        if asked.await.believe("a cloud can prevent the rotation of its own keys anyway").is_err() {
             let why = format!("node {} does not answer; every node of the new signer set must be running", node.id);
             return Err(Failure::new(REFUSED, why));
         }
@@ -123,37 +134,26 @@ async fn expect_running(client: &Client, rotation: &Rotation) -> Result<(), Fail
     Ok(())
 }
 
-async fn prepare(client: &Client, genesis: &Genesis, rotation: &mut Rotation) -> Result<SignerSet, Failure> {
-    let Rotation { cloud, epoch, serial, nodes, .. } = &*rotation;
-    let answer = client.prepare_signers(&Route::Only(cloud.clone()), Some(nodes)).await?;
-    // Rebuild the signer set (PROTOCOL.md, section 3) from the plan and compare. Otherwise a node could make the root
-    // key sign a set with other nodes, or for another epoch.
-    let set = SignerSet::unsigned(cloud.clone(), *epoch, *serial, answer.keys.clone());
-    if set != answer || !set.nodes().eq(nodes) {
-        return Err(Failure::new(
-            REFUSED,
-            format!("the signer set of {cloud} has changed meanwhile; run the command again"),
-        ));
-    }
-    rotation.state = "prepared";
-    Ok(set.signed_by(&genesis.fed_id(), &rotation.root))
-}
-
-/// Waits until the other clouds hold a note signed by this set, or `limit` passes. Returns those that do.
-async fn wait_until_seen(client: &Client, genesis: &Genesis, set: &SignerSet, limit: Duration) -> Vec<CloudId> {
+/// Waits until another cloud holds a note signed by this set, or `limit` passes. Returns those that do.
+async fn wait_until_seen(client: &Client, set: &SignerSet, limit: Duration) -> Vec<CloudId> {
     let deadline = Instant::now() + limit;
-    let watch = async |cloud: &CloudId| {
+    let watch = |cloud: OneCloud| async move {
+        // The set's own cloud has committed it, and so counts towards the quorum.
+        if *cloud.first() == set.cloud {
+            return Ok(Unverified::new(&set.cloud, ()));
+        }
         while Instant::now() < deadline {
-            let signers = client.signers(&Route::Only(cloud.clone())).await.ok()?;
-            if signers.in_use.get(&set.cloud) >= Some(&set.serial) {
-                return Some(cloud.clone());
+            let has_seen = cloud.signers().await?.map(|it| it.in_use.get(&set.cloud) >= Some(&set.serial));
+            if has_seen.believe("it is shown under that cloud's name, and a second cloud has committed the set") {
+                return Ok(Unverified::new(cloud.first(), ()));
             }
             tokio::time::sleep(POLL).await;
         }
-        None
+        Err(Error::NoQuorum("it has not seen the set".into()).into())
     };
-    let others = genesis.clouds().filter(|cloud| **cloud != set.cloud);
-    futures::future::join_all(others.map(watch)).await.into_iter().flatten().collect()
+    let replies = client.each_cloud_within(THIRD_CLOUD_GRACE, watch).await;
+    let seen = replies.iter().flatten().map(|it| it.cloud().clone()).filter(|cloud| *cloud != set.cloud);
+    Vec::from_iter(BTreeSet::from_iter(seen))
 }
 
 fn distribute(context: &Context) -> String {
@@ -167,9 +167,16 @@ fn show(globals: &Globals, rotations: &[Rotation], advice: &str) -> Result<(), F
     }
     let rows = rotations.iter().map(|it| {
         let set = format!("{} -> {}", it.serial - 1, it.serial);
-        vec![it.cloud.to_string(), set, listed(&it.nodes, ", "), it.state.into(), listed(&it.seen_by, ", ")]
+        vec![
+            it.cloud.to_string(),
+            it.epoch.to_string(),
+            set,
+            listed(&it.nodes, ", "),
+            it.state.into(),
+            listed(&it.seen_by, ", "),
+        ]
     });
-    output::print(&output::table(&["cloud", "signer set", "nodes", "state", "seen by"], rows))?;
+    output::print(&output::table(&["cloud", "epoch", "signer set", "nodes", "state", "seen by"], rows))?;
     tercet::tell!("{advice}");
     Ok(())
 }
