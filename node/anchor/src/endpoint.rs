@@ -193,6 +193,7 @@ impl Endpoint {
         Ok(reply)
     }
 
+    #[allow(clippy::disallowed_methods, reason = "the service is no cloud")]
     async fn open(
         &self,
         path: &[&str],

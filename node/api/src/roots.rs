@@ -15,7 +15,7 @@ use tercet_core::roots::RootUpdate;
 pub struct RootStatus {
     /// Whether this node leads its cloud. A follower may be behind, and has no connection to other clouds.
     pub is_leader: bool,
-    /// Whether the nodes of this cloud, and the connected clouds, run a version that knows root updates.
+    /// Whether all nodes of this cloud run a version that knows root updates.
     pub is_upgraded: bool,
     /// The root updates that this cloud has committed, oldest first.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]

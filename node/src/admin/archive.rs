@@ -7,7 +7,7 @@
 use super::join::CLUSTER_FILE;
 use super::machines::is_running;
 use super::reports::{OUTDATED, Report, Reports};
-use super::{pending, program};
+use super::{pending, renewing, tercetd};
 use crate::config::{
     CloudSection, ClusterFile, Config, IDENTITY_FILE, RAFT_DIR, STATE_DIR, latest_opening, node_dir, read_json,
     read_lists,
@@ -23,7 +23,6 @@ use tercet_api::members::LISTS_FILE;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::NodeId;
-use tercet_core::quote::word;
 
 const GENESIS_FILE: &str = "genesis.json";
 const AUTHORITIES: [&str; 2] = [keys::PEER_CA, keys::CLIENT_CA];
@@ -51,8 +50,8 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
         reports.of(cloud).any(|(_, it)| matches!(it, Report::Running { status, .. } if status.signed_size.is_some()));
     ensure!(
         !is_in_use || pending::epochs(root, cloud)?.is_empty(),
-        "this folder has the keys of a renewal of {cloud} that never started, and {cloud} is running; first run `tercetd renew \
-         --cloud {cloud} --cancel`"
+        "this folder has the keys of a renewal of {cloud} that never started, and {cloud} is running; first run `{}`",
+        renewing(cloud).words("--cancel")
     );
     ensure!(
         !dir.join(RAFT_DIR).exists() || !pending::epochs(root, cloud)?.is_empty(),
@@ -69,7 +68,8 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
     let is_new_successor = first > 0 && !file.clouds.iter().any(is_known);
     if ran_before && !is_running_here && !is_new_successor && pending::epochs(root, cloud)?.is_empty() {
         eprintln!(
-            "warning: {cloud} has run before, and none of its nodes answers; if it has lost its state, run `tercetd renew --cloud {cloud}` first"
+            "warning: {cloud} has run before, and none of its nodes answers; if it has lost its state, run `{}` first",
+            renewing(cloud)
         );
     }
     let (mut archive, within) = (tar::Builder::new(out), Path::new("nodes").join(node.as_str()));
@@ -203,9 +203,9 @@ impl<'a> Machine<'a> {
             "this machine knows a later epoch of {cloud}, so the archive is from an old cluster folder"
         );
         let start = format!(
-            "Start it:\n\n  systemctl enable --now tercetd@{node}\n\nor without systemd:\n\n  {} run --config {} --node {node}",
-            program("tercetd"),
-            word(&config)
+            "Start it:\n\n  {}\n\nor without systemd:\n\n  {}",
+            super::machines::enabling(node),
+            tercetd("run", &config).option("--node", node)
         );
         if dir.join(IDENTITY_FILE).exists() && after == before && Config::load(&config, node).is_ok() {
             return Ok(format!("{node} is already installed here, so nothing was changed. {start}"));

@@ -4,12 +4,12 @@
 use super::create::write_pair;
 use super::machines::{copying, is_local};
 use super::{context, join};
-use crate::config::{ClusterFile, Host, IDENTITY_FILE, read_json};
+use crate::config::{Address, ClusterFile, Host, IDENTITY_FILE, Joined, node_dir, read_json};
 use crate::keys::{Authority, CLIENT_CA, PEER_CA, PEER_KEY, Plane, load_authorities, make_private_dir, read_private};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;
 use tercet_core::genesis::Genesis;
-use tercet_core::ids::{FedId, NodeId};
+use tercet_core::ids::{CloudId, FedId, NodeId};
 
 /// Both authorities of a federation, with their private keys.
 pub struct Authorities {
@@ -50,6 +50,24 @@ impl Authorities {
     }
 }
 
+/// Refuses a certificate for another cloud's host, with which a node could answer in that cloud's name. A host stays a cloud's own,
+/// whatever another lists later, if cluster.toml gives it to that cloud, or this folder has approved it for the node.
+pub(super) fn expect_own_host(file: &ClusterFile, cloud: &CloudId, node: &NodeId, address: &Address) -> Result<()> {
+    let host = address.host();
+    let node_there = |file: &ClusterFile, is_own: bool| {
+        let mut nodes = file.clouds.iter().filter(|it| (it.name == *cloud) == is_own).flat_map(|it| &it.nodes);
+        let found = nodes.find(|it| [&it.peer_addr, &it.client_addr].iter().any(|it| it.get_ref().host() == host));
+        found.map(|it| it.id.get_ref().clone())
+    };
+    let Some(other) = node_there(file, false) else { return Ok(()) };
+    let is_approved = Joined::read(&node_dir(file.root(), node))?.is_some_and(|it| it.client_addr.host() == host);
+    ensure!(
+        is_approved || node_there(&file.as_written()?, true).is_some(),
+        "{host} is the host of {other}, so {node} gets no certificate for it; give it a host of its own cloud"
+    );
+    Ok(())
+}
+
 /// Loads an authority from its key file, and gives it a fresh self-signed certificate.
 pub(super) fn read_authority(path: &Path, plane: Plane, fed: &FedId) -> Result<Authority> {
     let key = read_private(path).context(
@@ -67,11 +85,15 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
     let root = file.root();
     let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
     let authorities = Authorities::renew(root, genesis.fed_id())?;
-    let all = || file.clouds.iter().flat_map(|cloud| &cloud.nodes);
-    let (here, away): (Vec<_>, Vec<_>) = all().partition(|node| {
+    let (mut here, mut away, mut refused) = (Vec::new(), Vec::new(), String::new());
+    for (cloud, node) in file.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node))) {
         let dir = file.data_dir(node);
-        dir.join(IDENTITY_FILE).exists() || join::has_request(&dir)
-    });
+        match expect_own_host(&file, &cloud.name, node.id.get_ref(), node.client_addr.get_ref()) {
+            Err(why) => refused += &format!("\n{why}."),
+            Ok(()) if dir.join(IDENTITY_FILE).exists() || join::has_request(&dir) => here.push(node),
+            Ok(()) => away.push(node),
+        }
+    }
     if here.is_empty() {
         bail!("{}: no node directory was found; run this command where the cluster was created", root.display());
     }
@@ -95,6 +117,7 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
         here.len(),
         config.display()
     );
+    out += &refused;
     for node in away {
         out += &format!(
             "\n{} got no certificates, because its directory ({}) is not on this machine. Run `tercetd rotate tls --all`, \

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
-use tercet_core::quote::word;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
@@ -132,7 +131,6 @@ impl Children {
     }
 
     fn exited(&mut self, at: usize, status: ExitStatus) {
-        let config = word(&self.config);
         let node = &mut self.nodes[at];
         node.process = None;
         if super::check_not_removed(&self.config, &node.id).is_err() {
@@ -144,7 +142,7 @@ impl Children {
         }
         say!("    log file: {}", node.log_path.display());
         if !self.restart {
-            say!("    restart it with: {} run --config {config} --node {}", super::program("tercetd"), node.id);
+            say!("    restart it with: {}", super::tercetd("run", &self.config).option("--node", &node.id));
             return;
         }
         if node.started.elapsed() > RESTART_CALM {

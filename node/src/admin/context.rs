@@ -37,7 +37,12 @@ pub fn context(config: &Path) -> Result<String> {
     write_again(&file)?;
     let path = file.root().join(CONTEXT);
     let path = path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?;
-    Ok(format!("Wrote {}. To use it from anywhere:\n\n  export TERCET_CONTEXT={}", path.display(), word(&path)))
+    Ok(format!("Wrote {}. To use it from anywhere:\n\n  {}", path.display(), selecting(&path)))
+}
+
+/// The shell line that selects a context. It assigns a variable, and so has no arguments for a `Command`.
+pub(super) fn selecting(context: &Path) -> String {
+    format!("export TERCET_CONTEXT={}", word(context))
 }
 
 /// Rewrites the context with the addresses in `cluster.toml`. Edited settings are preserved, and an unreadable context

@@ -1,7 +1,7 @@
 //! The demo event of `tercetd up`. Using the public API, it waits until the clouds are ready, creates the default
 //! tenant on each, submits one event, and shows it become FINAL and SEALED.
 
-use super::access::{Access, REQUEST_TIMEOUT};
+use super::access::{self, Access, NoResponse, REQUEST_TIMEOUT, Response};
 use super::administrator;
 use super::prepare::Cluster;
 use super::progress::{Lamp, Lamps, level_name};
@@ -20,7 +20,6 @@ use tercet_core::content::Content;
 use tercet_core::events::Level;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
-use tercet_core::quote::word;
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
 
@@ -105,17 +104,17 @@ async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
         let clouds = || names(still.iter().map(|entry| &entry.cloud));
         if begun.elapsed() > READY_TIMEOUT {
             bail!(
-                "not ready after {} s: {}; run `{} status` to see why",
+                "not ready after {} s: {}; run `{}` to see why",
                 READY_TIMEOUT.as_secs(),
                 clouds(),
-                tercet_in(&cluster.dir)
+                tercet_in(&cluster.dir).words("status")
             );
         }
         if !told && begun.elapsed() > PATIENCE {
             say!(
-                "Still waiting for {}; run `{} status` in another terminal to see why.",
+                "Still waiting for {}; run `{}` in another terminal to see why.",
                 clouds(),
-                tercet_in(&cluster.dir)
+                tercet_in(&cluster.dir).words("status")
             );
             told = true;
         }
@@ -242,8 +241,8 @@ fn signed_event(cluster: &Cluster, id: &str) -> Result<Value> {
     };
     let key = keys::load_signing_key(&cluster.dir.join("tenants/default.key")).with_context(|| {
         format!(
-            "cannot load the tenant's signing key; if it is lost, run `{} tenant create {TENANT}` to replace it",
-            tercet_in(&cluster.dir)
+            "cannot load the tenant's signing key; if it is lost, run `{}` to replace it",
+            tercet_in(&cluster.dir).words("tenant create").arg(TENANT)
         )
     })?;
     let signature = TenantSignature::sign(&cluster.directory.genesis.fed_id(), &content.hash(), &key);
@@ -277,8 +276,8 @@ fn explain(cluster: &Cluster, reachable: &BTreeSet<CloudId>, target: Level) {
     }
     // Clouds with lost nodes are skipped, because their instructions were printed earlier.
     if let Some(next) = missing().find(|entry| cluster.lost_of(entry) == 0) {
-        let (tercetd, dir) = (program("tercetd"), word(&cluster.dir));
-        say!("Start another cloud in a second terminal: {tercetd} up --data-dir {dir} --cloud {}", next.cloud);
+        let up = program("tercetd").words("up").path_option("--data-dir", &cluster.dir).option("--cloud", &next.cloud);
+        say!("Start another cloud in a second terminal: {up}");
     }
 }
 
@@ -289,12 +288,11 @@ fn print_next(cluster: &Cluster) {
          \x20 {tercet} status\n\
          \x20 {tercet} event submit --id order-1 --payload '{{\"amount\":5}}' --wait sealed\n\
          \x20 {tercet} event certificate order-1 --out order-1.cert\n\
-         \x20 {} verify order-1.cert --trust {}\n\
+         \x20 {}\n\
          To see a sample shop on the dashboard, in a separate cluster, and kill a cloud there:\n\
          \x20 {} demo\n\
          Node logs: {}/nodes/<node>/log.txt",
-        program("tercet"),
-        word(cluster.dir.join("trust.json")),
+        program("tercet").words("verify order-1.cert").path_option("--trust", cluster.dir.join("trust.json")),
         program("tercet"),
         cluster.dir.display()
     );
@@ -321,7 +319,7 @@ impl Api {
     /// that leader refuses to sign once other clouds show it a longer log.
     async fn is_ready(&self, entry: &CloudEntry) -> bool {
         let Some(leader) = self.leader(entry).await else { return false };
-        let ready = self.health(format!("https://{}/readyz", leader.client_addr)).await;
+        let ready = self.health(entry, format!("https://{}/readyz", leader.client_addr)).await;
         let refuses = |check: &Value| {
             check["name"] == SIGNING && check["detail"].as_str().is_some_and(|detail| detail.starts_with(REFUSING))
         };
@@ -333,12 +331,9 @@ impl Api {
         for entry in cluster.able() {
             let Some(node) = self.leader(entry).await else { return false };
             let url = format!("https://{}/v1/status", node.client_addr);
-            let Ok(answer) =
-                self.client.get(url).bearer_auth(self.access.bearer(&self.token, &entry.cloud)).send().await
-            else {
-                return false;
-            };
-            let Ok(status) = answer.json::<Value>().await else { return false };
+            let request = self.client.get(url).bearer_auth(self.access.bearer(&self.token, &entry.cloud));
+            let Ok(answer) = Self::send(entry, request).await else { return false };
+            let Ok(status) = answer.json::<Value>() else { return false };
             let clouds = status["clouds"].as_array().map_or(&[][..], Vec::as_slice);
             let is_up = |other: &CloudEntry| {
                 clouds.iter().any(|cloud| cloud["cloud"] == other.cloud.as_str() && cloud["connected"] == true)
@@ -353,7 +348,7 @@ impl Api {
     /// Returns the node that leads the cloud. A follower that has just started may still name the leader of its last
     /// run, so only a node's claim about itself counts.
     async fn leader<'a>(&self, entry: &'a CloudEntry) -> Option<&'a NodeEntry> {
-        let asked = entry.nodes.iter().map(|node| self.health(format!("https://{}/health", node.client_addr)));
+        let asked = entry.nodes.iter().map(|node| self.health(entry, format!("https://{}/health", node.client_addr)));
         let answers = futures::future::join_all(asked).await;
         let leads = |health: &Value| {
             health["role"] == "leader" && (health["status"] == "healthy" || health["why"] == crate::http::CUT_OFF)
@@ -362,8 +357,12 @@ impl Api {
         nodes.find(|(_, health)| health.as_ref().is_some_and(leads)).map(|(node, _)| node)
     }
 
-    async fn health(&self, url: String) -> Option<Value> {
-        self.client.get(url).send().await.ok()?.json().await.ok()
+    async fn send(entry: &CloudEntry, request: reqwest::RequestBuilder) -> Result<Response, NoResponse> {
+        access::send(&entry.cloud, request).await.believe("all nodes of `tercetd up` are this user's own processes")
+    }
+
+    async fn health(&self, entry: &CloudEntry, url: String) -> Option<Value> {
+        Self::send(entry, self.client.get(url)).await.ok()?.json().ok()
     }
 
     /// Sends a request to the cloud's leader, and retries it while the error is transient.
@@ -398,17 +397,17 @@ impl Api {
         node: &NodeEntry,
         request: reqwest::RequestBuilder,
     ) -> Result<Value, Refused> {
-        let passing = |e: reqwest::Error| {
-            let error = anyhow::Error::new(e).context(format!("{} does not answer", node.node));
+        let passing = |e: anyhow::Error| {
+            let error = e.context(format!("{} does not answer", node.node));
             Refused { passing: true, error }
         };
-        let answer =
-            request.bearer_auth(self.access.bearer(&self.token, &entry.cloud)).send().await.map_err(passing)?;
-        let status = answer.status();
+        let request = request.bearer_auth(self.access.bearer(&self.token, &entry.cloud));
+        let answer = Self::send(entry, request).await.map_err(|e| passing(e.into()))?;
+        let status = answer.status;
         if status.is_success() {
-            return answer.json().await.map_err(passing);
+            return answer.json().map_err(|e| passing(e.into()));
         }
-        let problem: Value = answer.json().await.unwrap_or_default();
+        let problem: Value = answer.json().unwrap_or_default();
         let detail = problem["detail"].as_str().unwrap_or("no reason given");
         let passing = problem["retryable"].as_bool().unwrap_or(status.is_server_error());
         Err(Refused { passing, error: anyhow::anyhow!("{} answered {status}: {detail}", node.node) })

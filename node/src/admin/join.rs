@@ -1,10 +1,10 @@
 //! `tercetd join`: prepares a new node's directory. The node generates its keys (`request`), the holder of the certificate authorities
 //! certifies them (`approve`), and the node stores the result (`accept`). No key that the node generates leaves its machine.
 
-use super::certificates::Authorities;
+use super::certificates::{Authorities, expect_own_host};
 use super::create::{place_node, write_json};
-use super::machines::is_local;
-use super::{pending, program};
+use super::machines::{enabling, is_local};
+use super::{pending, renewing, tercetd};
 use crate::config::{
     Address, ClusterFile, Config, Host, IDENTITY_FILE, Identity, JOIN_FILE, Joined, node_dir, read_json, read_lists,
 };
@@ -23,7 +23,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::owner_of_name;
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
 use tercet_core::register::tokens::PublicToken;
 
 /// The largest request or approval, in bytes.
@@ -219,8 +219,10 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
     let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
     ensure!(
         pending::epochs(root, &cloud)?.is_empty(),
-        "a renewal of {cloud} has not started; start its nodes, or run `tercetd renew --cloud {cloud} --cancel`"
+        "a renewal of {cloud} has not started; start its nodes, or run `{}`",
+        renewing(&cloud).words("--cancel")
     );
+    expect_own_host(&ClusterFile::read_current(config)?, &cloud, node, &request.client_addr)?;
     let openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;
     let keys_of_node = decode_keys([&request.peer_key, &request.client_key])?;
     let [peer_certificate, client_certificate] =
@@ -306,18 +308,22 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
             "{node} has new certificates. If it is running, it loads them within 30 s (immediately on SIGHUP)."
         ));
     }
+    let adding =
+        |words| Command::new(words).arg(node).option("--peer-addr", peer_addr).option("--client-addr", client_addr);
     Ok(format!(
-        "{node} is ready to join {cloud}. Start it with `systemctl enable --now tercetd@{node}`, or:
+        "{node} is ready to join {cloud}. Start it with `{enable}`, or:
 
-  {tercetd} run --config {config} --node {node}
+  {run}
 
 Then, where the root key of {cloud} is, run one of:
 
-  tercet member add {node} --peer-addr {peer_addr} --client-addr {client_addr}
-  tercet member replace OLD {node} --peer-addr {peer_addr} --client-addr {client_addr}{about_secrets}",
+  {add}
+  {replace}{about_secrets}",
         cloud = approval.cloud,
-        tercetd = program("tercetd"),
-        config = word(config),
+        enable = enabling(node),
+        run = tercetd("run", config).option("--node", node),
+        add = adding("tercet member add"),
+        replace = adding("tercet member replace OLD"),
     ))
 }
 
@@ -330,7 +336,8 @@ impl Approval {
 
 /// The cloud that a new node of this name joins. `file` is cluster.toml as written.
 fn cloud_for(file: &ClusterFile, node: &NodeId) -> Result<CloudId> {
-    let is_removed = file.member_lists()?.lists.iter().any(|list| list.is_removed(node));
+    let lists = file.member_lists()?;
+    let is_removed = file.owner_of(node).and_then(|cloud| lists.of(cloud)).is_some_and(|list| list.is_removed(node));
     ensure!(
         !is_removed && file.find(node).is_err(),
         "{node} is or was a node of this cluster; a new node needs a new name"

@@ -8,10 +8,12 @@ use anyhow::{Result, bail};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
-use tercet_core::quote::word;
+use tercet_core::ids::NodeId;
+use tercet_core::quote::{Command, word};
 
 /// How long a node that runs may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);
+const ACCEPT: &str = "tercetd join accept";
 
 /// Creates a cluster in `dir` for the addresses in `config`, and returns instructions for copying it to the machines.
 pub fn create_for_machines(config: &Path, dir: &Path, entropy: &dyn Entropy) -> Result<String> {
@@ -27,66 +29,83 @@ pub fn create_for_machines(config: &Path, dir: &Path, entropy: &dyn Entropy) -> 
     let addresses = addresses.collect();
     create_at(dir, &Template::from_file(&file, None)?, &addresses, entropy)?;
     let first = &file.clouds[0].nodes[0];
-    let (node, host, config, dir) = (first.id.get_ref(), first.peer_addr.get_ref().host(), word(&made), word(dir));
+    let (node, context) = (first.id.get_ref(), super::context::selecting(&dir.join("context.toml")));
+    let send = piped(export(&made, first), ssh(first).arg(format!("{ACCEPT} && {}", enabling(node))));
+    let recover = file.clouds.iter().take(2).fold(Command::new("tercet account recover admin"), |command, cloud| {
+        command.path_option("--root-key", super::root_keys::path(dir, &cloud.name))
+    });
+    let dir = word(dir);
     Ok(format!(
         "Created a cluster of {count} nodes in {dir}. Each machine needs one file. For {node}:
 
-  tercetd join export --config {config} --node {node} | \\
-    ssh {host} 'tercetd join accept && systemctl enable --now tercetd@{node}'
+{send}
 
 Once the nodes are running, run this here:
 
-  export TERCET_CONTEXT={dir}/context.toml
-  tercet account recover admin{roots}
+  {context}
+  {recover}
   tercet tenant create default
   tercet event submit --id hello --payload '{{}}' --wait sealed
 
 Back up {dir} and keep it secret: anyone with its root keys and CA keys (roots, ca/*.key) can create nodes, \
 and `tercetd renew` needs them. Copy admin.token to no node: it opens every cloud.",
         count = addresses.len(),
-        roots = file
-            .clouds
-            .iter()
-            .take(2)
-            .map(|cloud| format!(" --root-key {dir}/roots/{}.key", cloud.name))
-            .collect::<String>(),
     ))
+}
+
+/// The command that starts a node's service.
+pub(super) fn enabling(node: &NodeId) -> Command {
+    Command::new("systemctl enable --now").arg(format!("tercetd@{node}"))
 }
 
 /// The command that sends a node's archive to its machine.
 pub(super) fn exporting(config: &Path, node: &NodeSection) -> String {
-    let (id, host) = (node.id.get_ref(), node.peer_addr.get_ref().host());
-    format!("  tercetd join export --config {} --node {id} | \\\n    ssh {host} tercetd join accept", word(config))
+    piped(export(config, node), ssh(node).words(ACCEPT))
 }
 
 /// The command that brings a renewed node's files, or only its certificates, to its machine. `tercetd join accept` decides where they go.
 pub(super) fn copying(dir: &Path, node: &NodeSection, is_renewed: bool) -> String {
-    let (id, host) = (node.id.get_ref(), node.peer_addr.get_ref().host());
-    let own = node_dir(dir, id);
-    let files = if is_renewed {
-        format!("cluster.toml {} nodes/{id}", admin_tokens::file_for_nodes(dir))
+    let (id, tar) = (node.id.get_ref(), with_all(tar(dir), ["genesis.json", PEER_CA, CLIENT_CA]));
+    let tar = if is_renewed {
+        tar.words("cluster.toml").arg(admin_tokens::file_for_nodes(dir)).arg(format!("nodes/{id}"))
     } else {
         // The keys of a node that joined are on its machine.
-        let names = if !own.join(PEER_KEY).exists() {
+        let names = if !node_dir(dir, id).join(PEER_KEY).exists() {
             &[PEER_CERT, CLIENT_CERT][..]
         } else {
             &[PEER_CERT, PEER_KEY, CLIENT_CERT, CLIENT_KEY]
         };
-        Vec::from_iter(names.iter().map(|file| format!("nodes/{id}/{file}"))).join(" ")
+        with_all(tar, names.iter().map(|file| format!("nodes/{id}/{file}")))
     };
-    format!(
-        "  tar -C {} -c genesis.json {PEER_CA} {CLIENT_CA} {files} | \\\n    ssh {host} tercetd join accept",
-        word(dir)
-    )
+    piped(tar, ssh(node).words(ACCEPT))
 }
 
-/// Returns the command that copies shared files to a node's machine and gives them to the node's user. `then` is
-/// appended to the remote command.
-pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &str, then: &str) -> String {
-    let (dir, host) = (word(dir), node.peer_addr.get_ref().host());
-    format!(
-        "  tar -C {dir} -c {files} | \\\n    ssh {host} 'cd /etc/tercet && tar --no-same-owner -xp && chown --reference=. {files}{then}'"
-    )
+/// Returns the command that copies shared files to a node's machine, gives them to the node's user, and deletes those that are `gone`.
+pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &[&str], gone: &[&str]) -> String {
+    let unpack = Command::new("cd /etc/tercet && tar --no-same-owner -xp && chown --reference=.");
+    let unpack = with_all(unpack, files);
+    let remote = if gone.is_empty() { unpack } else { with_all(unpack.words("&& rm -f"), gone) };
+    piped(with_all(tar(dir), files), ssh(node).arg(remote))
+}
+
+fn export(config: &Path, node: &NodeSection) -> Command {
+    Command::new("tercetd join export").path_option("--config", config).option("--node", node.id.get_ref())
+}
+
+fn tar(dir: &Path) -> Command {
+    Command::new("tar").path_option("-C", dir).words("-c")
+}
+
+fn ssh(node: &NodeSection) -> Command {
+    Command::new("ssh").arg(node.peer_addr.get_ref().host())
+}
+
+fn with_all(command: Command, arguments: impl IntoIterator<Item = impl std::fmt::Display>) -> Command {
+    arguments.into_iter().fold(command, Command::arg)
+}
+
+fn piped(from: Command, to: Command) -> String {
+    format!("  {from} | \\\n    {to}")
 }
 
 /// Whether a node's peer address accepts connections.

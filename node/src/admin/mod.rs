@@ -45,7 +45,7 @@ pub use renew_command::Renew;
 pub use restore::Backup;
 pub use rotate::{Rotate, rotate};
 use std::path::Path;
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
 pub use up::{Options, up};
 
 /// Prints a command's output, and ignores a closed pipe.
@@ -60,19 +60,29 @@ pub async fn refresh_folder(config: &Path) -> Result<()> {
 }
 
 /// Returns the `tercet` command for the cluster in `dir`, with `--context` unless that is `.tercet`.
-fn tercet_in(dir: &Path) -> String {
+fn tercet_in(dir: &Path) -> Command {
     match dir.ends_with(".tercet") {
         true => program("tercet"),
-        false => format!("{} --context {}", program("tercet"), word(dir.join("context.toml"))),
+        false => program("tercet").path_option("--context", dir.join("context.toml")),
     }
+}
+
+/// Returns a `tercetd` command for the cluster of this cluster.toml.
+fn tercetd(words: &'static str, config: &Path) -> Command {
+    program("tercetd").words(words).path_option("--config", config)
+}
+
+/// Returns the command that renews a cloud, for a message.
+fn renewing(cloud: &tercet_core::ids::CloudId) -> Command {
+    Command::new("tercetd renew").option("--cloud", cloud)
 }
 
 /// Returns the command that runs one of Tercet's programs: its name if it is on `PATH`, or else its path beside this
 /// program.
-fn program(name: &str) -> String {
+fn program(name: &'static str) -> Command {
     let own = std::env::current_exe().ok();
-    let Some(folder) = own.as_deref().and_then(Path::parent) else { return name.to_owned() };
+    let Some(folder) = own.as_deref().and_then(Path::parent) else { return Command::new(name) };
     let found = std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|entry| entry == folder));
     let beside = folder.join(name);
-    if found || !beside.exists() { name.to_owned() } else { word(&beside) }
+    if found || !beside.exists() { Command::new(name) } else { Command::program(&beside) }
 }

@@ -2,12 +2,12 @@
 //! key. The cloud votes again only after every other cloud has closed the old epoch; this command cannot shorten that
 //! wait. It never modifies existing state. With a backup, the nodes start from its state (`restore.rs`).
 
-use super::certificates::Authorities;
+use super::certificates::{Authorities, expect_own_host};
 use super::create::{sign_opening, write_json};
 use super::machines::{copying, exporting, is_local, is_running};
 use super::prepare::lock_cloud;
 use super::restore::{Backup, remove_draft};
-use super::{pending, program, root_keys};
+use super::{pending, program, root_keys, tercetd};
 use crate::config::{
     CloudSection, ClusterFile, ConfigError, IDENTITY_FILE, Identity, RAFT_DIR, STATE_DIR, latest_opening, read_json,
 };
@@ -18,7 +18,6 @@ use std::path::Path;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::word;
 use tercet_core::roots::Roots;
 use tercet_core::signature::SigningKey;
 
@@ -94,6 +93,7 @@ impl<'a> Renewal<'a> {
              the current cluster folder"
         );
         for node in &section.nodes {
+            expect_own_host(file, cloud, node.id.get_ref(), node.client_addr.get_ref())?;
             let folder = file.data_dir(node);
             let mut remains = [RAFT_DIR].into_iter().chain(backup.map(|_| STATE_DIR)).map(|name| folder.join(name));
             if let Some(remains) = remains.find(|it| it.exists()) {
@@ -162,9 +162,7 @@ impl<'a> Renewal<'a> {
         let (number, next) = (self.opening.number, self.write(true)?);
         drafts.put_in_place()?;
         let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
-        let renew = |other: &CloudSection| {
-            format!("\n  {} renew --config {} --cloud {}", program("tercetd"), word(config), other.name)
-        };
+        let renew = |other: &CloudSection| format!("\n  {}", tercetd("renew", config).option("--cloud", &other.name));
         let others: String = file.clouds.iter().filter(|other| other.name != *cloud).map(renew).collect();
         let leftovers = match stays_here {
             true => "",
@@ -237,10 +235,9 @@ pub(super) fn former_openings(root: &Path) -> Result<Vec<Opening>> {
 
 /// Returns instructions for starting the renewed nodes on this machine.
 pub(super) fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
-    let (tercetd, config, dir) = (program("tercetd"), word(config), word(file.root()));
     // A running `tercetd up` keeps the cloud's lock even after the cloud's nodes have exited.
     if lock_cloud(file.root(), &cloud.name).is_err() {
-        let run = |id| format!("\n  {tercetd} run --config {config} --node {id}");
+        let run = |id| format!("\n  {}", tercetd("run", config).option("--node", id));
         let commands: String = cloud.nodes.iter().map(|node| run(node.id.get_ref())).collect();
         return format!("`tercetd up` is still running, so start each node in its own terminal:\n{commands}");
     }
@@ -250,8 +247,8 @@ pub(super) fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) 
         .filter(|other| other.name != cloud.name)
         .flat_map(|other| &other.nodes)
         .any(|node| is_running(*node.peer_addr.get_ref()));
-    let alone = if others_run { format!(" --cloud {}", cloud.name) } else { String::new() };
-    format!("To start them:\n\n  {tercetd} up --data-dir {dir}{alone}")
+    let up = program("tercetd").words("up").path_option("--data-dir", file.root());
+    format!("To start them:\n\n  {}", up.options("--cloud", others_run.then_some(&cloud.name)))
 }
 
 /// Returns instructions for copying the new files to nodes on other machines. Restored state goes through `join
@@ -262,11 +259,9 @@ fn bringing(config: &Path, root: &Path, cloud: &CloudSection, has_state: bool) -
     format!(
         "Send each node its files, and start it (`systemctl enable --now tercetd@NODE`). A machine keeps its own cluster.toml. If it \
          still has state of the node, add --replace-state after `accept`, which moves that aside.\n\n{}\n\n\
-         Until a node starts, the renewal has no effect, and `{} renew --config {} --cloud {} --cancel` undoes it.",
+         Until a node starts, the renewal has no effect, and `{}` undoes it.",
         commands.join("\n"),
-        program("tercetd"),
-        word(config),
-        cloud.name
+        tercetd("renew", config).option("--cloud", &cloud.name).words("--cancel")
     )
 }
 

@@ -89,8 +89,9 @@ impl Renew {
         // This comes first, because the later refusals advise moving away state that an investigation needs.
         ensure!(
             self.force || !self.others(&file).all(|by| reports.convicts(by, &self.cloud)),
-            "{cloud} is convicted, and a renewal does not end a conviction; see `tercet evidence list`, and replace it with `tercetd \
-             renew --cloud {cloud} --replace`. Nothing was changed; --force overrides this",
+            "{cloud} is convicted, and a renewal does not end a conviction; see `tercet evidence list`, and replace it with `{}`. \
+             Nothing was changed; --force overrides this",
+            super::renewing(&self.cloud).words("--replace"),
             cloud = self.cloud
         );
         let renewal = Renewal::prepare(&self.config, &file, &self.cloud, backup.as_ref(), entropy)?;

@@ -1,23 +1,25 @@
 //! Queries all nodes through the API before a command in the cluster folder acts, and brings the folder up to date.
 //! Only root updates, epochs and member lists are stored, and those carry root signatures.
 
-use super::access::{Access, answer};
+use super::access::{Access, NoResponse, answer, send};
 use super::create::write_json;
 use super::pending;
 use super::renew::{former_openings, write_trust};
 use crate::config::{ClusterFile, NodeSection, read_json};
 use crate::keys::{ADMIN_TOKEN, load_token, write_private};
+use crate::members::listed_nodes;
 use anyhow::Result;
 use futures::future::{BoxFuture, join_all};
 use reqwest::{Client, StatusCode};
-use std::collections::BTreeSet;
 use std::path::Path;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_api::status::Status;
+use tercet_api::unverified::{Unverified, is_quorum};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::MemberList;
+use tercet_core::roots::{RootUpdate, Roots};
 
 pub(super) enum Report {
     Silent,
@@ -43,8 +45,12 @@ impl Report {
         if let Self::Running { openings, .. } = self { openings } else { &[] }
     }
 
-    fn lists(&self) -> Option<&MemberLists> {
-        if let Self::Running { lists, .. } = self { Some(lists) } else { None }
+    fn lists(&self) -> &[MemberList] {
+        if let Self::Running { lists, .. } = self { &lists.lists } else { &[] }
+    }
+
+    fn root_updates(&self) -> &[RootUpdate] {
+        if let Self::Running { lists, .. } = self { &lists.root_updates } else { &[] }
     }
 }
 
@@ -52,7 +58,7 @@ pub(super) const OUTDATED: &str = "the nodes have another authority than this fo
                                    it is probably an old copy. Use the current cluster folder";
 
 #[derive(Default)]
-pub(super) struct Reports(Vec<(CloudId, NodeId, Report)>);
+pub(super) struct Reports(Vec<(NodeId, Unverified<Report>)>);
 
 impl Reports {
     /// Queries all nodes, and stores the epochs and member lists that the folder lacks. Newly discovered nodes are
@@ -75,8 +81,16 @@ impl Reports {
         reports.store(&current, doubted).map(|()| reports)
     }
 
+    /// What the nodes of a cloud say. Use it for a decision about those nodes, or together with a second cloud.
     pub fn of<'a>(&'a self, cloud: &'a CloudId) -> impl Iterator<Item = (&'a NodeId, &'a Report)> {
-        self.0.iter().filter(move |(of, ..)| of == cloud).map(|(_, node, report)| (node, report))
+        self.0.iter().filter(move |(_, report)| report.cloud() == cloud).map(|(node, report)| {
+            (
+                node,
+                report.as_ref().believe(
+                    "alone it causes only a warning, or a refusal that concerns that cloud or yields to --force",
+                ),
+            )
+        })
     }
 
     /// Whether a node of `by` has a connection from `cloud`; `None` if no leader of `by` answers.
@@ -99,27 +113,21 @@ impl Reports {
         self.of(by).flat_map(|(_, report)| report.openings()).any(|it| it.cloud == *cloud && it.number == number)
     }
 
-    /// Whether two clouds refuse this folder, or some node does and none accepts it.
+    /// Whether two clouds refuse this folder.
     pub fn is_folder_outdated(&self) -> bool {
-        let refuses = |it: &Report| matches!(it, Report::OtherAuthority | Report::OtherToken);
-        self.two_clouds(refuses) || (self.any(refuses) && !self.any(Report::is_running))
+        self.two_clouds(|it| matches!(it, Report::OtherAuthority | Report::OtherToken))
     }
 
     /// Whether certificates from this folder would cut a node off from the others.
     pub fn has_old_authorities(&self) -> bool {
         self.two_clouds(|it| matches!(it, Report::OtherAuthority))
-            || (self.is_folder_outdated() && !self.any(|it| matches!(it, Report::OtherToken | Report::Answering)))
     }
 
     /// Whether two clouds give such a report and have no node that accepts this folder. A lying cloud cannot outvote them.
     fn two_clouds(&self, is: fn(&Report) -> bool) -> bool {
-        let accepts = |cloud| self.of(cloud).any(|(_, report)| report.is_running());
-        let clouds = self.0.iter().filter(|(cloud, _, report)| is(report) && !accepts(cloud)).map(|(cloud, ..)| cloud);
-        BTreeSet::from_iter(clouds).len() > 1
-    }
-
-    fn any(&self, is: fn(&Report) -> bool) -> bool {
-        self.0.iter().any(|(.., report)| is(report))
+        let gives = |cloud, is: fn(&Report) -> bool| self.of(cloud).any(|(_, report)| is(report));
+        let clouds = self.0.iter().map(|(_, report)| report.cloud());
+        is_quorum(None, clouds.filter(|cloud| gives(cloud, is) && !gives(cloud, Report::is_running)))
     }
 
     /// Queries all nodes without changing the folder.
@@ -128,49 +136,54 @@ impl Reports {
         let (access, token) = (Access::open(file)?, load_token(&file.root().join(ADMIN_TOKEN)).ok());
         let nodes = file.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (&cloud.name, node)));
         let asked = nodes.map(async |(cloud, node)| {
-            (
-                cloud.clone(),
-                node.id.get_ref().clone(),
-                report(&access.client, node, token.as_ref().map(|token| access.bearer(token, cloud))).await,
-            )
+            let bearer = token.as_ref().map(|token| access.bearer(token, cloud));
+            (node.id.get_ref().clone(), report(&access.client, cloud, node, bearer).await)
         });
         Ok(Self(join_all(asked).await))
     }
 
-    /// The member lists that the nodes of a cloud hold.
-    pub fn lists_of<'a>(&'a self, cloud: &'a CloudId) -> impl Iterator<Item = &'a MemberList> {
-        self.of(cloud).filter_map(|(_, report)| report.lists()).flat_map(|lists| &lists.lists)
+    /// The member lists that the nodes hold and that a root key has signed, each with the cloud that reports it.
+    pub fn lists(&self, roots: &Roots) -> Vec<(&CloudId, &MemberList)> {
+        self.signed(Report::lists, |list| list.check_under(roots).is_ok())
     }
 
-    /// Whether both clouds other than `cloud` have a node whose report satisfies `has`.
-    fn both_others(&self, cloud: &CloudId, has: impl Fn(&Report) -> bool) -> bool {
-        let others = self.0.iter().filter(|(by, _, report)| by != cloud && has(report));
-        BTreeSet::from_iter(others.map(|(by, ..)| by)).len() > 1
+    fn signed<T>(&self, part: fn(&Report) -> &[T], is_signed: impl Fn(&T) -> bool) -> Vec<(&CloudId, &T)> {
+        let mut all = Vec::new();
+        for (_, report) in &self.0 {
+            let signed = report.as_ref().verify(|it| Ok::<_, ()>(part(it).iter().filter(|it| is_signed(it))));
+            all.extend(signed.into_iter().flatten().map(|it| (report.cloud(), it)));
+        }
+        all
     }
 
     fn store(&self, file: &ClusterFile, doubted: Option<&CloudId>) -> Result<()> {
         let (root, path) = (file.root(), file.root().join(&file.federation.openings));
-        let (mut roots, mut lists, reports) = (file.roots()?, file.member_lists()?, || self.0.iter().map(|it| &it.2));
+        let (mut roots, mut lists) = (file.roots()?, file.member_lists()?);
+        let known_updates = roots.updates().len();
+        for (_, report) in &self.0 {
+            let _ = report.as_ref().verify(|it| roots.follow(it.root_updates().to_vec()).then_some(()).ok_or(()));
+        }
         // A client may have stored a root update in trust.json alone.
-        let bundled = former_openings(root).unwrap_or_default();
-        let updates = reports().filter_map(Report::lists).flat_map(|it| it.root_updates.clone());
-        let updates = updates.chain(bundled.iter().filter_map(Opening::root_update)).collect();
+        roots.follow(former_openings(root).unwrap_or_default().iter().filter_map(Opening::root_update));
+        let reported = self.lists(&roots);
         let is_believed = |list: &&MemberList| {
-            let has = |it: &Report| it.lists().is_some_and(|held| held.lists.contains(list));
-            doubted != Some(&list.cloud) || self.both_others(&list.cloud, has)
+            doubted != Some(&list.cloud) || is_quorum(None, others_with(&reported, &list.cloud, list))
         };
-        let offered = reports().filter_map(Report::lists).flat_map(|it| &it.lists).filter(is_believed).cloned();
-        let (known_updates, has_new_lists) = (roots.updates().len(), lists.adopt(&mut roots, updates, offered));
+        let offered = reported.iter().map(|(_, list)| *list).filter(is_believed).cloned().collect();
+        let configured = listed_nodes(&file.as_written()?.entries());
+        let has_new_lists = lists.adopt_checked(&mut roots, Vec::new(), offered, &configured);
         let mut known = read_json::<Vec<Opening>>(&path, "the epochs")?;
         let before = known.clone();
         if !roots.updates().is_empty() {
             known.retain(|it| it.check_under(&roots).is_ok());
         }
-        for started in reports().flat_map(Report::openings).filter(|it| it.is_epoch() && it.check_under(&roots).is_ok())
-        {
-            let is_believed =
-                known.contains(started) || self.both_others(&started.cloud, |it| it.openings().contains(started));
-            if doubted == Some(&started.cloud) && !is_believed {
+        let reported = self.signed(Report::openings, |it| it.is_epoch() && it.check_under(&roots).is_ok());
+        for &(_, started) in &reported {
+            // A cloud's word on its own epoch is not enough: with a leaked root key, it could use up the numbers.
+            let mut others = others_with(&reported, &started.cloud, started);
+            let is_confirmed =
+                if doubted == Some(&started.cloud) { is_quorum(None, others) } else { others.next().is_some() };
+            if !is_confirmed && !known.contains(started) {
                 continue;
             }
             // Another copy of the folder may have used the number of a renewal that is pending here. A root update may keep both.
@@ -195,40 +208,53 @@ impl Reports {
     }
 }
 
-async fn report(client: &Client, node: &NodeSection, token: Option<String>) -> Report {
+/// The clouds other than `cloud` that have reported an item.
+fn others_with<'a, T: PartialEq>(
+    reported: &'a [(&'a CloudId, &'a T)],
+    cloud: &'a CloudId,
+    item: &'a T,
+) -> impl Iterator<Item = &'a CloudId> {
+    reported.iter().filter(move |(by, it)| *by != cloud && *it == item).map(|(by, _)| *by)
+}
+
+async fn report(client: &Client, cloud: &CloudId, node: &NodeSection, token: Option<String>) -> Unverified<Report> {
     let (base, has_token) = (format!("https://{}/v1", node.client_addr.get_ref()), token.is_some());
     let token = &token.unwrap_or_default();
-    let is = |error: &reqwest::Error, cause: &str| format!("{error:?}").contains(cause);
-    let status = match client.get(format!("{base}/status")).bearer_auth(token).send().await {
-        Ok(answer) if has_token && answer.status() == StatusCode::UNAUTHORIZED => return Report::OtherToken,
-        Ok(answer) => answer.json::<Status>().await,
-        Err(error) if is(&error, "UnknownIssuer") || is(&error, "BadSignature") => return Report::OtherAuthority,
-        Err(error) if is(&error, "InvalidCertificate") => return Report::Answering,
-        Err(_) => return Report::Silent,
-    };
-    let Ok(status) = status else { return Report::Answering };
-    // Another node answered: a replacement may reuse the address of the node that it replaced.
-    if status.node != *node.id.get_ref() {
-        return Report::Silent;
-    }
     let get = |route| client.get(format!("{base}/{route}")).bearer_auth(token);
-    let (trust, lists) = tokio::join!(answer::<TrustBundle>(get("trust")), answer(get("members/lists")));
-    Report::Running {
-        status: status.into(),
-        openings: trust.map(|it| it.openings).unwrap_or_default(),
-        lists: lists.unwrap_or_default(),
-    }
+    let (status, trust, lists) = tokio::join!(
+        send(cloud, get("status")),
+        answer::<TrustBundle>(cloud, get("trust")),
+        answer::<MemberLists>(cloud, get("members/lists"))
+    );
+    let is = |error: &NoResponse, cause: &str| format!("{error:?}").contains(cause);
+    status.zip(trust).zip(lists).map(|((status, trust), lists)| match status {
+        Ok(answer) if has_token && answer.status == StatusCode::UNAUTHORIZED => Report::OtherToken,
+        Ok(answer) => match answer.json::<Status>() {
+            // Another node answered: a replacement may reuse the address of the node that it replaced.
+            Ok(status) if status.node != *node.id.get_ref() => Report::Silent,
+            Ok(status) => Report::Running {
+                status: status.into(),
+                openings: trust.map(|it| it.openings).unwrap_or_default(),
+                lists: lists.unwrap_or_default(),
+            },
+            Err(_) => Report::Answering,
+        },
+        Err(error) if is(&error, "UnknownIssuer") || is(&error, "BadSignature") => Report::OtherAuthority,
+        Err(error) if is(&error, "InvalidCertificate") => Report::Answering,
+        Err(_) => Report::Silent,
+    })
 }
 
 #[cfg(test)]
 #[test]
-fn two_clouds_that_refuse_the_authority_outweigh_the_third() {
+fn only_two_clouds_can_call_the_folder_outdated() {
     let reports = |all: [Report; 3]| {
-        let named = ["aws", "azure", "gcp"].into_iter().zip(all);
-        Reports(
-            named.map(|(name, it)| (name.parse().unwrap(), NodeId::new(format!("{name}-1")).unwrap(), it)).collect(),
-        )
+        let named = |(name, it): (&str, _)| {
+            (NodeId::new(format!("{name}-1")).unwrap(), Unverified::new(&name.parse().unwrap(), it))
+        };
+        Reports(["aws", "azure", "gcp"].into_iter().zip(all).map(named).collect())
     };
     assert!(reports([Report::Answering, Report::OtherAuthority, Report::OtherAuthority]).has_old_authorities());
     assert!(!reports([Report::Answering, Report::Answering, Report::OtherAuthority]).has_old_authorities());
+    assert!(!reports([Report::Silent, Report::Silent, Report::OtherAuthority]).is_folder_outdated());
 }

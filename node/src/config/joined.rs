@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
-use tercet_core::members::MemberList;
+use tercet_core::members::{MemberList, owner_of_name};
 use tercet_core::roots::Roots;
 use toml::Spanned;
 
@@ -56,6 +56,10 @@ impl ClusterFile {
         let mut file = Self::read(path)?;
         for list in file.member_lists()?.lists {
             for entry in list.members().filter_map(entry_of) {
+                // An earlier release may have stored a list that takes another cloud's name.
+                if file.owner_of(&entry.node) != Some(&list.cloud) {
+                    continue;
+                }
                 let listen = Joined::read(&node_dir(file.root(), &entry.node))?.and_then(|joined| joined.listen);
                 file.add(&list.cloud, entry, listen);
             }
@@ -64,6 +68,12 @@ impl ClusterFile {
             }
         }
         Ok(file)
+    }
+
+    /// The only cloud whose member list may name this node.
+    pub(crate) fn owner_of(&self, node: &NodeId) -> Option<&CloudId> {
+        let named = self.find(node).ok().map(|(cloud, _)| &cloud.name);
+        named.or_else(|| owner_of_name(node, self.clouds.iter().map(|cloud| &cloud.name)))
     }
 
     /// The root keys in force, after the root updates that are stored below this file's directory.

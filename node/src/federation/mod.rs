@@ -299,11 +299,6 @@ impl Federation {
         all_know(&self.shared, rules).await
     }
 
-    /// Whether all nodes of this cloud, and the connected clouds, know these register rules.
-    pub(crate) async fn all_clouds_know(&self, rules: u32) -> Result<bool, ProposeError> {
-        Ok(all_know(&self.shared, rules).await && versions::other_clouds_know(&self.shared, rules).await?)
-    }
-
     /// Whether this cloud can take a change now: one of a new kind waits until all its nodes are upgraded.
     pub async fn knows_rules_of(&self, change: &Content) -> Result<bool, Broken> {
         register::knows_rules_of(&self.shared, change).await

@@ -157,6 +157,7 @@ impl Route53 {
         }
     }
 
+    #[allow(clippy::disallowed_methods, reason = "Route 53 is no cloud of the cluster")]
     async fn request(&self, method: &Method, query: &str, body: &str) -> Result<(StatusCode, String), String> {
         let mut url = self.url.clone();
         url.set_query(Some(query).filter(|query| !query.is_empty()));

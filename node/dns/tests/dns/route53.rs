@@ -113,6 +113,7 @@ impl Moto {
         self.call("route53", &format!("{ZONES}/{}/rrset", self.zone_id), &batch).await;
     }
 
+    #[allow(clippy::disallowed_methods, reason = "the server is no cloud")]
     async fn call(&self, service: &str, path: &str, body: &str) -> String {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder().tls_certs_only([]).no_proxy().timeout(PATIENCE).build().unwrap();

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
 use tercet_core::members::MemberList;
-use tercet_core::quote::word;
+use tercet_core::quote::{Command, word};
 use tercet_core::roots::{RootUpdate, RootUpdateError, Roots};
 
 const DRAFT_FILE: &str = "root-update.draft.json";
@@ -72,7 +72,9 @@ pub(super) struct ToSign {
 
 impl ToSign {
     /// Writes the file for the key holders, and says what to do with it.
-    pub fn hand_out(path: &Path, roots: &Roots, update: &RootUpdate, command: &str) -> Result<String> {
+    pub fn hand_out(path: &Path, roots: &Roots, update: &RootUpdate, command: Command) -> Result<String> {
+        let (command, sign) = (command.path_option("--signed", path), Command::new("tercetd rotate root"));
+        let sign = sign.path_option("--sign", path).words("--root-key KEY");
         let (mut update, name) = (update.clone(), word(path));
         if let Some(copy) = Self::copy_of(&update, path, roots) {
             add_signatures(&mut update, copy);
@@ -80,14 +82,12 @@ impl ToSign {
         let (is_signed, lacking) = (roots.check(&update).is_ok(), lacking_signers(roots, &update));
         write_json(path, &Self { genesis: roots.genesis().clone(), earlier: roots.updates().to_vec(), update })?;
         if is_signed {
-            return Ok(format!(
-                "nothing was published, but {name} has enough signatures. Run:\n\n  {command} --signed {name}"
-            ));
+            return Ok(format!("nothing was published, but {name} has enough signatures. Run:\n\n  {command}"));
         }
         Ok(format!(
             "the root keys here are no quorum, so nothing was published. Send {name} to the holders of the other root keys ({lacking}). \
-             Each compares the new key with the one above, and runs:\n\n  tercetd rotate root --sign {name} --root-key KEY\n\n\
-             Then run here:\n\n  {command} --signed {name}\n\nTo abandon the draft, pass --cancel in place of --signed."
+             Each compares the new key with the one above, and runs:\n\n  {sign}\n\n\
+             Then run here:\n\n  {command}\n\nTo abandon the draft, pass --cancel in place of --signed."
         ))
     }
 

@@ -1,7 +1,8 @@
 //! Decides which signatures of the old root key a root update keeps valid. That key may have leaked, so a signature alone is no reason.
 //!
 //! A replacement keeps all that either other cloud has accepted, because the successor must account for every old log, and asks the
-//! replaced cloud nothing. An update of the key alone keeps what the cloud itself, or both others, report.
+//! replaced cloud nothing. An update of the key alone keeps what the cloud itself, or both others, report. Neither keeps a
+//! signer set without its epoch, whose number would be lost to the cloud or its successor.
 
 use super::Request;
 use crate::admin::pending;
@@ -9,8 +10,9 @@ use crate::admin::renew::former_openings;
 use crate::admin::reports::Reports;
 use crate::config::{ClusterFile, read_json};
 use anyhow::Result;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use tercet_api::roots::RootStatus;
+use tercet_api::unverified::Unverified;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::CloudId;
 use tercet_core::members::MemberList;
@@ -33,28 +35,42 @@ impl<'a> Kept<'a> {
         file: &ClusterFile,
         roots: &'a Roots,
         &Request { cloud, replace, .. }: &Request<'a>,
-        answers: &BTreeMap<CloudId, RootStatus>,
+        answers: &[Unverified<RootStatus>],
         reports: &Reports,
     ) -> Result<Self> {
         let (fed, root) = (roots.fed_id(), file.root());
         let own = [epochs(file)?, pending::epochs(root, cloud)?, pending::cancelled(root, cloud)?].concat();
-        let answers = || answers.iter().filter(|(by, _)| !replace || *by != cloud);
-        let is_believed = |it: &Opening| {
-            let reporters = Vec::from_iter(answers().filter(|(_, by)| by.accepted_keys.contains(it)).map(|(by, _)| by));
-            replace || own.contains(it) || reporters.contains(&cloud) || reporters.len() > 1
+        let is_signed = |it: &&Opening| {
+            it.cloud == *cloud && !it.is_root_update() && roots.was_signed(cloud, &it.bytes(fed), &it.root_signature)
         };
+        let mut reported = Vec::new();
+        for answer in answers.iter().filter(|it| !replace || it.cloud() != cloud) {
+            let signed = answer.as_ref().verify(|it| Ok::<_, ()>(it.accepted_keys.iter().filter(is_signed)));
+            reported.extend(signed.into_iter().flatten().map(|it| (answer.cloud(), it)));
+        }
+        let is_believed = |it: &Opening| {
+            let by = BTreeSet::from_iter(reported.iter().filter(|(_, keys)| *keys == it).map(|(by, _)| *by));
+            // trust.json takes an epoch from the cloud's own answer, so for a replacement it vouches only for signer sets.
+            let is_enough = if replace { !by.is_empty() || !it.is_epoch() } else { by.contains(cloud) || by.len() > 1 };
+            own.contains(it) || is_enough
+        };
+        let bundled = former_openings(root)?;
+        let known = Vec::from_iter(own.iter().chain(&bundled).filter(is_signed).chain(reported.iter().map(|it| it.1)));
+        let numbers =
+            BTreeSet::from_iter(known.iter().filter(|it| it.is_epoch() && is_believed(it)).map(|it| it.number));
         let mut kept = Self { roots, cloud, keys: Vec::new(), doubted: Vec::new(), lists: Vec::new() };
-        let (bundled, reported) = (former_openings(root)?, answers().flat_map(|(_, answer)| &answer.accepted_keys));
-        for it in own.iter().chain(&bundled).chain(reported).filter(|it| it.cloud == *cloud && !it.is_root_update()) {
-            let into = if is_believed(it) { &mut kept.keys } else { &mut kept.doubted };
-            if !into.contains(it) && roots.was_signed(cloud, &it.bytes(fed), &it.root_signature) {
+        for it in known {
+            let is_kept = is_believed(it) && numbers.contains(&it.epoch_number());
+            let into = if is_kept { &mut kept.keys } else { &mut kept.doubted };
+            if !into.contains(it) {
                 into.push(it.clone());
             }
         }
         if !replace {
             // The folder has the list that both other clouds report.
-            let lists = file.member_lists()?;
-            for list in lists.of(cloud).into_iter().chain(reports.lists_of(cloud)) {
+            let (lists, reported) = (file.member_lists()?, reports.lists(roots));
+            let reported = reported.into_iter().filter(|(by, _)| *by == cloud).map(|(_, list)| list);
+            for list in lists.of(cloud).into_iter().chain(reported) {
                 if list.cloud == *cloud && list.check_under(roots).is_ok() && !kept.lists.contains(list) {
                     kept.lists.push(list.clone());
                 }

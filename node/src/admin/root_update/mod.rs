@@ -14,7 +14,7 @@ mod tests;
 
 use super::renew::{section_of, write_trust};
 use super::reports::{OUTDATED, Reports};
-use super::{pending, program, root_keys};
+use super::{pending, renewing, root_keys, tercetd};
 use crate::config::{ClusterFile, IDENTITY_FILE};
 use crate::env::Entropy;
 use crate::keys::{make_signing_key, write_private};
@@ -28,10 +28,10 @@ use std::fs::File;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 pub(super) use successor::NewNode;
-use survey::Survey;
+use survey::{Objections, Survey};
 use tercet_api::members::LISTS_FILE;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
 use tercet_core::roots::{RootUpdate, RootUpdateError, Roots};
 use tercet_core::signature::SigningKey;
 
@@ -121,7 +121,7 @@ impl Run<'_> {
         if !is_complete {
             bail!(
                 "{}",
-                ToSign::hand_out(FILE_TO_SIGN.as_ref(), &self.roots, &draft.update, &self.command(&draft.update))?
+                ToSign::hand_out(FILE_TO_SIGN.as_ref(), &self.roots, &draft.update, self.command(&draft.update))?
             );
         }
         self.publish(&draft).await
@@ -135,8 +135,9 @@ impl Run<'_> {
         ensure!(
             !draft.is_overtaken(&self.roots),
             "the draft of root update {} is out of date, because another update was published. Nothing was changed; drop the draft, \
-             and begin again:\n\n  {command} --cancel",
-            update.serial
+             and begin again:\n\n  {}",
+            update.serial,
+            command.clone().words("--cancel")
         );
         let has_same_nodes = request.nodes.is_empty() || successor::are_same(request.nodes, &draft.nodes);
         let is_same = (&update.cloud, update.successor.is_some()) == (request.cloud, request.replace);
@@ -157,7 +158,9 @@ impl Run<'_> {
         let is_repeated = match signed {
             Some(signed) => signed.hash(self.roots.fed_id()) == last.hash(self.roots.fed_id()),
             None => {
-                replace && self.survey.awaits_successor() && (nodes.is_empty() || successor::are_same(nodes, &current))
+                replace
+                    && self.survey.awaits_successor() == Some(true)
+                    && (nodes.is_empty() || successor::are_same(nodes, &current))
             }
         };
         let is_usable = !replace || (self.has_node_files()? && self.kept()?.lacking_in(last).is_empty());
@@ -227,16 +230,22 @@ impl Run<'_> {
         Ok((draft, key))
     }
 
-    /// Refuses the update, or returns a line for each objection that --force overrides.
+    /// Refuses the update, or returns a line for each warning, and for each objection that --force overrides.
     async fn check(&self, draft: &Draft, kept: &Kept<'_>) -> Result<String> {
         let Request { cloud, replace, force, .. } = *self.request;
-        let mut objections = self.survey.objections().map_err(|why| anyhow!("{why}. Nothing was changed"))?;
+        let Objections { risks: mut objections, warnings } =
+            self.survey.objections().await.map_err(|why| anyhow!("{why}. Nothing was changed"))?;
         ensure!(
             replace || pending::epochs(self.file.root(), cloud)?.is_empty(),
-            "a renewal of {cloud} has not started. Nothing was changed; start its nodes, or run `tercetd renew --cloud {cloud} --cancel`"
+            "a renewal of {cloud} has not started. Nothing was changed; start its nodes, or run `{}`",
+            renewing(cloud).words("--cancel")
         );
         draft.nodes.iter().try_for_each(NewNode::expect_free_addresses)?;
-        if replace && self.survey.awaits_successor() && !self.has_node_files()? {
+        let has_successor = self.roots.first_epoch(cloud) > 0;
+        if replace && has_successor && self.survey.awaits_successor().is_none() {
+            objections.push(format!("only one other cloud has admitted the successor of {cloud}; wait for the second"));
+        }
+        if replace && self.survey.awaits_successor() == Some(true) && !self.has_node_files()? {
             objections.push(format!(
                 "{cloud} has a successor whose files are not in this folder, so this is probably an old copy"
             ));
@@ -253,17 +262,13 @@ impl Run<'_> {
             objections
                 .push(format!("the draft does not keep {lacking}, which appeared after it was written. {repair}"));
         }
-        let older = self.survey.older_clients().await;
-        if !older.is_empty() {
-            objections
-                .push(format!("older programs cannot verify anything under a new root key; first upgrade {older}"));
-        }
         ensure!(
             force || objections.is_empty(),
             "{}. Nothing was changed; --force overrides this",
             objections.join(";\n")
         );
-        Ok(objections.iter().map(|why| format!("\n- Overridden by --force: {why}.")).collect())
+        let overridden = objections.iter().map(|why| format!("\n- Overridden by --force: {why}."));
+        Ok(warnings.iter().map(|why| format!("\n- Warning: {why}.")).chain(overridden).collect())
     }
 
     fn describe(&self, Draft { update, nodes, .. }: &Draft, kept: &Kept<'_>) -> String {
@@ -275,6 +280,9 @@ impl Run<'_> {
         plan.extend(
             nodes.iter().map(|it| format!("\n- New node: {} at {} and {}", it.node, it.peer_addr, it.client_addr)),
         );
+        if !kept.keys.is_empty() {
+            plan += &format!("\n- Still valid: {}", kept::names(&kept.keys));
+        }
         if !kept.doubted.is_empty() {
             plan += &format!("\n- No longer valid, because too few clouds report it: {}", kept::names(&kept.doubted));
         }
@@ -339,18 +347,19 @@ impl Run<'_> {
             steps += "\n\n";
         }
         steps += &format!(
-            "Then give the new trust.json to everyone who verifies offline, and run:\n\n  {tercet} secret reshare"
+            "Then give the new trust.json to everyone who verifies offline, and run:\n\n  {}",
+            tercet.clone().words("secret reshare")
         );
         if update.successor.is_some() && self.survey.is_token_exposed().await {
-            steps += &format!("\n  {} rotate token --all --config {}", program("tercetd"), word(config));
+            steps += &format!("\n  {}", tercetd("rotate token --all", config));
         }
-        Ok(format!("{steps}\n  {tercet} doctor"))
+        Ok(format!("{steps}\n  {}", tercet.words("doctor")))
     }
 
     /// The command that continues an update.
-    fn command(&self, update: &RootUpdate) -> String {
+    fn command(&self, update: &RootUpdate) -> Command {
         let verb = if update.successor.is_some() { "renew --replace" } else { "rotate root" };
-        format!("{} {verb} --config {} --cloud {}", program("tercetd"), word(self.request.config), update.cloud)
+        tercetd(verb, self.request.config).option("--cloud", &update.cloud)
     }
 }
 

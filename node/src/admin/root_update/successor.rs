@@ -3,7 +3,7 @@
 
 use super::draft::Draft;
 use super::kept::{self, Kept};
-use crate::admin::certificates::Authorities;
+use crate::admin::certificates::{Authorities, expect_own_host};
 use crate::admin::create::{sign_opening, write_json};
 use crate::admin::machines::{exporting, is_local, is_running};
 use crate::admin::{context, pending, renew, sealing};
@@ -92,7 +92,7 @@ pub(super) fn choose_nodes(
     let (cloud, written, lists) = (&section.name, file.as_written()?, file.member_lists()?);
     let is_used = |node: &NodeId| {
         written.find(node).is_ok()
-            || lists.lists.iter().any(|list| list.get(node).is_some())
+            || lists.of(cloud).is_some_and(|list| list.get(node).is_some())
             || kept.keys.iter().any(|keys| keys.key(node).is_some())
             || node_dir(file.root(), node).exists()
     };
@@ -119,6 +119,7 @@ pub(super) fn choose_nodes(
             ensure!(addresses.insert(*address), "{address} is the address of another node, or is given twice");
         }
         ensure!(listen.is_none() || peer_addr.port() != client_addr.port(), "{node} needs two different ports");
+        expect_own_host(file, cloud, node, client_addr)?;
     }
     // Without the authorities' keys, the update would shut the cloud out and give it no nodes.
     Authorities::renew(file.root(), *file.roots()?.fed_id())?;
@@ -139,7 +140,8 @@ pub(super) fn member_list(
     for mut node in old.chain(lists.of(cloud).into_iter().flat_map(|list| list.nodes.clone())) {
         node.removed = true;
         // The old root key may have filled its list. A node that no list names is refused too.
-        if listed.len() < MAX_LISTED_NODES && listed.iter().all(|it| it.node != node.node) {
+        let is_own = written.owner_of(&node.node) == Some(cloud);
+        if is_own && listed.len() < MAX_LISTED_NODES && listed.iter().all(|it| it.node != node.node) {
             listed.push(node);
         }
     }

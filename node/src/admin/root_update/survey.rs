@@ -1,20 +1,24 @@
 //! Asks the clouds whether they are ready for a root update, and publishes it. A cloud that is being replaced is never asked.
+//!
+//! A replacement leaves two clouds, so it needs both. A new key alone shuts out no cloud, so what one other cloud says against it is a warning.
 
 use super::Request;
-use crate::admin::access::{Access, answer};
+use crate::admin::access::{Access, answer, send};
 use crate::config::{Address, ClusterFile};
 use crate::keys::{ADMIN_TOKEN, load_token};
 use anyhow::{Result, bail};
 use futures::future::join_all;
 use reqwest::{Method, RequestBuilder};
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_api::credentials::TokenStatus;
 use tercet_api::diagnostics::Diagnostics;
 use tercet_api::members::MemberLists;
 use tercet_api::roots::RootStatus;
+use tercet_api::unverified::{Unverified, agreed, is_quorum, reached};
 use tercet_core::ids::CloudId;
-use tercet_core::quote::escape;
+use tercet_core::quote::{Command, abridge};
 use tercet_core::register::tokens::SecretToken;
 use tercet_core::roots::{RootUpdate, Roots};
 use tokio::time::{Instant, sleep};
@@ -37,14 +41,24 @@ pub(super) struct Survey<'a> {
     /// The clouds to ask, with their nodes' addresses.
     clouds: BTreeMap<CloudId, Vec<Address>>,
     /// The answer of each cloud's leader.
-    pub answers: BTreeMap<CloudId, RootStatus>,
+    pub answers: Vec<Unverified<RootStatus>>,
 }
 
-/// A reason against an update.
-enum Obstacle {
-    /// The cluster would stop, or lose data.
-    Fatal(String),
-    Risk(String),
+/// One cloud's reason against an update. Its text is this program's own.
+struct Obstacle {
+    by: CloudId,
+    why: String,
+    /// Whether the cluster would stop or lose data if a cloud were replaced.
+    is_fatal: bool,
+}
+
+/// The reasons against an update.
+#[derive(Default)]
+pub(super) struct Objections {
+    /// Those that --force overrides.
+    pub risks: Vec<String>,
+    /// Those that one cloud alone gives, and that do not stop the update.
+    pub warnings: Vec<String>,
 }
 
 impl<'a> Survey<'a> {
@@ -53,7 +67,7 @@ impl<'a> Survey<'a> {
         let clouds = asked.map(|it| (it.name.clone(), it.nodes.iter().map(|it| *it.client_addr.get_ref()).collect()));
         let (access, token) = (Access::open(file)?, load_token(&file.root().join(ADMIN_TOKEN))?);
         let roots = file.roots()?;
-        let mut survey = Self { request, roots, access, token, clouds: clouds.collect(), answers: BTreeMap::new() };
+        let mut survey = Self { request, roots, access, token, clouds: clouds.collect(), answers: Vec::new() };
         survey.ask(survey.clouds.keys().cloned().collect()).await;
         Ok(survey)
     }
@@ -62,43 +76,66 @@ impl<'a> Survey<'a> {
     pub async fn settle(&mut self) {
         let begun = Instant::now();
         while begun.elapsed() < SETTLING {
-            let unready = Vec::from_iter(self.clouds.keys().filter(|it| !self.obstacles_at(it).is_empty()).cloned());
-            if unready.is_empty() {
+            let unready = BTreeSet::from_iter(self.obstacles().into_iter().map(|it| it.by));
+            if !self.can_object(&unready) {
                 return;
             }
             sleep(PAUSE).await;
-            self.ask(unready).await;
+            self.ask(Vec::from_iter(unready)).await;
         }
     }
 
-    /// Whether the cloud has been replaced, and its successor has not been admitted.
-    pub fn awaits_successor(&self) -> bool {
-        self.answers.values().any(|answer| answer.awaited.contains(self.request.cloud))
+    /// Whether these clouds are enough to stop the update. The key's own cloud is, because only it knows all that must stay valid.
+    fn can_object<'c>(&self, clouds: impl IntoIterator<Item = &'c CloudId>) -> bool {
+        let clouds = Vec::from_iter(clouds);
+        clouds.iter().any(|it| self.request.replace || *it == self.request.cloud) || is_quorum(None, clouds)
     }
 
-    /// The reasons against the update that --force overrides. The error is one that it does not.
-    pub fn objections(&self) -> Result<Vec<String>, String> {
-        let (mut fatal, mut risks) = (BTreeSet::new(), BTreeSet::new());
-        for obstacle in self.clouds.keys().flat_map(|cloud| self.obstacles_at(cloud)) {
-            match obstacle {
-                // A new key alone shuts out no cloud, so two clouds suffice.
-                Obstacle::Fatal(why) if self.request.replace || self.answers.len() < 2 => fatal.insert(why),
-                Obstacle::Fatal(why) | Obstacle::Risk(why) => risks.insert(why),
-            };
+    /// Whether the cloud has been replaced, and its successor has not been admitted. `None` unless two clouds agree.
+    pub fn awaits_successor(&self) -> Option<bool> {
+        agreed(
+            None,
+            self.answers.iter().map(|answer| answer.as_ref().map(|it| it.awaited.contains(self.request.cloud))),
+        )
+    }
+
+    /// The reasons against the update. The error is one that --force does not override.
+    pub async fn objections(&self) -> Result<Objections, String> {
+        let (obstacles, mut found) = (self.obstacles(), Objections::default());
+        let upgraded = self.answers.iter().map(|answer| answer.as_ref().map(|it| it.is_upgraded));
+        let is_strict = self.request.replace || reached(None, upgraded) != Some(true);
+        let (mut fatal, mut risks) = (BTreeSet::from_iter(self.split()), BTreeSet::new());
+        let counts = self.can_object(obstacles.iter().map(|it| &it.by));
+        for Obstacle { by, why, is_fatal } in obstacles {
+            match counts {
+                true if is_fatal && is_strict => drop(fatal.insert(why)),
+                true => drop(risks.insert(why)),
+                false => found.warnings.push(Unverified::new(&by, why).to_string()),
+            }
         }
-        fatal.extend(self.split());
-        if self.answers.values().any(|answer| !answer.is_upgraded) {
-            fatal.insert("a node runs a version without root updates; upgrade all nodes first".into());
+        if !fatal.is_empty() {
+            return Err(Vec::from_iter(fatal).join(";\n"));
         }
-        if fatal.is_empty() { Ok(risks.into_iter().collect()) } else { Err(Vec::from_iter(fatal).join(";\n")) }
+        found.risks.extend(risks);
+        let older = self.older_clients().await;
+        if !older.is_empty() {
+            let names = Vec::from_iter(BTreeSet::from_iter(older.iter().map(ToString::to_string))).join(", ");
+            let counts = self.can_object(older.iter().map(Unverified::cloud));
+            let into = if counts { &mut found.risks } else { &mut found.warnings };
+            into.push(format!("older programs cannot verify anything under a new root key; first upgrade {names}"));
+        }
+        Ok(found)
     }
 
     /// Says what to do if a cloud has accepted another update than this folder. A quorum must have signed it, so no cloud can invent one.
     pub fn split(&self) -> Option<String> {
-        let rivals = Vec::from_iter(self.answers.iter().filter_map(|(cloud, answer)| {
-            let mut theirs = Roots::new(self.roots.genesis());
-            theirs.follow(answer.updates.iter().cloned());
-            Some((cloud, self.roots.first_difference(&theirs)?))
+        let rivals = Vec::from_iter(self.answers.iter().filter_map(|answer| {
+            let serial = answer.as_ref().verify(|it| {
+                let mut theirs = Roots::new(self.roots.genesis());
+                theirs.follow(it.updates.iter().cloned());
+                self.roots.first_difference(&theirs).ok_or(())
+            });
+            Some((answer.cloud(), serial.ok()?))
         }));
         let advice = match rivals.len() {
             1 => "repair it as docs/alerts.md#rootssplit says",
@@ -109,24 +146,43 @@ impl<'a> Survey<'a> {
             .map(|(cloud, serial)| format!("{cloud} accepted another root update {serial} than this folder; {advice}"))
     }
 
-    fn obstacles_at(&self, by: &CloudId) -> Vec<Obstacle> {
-        let Request { cloud, replace, .. } = *self.request;
-        let Some(answer) = self.answers.get(by) else {
-            return vec![Obstacle::Fatal(format!(
-                "no leader of {by} answers: it is down, or runs a version without root updates. Check --cloud, and `tercet status`"
-            ))];
+    fn answer_of(&self, cloud: &CloudId) -> Option<&Unverified<RootStatus>> {
+        self.answers.iter().find(|it| it.cloud() == cloud)
+    }
+
+    fn obstacles(&self) -> Vec<Obstacle> {
+        let at = |by: &CloudId| {
+            let (by, (fatal, risks)) = (by.clone(), self.obstacles_at(by));
+            let all = fatal.into_iter().map(|why| (why, true)).chain(risks.into_iter().map(|why| (why, false)));
+            all.map(move |(why, is_fatal)| Obstacle { by: by.clone(), why, is_fatal })
         };
+        self.clouds.keys().flat_map(at).collect()
+    }
+
+    /// A cloud's fatal and other reasons against the update.
+    fn obstacles_at(&self, by: &CloudId) -> (Vec<String>, Vec<String>) {
+        let Request { cloud, replace, .. } = *self.request;
+        let Some(answer) = self.answer_of(by) else {
+            let why = format!(
+                "no leader of {by} answers: it is down, or runs a version without root updates. Check --cloud, and `tercet status`"
+            );
+            return (vec![why], Vec::new());
+        };
+        let answer =
+            answer.as_ref().believe("it only chooses among fixed objections, and `can_object` counts the clouds");
         let (mut fatal, mut risks) = (Vec::new(), Vec::new());
+        if !answer.is_upgraded {
+            fatal.push(format!("a node of {by} runs a version without root updates; upgrade all nodes first"));
+        }
         for other in self.clouds.keys().filter(|other| *other != by) {
             if answer.awaited.contains(other) {
                 fatal.push(format!(
                     "the successor of {other} does not vote yet, and may lack data; start it, and wait for it"
                 ));
             } else if answer.convicted.contains(other) {
-                fatal.push(format!(
-                    "{other} is convicted; replace it first, with `tercetd renew --replace --cloud {other}`"
-                ));
-            } else if replace && self.answers.contains_key(other) && !answer.connected.contains(other) {
+                let replace = Command::new("tercetd renew --replace").option("--cloud", other);
+                fatal.push(format!("{other} is convicted, as {by} reports; replace it first, with `{replace}`"));
+            } else if replace && self.answer_of(other).is_some() && !answer.connected.contains(other) {
                 fatal.push(format!(
                     "{by} has no connection to {other}, so nothing would become FINAL; see `tercet status`"
                 ));
@@ -137,26 +193,30 @@ impl<'a> Survey<'a> {
         } else if answer.lacks_history || answer.lacks_bodies_of.iter().any(|voter| voter != cloud) {
             risks.push(format!("{by} lacks a part of its history, which could be lost; wait until it has caught up"));
         }
-        risks.extend(answer.awaits_reshare.iter().filter(|other| *other != cloud).map(|other| {
+        let unshared = self.clouds.keys().filter(|other| *other != cloud && answer.awaits_reshare.contains(other));
+        risks.extend(unshared.map(|other| {
             format!(
                 "secrets were not reshared since the root key of {other} was replaced, and a second update would leave them one \
                  share; run `tercet secret reshare` first"
             )
         }));
-        fatal.into_iter().map(Obstacle::Fatal).chain(risks.into_iter().map(Obstacle::Risk)).collect()
+        (fatal, risks)
     }
 
-    /// Names the older programs that the nodes have seen.
-    pub async fn older_clients(&self) -> String {
-        let answers = join_all(self.to_all(&Method::GET, "diagnostics").map(answer::<Diagnostics>)).await;
-        let seen = BTreeSet::from_iter(answers.into_iter().flatten().flat_map(|it| it.older_clients));
-        escape(&Vec::from_iter(seen.iter().map(ToString::to_string)).join(", ")).into_owned()
+    /// Names the older programs that each node has seen, if it has seen any.
+    async fn older_clients(&self) -> Vec<Unverified<String>> {
+        let names = |it: Option<Diagnostics>| {
+            let older = it.map(|it| it.older_clients).filter(|older| !older.is_empty()).ok_or(())?;
+            Ok::<_, ()>(abridge(Vec::from_iter(older.iter().map(ToString::to_string)).join(", ")))
+        };
+        self.get_from_answering("diagnostics").await.into_iter().filter_map(|it| it.try_map(names).ok()).collect()
     }
 
     /// Whether a replaced cloud knew the cluster token itself: it is unbound, or nodes have it on their disks.
     pub async fn is_token_exposed(&self) -> bool {
-        let answers = join_all(self.to_all(&Method::GET, "credentials").map(answer::<TokenStatus>)).await;
-        let mut tokens = answers.into_iter().flatten().filter_map(|status| status.cluster_token);
+        let answers = self.get_from_answering::<TokenStatus>("credentials").await.into_iter();
+        let mut tokens =
+            answers.filter_map(|it| it.believe("a lie only adds the advice to rotate the token")?.cluster_token);
         SecretToken::read(&self.token).is_none() || tokens.any(|token| token.unbound || token.on_disk)
     }
 
@@ -164,14 +224,19 @@ impl<'a> Survey<'a> {
     pub async fn publish(&mut self, lists: &MemberLists, update: &RootUpdate) -> Result<()> {
         self.roots.follow(lists.root_updates.iter().cloned());
         let (begun, fed, mut committed_at) = (Instant::now(), *self.roots.fed_id(), None);
-        let has_committed = |answer: &&RootStatus| answer.updates.iter().any(|it| it.hash(&fed) == update.hash(&fed));
+        let has_committed = |answer: &RootStatus| answer.updates.iter().any(|it| it.hash(&fed) == update.hash(&fed));
         loop {
-            let sent = join_all(self.to_all(&Method::PUT, ROUTE).map(|request| refusal(request.json(lists)))).await;
+            let puts = self.clouds.keys().flat_map(|cloud| {
+                self.to(cloud, &Method::PUT, ROUTE).map(move |request| refusal(cloud, request.json(lists)))
+            });
+            let sent = join_all(puts).await;
             self.ask(self.clouds.keys().cloned().collect()).await;
-            let committed = Vec::from_iter(self.answers.values().filter(has_committed));
-            if committed.len() >= 2 {
-                let is_complete = |answer: &RootStatus| answer.registered >= update.serial;
-                if self.answers.values().all(is_complete) {
+            if reached(None, self.answers.iter().map(|it| it.as_ref().map(has_committed))) == Some(true) {
+                let is_complete = |answer: &Unverified<RootStatus>| {
+                    answer.as_ref().believe("a lie only shortens or lengthens a bounded wait").registered
+                        >= update.serial
+                };
+                if self.answers.iter().all(is_complete) {
                     return Ok(());
                 }
                 if committed_at.get_or_insert_with(Instant::now).elapsed() > REGISTERING {
@@ -179,12 +244,11 @@ impl<'a> Survey<'a> {
                     return Ok(());
                 }
             } else if begun.elapsed() > COMMITTING {
-                let split = self.split().map(|why| format!("\n  {why}"));
-                let refusals = BTreeSet::from_iter(sent.into_iter().flatten().chain(split));
+                let refusals = BTreeSet::from_iter(sent.into_iter().flatten().chain(self.split()));
                 bail!(
                     "two clouds have not committed it within {} s{}",
                     COMMITTING.as_secs(),
-                    String::from_iter(refusals)
+                    String::from_iter(refusals.iter().map(|why| format!("\n  {why}")))
                 );
             }
             sleep(PAUSE).await;
@@ -192,14 +256,26 @@ impl<'a> Survey<'a> {
     }
 
     async fn ask(&mut self, clouds: Vec<CloudId>) {
-        let asked = clouds.iter().map(|cloud| join_all(self.to(cloud, &Method::GET, ROUTE).map(answer::<RootStatus>)));
-        let answers = join_all(asked).await;
-        for (cloud, answers) in clouds.into_iter().zip(answers) {
-            self.answers.remove(&cloud);
+        let answers = join_all(clouds.iter().map(|cloud| self.get::<RootStatus>(cloud, ROUTE))).await;
+        self.answers.retain(|it| !clouds.contains(it.cloud()));
+        for answers in answers {
+            let leaders =
+                answers.into_iter().filter_map(|it| it.try_map(|it| it.filter(|it| it.is_leader).ok_or(())).ok());
             // A former leader that is cut off may not know it yet.
-            let leader = answers.into_iter().flatten().filter(|it| it.is_leader).max_by_key(|it| it.connected.len());
-            self.answers.extend(leader.map(|leader| (cloud, leader)));
+            self.answers.extend(
+                leaders
+                    .max_by_key(|it| it.as_ref().believe("it chooses among the answers of one cloud").connected.len()),
+            );
         }
+    }
+
+    async fn get<T: DeserializeOwned>(&self, cloud: &CloudId, route: &str) -> Vec<Unverified<Option<T>>> {
+        join_all(self.to(cloud, &Method::GET, route).map(|request| answer(cloud, request))).await
+    }
+
+    /// Asks the nodes of the clouds whose leader has answered.
+    async fn get_from_answering<T: DeserializeOwned>(&self, route: &str) -> Vec<Unverified<Option<T>>> {
+        join_all(self.answers.iter().map(|it| self.get(it.cloud(), route))).await.into_iter().flatten().collect()
     }
 
     /// One request for each node of a cloud.
@@ -210,15 +286,21 @@ impl<'a> Survey<'a> {
             .iter()
             .map(move |it| self.access.client.request(method.clone(), url(it)).bearer_auth(&bearer))
     }
-
-    fn to_all(&self, method: &Method, route: &str) -> impl Iterator<Item = RequestBuilder> {
-        self.clouds.keys().flat_map(move |cloud| self.to(cloud, method, route))
-    }
 }
 
-/// Sends a request, and returns a line with the node's reason if it refuses.
-async fn refusal(request: RequestBuilder) -> Option<String> {
-    let refused = request.send().await.ok().filter(|answer| !answer.status().is_success())?;
-    let problem: serde_json::Value = refused.json().await.ok()?;
-    Some(format!("\n  {}", escape(problem["detail"].as_str()?)))
+/// Sends a request, and returns the node's reason if it refuses.
+async fn refusal(cloud: &CloudId, request: RequestBuilder) -> Option<String> {
+    let response = send(cloud, request).await;
+    let detail = response.try_map(|it| it.ok().filter(|it| !it.status.is_success()).map(|it| it.detail()).ok_or(()));
+    Some(detail.ok()?.to_string())
+}
+
+#[cfg(test)]
+impl<'a> Survey<'a> {
+    /// A survey with these answers, which asks no node.
+    pub fn of(file: &ClusterFile, request: &'a Request<'a>, answers: Vec<Unverified<RootStatus>>) -> Self {
+        let clouds = answers.iter().map(|it| (it.cloud().clone(), Vec::new())).collect();
+        let (roots, access) = (file.roots().unwrap(), Access::open(file).unwrap());
+        Self { request, roots, access, token: String::new(), clouds, answers }
+    }
 }

@@ -6,7 +6,8 @@ use crate::config::{Config, node_dir};
 use crate::env::Os;
 use crate::keys::{SealingFile, load_signing_key};
 use tercet_api::roots::RootStatus;
-use tercet_core::epochs::Opening;
+use tercet_api::unverified::Unverified;
+use tercet_core::epochs::{Opening, SignerSet};
 use tercet_core::ids::NodeId;
 
 struct Folder {
@@ -60,11 +61,11 @@ fn a_replacement_keeps_what_either_other_cloud_accepted_and_a_key_alone_what_the
     let [by_both, by_one, by_itself] = [1, 2, 3].map(|number| folder.epoch(number));
     let forged = Opening { number: 4, ..by_one.clone() };
     let reported = [("aws", vec![by_both.clone(), by_one, forged]), ("azure", vec![by_both]), ("gcp", vec![by_itself])];
-    let answers = BTreeMap::from(reported.map(|(cloud, keys)| {
+    let answers = reported.map(|(cloud, keys)| {
         let mut answer = RootStatus::default();
         answer.accepted_keys = keys;
-        (cloud.parse().unwrap(), answer)
-    }));
+        Unverified::new(&cloud.parse().unwrap(), answer)
+    });
     let find = |replace| Kept::find(&file, &roots, &folder.request(replace), &answers, &Reports::default()).unwrap();
     let (replacing, key_alone) = (find(true), find(false));
     assert_eq!((kept::names(&replacing.keys), replacing.next_epoch()), ("epoch 0, epoch 1, epoch 2".into(), 3));
@@ -77,10 +78,60 @@ fn a_replacement_keeps_what_either_other_cloud_accepted_and_a_key_alone_what_the
 }
 
 #[test]
+fn keys_for_a_far_epoch_in_the_trust_bundle_do_not_prevent_a_replacement() {
+    let folder = Folder::new();
+    let (file, roots) = (folder.file(), folder.file().roots().unwrap());
+    let (far, key) = (folder.epoch(59), load_signing_key(&folder.key_file("gcp")).unwrap());
+    let set = SignerSet::unsigned(folder.gcp.clone(), 59, 1, far.keys.clone()).signed_by(roots.fed_id(), &key);
+    write_trust(&file, &roots, &[kept::epochs(&file).unwrap(), vec![far]].concat(), vec![set.into()]).unwrap();
+    let kept = Kept::find(&file, &roots, &folder.request(true), &[], &Reports::default()).unwrap();
+    assert_eq!((kept::names(&kept.keys), kept.next_epoch()), ("epoch 0".into(), 1));
+}
+
+#[tokio::test]
+async fn one_cloud_cannot_veto_a_new_root_key() {
+    let folder = Folder::new();
+    let (file, request) = (folder.file(), folder.request(false));
+    let objections = async |unready: &[&str]| {
+        let answers = ["aws", "azure", "gcp"].map(|cloud| {
+            let mut answer = RootStatus::default();
+            (answer.is_upgraded, answer.is_recovering) = (!unready.contains(&cloud), unready.contains(&cloud));
+            Unverified::new(&cloud.parse().unwrap(), answer)
+        });
+        Survey::of(&file, &request, answers.into()).objections().await
+    };
+    let Objections { risks, warnings } = objections(&["aws"]).await.unwrap();
+    assert!(risks.is_empty() && warnings[0].ends_with("(answered by aws)"), "{risks:?} {warnings:?}");
+    assert!(objections(&["aws", "azure"]).await.is_err());
+}
+
+#[test]
+fn a_stored_list_gets_no_certificate_for_another_clouds_name_or_host() {
+    use tercet_core::members::{ListedNode, MemberList};
+    let folder = Folder::new();
+    let (file, key) = (folder.file(), load_signing_key(&folder.key_file("gcp")).unwrap());
+    let nodes = [("aws-2", "own"), ("gcp-2", "other"), ("gcp-3", "own")];
+    let listed = |(name, host): (&str, &str)| ListedNode::new(name.parse().unwrap(), "peer:1", format!("{host}:2"));
+    let fed = *file.roots().unwrap().fed_id();
+    let of_gcp = MemberList::unsigned(folder.gcp.clone(), 0, 1, nodes.map(listed).into()).signed_by(&fed, &key);
+    let of_azure = MemberList::unsigned("azure".parse().unwrap(), 0, 1, vec![listed(("azure-2", "other"))]);
+    let of_azure = of_azure.signed_by(&fed, &load_signing_key(&folder.key_file("azure")).unwrap());
+    let lists = tercet_api::members::MemberLists::new(vec![of_azure, of_gcp]);
+    write_private(&file.root().join(LISTS_FILE), &lists.to_file()).unwrap();
+    let file = folder.file();
+    let is_certified = |name: &str| {
+        let (cloud, node) = file.find(&name.parse().unwrap()).ok()?;
+        crate::admin::certificates::expect_own_host(&file, &cloud.name, node.id.get_ref(), node.client_addr.get_ref())
+            .ok()
+    };
+    assert_eq!(nodes.map(|(name, _)| is_certified(name).is_some()), [false, false, true]);
+}
+
+#[test]
 fn a_replacement_is_signed_in_steps_and_installing_it_twice_keeps_all_keys() {
     let folder = Folder::new();
     let (root, file, mut roots) = (folder.dir.path(), folder.file(), folder.file().roots().unwrap());
-    let kept = Kept::find(&file, &roots, &folder.request(true), &BTreeMap::new(), &Reports::default()).unwrap();
+    let kept = Kept::find(&file, &roots, &folder.request(true), &[], &Reports::default()).unwrap();
     let (section, key) = (section_of(&folder.config, &file, &folder.gcp).unwrap(), make_signing_key(&Os));
     let choose = |nodes: &[NewNode]| successor::choose_nodes(&file, section, nodes, &kept);
     for (node, why) in
@@ -91,7 +142,8 @@ fn a_replacement_is_signed_in_steps_and_installing_it_twice_keeps_all_keys() {
     let nodes = choose(&[]).unwrap();
     let lists = vec![successor::member_list(&file, section, &nodes, 1).unwrap().signed_by(roots.fed_id(), &key)];
     let path = root.join(FILE_TO_SIGN);
-    ToSign::hand_out(&path, &roots, &roots.draft(&folder.gcp, key.public(), kept.messages(), Some(1)), "").unwrap();
+    let update = roots.draft(&folder.gcp, key.public(), kept.messages(), Some(1));
+    ToSign::hand_out(&path, &roots, &update, Command::new("tercetd")).unwrap();
     let sign = |cloud| sign_file(&path, &[folder.key_file(cloud)], false);
     assert!(sign("gcp").unwrap_err().to_string().contains("does not count"));
     assert!(sign("aws").unwrap().contains("more signatures (azure)"));

@@ -6,7 +6,7 @@ use crate::admin::root_keys;
 use crate::config::{ClusterFile, NodeSection};
 use crate::env::Entropy;
 use crate::keys::{files, write_private};
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use reqwest::RequestBuilder;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use std::io::IsTerminal;
 use tercet_api::credentials::{LoadedCredentials, SignedUpdate};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::escape;
+use tercet_core::quote::{abridge, inert};
 use tercet_core::signature::SigningKey;
 
 pub(super) struct Run<'a> {
@@ -103,7 +103,7 @@ impl Run<'_> {
             match self.deliver_to(step, cloud, node, &roots[cloud]).await {
                 Ok(false) => {}
                 Ok(true) => say!("  {}  updated", node.id.get_ref()),
-                Err(why) => failures += &format!("\n  {}  {}", node.id.get_ref(), escape(&format!("{why:#}"))),
+                Err(why) => failures += &format!("\n  {}  {}", node.id.get_ref(), inert(&abridge(format!("{why:#}")))),
             }
         }
         ensure!(
@@ -126,23 +126,20 @@ impl Run<'_> {
         ensure!(answer.previous_account.is_none() || !answer.accepts.contains(&crate::keys::ADMIN_TOKEN), "{why}");
         let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
         let keys = match self.args.subject == Subject::Tls && step == Step::Switch {
-            true => Some(send(access.client.post(format!("{url}/keys")).bearer_auth(&answer.bearer)).await?),
+            true => Some(send(cloud, access.client.post(format!("{url}/keys")).bearer_auth(&answer.bearer)).await?),
             false => None,
         };
-        let update = self.rotation.update(node, keys)?;
+        let update = self.rotation.update(cloud, node, keys)?;
         let signed = SignedUpdate::new(&update, &self.genesis.fed_id(), node.id.get_ref(), &digest, root_key);
-        send::<LoadedCredentials>(access.client.put(url).bearer_auth(&answer.bearer).json(&signed)).await?;
+        send::<LoadedCredentials>(cloud, access.client.put(url).bearer_auth(&answer.bearer).json(&signed)).await?;
         // Over a new connection, which shows the new certificate.
         let answer = ask(&Access::open(self.file)?, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
         lacks(&answer)?.map_or(Ok(true), |why| Err(anyhow!(why)))
     }
 }
 
-async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T> {
-    let answer = request.send().await.context("does not answer")?;
-    if !answer.status().is_success() {
-        let (status, problem) = (answer.status(), answer.json::<serde_json::Value>().await.unwrap_or_default());
-        bail!("refuses the files: {}", problem["detail"].as_str().unwrap_or(status.as_str()));
-    }
-    answer.json().await.context("its answer cannot be read")
+async fn send<T: DeserializeOwned>(cloud: &CloudId, request: RequestBuilder) -> Result<T> {
+    let answer = super::send(cloud, request).await.context("does not answer")?;
+    ensure!(answer.status.is_success(), "refuses the files: {}", answer.detail());
+    answer.json().context("its answer cannot be read")
 }

@@ -8,7 +8,7 @@ mod all;
 mod tls;
 mod token;
 
-use super::access::Access;
+use super::access::{self, Access, NoResponse, Response};
 use super::machines::is_local;
 use super::root_update::{self, Request};
 use crate::config::{ClusterFile, NodeSection, read_json};
@@ -16,12 +16,12 @@ use crate::env::Entropy;
 use crate::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, admin_tokens, load_token};
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::{LocalBoxFuture, join_all};
-use reqwest::StatusCode;
+use reqwest::{RequestBuilder, StatusCode};
 use std::path::{Path, PathBuf};
 use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
-use tercet_core::quote::{escape, word};
+use tercet_core::quote::{abridge, inert};
 
 /// What is rotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -133,7 +133,7 @@ trait Rotation {
     fn copying(&self, step: Step, node: &NodeSection) -> String;
 
     /// The same files for the API. A TLS certificate is issued for `keys`.
-    fn update(&self, node: &NodeSection, keys: Option<NextKeys>) -> Result<Update>;
+    fn update(&self, cloud: &CloudId, node: &NodeSection, keys: Option<NextKeys>) -> Result<Update>;
 
     /// The step after which clients need a new file.
     fn clients_follow(&self) -> Step;
@@ -259,10 +259,9 @@ impl Rotate {
 
     fn next(&self, rotation: &dyn Rotation, step: Step) -> String {
         let subject = if self.subject == Subject::Tls { "tls" } else { "token" };
-        let mut command =
-            format!("{} rotate {subject} {} --config {}", super::program("tercetd"), step.name(), word(&self.config));
-        command.extend(self.cloud.iter().map(|cloud| format!(" --cloud {cloud}")));
-        command.extend(self.token_file.iter().map(|file| format!(" --token-file {}", word(file))));
+        let command = super::program("tercetd").words("rotate").words(subject).words(step.name());
+        let command = command.path_option("--config", &self.config).options("--cloud", &self.cloud);
+        let command = self.token_file.iter().fold(command, |command, file| command.path_option("--token-file", file));
         format!("The next step {}:\n\n  {command}", rotation.describe(step).0)
     }
 
@@ -304,13 +303,21 @@ impl Rotate {
             if lacks.is_some() && !is_local(node) {
                 copies += &format!("{}\n", rotation.copying(step, node));
             }
-            report += &format!("  {:width$}  {}\n", id.as_str(), escape(lacks.as_deref().unwrap_or("up to date")));
+            let state = lacks.map_or_else(|| "up to date".into(), |why| inert(&abridge(why)));
+            report += &format!("  {:width$}  {state}\n", id.as_str());
         }
         if !copies.is_empty() {
             report += &format!("\nCopy the files to the nodes on other machines:\n\n{copies}");
         }
         Ok((report, is_loaded))
     }
+}
+
+/// Sends a request about a node's own credentials.
+async fn send(cloud: &CloudId, request: RequestBuilder) -> Result<Response, NoResponse> {
+    access::send(cloud, request)
+        .await
+        .believe("it decides only that node's own files, and is shown on a line with its name")
 }
 
 /// Asks a node to reload, once with each token.
@@ -325,15 +332,16 @@ async fn ask(
     let mut accepted = String::new();
     let (mut loaded, mut accepts, mut previous_account) = (None::<LoadedCredentials>, Vec::new(), None);
     for (file, token) in tokens {
-        let answer = access.client.post(format!("{url}/reload")).bearer_auth(access.bearer(token, cloud)).send().await;
+        let answer =
+            send(cloud, access.client.post(format!("{url}/reload")).bearer_auth(access.bearer(token, cloud))).await;
         let answer = answer.map_err(|error| format!("does not answer: {}", anyhow::Error::new(error).root_cause()))?;
-        match answer.status() {
+        match answer.status {
             StatusCode::OK => {
-                loaded = Some(answer.json().await.map_err(|error| format!("its answer cannot be read: {error}"))?);
+                loaded = Some(answer.json().map_err(|error| format!("its answer cannot be read: {error}"))?);
                 accepts.push(*file);
                 accepted = access.bearer(token, cloud);
-                let status = access.client.get(&url).bearer_auth(access.bearer(token, cloud)).send().await;
-                accepts_bound &= !status.is_ok_and(|status| status.status() == StatusCode::NOT_FOUND);
+                let status = send(cloud, access.client.get(&url).bearer_auth(access.bearer(token, cloud))).await;
+                accepts_bound &= !status.is_ok_and(|status| status.status == StatusCode::NOT_FOUND);
                 if *file == PREVIOUS_ADMIN_TOKEN {
                     previous_account = loaded.as_ref().and_then(|loaded| loaded.account.clone());
                 }

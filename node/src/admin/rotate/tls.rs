@@ -2,7 +2,7 @@
 //! that issues certificates; the new one waits in `ca/PLANE.key.next` until the switch.
 
 use super::{Answer, Rotation, Step};
-use crate::admin::certificates::{Authorities, read_authority};
+use crate::admin::certificates::{Authorities, expect_own_host, read_authority};
 use crate::admin::join::{decode_keys, has_request, record_keys, record_new_keys};
 use crate::admin::machines::{copying, copying_files};
 use crate::config::{ClusterFile, NodeSection, read_json};
@@ -15,7 +15,7 @@ use rustls::pki_types::pem::PemObject;
 use std::path::PathBuf;
 use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::genesis::Genesis;
-use tercet_core::ids::FedId;
+use tercet_core::ids::{CloudId, FedId};
 
 const PLANES: [Plane; 2] = [Plane::Peer, Plane::Client];
 
@@ -76,7 +76,11 @@ impl<'a> Tls<'a> {
             files::rename(&next, &key)?;
         }
         let authorities = Authorities::renew(self.file.root(), self.fed)?;
-        for node in self.file.clouds.iter().flat_map(|cloud| &cloud.nodes) {
+        for (cloud, node) in self.file.clouds.iter().flat_map(|it| it.nodes.iter().map(move |node| (&it.name, node))) {
+            if let Err(why) = expect_own_host(self.file, cloud, node.id.get_ref(), node.client_addr.get_ref()) {
+                say!("{why}");
+                continue;
+            }
             let folder = self.file.data_dir(node);
             make_private_dir(&folder)?;
             authorities.certify(&folder, node.id.get_ref(), node.client_addr.get_ref().host())?;
@@ -129,11 +133,11 @@ impl Rotation for Tls<'_> {
     fn copying(&self, step: Step, node: &NodeSection) -> String {
         match step {
             Step::Switch => copying(self.file.root(), node, false),
-            Step::Begin | Step::Finish => copying_files(self.file.root(), node, &format!("{PEER_CA} {CLIENT_CA}"), ""),
+            Step::Begin | Step::Finish => copying_files(self.file.root(), node, &[PEER_CA, CLIENT_CA], &[]),
         }
     }
 
-    fn update(&self, node: &NodeSection, keys: Option<NextKeys>) -> Result<Update> {
+    fn update(&self, cloud: &CloudId, node: &NodeSection, keys: Option<NextKeys>) -> Result<Update> {
         let read = |plane| -> Result<String> { Ok(String::from_utf8(files::read(&self.path(plane, "pem"))?)?) };
         let (authorities, dir) = ([read(Plane::Peer)?, read(Plane::Client)?], self.file.data_dir(node));
         let Some(NextKeys { peer, client, .. }) = keys else {
@@ -141,6 +145,7 @@ impl Rotation for Tls<'_> {
         };
         // The names come from cluster.toml and the signed member lists. The node supplies only its keys.
         let (id, host) = (node.id.get_ref(), node.client_addr.get_ref().host());
+        expect_own_host(self.file, cloud, id, node.client_addr.get_ref())?;
         let certificates =
             Authorities::renew(self.file.root(), self.fed)?.certify_keys(id, host, &decode_keys([&peer, &client])?)?;
         if has_request(&dir) {

@@ -10,7 +10,7 @@ use crate::keys::{self, ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, fil
 use anyhow::Result;
 use std::path::Path;
 use tercet_api::credentials::{NextKeys, Update};
-use tercet_core::ids::FedId;
+use tercet_core::ids::{CloudId, FedId};
 
 /// The folder of `cluster.toml`, and its federation.
 pub(super) struct Token<'a>(pub &'a Path, pub FedId);
@@ -52,8 +52,9 @@ impl Rotation for Token<'_> {
         } else if let Some(account) = &node.previous_account {
             // `tercetd up` gives the first cluster token to the account admin, under the name `first`. The nodes do not report the name.
             Some(format!(
-                "account {account} has the old token too; find it with `tercet token list --account {account}`, where it is \
-                 usually called first or recovered, and run `tercet token revoke NAME --account {account}`"
+                "account {account} has the old token too; find it with `tercet token list --account ACCOUNT`, where it is \
+                 usually called first or recovered, and run `tercet token revoke NAME --account ACCOUNT`",
+                account = account.replace('\u{60}', "")
             ))
         } else {
             (step == Step::Finish && node.loaded.admin_tokens > 1).then(|| "still accepts another token".into())
@@ -62,15 +63,15 @@ impl Rotation for Token<'_> {
 
     fn copying(&self, step: Step, node: &NodeSection) -> String {
         let [next, current, previous] = PUBLIC_FILES;
-        let (files, gone) = match step {
-            Step::Begin => (format!("{current} {next}"), previous.to_owned()),
-            Step::Switch => (format!("{previous} {current}"), next.to_owned()),
-            Step::Finish => (current.to_owned(), format!("{next} {previous}")),
+        let (files, gone): (&[&str], &[&str]) = match step {
+            Step::Begin => (&[current, next], &[previous]),
+            Step::Switch => (&[previous, current], &[next]),
+            Step::Finish => (&[current], &[next, previous]),
         };
-        copying_files(self.0, node, &files, &format!(" && rm -f {} {gone}", TOKEN_FILES.join(" ")))
+        copying_files(self.0, node, files, &[&TOKEN_FILES, gone].concat())
     }
 
-    fn update(&self, _: &NodeSection, _: Option<NextKeys>) -> Result<Update> {
+    fn update(&self, _: &CloudId, _: &NodeSection, _: Option<NextKeys>) -> Result<Update> {
         let [next, previous] =
             [NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN].map(|file| admin_tokens::load_if_present(self.0, file));
         Ok(Update::Tokens { previous: previous?, current: admin_tokens::load_current(self.0)?, next: next? })

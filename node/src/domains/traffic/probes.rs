@@ -185,6 +185,7 @@ impl Probes {
 
     /// Creates an HTTP probe of an endpoint. It opens a new connection each time, as a new client would, and follows no
     /// redirects.
+    #[allow(clippy::disallowed_methods, reason = "an endpoint is no cloud")]
     pub fn endpoint(&mut self, address: &str, host: &str, probe: &Probe) -> Asking {
         let http = self.http.get_or_insert_with(|| {
             let _ = rustls::crypto::ring::default_provider().install_default();

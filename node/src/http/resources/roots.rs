@@ -44,7 +44,7 @@ pub fn routes() -> Routes {
 pub async fn get(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<RootStatus>, Problem> {
     caller.expect_administrator(ADMINISTRATION)?;
     let federation = &context.api.federation;
-    let is_upgraded = federation.all_clouds_know(ROOT_UPDATES_SINCE).await.unwrap_or(false);
+    let is_upgraded = federation.all_nodes_know(ROOT_UPDATES_SINCE).await;
     let (mut status, roots) = context.api.replica.read(|view| Ok((status(&view)?, view.state.roots().clone())))?;
     (status.is_leader, status.is_upgraded) = (context.must_lead().is_ok(), is_upgraded);
     status.connected = federation.peers().into_iter().filter(|peer| peer.connected).map(|peer| peer.cloud).collect();
@@ -69,9 +69,9 @@ pub async fn put(
     let offered: MemberLists = read_json(&headers, body, MAX_BODY_BYTES).await?;
     let members = context.api.federation.members().clone();
     let is_new = check(&members.roots(), &offered)?;
-    if is_new && !context.api.federation.all_clouds_know(ROOT_UPDATES_SINCE).await? {
-        let detail =
-            "a node of this cloud, or a connected cloud, runs a version without root updates; upgrade it first";
+    // Other clouds' versions do not count, or a cloud could prevent its replacement by claiming to be older.
+    if is_new && !context.api.federation.all_nodes_know(ROOT_UPDATES_SINCE).await {
+        let detail = "a node of this cloud runs a version without root updates; upgrade it first";
         return Err(Problem::new(Code::BadEpoch, detail));
     }
     let stored = members.adopt(offered.root_updates.clone(), offered.lists.clone());
