@@ -223,7 +223,7 @@ impl ReplyError {
     }
 
     /// A final refusal: one that had no effect, and that a retry would not change.
-    pub(super) fn refusal(&self) -> Option<&Problem> {
+    pub(crate) fn refusal(&self) -> Option<&Problem> {
         match &self.error {
             Error::Refused(problem) if !problem.retryable && problem.outcome == Outcome::None => Some(problem),
             _ => None,
@@ -239,12 +239,12 @@ impl ReplyError {
         matches!(&self.error, Error::Refused(problem) if problem.outcome == Outcome::Unknown)
     }
 
-    fn after_a_lost_attempt(self) -> Self {
+    pub(crate) fn after_a_lost_attempt(self) -> Self {
         if self.was_lost() { self } else { Self { error: self.error.after_a_lost_attempt(), ..self } }
     }
 
     /// This refusal, whose code a quorum has given. Its text is still one cloud's, unless one of the `others` has the same.
-    pub(super) fn confirmed<'a>(self, others: impl IntoIterator<Item = &'a Self>) -> Self {
+    pub(crate) fn confirmed<'a>(self, others: impl IntoIterator<Item = &'a Self>) -> Self {
         let is_same = others.into_iter().any(|other| other.refusal().is_some() && other.refusal() == self.refusal());
         let cloud = self.cloud.clone();
         Self { error: if is_same { self.error } else { self.into() }, cloud, is_certain: true }

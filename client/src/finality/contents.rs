@@ -1,15 +1,17 @@
 //! The competing contents of one event: which clouds voted for each, and which one an operator chose if two are FINAL. The choice is
 //! recorded as a separate event and does not change any level.
 
-use crate::connection::client::{Client, Route};
 use crate::connection::error::Error;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use crate::finality::events::{Draft, Payload, VoteView, event_call};
+use crate::finality::sign::exposes_content;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use tercet_core::content::Content;
 use tercet_core::events::{Level, Marks};
 use tercet_core::ids::{EventKey, Hash, TenantId};
+use tercet_core::tenants::TenantSignature;
 
 /// The contents that compete for one event key, as one cloud sees them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -79,13 +81,23 @@ impl ContentsView {
     pub fn is_disputed(&self) -> bool {
         self.contents.len() > 1
     }
+
+    /// Whether other events can confirm a guess of one of the contents: see [`exposes_content`].
+    pub fn is_exposed(&self) -> bool {
+        let signatures = self.contents.iter().filter_map(|content| content.envelope.as_ref()?.get("signature"));
+        signatures.filter_map(|it| TenantSignature::deserialize(it).ok()).any(|it| exposes_content(&it))
+    }
 }
 
-impl Client {
+impl OneCloud {
     /// Reads the contents that compete for an event key.
-    pub async fn contents(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<ContentsView, Error> {
-        self.send(route, &event_call(tenant, key, &["contents"])).await?.json()
+    pub async fn contents(&self, tenant: &TenantId, key: &EventKey) -> Reply<ContentsView> {
+        self.json(&event_call(tenant, key, &["contents"])).await
     }
+}
+
+released! {
+    fn contents(tenant: &TenantId, key: &EventKey) -> ContentsView;
 }
 
 impl Draft {

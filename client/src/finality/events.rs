@@ -4,26 +4,28 @@
 //! version knows (`extra`).
 
 mod batching;
+mod confirm;
 
+use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Problem};
-use crate::connection::http::Call;
+use crate::connection::http::{self, Call};
+use crate::connection::one_cloud::{OneCloud, Reply, believed, released};
 use crate::finality::backpressure::LARGE_BYTES;
 use crate::finality::sign::Signer;
 use base64::Engine;
-use batching::Kind;
 pub(crate) use batching::Lanes;
 use bytes::Bytes;
+pub use confirm::Accepted;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::time::Duration;
-use tercet_api::events::{
-    Answer, AnswerRequest, Batch, BatchAnswer, BatchResult, LevelQuestion, LevelsAnswer, LevelsRequest,
-};
+use tercet_api::events::{Answer, AnswerRequest, BatchAnswer, BatchResult, LevelQuestion, LevelsAnswer, LevelsRequest};
 pub use tercet_api::events::{MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Receipt, is_final, level_name};
 use tercet_api::events::{PlainEvent, Reached};
+use tercet_api::unverified::Unverified;
 use tercet_core::cloudevents;
 use tercet_core::content::Content;
 use tercet_core::events::{Level, Marks};
@@ -37,6 +39,8 @@ pub const MAX_PAGE: u32 = tercet_api::events::MAX_PAGE as u32;
 const POLL: Duration = Duration::from_secs(20);
 /// How long one node may take to answer a batch.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pause between two questions about an event that is on its way.
+const PAUSE: Duration = Duration::from_millis(50);
 /// The extra time allowed for an answer, beyond the requested wait.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -99,6 +103,19 @@ impl From<&EventView> for Reached {
     }
 }
 
+impl EventView {
+    /// The level of one content. That of the view is about the content that settled, which may be another one.
+    fn level_of(&self, content: &Hash) -> Level {
+        match self.content_hash {
+            Some(settled) if !is_final(self.level) || settled == *content => self.level,
+            Some(_) if self.marks.conflict => Level::Final,
+            Some(_) => Level::Quarantined,
+            None if is_final(self.level) => Level::Pending,
+            None => self.level,
+        }
+    }
+}
+
 /// One cloud's vote.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -148,6 +165,14 @@ impl Wait {
         }
     }
 
+    /// The lowest level that ends the wait.
+    pub fn level(self) -> Level {
+        match self {
+            Self::Final => Level::Final,
+            Self::Sealed => Level::Sealed,
+        }
+    }
+
     /// Whether an event at this level ends the wait.
     pub fn is_met_by(self, level: Level) -> bool {
         match self {
@@ -160,7 +185,7 @@ impl Wait {
 /// One element of a batch: its JSON as it will be sent, and the content hash to sign.
 #[derive(Debug, Clone)]
 pub struct BatchItem {
-    /// The event without a signature, because one signature covers the whole batch.
+    /// The event without a signature, which is added when the batch is sent.
     pub json: Box<RawValue>,
     /// The hash of the canonical content. The server must compute the same from `json`.
     pub content: Hash,
@@ -201,123 +226,265 @@ impl Draft {
     }
 }
 
-impl Client {
+impl OneCloud {
     /// Signs and submits one event. Repeating it is safe, because events are deduplicated by key. Concurrent
     /// submissions are batched into one request.
-    pub async fn submit(&self, route: &Route, signer: &Signer, draft: &Draft) -> Result<Receipt, Error> {
-        let (route, signer) = (route.clone(), signer.clone());
-        self.submit_with_others(Kind { route, signer, wait: None }, draft).await
+    pub async fn submit(&self, signer: &Signer, draft: &Draft) -> Reply<Receipt> {
+        self.submit_with_others(signer, draft, None).await
     }
 
     /// Like `submit`, and waits for a level. If the wait times out, the receipt has the level reached so far.
-    pub async fn submit_and_wait(
-        &self,
-        route: &Route,
-        signer: &Signer,
-        draft: &Draft,
-        wait: (Wait, Duration),
-    ) -> Result<Receipt, Error> {
-        let (route, signer) = (route.clone(), signer.clone());
-        self.submit_with_others(Kind { route, signer, wait: Some(wait) }, draft).await
+    pub async fn submit_and_wait(&self, signer: &Signer, draft: &Draft, wait: (Wait, Duration)) -> Reply<Receipt> {
+        self.submit_with_others(signer, draft, Some(wait)).await
     }
 
     /// Submits a batch under one signature, and returns one result per event, in order. With `wait`, it returns when
-    /// all events have that level or the wait times out, and each receipt has the level reached.
+    /// all events have that level or the wait times out, and each receipt has the level reached. [`OneCloud::submit_each`] also
+    /// offers a refused event to the other clouds.
     pub async fn submit_batch(
         &self,
-        route: &Route,
         signer: &Signer,
         items: &[BatchItem],
         wait: Option<(Wait, Duration)>,
         patience: Patience,
-    ) -> Result<Vec<ItemResult>, Error> {
+    ) -> Reply<Vec<ItemResult>> {
+        self.with_patience(patience).submit_items(signer, &Vec::from_iter(items), wait).await
+    }
+
+    async fn submit_items(
+        &self,
+        signer: &Signer,
+        items: &[&BatchItem],
+        wait: Option<(Wait, Duration)>,
+    ) -> Reply<Vec<ItemResult>> {
         let (begun, key) = (Instant::now(), signer.public());
-        let results = self.send_batch(route, signer, items, wait, patience).await?;
-        if results.iter().any(|it| it.as_ref().is_err_and(|problem| signer.reloads_after(Some(&problem.code), key))) {
-            return self.send_batch(route, signer, items, wait, patience.after(begun.elapsed())).await;
+        let results = self.send_batch(signer, items, wait).await?;
+        let mut said = results.as_ref().believe("a refused signature only makes the signer try its other key").iter();
+        if said.any(|it| it.as_ref().is_err_and(|problem| signer.reloads_after(Some(&problem.code), key))) {
+            return self.since(begun).send_batch(signer, items, wait).await;
         }
         Ok(results)
     }
 
+    /// These calls with the part of their timeout that is left since `begun`.
+    fn since(&self, begun: Instant) -> Self {
+        self.with_patience(self.client().patience().after(begun.elapsed()))
+    }
+
     async fn send_batch(
         &self,
-        route: &Route,
         signer: &Signer,
-        items: &[BatchItem],
+        items: &[&BatchItem],
         wait: Option<(Wait, Duration)>,
-        patience: Patience,
-    ) -> Result<Vec<ItemResult>, Error> {
+    ) -> Reply<Vec<ItemResult>> {
         // If backpressure would hold the batch back and no other cloud or retry is allowed, fail before signing it.
-        if let Route::Only(cloud) = route
-            && !patience.again
-            && let Some((problem, _)) = self.cloud(cloud)?.backpressure.refusal()
+        if let Route::Only(cloud) = self.route()
+            && !self.client().patience().again
+            && let Some((problem, _)) = self.client().cloud(cloud)?.backpressure.refusal()
             && items.iter().map(|item| item.json.get().len()).sum::<usize>() >= LARGE_BYTES
         {
-            return Err(Error::Refused(problem));
+            return Err(Unverified::new(cloud, Error::Refused(problem)).into());
         }
-        let contents: Vec<Hash> = items.iter().map(|item| item.content).collect();
-        let batch = Batch {
-            events: items.iter().map(|item| item.json.clone()).collect(),
-            batch_signature: signer.sign_batch(&contents),
-        };
         let path = ["v1", "tenants", signer.tenant().as_str(), "events", "batch"];
         // Retries are safe, because events are deduplicated by key.
-        let mut call = Call::new(Method::POST, &path).json(&batch).attempt_timeout(BATCH_TIMEOUT);
-        if let Some(wait) = wait {
-            call = waiting(call, wait);
-        }
-        let answer = self.send_for(route, &call, patience).await?;
-        let results = answer.json::<BatchAnswer>()?.results;
-        if results.len() != items.len() {
-            let why = format!("{} results for {} events", results.len(), items.len());
-            return Err(Error::Protocol { node: answer.node, why });
-        }
-        let split = |result| match result {
-            BatchResult::Ok(receipt) => Ok(receipt),
-            BatchResult::Error(problem) => Err(problem),
+        let mut call = Call::new(Method::POST, &path).attempt_timeout(BATCH_TIMEOUT);
+        call.body = Some(("application/json", signed_batch(signer, items).into()));
+        let (call, count) = (wait.into_iter().fold(call, waiting), items.len());
+        let parse = move |answer: http::Answer| {
+            let results = answer.json::<BatchAnswer>()?.results;
+            if results.len() != count {
+                return Err(Error::protocol(answer.node, format!("{} results for {count} events", results.len())));
+            }
+            let split = |result| match result {
+                BatchResult::Ok(receipt) => Ok(receipt),
+                BatchResult::Error(problem) => Err(problem),
+            };
+            Ok(results.into_iter().map(split).collect())
         };
-        Ok(results.into_iter().map(split).collect())
+        self.parsed(&call, parse).await
     }
 
     /// Reads an event as one cloud sees it.
-    pub async fn event(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<EventView, Error> {
-        self.send(route, &event_call(tenant, key, &[])).await?.json()
+    pub async fn event(&self, tenant: &TenantId, key: &EventKey) -> Reply<EventView> {
+        self.json(&event_call(tenant, key, &[])).await
     }
 
     /// Waits until the event reaches the level, at whichever cloud answers. It also returns when the time is over, when
     /// the event is QUARANTINED, or when it is FINAL and a cloud is down, so the caller must check the level.
     pub async fn wait_for(
         &self,
-        route: &Route,
         tenant: &TenantId,
         key: &EventKey,
         wait: Wait,
         limit: Option<Duration>,
-    ) -> Result<EventView, Error> {
+    ) -> Reply<EventView> {
         let deadline = limit.map(|limit| Instant::now() + limit);
         loop {
             let remaining = deadline.map_or(POLL, |deadline| deadline - Instant::now()).min(POLL);
             let call = waiting(event_call(tenant, key, &[]), (wait, remaining.max(Duration::from_millis(1))));
             let patience = Patience::through_outages(deadline.map(|_| remaining + GRACE));
-            let over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            match self.send_for(route, &call, patience).await {
-                Ok(answer) => {
-                    let view: EventView = answer.json()?;
+            let reply = self.with_patience(patience).json::<EventView>(&call).await;
+            let ends = match &reply {
+                _ if deadline.is_some_and(|deadline| Instant::now() >= deadline) => true,
+                Ok(view) => {
+                    let view = view.as_ref().believe("it only ends the wait, and is returned as that cloud's answer");
                     // A cloud can know the level before the content has reached it, so wait for the content too.
                     let met = wait.is_met_by(view.level) && view.content_hash.is_some();
                     // An event cannot become SEALED while a cloud is down, so FINAL then ends the wait.
                     let is_best = view.level == Level::Final && view.content_hash.is_some();
-                    if met || view.level == Level::Quarantined || over() || (is_best && self.down().await.is_some()) {
-                        return Ok(view);
-                    }
+                    met || view.level == Level::Quarantined || (is_best && self.client().down().await.is_some())
                 }
-                // A cloud that lags behind does not know the event yet.
-                Err(Error::Refused(problem)) if problem.code == "unknown_event" && !over() => {}
-                Err(error) if !error.is_retryable() || over() => return Err(error),
-                Err(_) => {}
+                Err(error) => {
+                    let error = error.clone().believe("it only ends the wait, and is returned as that cloud's refusal");
+                    // A cloud that lags behind does not know the event yet.
+                    !error.is_retryable() && error.code() != Some("unknown_event")
+                }
+            };
+            if ends {
+                return reply;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Reads the levels of many contents in one request. A level is `None` for an event that the cloud does not know,
+    /// and QUARANTINED once another content was confirmed under the same key.
+    pub async fn levels(
+        &self,
+        tenant: &TenantId,
+        events: &[(&EventKey, &Hash)],
+        patience: Patience,
+    ) -> Reply<Vec<Option<Level>>> {
+        Ok(self.levels_with_erased(tenant, events, patience).await?.map(|answer| answer.known.levels))
+    }
+
+    /// As [`Self::levels`], and tells which of the events without a level are erased.
+    pub async fn levels_with_erased(
+        &self,
+        tenant: &TenantId,
+        events: &[(&EventKey, &Hash)],
+        patience: Patience,
+    ) -> Reply<LevelsAnswer> {
+        let question = |(key, content): &(&EventKey, &Hash)| LevelQuestion {
+            source: key.source().to_owned(),
+            id: key.id().to_owned(),
+            content_hash: Some(**content),
+        };
+        let call = Call::new(Method::POST, &["v1", "tenants", tenant.as_str(), "events", "levels"])
+            .json(&LevelsRequest { events: events.iter().map(question).collect() });
+        let asked = events.len();
+        let parse = move |answer: http::Answer| {
+            let levels = answer.json::<LevelsAnswer>()?;
+            match levels.known.levels.len() {
+                count if count == asked => Ok(levels),
+                count => Err(Error::protocol(answer.node, format!("{count} levels for {asked} events"))),
+            }
+        };
+        self.with_patience(patience).parsed(&call, parse).await
+    }
+
+    /// Reads which of these keys the cloud knows.
+    async fn known_keys(&self, tenant: &TenantId, keys: &[&EventKey]) -> Reply<LevelsAnswer> {
+        // A known key has a level for any content.
+        let asked = Vec::from_iter(keys.iter().map(|key| (*key, &Hash([0; 32]))));
+        self.levels_with_erased(tenant, &asked, self.client().patience()).await
+    }
+
+    /// Reads one page of a cloud's events, in their order of arrival there. Also returns the cloud that answered.
+    pub async fn list(
+        &self,
+        tenant: &TenantId,
+        after: Option<u64>,
+        limit: u32,
+        level: Option<Level>,
+    ) -> Reply<(CloudId, Page)> {
+        self.event_page(&list_call(tenant, after, limit).query_if("level", level.map(level_name))).await
+    }
+
+    /// Like [`OneCloud::list`], for the events that are marked REVIEW or CONFLICT and have no decision. A page may be
+    /// empty although more follow.
+    pub async fn list_undecided(&self, tenant: &TenantId, after: Option<u64>, limit: u32) -> Reply<(CloudId, Page)> {
+        self.event_page(&list_call(tenant, after, limit).query("undecided", true)).await
+    }
+
+    async fn event_page(&self, call: &Call) -> Reply<(CloudId, Page)> {
+        let page = self.json::<Page>(call).await?;
+        let cloud = page.cloud().clone();
+        Ok(page.map(|page| (cloud.clone(), page)))
+    }
+
+    /// Downloads the event's certificate. Only a Raft leader serves it.
+    pub async fn certificate(&self, tenant: &TenantId, key: &EventKey) -> Reply<Bytes> {
+        Ok(self.send(&event_call(tenant, key, &["certificate"])).await?.map(|answer| answer.body))
+    }
+
+    /// Confirms or rejects a content as the operator of the route's first cloud. It sets only that cloud's vote.
+    pub async fn decide(
+        &self,
+        tenant: &TenantId,
+        key: &EventKey,
+        confirm: bool,
+        content: Option<Hash>,
+    ) -> Reply<Value> {
+        let verdict = if confirm { Answer::Confirm } else { Answer::Reject };
+        let mut call = event_call(tenant, key, &["decision"]).json(&AnswerRequest { verdict, content_hash: content });
+        call.method = Method::POST;
+        let parse = |answer: http::Answer| if answer.body.is_empty() { Ok(Value::Null) } else { answer.json() };
+        self.only(self.first()).parsed(&call, parse).await
+    }
+}
+
+released! {
+    fn submit(signer: &Signer, draft: &Draft) -> Receipt;
+    fn submit_and_wait(signer: &Signer, draft: &Draft, wait: (Wait, Duration)) -> Receipt;
+    fn submit_batch(signer: &Signer, items: &[BatchItem], wait: Option<(Wait, Duration)>, patience: Patience) -> Vec<ItemResult>;
+    fn event(tenant: &TenantId, key: &EventKey) -> EventView;
+    fn wait_for(tenant: &TenantId, key: &EventKey, wait: Wait, limit: Option<Duration>) -> EventView;
+    fn levels(tenant: &TenantId, events: &[(&EventKey, &Hash)], patience: Patience) -> Vec<Option<Level>>;
+    fn levels_with_erased(tenant: &TenantId, events: &[(&EventKey, &Hash)], patience: Patience) -> LevelsAnswer;
+    fn list(tenant: &TenantId, after: Option<u64>, limit: u32, level: Option<Level>) -> (CloudId, Page);
+    fn list_undecided(tenant: &TenantId, after: Option<u64>, limit: u32) -> (CloudId, Page);
+    fn certificate(tenant: &TenantId, key: &EventKey) -> Bytes;
+}
+
+impl Client {
+    /// Like [`OneCloud::decide`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn decide(
+        &self,
+        cloud: &CloudId,
+        tenant: &TenantId,
+        key: &EventKey,
+        confirm: bool,
+        content: Option<Hash>,
+    ) -> Result<Value, Error> {
+        believed(self.only(cloud).decide(tenant, key, confirm, content).await)
+    }
+
+    /// Like [`OneCloud::wait_for`], at all clouds at once. It returns the level of `content`, or else of the event, on which a quorum
+    /// ends the wait, but no more than `wait` asks for. The view is that of one cloud of the quorum.
+    pub async fn wait_for_quorum(
+        &self,
+        tenant: &TenantId,
+        key: &EventKey,
+        content: Option<&Hash>,
+        (wait, limit): (Wait, Duration),
+    ) -> Result<(Agreed<Level>, Unverified<EventView>), Error> {
+        let deadline = Instant::now() + limit;
+        let read =
+            |cloud: OneCloud| async move { cloud.wait_for(tenant, key, wait, Some(deadline - Instant::now())).await };
+        let level = |view: &EventView| content.map_or(view.level, |content| view.level_of(content));
+        let part = |view: &EventView| match level(view) {
+            // In a conflict, honest clouds may each show another content.
+            level if wait.is_met_by(level) => {
+                Some((wait.level(), view.content_hash.filter(|_| content.is_none() && !view.marks.conflict)))
+            }
+            level => Some((level, None)),
+        };
+        let polled = self.poll_clouds(Patience::through_outages(Some(limit)), read, part).await;
+        let what = format!("the level of event {key}");
+        let (agreed, view) = polled.unwrap_or_else(|it| Err(it.error(&what, |view| level_name(level(view)))))?;
+        Ok((agreed.map(|(level, _)| level), view))
     }
 
     /// Waits until a quorum of clouds reports this level for `content`, or for any content if that is `None`. The level
@@ -329,12 +496,11 @@ impl Client {
         content: Option<&Hash>,
         wait: Wait,
     ) -> Result<(), Error> {
-        let read = |cloud: crate::OneCloud| async move {
-            let level = match content {
-                Some(content) => self.levels(cloud.route(), tenant, &[(key, content)], self.patience()).await?[0],
-                None => Some(self.event(cloud.route(), tenant, key).await?.level),
-            };
-            Ok(crate::Unverified::new(cloud.first(), level))
+        let read = |cloud: OneCloud| async move {
+            Ok(match content {
+                Some(content) => cloud.levels(tenant, &[(key, content)], self.patience()).await?.map(|all| all[0]),
+                None => cloud.event(tenant, key).await?.map(|view| Some(view.level)),
+            })
         };
         let is_met = |level: &Option<Level>| level.filter(|level| wait.is_met_by(*level)).map(drop);
         match self.poll_clouds(self.patience(), read, is_met).await {
@@ -343,42 +509,6 @@ impl Client {
                 Err(undecided.error(&format!("the level of event {key}"), |level| level.map_or("unknown", level_name)))
             }
         }
-    }
-
-    /// Reads the levels of many contents in one request. A level is `None` for an event that the cloud does not know,
-    /// and QUARANTINED once another content was confirmed under the same key.
-    pub async fn levels(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        events: &[(&EventKey, &Hash)],
-        patience: Patience,
-    ) -> Result<Vec<Option<Level>>, Error> {
-        Ok(self.levels_with_erased(route, tenant, events, patience).await?.known.levels)
-    }
-
-    /// As [`Self::levels`], and tells which of the events without a level are erased.
-    pub async fn levels_with_erased(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        events: &[(&EventKey, &Hash)],
-        patience: Patience,
-    ) -> Result<LevelsAnswer, Error> {
-        let question = |(key, content): &(&EventKey, &Hash)| LevelQuestion {
-            source: key.source().to_owned(),
-            id: key.id().to_owned(),
-            content_hash: Some(**content),
-        };
-        let call = Call::new(Method::POST, &["v1", "tenants", tenant.as_str(), "events", "levels"])
-            .json(&LevelsRequest { events: events.iter().map(question).collect() });
-        let answer = self.send_for(route, &call, patience).await?;
-        let levels = answer.json::<LevelsAnswer>()?;
-        let count = levels.known.levels.len();
-        if count == events.len() {
-            return Ok(levels);
-        }
-        Err(Error::Protocol { node: answer.node, why: format!("{count} levels for {} events", events.len()) })
     }
 
     /// For each key, whether a quorum of clouds knows an event with it, even an erased one.
@@ -403,64 +533,41 @@ impl Client {
     ) -> Result<Vec<T>, Error> {
         let mut taken = Vec::with_capacity(keys.len());
         for keys in keys.chunks(MAX_LEVELS) {
-            // A known key has a level for any content.
-            let asked = &Vec::from_iter(keys.iter().map(|key| (*key, &Hash([0; 32]))));
-            let read =
-                |route| async move { self.levels_with_erased(&route, tenant, asked, self.patience()).await.map(part) };
-            taken.extend(self.agreed("the ids that are in use", read).await?.into_inner());
+            let read = |cloud: OneCloud| async move { Ok(cloud.known_keys(tenant, keys).await?.map(part)) };
+            taken.extend(self.quorum("the ids that are in use", read).await?.into_inner());
         }
         Ok(taken)
     }
+}
 
-    /// Reads one page of a cloud's events, in their order of arrival there. Also returns the cloud that answered.
-    pub async fn list(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        after: Option<u64>,
-        limit: u32,
-        level: Option<Level>,
-    ) -> Result<(CloudId, Page), Error> {
-        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", limit.min(MAX_PAGE));
-        let call = call.query_if("after", after).query_if("level", level.map(level_name));
-        let answer = self.send(route, &call).await?;
-        Ok((self.cloud_of(&answer).clone(), answer.json()?))
+/// The body of a batch. Each event carries its own path to the signed root, because a node that derives the paths from a
+/// `batchSignature` puts each event's hash into its neighbour's.
+fn signed_batch(signer: &Signer, items: &[&BatchItem]) -> Vec<u8> {
+    let mut signatures = signer.sign_each(items.iter().map(|item| &item.content)).into_iter();
+    let mut body = br#"{"events":["#.to_vec();
+    for (at, item) in items.iter().enumerate() {
+        body.extend((at > 0).then_some(b','));
+        let json = item.json.get();
+        // Anything but an object with members is no event, and the node refuses it.
+        let members = json.strip_prefix('{').filter(|rest| !rest.trim_start().starts_with('}'));
+        match signatures.next().zip(members) {
+            Some((signature, members)) => {
+                body.extend_from_slice(br#"{"signature":"#);
+                serde_json::to_writer(&mut body, &signature).expect("a signature has no failing serialisers");
+                body.push(b',');
+                body.extend_from_slice(members.as_bytes());
+            }
+            None => body.extend_from_slice(json.as_bytes()),
+        }
     }
+    body.extend_from_slice(b"]}");
+    body
+}
 
-    /// Like [`Client::list`], for the events that are marked REVIEW or CONFLICT and have no decision. A page may be
-    /// empty although more follow.
-    pub async fn list_undecided(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        after: Option<u64>,
-        limit: u32,
-    ) -> Result<(CloudId, Page), Error> {
-        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", limit.min(MAX_PAGE));
-        let answer = self.send(route, &call.query_if("after", after).query("undecided", true)).await?;
-        Ok((self.cloud_of(&answer).clone(), answer.json()?))
-    }
-
-    /// Downloads the event's certificate. Only a Raft leader serves it.
-    pub async fn certificate(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<Bytes, Error> {
-        Ok(self.send(route, &event_call(tenant, key, &["certificate"])).await?.body)
-    }
-
-    /// Confirms or rejects a content as the operator of one cloud. It sets only that cloud's vote.
-    pub async fn decide(
-        &self,
-        cloud: &CloudId,
-        tenant: &TenantId,
-        key: &EventKey,
-        confirm: bool,
-        content: Option<Hash>,
-    ) -> Result<Value, Error> {
-        let verdict = if confirm { Answer::Confirm } else { Answer::Reject };
-        let mut call = event_call(tenant, key, &["decision"]).json(&AnswerRequest { verdict, content_hash: content });
-        call.method = Method::POST;
-        let answer = self.send(&Route::Only(cloud.clone()), &call).await?;
-        if answer.body.is_empty() { Ok(Value::Null) } else { answer.json() }
-    }
+fn list_call(tenant: &TenantId, after: Option<u64>, limit: u32) -> Call {
+    Call::get(&["v1", "tenants", tenant.as_str(), "events"])
+        .query("limit", limit.min(MAX_PAGE))
+        .query_if("after", after)
 }
 
 fn read_plain(tenant: &TenantId, json: &RawValue) -> Result<Content, Error> {
@@ -471,12 +578,6 @@ fn read_plain(tenant: &TenantId, json: &RawValue) -> Result<Content, Error> {
 /// Turns a call into a long poll, which is answered once the event has the level or after `limit`.
 fn waiting(call: Call, (wait, limit): (Wait, Duration)) -> Call {
     call.query("wait", wait.as_str()).query("timeoutMs", limit.as_millis()).attempt_timeout(limit + GRACE)
-}
-
-fn submit_call(signer: &Signer, draft: &Draft) -> Result<Call, Error> {
-    let content = draft.content(signer.tenant())?;
-    let json = draft.json(signer.sign(&content.hash()));
-    Ok(Call::new(Method::POST, &["v1", "tenants", signer.tenant().as_str(), "events"]).json(&json))
 }
 
 pub(crate) fn event_call(tenant: &TenantId, key: &EventKey, rest: &[&str]) -> Call {
@@ -514,6 +615,23 @@ mod tests {
         let json = draft.json(None);
         assert!(json.get().contains(r#""payloadBase64":"aGk=""#), "{json}");
         assert!(json.get().contains(r#""supersedes":{"source":"","id":"e-0"}"#), "{json}");
+    }
+
+    #[test]
+    fn each_event_of_a_batch_carries_a_signature_that_a_node_reads_and_verifies() {
+        let (fed, tenant) = (tercet_core::ids::FedId([3; 32]), TenantId::new("t").unwrap());
+        let signer = Signer::new(fed, tenant.clone(), Some(tercet_core::signature::SigningKey::from_seed(&[7; 32])));
+        let items = ["a", "b", "c"].map(|id| {
+            let json = RawValue::from_string(format!(r#" {{ "id": "{id}" }}"#)).unwrap();
+            BatchItem { content: read_plain(&tenant, &json).unwrap().hash(), json }
+        });
+        let batch: tercet_api::events::Batch =
+            serde_json::from_slice(&signed_batch(&signer, &items.each_ref())).unwrap();
+        assert_eq!((batch.events.len(), batch.batch_signature), (3, None));
+        for event in batch.events {
+            let (content, signature) = cloudevents::from_plain(&tenant, event.get().as_bytes()).unwrap();
+            signature.unwrap().verify(&fed, &content.hash()).unwrap();
+        }
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The evidence API: lists a cloud's proofs of Byzantine behaviour, and downloads them for offline verification.
 
-use crate::connection::client::{Client, Route};
-use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tercet_api::evidence::{Evidence, EvidenceList};
@@ -10,7 +9,7 @@ use tercet_api::evidence::{Evidence, EvidenceList};
 /// A summary of one piece of evidence. Unlike [`Evidence`], it has its id and cloud as strings, which callers rely on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvidenceSummary {
-    /// The hash of the evidence in hexadecimal, which [`Client::evidence`] takes.
+    /// The hash of the evidence in hexadecimal, which [`OneCloud::evidence`] takes.
     pub id: String,
     /// The cloud that lied.
     pub cloud: String,
@@ -24,15 +23,20 @@ impl From<Evidence> for EvidenceSummary {
     }
 }
 
-impl Client {
+impl OneCloud {
     /// Lists the evidence that one cloud holds.
-    pub async fn evidence_list(&self, route: &Route) -> Result<Vec<EvidenceSummary>, Error> {
-        let held: EvidenceList = self.send(route, &Call::get(&["v1", "evidence"])).await?.json()?;
-        Ok(held.evidence.into_iter().map(EvidenceSummary::from).collect())
+    pub async fn evidence_list(&self) -> Reply<Vec<EvidenceSummary>> {
+        let held = self.json::<EvidenceList>(&Call::get(&["v1", "evidence"])).await?;
+        Ok(held.map(|held| held.evidence.into_iter().map(EvidenceSummary::from).collect()))
     }
 
     /// Downloads one piece of evidence, without verifying it.
-    pub async fn evidence(&self, route: &Route, id: &str) -> Result<Bytes, Error> {
-        Ok(self.send(route, &Call::get(&["v1", "evidence", id])).await?.body)
+    pub async fn evidence(&self, id: &str) -> Reply<Bytes> {
+        Ok(self.send(&Call::get(&["v1", "evidence", id])).await?.map(|answer| answer.body))
     }
+}
+
+released! {
+    fn evidence_list() -> Vec<EvidenceSummary>;
+    fn evidence(id: &str) -> Bytes;
 }

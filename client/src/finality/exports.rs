@@ -3,10 +3,12 @@
 //! clouds.
 
 use crate::connection::agreed::Agreed;
-use crate::connection::client::{Client, Route};
+use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, problem};
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed, released};
 use crate::finality::verify::{Checked, is_binary, verify};
 use bytes::Bytes;
+use std::time::Duration;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
 use tercet_api::erasure::AuditLogListing;
 use tercet_core::audit::bundle::{Bundle, Proven, certified_snapshot};
@@ -15,6 +17,9 @@ use tercet_core::billing::invoices::Invoice;
 use tercet_core::certificate::{Certificate, TrustBundle, Verified};
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
+
+/// How long a cloud may take to send the keys that its proof needs.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A file that verifies offline.
 #[derive(Debug, Clone, Copy)]
@@ -100,60 +105,59 @@ impl Proof<'_> {
     }
 }
 
-impl Client {
+impl OneCloud {
     /// Fetches a proof and verifies it. After an invalid proof or a refusal, the other clouds that the route allows are
-    /// asked, so that one cloud cannot hide a proof. If all proofs are invalid, the error's code is `bad_signature`.
-    pub async fn proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
-        let mut outcome = self.checked_proof(route, trust, proof).await;
-        // After any other error, every cloud has been asked already.
-        let is_refused = matches!(&outcome, Err(Error::Refused(problem)) if !problem.retryable);
-        if !is_refused || matches!(route, Route::Only(_)) {
-            return outcome;
-        }
-        let mut refusing = Vec::new();
-        let answers = self.gather(
-            |cloud| async move { self.checked_proof(&Route::Only(cloud), trust, proof).await },
-            |cloud, answer| {
-                let is_refusal = matches!(&answer, Err(Error::Refused(it)) if it.code != Code::BadSignature.as_str());
-                refusing.extend(is_refusal.then_some(cloud));
-                if rank(&answer) > rank(&outcome) {
-                    outcome = answer;
-                }
-                outcome.is_ok() || self.is_quorum(&refusing)
-            },
-        );
-        answers.await;
-        outcome
+    /// asked, so that one cloud cannot hide a proof. An invalid proof is refused with the code `bad_signature`.
+    pub async fn proof(&self, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, ReplyError> {
+        self.or_another(|cloud: Self| async move { cloud.checked_proof(trust, proof).await }).await
     }
 
-    /// Fetches a proof from one cloud without verifying it, for a caller without a trust bundle.
-    pub async fn unverified_proof(&self, route: &Route, proof: Proof<'_>) -> Result<Bytes, Error> {
+    /// Fetches a proof without verifying it, for a caller without a trust bundle.
+    pub async fn unverified_proof(&self, proof: Proof<'_>) -> Reply<Bytes> {
         match proof {
-            Proof::Certificate(tenant, key) => self.certificate(route, tenant, key).await,
-            Proof::Bundle(tenant, key, snapshot) => self.bundle(route, tenant, key, snapshot).await,
-            Proof::Snapshot(number) => self.snapshot_certificate(route, number).await,
-            Proof::Invoice(customer, month) => self.invoice_bundle(route, customer, month).await.map(Bytes::from),
-            Proof::Evidence(id) => self.evidence(route, id).await,
+            Proof::Certificate(tenant, key) => self.certificate(tenant, key).await,
+            Proof::Bundle(tenant, key, snapshot) => self.bundle(tenant, key, snapshot).await,
+            Proof::Snapshot(number) => self.snapshot_certificate(number).await,
+            Proof::Invoice(customer, month) => Ok(self.invoice_bundle(customer, month).await?.map(Bytes::from)),
+            Proof::Evidence(id) => self.evidence(id).await,
         }
     }
 
-    async fn checked_proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
-        let bytes = self.unverified_proof(route, proof).await?;
+    async fn checked_proof(&self, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, ReplyError> {
+        let bytes = self.unverified_proof(proof).await?;
+        let check = |trust: &TrustBundle, is_newer: bool| {
+            bytes.clone().verify(|bytes| {
+                let event = proof.open(&bytes, trust).map_err(|why| proof.refuse(&why))?;
+                Ok::<_, Error>(CheckedProof { bytes, event, newer_trust: is_newer.then(|| trust.clone()) })
+            })
+        };
         let mut trust = trust.clone();
-        let has_new_roots = self.add_root_updates(&mut trust);
-        if let Ok(event) = proof.open(&bytes, &trust) {
-            return Ok(CheckedProof { bytes, event, newer_trust: has_new_roots.then_some(trust) });
+        let has_new_roots = self.client().add_root_updates(&mut trust);
+        if let Ok(checked) = check(&trust, has_new_roots) {
+            return Ok(checked);
         }
         // A cloud may have been renewed since the trust bundle was written.
-        let _ = self.refresh_trust(route, &mut trust).await;
-        let event = proof.open(&bytes, &trust).map_err(|why| proof.refuse(&why))?;
-        Ok(CheckedProof { bytes, event, newer_trust: Some(trust) })
+        let client = self.client().with_patience(Patience::once(REFRESH_TIMEOUT));
+        let _ = client.refresh_trust(&Route::Only(bytes.cloud().clone()), &mut trust).await;
+        Ok(check(&trust, true)?)
+    }
+}
+
+released! {
+    fn unverified_proof(proof: Proof<'_>) -> Bytes;
+}
+
+impl Client {
+    /// Like [`OneCloud::proof`], with a plain error.
+    pub async fn proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
+        Ok(self.one_cloud(route).proof(trust, proof).await?)
     }
 
-    /// Like [`Client::invoice`], but a quorum must agree on the invoice's status, and on the whole invoice once it is
-    /// closed. The lines of a draft come from one cloud.
+    /// Like [`OneCloud::invoice`], but a quorum must agree on the invoice's status, and on the whole invoice once it is
+    /// closed. For the lines of a draft it **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn confirmed_invoice(&self, customer: &str, month: Option<Month>) -> Result<InvoiceView, Error> {
-        let read = |route| async move { self.invoice(&route, customer, month).await };
+        let read = |cloud: OneCloud| async move { cloud.invoice(customer, month).await };
         let settled = |view: &InvoiceView| {
             let closed = (view.status != InvoiceStatus::Draft).then(|| view.invoice.clone());
             // A draft's amounts change while it is read, but its seller and bank account must agree, so that one cloud
@@ -161,29 +165,18 @@ impl Client {
             let payee = (view.invoice.seller.clone(), view.invoice.note.clone());
             Some((view.number.clone(), view.invoice.number(), view.status, closed, payee))
         };
-        Ok(self.agreed_by(&format!("the invoice of {customer}"), read, settled).await?.1)
+        believed(Ok(self.quorum_by(&format!("the invoice of {customer}"), read, settled).await?.1))
     }
 
-    /// Like [`Client::audit_log_with_erased`], from a quorum of clouds.
+    /// Like [`OneCloud::audit_log_with_erased`], from a quorum of clouds.
     pub async fn agreed_audit_log(
         &self,
         tenant: &TenantId,
         from: u64,
         limit: usize,
     ) -> Result<Agreed<AuditLogListing>, Error> {
-        let read = |route| async move { self.audit_log_with_erased(&route, tenant, from, limit).await };
-        self.agreed(&format!("the audit log from position {from}"), read).await
-    }
-}
-
-/// Ranks answers by how informative they are, highest best. `unknown_event` ranks low, because that cloud may only lag.
-fn rank(answer: &Result<CheckedProof, Error>) -> u8 {
-    match answer.as_ref().map_err(Error::code) {
-        Err(None) => 0,
-        Err(Some(code)) if code == Code::UnknownEvent.as_str() => 1,
-        Err(Some(code)) if code != Code::BadSignature.as_str() => 2,
-        Err(Some(_)) => 3,
-        Ok(_) => 4,
+        let read = |cloud: OneCloud| async move { cloud.audit_log_with_erased(tenant, from, limit).await };
+        self.quorum(&format!("the audit log from position {from}"), read).await
     }
 }
 

@@ -1,5 +1,5 @@
 //! Signs events with a tenant's key; clouds do not vote on an event without a valid signature. One signature covers one content, or the
-//! Merkle root of a batch. The server derives each event's inclusion path from the batch itself.
+//! Merkle root of a batch, in which each content is paired with a random leaf (PROTOCOL.md section 6).
 
 use crate::connection::context::read_signing_key;
 use crate::lock;
@@ -10,10 +10,12 @@ pub use tercet_api::events::BatchSignature;
 use tercet_core::ids::{FedId, Hash, TenantId};
 use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::{TenantSignature, batch_message};
-use tercet_core::transparency::{Frontier, leaf_hash};
+use tercet_core::transparency::{Frontier, leaf_hash, node_hash};
 
 /// How often a signer that is in use reads its key file.
 pub const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
+/// The random bytes that begin a random leaf's hash. The rest is zero, which tells it from the hash of a content.
+const RANDOM_BYTES: usize = 16;
 
 /// Signs in the name of one tenant of one federation, or not at all for unsigned tenants.
 #[derive(Debug, Clone)]
@@ -104,7 +106,35 @@ impl Signer {
         self.key().map(|key| TenantSignature::sign(&self.fed, content, &key))
     }
 
-    /// One signature over the contents in this order; `None` for an unsigned tenant.
+    /// One signature over the contents, with the path of each; none for an unsigned tenant. Every hash in a path covers a random leaf,
+    /// which only its own event's path has. So once an event is erased, no other can confirm a guess of its content.
+    pub(crate) fn sign_each<'a>(&self, contents: impl ExactSizeIterator<Item = &'a Hash>) -> Vec<TenantSignature> {
+        let Some(key) = self.key().filter(|_| contents.len() > 0) else { return Vec::new() };
+        let mut random = vec![0; contents.len() * RANDOM_BYTES];
+        getrandom::fill(&mut random).expect("the operating system has random bytes");
+        let pairs = contents.zip(random.chunks(RANDOM_BYTES)).flat_map(|(content, random)| {
+            let mut leaf = Hash([0; 32]);
+            leaf.0[..RANDOM_BYTES].copy_from_slice(random);
+            [leaf_hash(&content.0), leaf]
+        });
+        let (mut levels, mut top) = (Vec::new(), Vec::from_iter(pairs));
+        let size = top.len();
+        while top.len() > 1 {
+            let parents = top.chunks(2).map(|pair| pair.get(1).map_or(pair[0], |right| node_hash(&pair[0], right)));
+            let parents = parents.collect();
+            levels.push(std::mem::replace(&mut top, parents));
+        }
+        let (key, signature) = (key.public(), key.sign(&batch_message(&self.fed, size as u64, &top[0])));
+        let of_leaf = |index: usize| {
+            let path =
+                levels.iter().enumerate().filter_map(|(height, level)| level.get((index >> height) ^ 1).copied());
+            TenantSignature::Batch { key, signature, index: index as u64, size: size as u64, path: path.collect() }
+        };
+        (0..size).step_by(2).map(of_leaf).collect()
+    }
+
+    /// One signature over the contents in this order; `None` for an unsigned tenant. The server derives the paths from it, so each
+    /// event keeps the hashes of its neighbours: see [`exposes_content`].
     pub fn sign_batch(&self, contents: &[Hash]) -> Option<BatchSignature> {
         let key = self.key()?;
         let mut tree = Frontier::default();
@@ -116,10 +146,15 @@ impl Signer {
     }
 }
 
+/// Whether the other events under this signature can confirm a guess of the signed content, even after it is erased.
+pub fn exposes_content(signature: &TenantSignature) -> bool {
+    let is_random = |sibling: &Hash| sibling.0[RANDOM_BYTES..].iter().all(|byte| *byte == 0);
+    matches!(signature, TenantSignature::Batch { path, .. } if path.first().is_some_and(|sibling| !is_random(sibling)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tercet_core::transparency::node_hash;
 
     fn signer() -> Signer {
         Signer::new(FedId([3; 32]), TenantId::new("t").unwrap(), Some(SigningKey::from_seed(&[7; 32])))
@@ -159,6 +194,28 @@ mod tests {
         let leaves = contents.map(|content| leaf_hash(&content.0));
         let message = batch_message(&FedId([3; 32]), 3, &node_hash(&node_hash(&leaves[0], &leaves[1]), &leaves[2]));
         assert!(key.verify(&message, &signature).is_ok());
+    }
+
+    #[test]
+    fn no_hash_in_a_path_follows_from_the_contents_of_its_batch() {
+        let path = |signature: &TenantSignature| match signature {
+            TenantSignature::Batch { path, .. } => path.clone(),
+            TenantSignature::Single { .. } => Vec::new(),
+        };
+        for count in 1..=9 {
+            let contents = Vec::from_iter((0..count).map(|byte| Hash([byte; 32])));
+            let [first, second] = [(); 2].map(|()| signer().sign_each(contents.iter()));
+            let others = Vec::from_iter(second.iter().flat_map(path));
+            assert_eq!(first.len(), contents.len());
+            for (signature, content) in first.iter().zip(&contents) {
+                signature.verify(&FedId([3; 32]), content).unwrap();
+                assert!(!exposes_content(signature) && path(signature).iter().all(|hash| !others.contains(hash)));
+            }
+            let BatchSignature { key, signature } = signer().sign_batch(&contents).unwrap();
+            assert!(
+                TenantSignature::of_batch(&contents, &key, &signature).all(|it| exposes_content(&it) == (count > 1))
+            );
+        }
     }
 
     #[test]

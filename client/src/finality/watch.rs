@@ -4,8 +4,11 @@
 use crate::connection::client::Client;
 use crate::connection::error::Error;
 use crate::connection::http::{Call, Failure};
+use crate::connection::one_cloud::{Reply, believed};
 use std::time::Duration;
+use tercet_api::unverified::Unverified;
 use tercet_core::ids::{CloudId, TenantId};
+use tercet_core::quote::{abridge, inert};
 
 /// The longest message of a stream, in bytes.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
@@ -56,7 +59,19 @@ impl<'a> Watch<'a> {
 
     /// Returns the next message, or `None` if the connection was lost or could not be made. In that case `interrupted`
     /// says why, and the next call tries to reconnect.
+    pub async fn receive(&mut self) -> Reply<Option<Message>> {
+        self.client.cloud(&self.cloud)?;
+        let read = self.read().await;
+        Ok(Unverified::new(&self.cloud, read).try_map(|read| read)?)
+    }
+
+    /// Like [`Watch::receive`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn next(&mut self) -> Result<Option<Message>, Error> {
+        believed(self.receive().await)
+    }
+
+    async fn read(&mut self) -> Result<Option<Message>, Error> {
         loop {
             if let Some(message) = self.parser.pop() {
                 if message.id.is_some() {
@@ -116,7 +131,9 @@ impl<'a> Watch<'a> {
         for step in 0..cloud.nodes.len() {
             let node = &cloud.nodes[(self.node + step) % cloud.nodes.len()];
             self.replacements = self.client.replacements(&self.cloud);
-            let opened = self.client.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await;
+            let opened =
+                self.client.transport().open_stream(&self.cloud, node.id.as_str(), &node.url, &call, OPEN_TIMEOUT);
+            let opened = opened.await.believe("`receive` returns each message and refusal as this cloud's word");
             self.client.follow_members(cloud, node).await;
             match opened {
                 Ok(stream) => {
@@ -132,7 +149,7 @@ impl<'a> Watch<'a> {
                 {
                     return Err(Error::Refused(problem));
                 }
-                Err(Failure::Refused { problem, .. }) => self.interrupted = Some(problem.to_string()),
+                Err(Failure::Refused { problem, .. }) => self.interrupted = Some(inert(&abridge(problem.to_string()))),
                 Err(Failure::Unsent(why) | Failure::Lost(why)) => {
                     self.interrupted = Some(format!("{}: {why}", node.id))
                 }

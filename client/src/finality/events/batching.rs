@@ -1,15 +1,20 @@
 //! Batches concurrent submissions automatically. Events submitted while requests are in flight share the next request and one
 //! signature. There is no timer, so a single event is never delayed. Each event keeps its own result, timeout and retries.
 
-use super::{BatchItem, Draft, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Receipt, Wait, submit_call, waiting};
+use super::{Accepted, BatchItem, Draft, EventView, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Receipt, Wait, waiting};
 use crate::base::batcher::{Batcher, Limits};
-use crate::connection::client::{Client, Patience, Route};
+use crate::connection::client::{Client, Route};
 use crate::connection::error::{Error, Outcome};
+use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
 use crate::finality::sign::Signer;
 use crate::lock;
+use reqwest::Method;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet_api::unverified::Unverified;
 use tercet_core::events::Level;
+use tercet_core::ids::EventKey;
 use tokio::time::Instant;
 
 /// How long a shared request waits for its events' level. An event that takes longer continues to wait on its own.
@@ -20,10 +25,10 @@ const LIMITS: Limits = Limits { items: MAX_BATCH_EVENTS, bytes: MAX_BATCH_BYTES 
 
 /// The parameters that submissions must share to be batched together.
 #[derive(Debug, Clone)]
-pub(super) struct Kind {
-    pub route: Route,
-    pub signer: Signer,
-    pub wait: Option<(Wait, Duration)>,
+struct Kind {
+    route: Route,
+    signer: Signer,
+    wait: Option<(Wait, Duration)>,
 }
 
 /// One batcher for each combination of route, signer and wait that is in use.
@@ -33,14 +38,16 @@ pub(crate) struct Lanes(Mutex<Vec<Arc<Lane>>>);
 #[derive(Debug)]
 struct Lane {
     kind: Kind,
-    /// Each event with the time at which it was queued.
-    batcher: Arc<Batcher<(Instant, BatchItem), Batched>>,
+    batcher: Arc<Batcher<Queued, Batched>>,
 }
+
+/// An event with the time at which it was queued.
+type Queued = (Instant, EventKey, BatchItem);
 
 /// The outcome of a shared request for one of its submissions.
 #[derive(Debug)]
 enum Batched {
-    Answer(Result<Receipt, Error>),
+    Answer(Reply<Receipt>),
     /// The shared request did not settle this submission, so it is sent again alone. With `unknown`, it may have been
     /// accepted already.
     Alone {
@@ -74,77 +81,105 @@ impl Kind {
     }
 }
 
-impl Client {
-    pub(super) async fn submit_with_others(&self, kind: Kind, draft: &Draft) -> Result<Receipt, Error> {
-        let begun = Instant::now();
-        let lane = self.lanes.of(&kind);
+impl OneCloud {
+    pub(super) async fn submit_with_others(
+        &self,
+        signer: &Signer,
+        draft: &Draft,
+        wait: Option<(Wait, Duration)>,
+    ) -> Reply<Receipt> {
+        let (begun, kind) = (Instant::now(), Kind { route: self.route().clone(), signer: signer.clone(), wait });
+        let (lane, item) = (self.client().lanes.of(&kind), draft.item(signer.tenant())?);
         if let Some(_slot) = lane.batcher.try_slot() {
-            return self.submit_alone(&kind, draft, self.patience()).await;
+            return self.submit_alone(&kind, draft, &item).await;
         }
-        let item = draft.item(kind.signer.tenant())?;
-        let (bytes, client, shared) = (item.json.get().len(), self.clone(), lane.clone());
-        let batched = lane.batcher.join((Instant::now(), item), bytes, |waiting| exchange(client, shared, waiting));
+        let (bytes, client, shared) = (item.json.get().len(), self.client().clone(), lane.clone());
+        let queued = (Instant::now(), draft.key.clone(), item);
+        let batched = lane.batcher.join(queued, bytes, |waiting| exchange(client, shared, waiting));
         // There is no answer if the sending task was dropped, as when the runtime shuts down.
         match batched.await.unwrap_or(Batched::Alone { unknown: true }) {
-            Batched::Answer(Ok(receipt)) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt).await),
-            Batched::Answer(Err(error)) => Err(error),
+            Batched::Answer(receipt) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt?).await),
             Batched::Alone { unknown } => {
-                let elapsed = begun.elapsed();
-                let answer = self.submit_alone(&kind.after(elapsed), draft, self.patience().after(elapsed)).await;
+                let (kind, item) = (kind.after(begun.elapsed()), draft.item(signer.tenant())?);
+                let answer = self.since(begun).submit_alone(&kind, draft, &item).await;
                 answer.map_err(|error| if unknown { error.after_a_lost_attempt() } else { error })
             }
         }
     }
 
-    async fn submit_alone(&self, kind: &Kind, draft: &Draft, patience: Patience) -> Result<Receipt, Error> {
-        let call = || submit_call(&kind.signer, draft).map(|call| kind.wait.into_iter().fold(call, waiting));
-        let (begun, key) = (Instant::now(), kind.signer.public());
-        match self.send_for(&kind.route, &call()?, patience).await {
-            Err(error) if kind.signer.reloads_after(error.code(), key) => {
-                self.send_for(&kind.route, &call()?, patience.after(begun.elapsed())).await?.json()
-            }
-            answer => answer?.json(),
+    async fn submit_alone(&self, kind: &Kind, draft: &Draft, item: &BatchItem) -> Reply<Receipt> {
+        let Kind { signer, wait, .. } = kind;
+        let call = || {
+            let call = Call::new(Method::POST, &["v1", "tenants", signer.tenant().as_str(), "events"]);
+            wait.iter().copied().fold(call.json(&draft.json(signer.sign(&item.content))), waiting)
+        };
+        let (begun, key) = (Instant::now(), signer.public());
+        let mut reply = self.json::<Receipt>(&call()).await;
+        if reply.as_ref().is_err_and(|error| signer.reloads_after(seen(error).code(), key)) {
+            reply = self.since(begun).json(&call()).await;
         }
+        let first = match reply {
+            Ok(receipt) => receipt.map(|receipt| vec![Ok(receipt)]),
+            Err(error) if error.certain().is_some() => return Err(error),
+            // Any other refusal was offered to the other clouds already.
+            Err(error) => error.recover(|it| (it.code == "id_reuse").then(|| vec![Err(Box::new(it.clone()))]))?,
+        };
+        let asked = first.cloud().clone();
+        let receipt = self.confirm(signer, &[(&draft.key, item)], first).await.remove(0)?.receipt;
+        if *receipt.cloud() == asked {
+            return Ok(receipt);
+        }
+        Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt).await)
     }
 
-    /// Continues the wait for an event that did not reach its level during the shared request.
-    async fn wait_on(&self, kind: &Kind, draft: &Draft, mut receipt: Receipt) -> Receipt {
+    /// Continues the wait for an event that did not reach its level during its request.
+    async fn wait_on(&self, kind: &Kind, draft: &Draft, receipt: Unverified<Receipt>) -> Unverified<Receipt> {
         let Some((wait, left)) = kind.wait else { return receipt };
-        if wait.is_met_by(receipt.level) || receipt.level == Level::Quarantined || left.is_zero() {
+        let level = receipt.as_ref().believe("it only ends the wait, and is returned as that cloud's answer").level;
+        if wait.is_met_by(level) || level == Level::Quarantined || left.is_zero() {
             return receipt;
         }
-        // Ask the origin cloud first, because other clouds may not know the event yet.
-        let near = Route::Prefer(receipt.origin_cloud.clone());
-        if let Ok(view) = self.wait_for(&near, kind.signer.tenant(), &draft.key, wait, Some(left)).await {
+        // Ask the same cloud first, because others may not know the event yet.
+        let near = self.client().one_cloud(&Route::Prefer(receipt.cloud().clone()));
+        let Ok(view) = near.wait_for(kind.signer.tenant(), &draft.key, wait, Some(left)).await else { return receipt };
+        let learned = |(mut receipt, view): (Receipt, EventView)| {
             receipt.learn(&view);
+            receipt
+        };
+        if view.cloud() == receipt.cloud() {
+            return receipt.zip(view).map(learned);
         }
-        receipt
+        // A receipt is one cloud's word, so the cloud that has taken over gives its own.
+        let Ok(item) = draft.item(kind.signer.tenant()) else { return receipt };
+        let again = self.only(view.cloud()).submit_each(&kind.signer, &[(&draft.key, &item)], None).await;
+        again.and_then(|mut outcomes| outcomes.remove(0)).map_or(receipt, |accepted| accepted.receipt)
     }
+}
+
+/// The error, to choose how an event is sent again.
+fn seen(error: &ReplyError) -> Error {
+    error.clone().believe("it only decides whether, and with which of the signer's keys, an event is sent again")
 }
 
 /// Submits the queued events in one request, and returns the outcome for each.
-async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<(Instant, BatchItem)>) -> Vec<Batched> {
+async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<Queued>) -> Vec<Batched> {
     let Kind { route, signer, wait } = &lane.kind;
     let wait = wait.map(|(wait, limit)| (wait, limit.min(WAIT_TOGETHER)));
-    let waited = waiting.first().map_or(Duration::ZERO, |(since, _)| since.elapsed());
-    let items: Vec<BatchItem> = waiting.into_iter().map(|(_, item)| item).collect();
-    let sent = client.submit_batch(route, signer, &items, wait, client.patience().after(waited)).await;
-    match sent {
-        Ok(results) => results.into_iter().map(Batched::from).collect(),
+    let cloud = client.one_cloud(route).since(waiting.first().map_or_else(Instant::now, |(since, ..)| *since));
+    let events = Vec::from_iter(waiting.iter().map(|(_, key, item)| (key, item)));
+    let alone = |error: &ReplyError| Batched::Alone { unknown: seen(error).outcome() == Outcome::Unknown };
+    let each = |outcome: Result<Accepted, ReplyError>| match outcome {
+        Err(error) if seen(&error).is_retryable() => alone(&error),
+        outcome => Batched::Answer(outcome.map(|accepted| accepted.receipt)),
+    };
+    match cloud.submit_each(signer, &events, wait).await {
+        Ok(outcomes) => outcomes.into_iter().map(each).collect(),
         // A retryable error means that the retries have used up the timeout, so every submission gets that error.
-        Err(error) if error.is_retryable() => items.iter().map(|_| Batched::Answer(Err(error.clone()))).collect(),
-        // A single event may have caused the error, so each is sent again alone.
-        Err(error) => items.iter().map(|_| Batched::Alone { unknown: error.outcome() == Outcome::Unknown }).collect(),
-    }
-}
-
-impl From<super::ItemResult> for Batched {
-    fn from(result: super::ItemResult) -> Self {
-        match result {
-            Ok(receipt) => Self::Answer(Ok(receipt)),
-            Err(problem) if problem.retryable => Self::Alone { unknown: problem.outcome == Outcome::Unknown },
-            Err(problem) => Self::Answer(Err(Error::Refused(problem))),
+        Err(error) if seen(&error).is_retryable() => {
+            events.iter().map(|_| Batched::Answer(Err(error.clone()))).collect()
         }
+        // A single event may have caused the error, so each is sent again alone.
+        Err(error) => events.iter().map(|_| alone(&error)).collect(),
     }
 }
 
@@ -159,7 +194,7 @@ mod tests {
     use axum::{Json, Router};
     use futures::future::join_all;
     use serde_json::{Value, json};
-    use tercet_core::ids::{EventKey, FedId, TenantId};
+    use tercet_core::ids::{FedId, TenantId};
     use tercet_core::signature::SigningKey;
     use tokio::sync::watch;
 
@@ -171,7 +206,8 @@ mod tests {
     }
 
     fn receipt(event: &Value) -> Value {
-        let hash = "0".repeat(64);
+        let tenant = TenantId::new("t").unwrap();
+        let hash = tercet_core::cloudevents::from_plain(&tenant, event.to_string().as_bytes()).unwrap().0.hash();
         json!({ "id": event["id"], "source": "", "tenant": "t", "new": true, "contentHash": hash, "hash": hash, "tag": "",
             "originCloud": "gcp", "level": "FINAL" })
     }
@@ -188,7 +224,7 @@ mod tests {
             played.batches.subscribe().wait_for(|batches| *batches > 0).await.unwrap();
             return Json(receipt(&body)).into_response();
         };
-        assert!(body["batchSignature"].is_object(), "{body}");
+        assert!(events.iter().all(|event| event["signature"]["batch"].is_object()), "{body}");
         lock(&played.requests).push(events.len());
         played.batches.send_modify(|batches| *batches += 1);
         if played.refuses_batches {

@@ -1,8 +1,8 @@
 //! Imports a file of events in signed batches, several at a time, retrying through outages and across clouds. An import can be stopped
 //! and rerun at any time, because events are deduplicated by key. It keeps no state on disk.
 //!
-//! When waiting for FINAL, the importer keeps each event until some cloud reports it FINAL. If the cloud that accepted it fails first,
-//! the event is submitted to another cloud.
+//! When waiting for FINAL, the importer keeps each event until two clouds report it FINAL. If the cloud that accepted it does not
+//! pass it on, the event is submitted to another cloud. A line fails only if two clouds refuse it.
 
 mod chunks;
 mod lines;
@@ -15,19 +15,23 @@ pub use seen::SeenIds;
 
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Problem};
-use crate::finality::events::{ItemResult, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Wait};
+use crate::connection::one_cloud::ReplyError;
+use crate::finality::events::{Accepted, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Wait};
 use crate::finality::sign::Signer;
 use crate::lock;
 use chunks::Chunks;
+use futures::future::join_all;
 use lines::Chunk;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::io::{BufReader, Read};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet_api::events::LevelsAnswer;
 use tercet_api::reason::Reason;
 use tercet_core::events::Level;
-use tercet_core::ids::{CloudId, TenantId};
+use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracker::{Tracked, Tracker};
@@ -161,7 +165,7 @@ pub enum IdConflict {
 
 /// The result of a background task: a submitted batch, or a poll of levels.
 enum Done {
-    Batch { events: Vec<Tracked>, first: bool, result: Result<Vec<ItemResult>, Error> },
+    Batch { events: Vec<Tracked>, first: bool, result: Result<Vec<Result<Accepted, ReplyError>>, ReplyError> },
     Poll { cloud: CloudId, asked: Vec<Tracked>, levels: Vec<Option<Level>> },
 }
 
@@ -174,6 +178,18 @@ pub async fn import(
     progress: Arc<Progress>,
     report: Box<Report>,
 ) -> Ended {
+    import_naming_clouds(client, signer, input, options, progress, report).await.0
+}
+
+/// Like [`import`], and also returns the clouds on whose word events count as new or existing.
+pub async fn import_naming_clouds(
+    client: Arc<Client>,
+    signer: Signer,
+    input: Box<dyn Read + Send>,
+    options: Options,
+    progress: Arc<Progress>,
+    report: Box<Report>,
+) -> (Ended, BTreeSet<CloudId>) {
     let mut lines = Lines::new(BufReader::with_capacity(1 << 16, input), signer.tenant().clone());
     let chunks = chunks::read_stream(move || lines.chunk(1, BATCH_BYTES), options.batch_size());
     import_chunks(client, signer, chunks, Reuse::Fails, options, progress, Box::new(move |bad, _| report(bad))).await
@@ -216,7 +232,7 @@ pub async fn import_events_with_conflicts(
 ) -> Ended {
     let batch = options.batch_size();
     let chunks = chunks::read(move || Chunk::of(&mut events, batch, BATCH_BYTES), MAX_IN_FLIGHT);
-    import_chunks(client, signer, chunks, reuse, options, progress, report).await
+    import_chunks(client, signer, chunks, reuse, options, progress, report).await.0
 }
 
 async fn import_chunks(
@@ -227,11 +243,12 @@ async fn import_chunks(
     options: Options,
     progress: Arc<Progress>,
     report: Box<ReportWithConflict>,
-) -> Ended {
+) -> (Ended, BTreeSet<CloudId>) {
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut run = Run {
         reuse,
         seen: SeenIds::default(),
+        answered_by: BTreeSet::new(),
         tracker: Tracker::new(options.wait),
         tasks: JoinSet::new(),
         turn: 0,
@@ -253,12 +270,14 @@ async fn import_chunks(
     let _ = tokio::time::timeout(COLLECT, run.collect()).await;
     run.count_levels().await;
     let quarantined = run.progress.quarantined.load(Relaxed);
-    Ended { summary: run.progress.summary(), quarantined, timed_out, refusal: run.progress.refusal(), stopped }
+    let (summary, refusal) = (run.progress.summary(), run.progress.refusal());
+    (Ended { summary, quarantined, timed_out, refusal, stopped }, run.answered_by)
 }
 
 struct Run {
     reuse: Reuse,
     seen: SeenIds,
+    answered_by: BTreeSet<CloudId>,
     tracker: Tracker,
     tasks: JoinSet<Done>,
     /// The round-robin counter for batches. Polls must not advance it, or every resend could go to the same cloud.
@@ -365,14 +384,9 @@ impl Run {
         let patience =
             Patience::through_outages(self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())));
         self.in_flight += 1;
-        // In these cases `id_reuse` is not reported as a failure, so one cloud's word is not enough.
-        let needs_quorum = !first || self.reuse == Reuse::Exists;
         self.tasks.spawn(async move {
-            let items: Vec<_> = events.iter().filter_map(|event| event.item.clone()).collect();
-            let mut result = client.submit_batch(&route, &signer, &items, None, patience).await;
-            if let Some(results) = result.as_mut().ok().filter(|_| needs_quorum) {
-                confirm_reuse(&client, signer.tenant(), &events, results).await;
-            }
+            let items = Vec::from_iter(events.iter().filter_map(|event| Some((&event.key, event.item.as_ref()?))));
+            let result = client.one_cloud(&route).with_patience(patience).submit_each(&signer, &items, None).await;
             Done::Batch { events, first, result }
         });
     }
@@ -406,10 +420,7 @@ impl Run {
             self.polling += 1;
             self.tasks.spawn(async move {
                 let events: Vec<_> = asked.iter().map(|event| (&event.key, &event.content)).collect();
-                // Do not fail over: another cloud's answer would be recorded as this cloud's report.
-                let route = Route::Only(cloud.clone());
-                let patience = Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_TIMEOUT) };
-                let answer = client.levels_with_erased(&route, &tenant, &events, patience).await;
+                let answer = poll_levels(&client, &cloud, &tenant, &events).await;
                 let (levels, erased) = answer.map(|it| (it.known.levels, it.erased)).unwrap_or_default();
                 for at in erased {
                     asked.get_mut(at).map(|event| event.erased_at.insert(cloud.clone()));
@@ -440,14 +451,10 @@ impl Run {
                             self.settle(event, first, result)?;
                         }
                     }
-                    // The refusal is temporary, as when too many events await FINAL, so the batch is sent again later.
-                    Err(error) if error.is_retryable() => {
-                        self.progress.record_refusal(error.to_string());
-                        let pause =
-                            if let Error::Refused(problem) = &error { pause_after(problem) } else { RESEND_PAUSE };
-                        self.tracker.later(events, first, pause);
-                    }
-                    Err(error) => return Err(error),
+                    Err(error) => match error.certain() {
+                        Some(error) if !error.is_retryable() => return Err(error.clone()),
+                        _ => self.postpone(events, first, error),
+                    },
                 }
             }
         }
@@ -488,41 +495,63 @@ impl Run {
         (self.report)(&BadLine { line, why }, None);
     }
 
-    fn settle(&mut self, mut event: Tracked, first: bool, result: ItemResult) -> Result<(), Error> {
-        match result {
-            Ok(receipt) => {
-                // Track the receipt's hash, which differs if the id already names this event with another spelling of
-                // its time.
-                event.content = receipt.content_hash;
-                if first {
-                    event.is_new = receipt.new && self.seen.count_as_new(&event.key);
-                    self.counter(&event).fetch_add(1, Relaxed);
+    /// Sends events again later. The refusal is temporary, as when too many events await FINAL, or no second cloud confirms it.
+    fn postpone(&mut self, events: Vec<Tracked>, first: bool, error: ReplyError) {
+        self.progress.record_refusal(error.to_string());
+        let pause = match error.believe("it only chooses a pause, which is bounded") {
+            Error::Refused(problem) => pause_after(&problem),
+            _ => RESEND_PAUSE,
+        };
+        self.tracker.later(events, first, pause);
+    }
+
+    fn settle(&mut self, mut event: Tracked, first: bool, result: Result<Accepted, ReplyError>) -> Result<(), Error> {
+        let error = match result {
+            Err(error) => error,
+            Ok(Accepted { content, receipt }) => {
+                let home = receipt.cloud().clone();
+                let says_new = receipt.believe("it only counts an event as new or existing, which decides nothing").new;
+                // If an existing event is new to the next cloud, the first one did not have it.
+                if !first {
+                    self.counter(&event).fetch_sub(1, Relaxed);
                 }
-                self.tracker.accepted(event, receipt.origin_cloud, receipt.level, &self.progress);
+                event.is_new = event.is_new || (says_new && self.seen.count_as_new(&event.key));
+                self.counter(&event).fetch_add(1, Relaxed);
+                event.content = content;
+                self.answered_by.insert(home.clone());
+                self.tracker.accepted(event, home, &self.progress);
+                return Ok(());
             }
-            Err(problem) if problem.retryable => {
-                self.progress.record_refusal(problem.to_string());
-                self.tracker.later(vec![event], first, pause_after(&problem));
-            }
+        };
+        match error.certain() {
+            Some(Error::Refused(problem)) if !problem.retryable => return self.refused(event, first, problem.clone()),
+            _ => self.postpone(vec![event], first, error),
+        }
+        Ok(())
+    }
+
+    /// Handles an event that a quorum of clouds refuses for good.
+    fn refused(&mut self, mut event: Tracked, first: bool, problem: Box<Problem>) -> Result<(), Error> {
+        match problem {
             // These errors would hit every event, so stop the import.
-            Err(problem) if matches!(problem.code.as_str(), "unknown_tenant" | "bad_signature" | "forbidden") => {
+            problem if matches!(problem.code.as_str(), "unknown_tenant" | "bad_signature" | "forbidden") => {
                 return Err(Error::Refused(problem));
             }
-            Err(problem) if event.was_sent_as_typed(&problem) => self.tracker.later(vec![event], first, Duration::ZERO),
-            Err(problem) if first && problem.code == "id_reuse" && self.reuse == Reuse::Exists => {
+            problem if event.was_sent_as_typed(&problem) => self.tracker.later(vec![event], first, Duration::ZERO),
+            problem if first && problem.code == "id_reuse" && self.reuse == Reuse::Exists => {
                 self.progress.existing.fetch_add(1, Relaxed);
             }
-            Err(problem) if first && problem.code == "id_reuse" && problem.reason() == Some(Reason::Erased) => {
+            problem if first && problem.code == "id_reuse" && problem.reason() == Some(Reason::Erased) => {
                 self.fail_as_erased(&event);
             }
-            Err(problem) if first => {
+            problem if first => {
                 let conflict = (problem.code == "id_reuse").then_some(IdConflict::OtherContent);
                 self.fail(&BadLine { line: event.line, why: problem.to_string() }, conflict);
             }
             // The event was accepted once and is refused now: another content won the race for its key.
-            Err(problem) if problem.code == "id_reuse" => self.tracker.accepted_elsewhere(event, &problem),
+            problem if problem.code == "id_reuse" => self.tracker.accepted_elsewhere(event, &problem),
             // The cloud that accepted it may have dropped it.
-            Err(problem) => {
+            problem => {
                 self.counter(&event).fetch_sub(1, Relaxed);
                 self.fail(&BadLine { line: event.line, why: problem.to_string() }, None);
             }
@@ -530,19 +559,30 @@ impl Run {
         Ok(())
     }
 
-    /// Reads the levels of all events that were not seen SEALED once more, for the summary.
+    /// Reads the levels of all events that were not seen SEALED once more, for the summary. The third cloud is asked only if the first
+    /// two differ, and a cloud that fails is not asked again.
     async fn count_levels(&mut self) {
         let open = self.tracker.drain();
-        let tenant = self.signer.tenant().clone();
+        let (client, tenant) = (&*self.client, self.signer.tenant());
+        let mut clouds = Vec::from_iter(client.order(&Route::Any).unwrap_or_default().iter().map(|it| it.name.clone()));
         for chunk in open.chunks(MAX_LEVELS) {
-            let events: Vec<_> = chunk.iter().map(|rest| (&rest.key, &rest.content)).collect();
-            let patience = Patience::interactive(POLL_TIMEOUT);
-            let Ok(levels) = self.client.levels(&Route::Any, &tenant, &events, patience).await else {
-                return;
+            let events = &Vec::from_iter(chunk.iter().map(|rest| (&rest.key, &rest.content)));
+            let ask = |cloud: CloudId| async move {
+                poll_levels(client, &cloud, tenant, events).await.map(|answer| (cloud, answer.known.levels))
             };
-            for (rest, level) in chunk.iter().zip(levels) {
-                tracker::count(rest.counted, level.unwrap_or(Level::Pending), &self.progress);
-                if let Some(line) = rest.line.filter(|_| level == Some(Level::Quarantined)) {
+            let (first, rest) = clouds.split_at(clouds.len().min(2));
+            let mut answers = Vec::from_iter(join_all(first.iter().cloned().map(ask)).await.into_iter().flatten());
+            if !matches!(&answers[..], [one, other] if one.1 == other.1) {
+                answers.extend(join_all(rest.iter().cloned().map(ask)).await.into_iter().flatten());
+                clouds = answers.iter().map(|(cloud, _)| cloud.clone()).collect();
+            }
+            if answers.len() < 2 {
+                return;
+            }
+            for (at, rest) in chunk.iter().enumerate() {
+                let level = tracker::confirmed(answers.iter().filter_map(|(_, levels)| levels[at]));
+                tracker::count(rest.counted, level, &self.progress);
+                if let Some(line) = rest.line.filter(|_| level == Level::Quarantined) {
                     self.report_quarantined(line);
                 }
             }
@@ -564,16 +604,19 @@ impl Progress {
     }
 }
 
-/// Makes each `id_reuse` retryable unless a quorum knows the event's key. Otherwise one cloud could drop events, and have
-/// them counted as existing.
-async fn confirm_reuse(client: &Client, tenant: &TenantId, events: &[Tracked], results: &mut [ItemResult]) {
-    let refused = events.iter().zip(results).filter_map(|(event, result)| Some((&event.key, result.as_mut().err()?)));
-    let (keys, problems): (Vec<_>, Vec<_>) = refused.filter(|(_, problem)| problem.code == "id_reuse").unzip();
-    let taken = client.with_patience(Patience::interactive(POLL_TIMEOUT)).taken_keys(tenant, &keys).await;
-    let taken = taken.unwrap_or_default().into_iter().chain(std::iter::repeat(false));
-    for (problem, is_taken) in problems.into_iter().zip(taken) {
-        problem.retryable = !is_taken;
-    }
+/// One cloud's report on these events, with one level for each; `None` if it does not answer.
+async fn poll_levels(
+    client: &Client,
+    cloud: &CloudId,
+    tenant: &TenantId,
+    events: &[(&EventKey, &Hash)],
+) -> Option<LevelsAnswer> {
+    let patience = Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_TIMEOUT) };
+    let answer = client.only(cloud).levels_with_erased(tenant, events, patience).await.ok()?;
+    Some(
+        answer
+            .believe("a level or an erasure counts once two clouds report it, and an unknown event is only sent again"),
+    )
 }
 
 /// The pause before a resend after a retryable refusal: the one that the cloud asked for, or else the default.

@@ -10,12 +10,10 @@ use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash};
 use tokio::time::Instant;
 
-/// How long after its acceptance an event is resubmitted to a cloud that does not know it. The short time applies if
-/// the accepting cloud is silent. The long one applies otherwise, in case that cloud is cut off from the others.
-const LOST_AFTER: Duration = Duration::from_secs(3);
-const CUT_OFF_AFTER: Duration = Duration::from_secs(120);
-/// A cloud counts as silent once it has not answered for this long. A busy cloud may miss a poll or two.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// How long after its acceptance an event is resubmitted to a cloud that does not know it. The short time applies if the accepting cloud
+/// has passed on no event for as long, because it is down, cut off or lies. The long one applies while the others only lag behind it.
+const LOST_AFTER: Duration = Duration::from_secs(5);
+const LAGGING_LOST_AFTER: Duration = Duration::from_secs(120);
 
 /// The highest level at which an event has been counted in the progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,8 +70,8 @@ pub struct Tracker {
     again: VecDeque<Later>,
     /// The total size of the JSON held for resending.
     bytes: usize,
-    /// For each cloud that does not answer polls, the time of its first failure.
-    silent_since: BTreeMap<CloudId, Instant>,
+    /// For each cloud, when another one last turned out to know an event that it had accepted.
+    passed_on: BTreeMap<CloudId, Instant>,
     /// Events that need no more waiting but were not seen SEALED. Their levels are read once more at the end.
     rest: Vec<Rest>,
     /// The line numbers of events that were found QUARANTINED and are not reported yet.
@@ -131,16 +129,21 @@ impl Tracked {
     /// report FINAL for an event that it dropped.
     fn report(&mut self, cloud: &CloudId, level: Level) -> Level {
         self.reported.insert(cloud.clone(), level);
-        let is_confirmed = |has: &dyn Fn(Level) -> bool| self.reported.values().filter(|it| has(**it)).count() >= 2;
-        match [Level::Sealed, Level::Quarantined].into_iter().find(|level| is_confirmed(&|it| it == *level)) {
-            Some(level) => level,
-            None if is_confirmed(&is_final) => Level::Final,
-            None => Level::Pending,
-        }
+        confirmed(self.reported.values().copied())
     }
 
     fn rest(self) -> Rest {
         Rest { line: Some(self.line), key: self.key, content: self.content, counted: self.counted }
+    }
+}
+
+/// The level that two of these reports confirm. Each is from another cloud.
+pub fn confirmed(reports: impl Iterator<Item = Level> + Clone) -> Level {
+    let is_confirmed = |has: &dyn Fn(Level) -> bool| reports.clone().filter(|it| has(*it)).count() >= 2;
+    match [Level::Sealed, Level::Quarantined].into_iter().find(|level| is_confirmed(&|it| it == *level)) {
+        Some(level) => level,
+        None if is_confirmed(&is_final) => Level::Final,
+        None => Level::Pending,
     }
 }
 
@@ -179,14 +182,12 @@ impl Tracker {
         self.bytes
     }
 
-    /// Records that a cloud has accepted the event, at this level.
-    pub fn accepted(&mut self, mut event: Tracked, home: CloudId, level: Level, progress: &Progress) {
+    /// Records that a cloud has accepted the event.
+    pub fn accepted(&mut self, mut event: Tracked, home: CloudId, progress: &Progress) {
         event.sent = Instant::now();
         event.home = Some(home);
         event.as_typed = None;
-        // When waiting for a level, ignore the receipt's: the answering cloud chooses the origin that it names, so a
-        // receipt cannot count as any cloud's report.
-        self.place(event, if self.wait.is_some() { Level::Pending } else { level }, progress);
+        self.place(event, Level::Pending, progress);
     }
 
     /// Records that a resend of an accepted event was refused. It stays open until two clouds report what became of it.
@@ -263,20 +264,20 @@ impl Tracker {
         let count = asked.len();
         let now = Instant::now();
         let answered = levels.len() == asked.len();
-        if answered {
-            self.silent_since.remove(cloud);
-        } else {
-            self.silent_since.entry(cloud.clone()).or_insert(now);
-        }
         for (at, mut event) in asked.into_iter().enumerate() {
             match levels.get(at).filter(|_| answered) {
                 Some(Some(level)) => {
+                    if let Some(home) =
+                        event.home.as_ref().filter(|it| *it != cloud && !event.reported.contains_key(cloud))
+                    {
+                        self.passed_on.insert(home.clone(), now);
+                    }
                     let level = event.report(cloud, *level);
                     self.place(event, level, progress);
                 }
                 // A FINAL event has been erased by a short retention, and needs no more waiting.
                 Some(None) if event.erased_at.len() >= 2 => self.erased.extend(event.item.is_some().then_some(event)),
-                Some(None) if event.item.is_some() && now - event.sent >= self.lost_after(&event) => {
+                Some(None) if event.item.is_some() && self.is_lost(&event, cloud, now) => {
                     self.bytes += event.bytes();
                     self.queue(Later { at: now, cloud: Some(cloud.clone()), first: false, event });
                 }
@@ -312,10 +313,11 @@ impl Tracker {
         }
     }
 
-    fn lost_after(&self, event: &Tracked) -> Duration {
-        let since = |home| self.silent_since.get(home).is_some_and(|since| since.elapsed() >= SILENT_AFTER);
-        let is_silent = event.home.as_ref().is_none_or(since);
-        if is_silent { LOST_AFTER } else { CUT_OFF_AFTER }
+    /// Whether to send the event to `cloud`, which does not know it. The accepting cloud gets no second turn, or it could keep the event.
+    fn is_lost(&self, event: &Tracked, cloud: &CloudId, now: Instant) -> bool {
+        let passed_on = event.home.as_ref().and_then(|home| self.passed_on.get(home));
+        let limit = if passed_on.is_some_and(|at| now - *at < LOST_AFTER) { LAGGING_LOST_AFTER } else { LOST_AFTER };
+        event.home.as_ref() != Some(cloud) && now - event.sent >= limit
     }
 
     fn reopen(&mut self, event: Tracked) {
@@ -348,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn one_cloud_cannot_report_an_event_as_done() {
         let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
-        tracker.accepted(event("a"), gcp(), Level::Sealed, &progress);
+        tracker.accepted(event("a"), gcp(), &progress);
         report(&mut tracker, &["aws", "aws"], Level::Sealed, &progress);
         assert_eq!((tracker.unsettled(), progress.summary().finals), (1, 0));
         report(&mut tracker, &["azure"], Level::Final, &progress);
@@ -361,7 +363,7 @@ mod tests {
         let clouds = ["aws", "azure", "gcp"].map(|name| CloudId::new(name).unwrap());
         for (count, silent) in (1..=100).flat_map(|count| [None, Some(0), Some(1), Some(2)].map(|at| (count, at))) {
             let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
-            (0..count).for_each(|_| tracker.accepted(event("a"), gcp(), Level::Pending, &progress));
+            (0..count).for_each(|_| tracker.accepted(event("a"), gcp(), &progress));
             for level in [Level::Pending, Level::Final] {
                 for _ in 0..3 * count {
                     let at = tracker.start_poll(clouds.len());
@@ -377,7 +379,7 @@ mod tests {
     #[tokio::test]
     async fn an_accepted_event_is_given_up_once_two_clouds_report_its_id_as_erased() {
         let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
-        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
+        tracker.accepted(event("a"), gcp(), &progress);
         for (cloud, erased) in [("aws", 0), ("aws", 0), ("azure", 1)] {
             let (mut asked, cloud) = (tracker.take_open(10), CloudId::new(cloud).unwrap());
             asked[0].erased_at.insert(cloud.clone());
@@ -399,7 +401,7 @@ mod tests {
     #[tokio::test]
     async fn an_event_is_open_until_it_is_where_it_shall_be() {
         let (mut tracker, progress) = (Tracker::new(Some(Wait::Sealed)), Progress::default());
-        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
+        tracker.accepted(event("a"), gcp(), &progress);
         assert_eq!(tracker.unsettled(), 1);
         report(&mut tracker, &["gcp", "aws"], Level::Final, &progress);
         assert_eq!((tracker.unsettled(), tracker.is_done()), (0, false));
@@ -409,33 +411,38 @@ mod tests {
         assert_eq!((summary.finals, summary.sealed), (1, 1));
     }
 
+    /// Polls a cloud that knows none of the events.
+    fn deny(tracker: &mut Tracker, cloud: &str, progress: &Progress) {
+        let asked = tracker.take_open(10);
+        let levels = vec![None; asked.len()];
+        tracker.learn(asked, &levels, &CloudId::new(cloud).unwrap(), progress);
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn an_event_goes_to_another_cloud_when_its_own_is_silent() {
+    async fn an_event_goes_to_another_cloud_when_its_own_passes_nothing_on() {
         let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
-        let aws = CloudId::new("aws").unwrap();
-        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
+        tracker.accepted(event("a"), gcp(), &progress);
+        deny(&mut tracker, "aws", &progress);
         tokio::time::advance(LOST_AFTER).await;
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[None], &aws, &progress);
-        assert!(tracker.due(10).is_none(), "its own cloud may still pass it on");
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[], &gcp(), &progress);
-        tokio::time::advance(SILENT_AFTER).await;
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[None], &aws, &progress);
+        report(&mut tracker, &["gcp"], Level::Final, &progress);
+        deny(&mut tracker, "gcp", &progress);
+        assert!(tracker.due(10).is_none());
+        deny(&mut tracker, "aws", &progress);
         let (cloud, first, events) = tracker.due(10).unwrap();
-        assert_eq!((cloud, first, events.len()), (Some(aws), false, 1));
+        assert_eq!((cloud, first, events.len()), (CloudId::new("aws").ok(), false, 1));
         assert!(tracker.is_done());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_event_goes_to_another_cloud_when_its_own_seems_cut_off() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
-        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
-        tokio::time::advance(CUT_OFF_AFTER).await;
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[None], &CloudId::new("aws").unwrap(), &progress);
-        assert!(tracker.due(10).is_some());
+    async fn an_event_waits_longer_while_its_cloud_passes_others_on() {
+        for (waited, is_due) in [(LOST_AFTER, false), (LAGGING_LOST_AFTER, true)] {
+            let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+            ["a", "b"].into_iter().for_each(|id| tracker.accepted(event(id), gcp(), &progress));
+            tokio::time::advance(waited).await;
+            let asked = tracker.take_open(10);
+            tracker.learn(asked, &[Some(Level::Pending), None], &CloudId::new("aws").unwrap(), &progress);
+            assert_eq!(tracker.due(10).is_some(), is_due);
+        }
     }
 
     #[tokio::test]
@@ -451,7 +458,7 @@ mod tests {
         assert!(tracker.bytes() > BATCH_BYTES);
         assert_eq!(tracker.due(256).unwrap().2.len(), 2);
         for event in tracker.due(256).unwrap().2 {
-            tracker.accepted(event, gcp(), Level::Pending, &progress);
+            tracker.accepted(event, gcp(), &progress);
         }
         assert!(tracker.bytes() > BATCH_BYTES / 2);
         report(&mut tracker, &["gcp", "aws"], Level::Final, &progress);
@@ -461,7 +468,7 @@ mod tests {
     #[tokio::test]
     async fn a_cloud_that_does_not_answer_changes_nothing() {
         let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
-        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
+        tracker.accepted(event("a"), gcp(), &progress);
         let asked = tracker.take_open(10);
         tracker.learn(asked, &[], &gcp(), &progress);
         assert_eq!(tracker.unsettled(), 1);
@@ -470,13 +477,12 @@ mod tests {
     #[tokio::test]
     async fn without_a_wait_levels_are_looked_at_in_the_end() {
         let (mut tracker, progress) = (Tracker::new(None), Progress::default());
-        tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
-        tracker.accepted(event("b"), gcp(), Level::Sealed, &progress);
+        tracker.accepted(event("a"), gcp(), &progress);
         assert!(tracker.is_done());
         let rest = tracker.drain();
         assert_eq!(rest.len(), 1);
         count(rest[0].counted, Level::Final, &progress);
-        assert_eq!((progress.summary().finals, progress.summary().sealed), (2, 1));
+        assert_eq!((progress.summary().finals, progress.summary().sealed), (1, 0));
     }
 
     #[tokio::test(start_paused = true)]
