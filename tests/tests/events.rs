@@ -387,3 +387,29 @@ fn malformed_requests_of_every_kind_are_problems() {
     evidence.body("application/vnd.tercet.evidence", "nonsense").send().problem(422, "bad_evidence");
     assert_eq!(send("GET", "/livez", None).status, 200);
 }
+
+#[test]
+fn an_erasure_warns_of_an_event_whose_hash_stays_in_its_batch() {
+    let cluster = cluster();
+    let (cli, author, file) = (cluster.cli(), cluster.author(), cluster.scratch().join("paired.ndjson"));
+    let event = |id: &str| json!({ "specversion": "1.0", "id": id, "source": "/batches", "type": "t" }).to_string();
+    std::fs::write(&file, ["paired-1", "paired-2"].map(event).join("\n")).unwrap();
+    cli.run(&["event", "import", file.to_str().unwrap(), "--wait", "sealed"]).ok();
+
+    let (events, mut tree) = (["bare-1", "bare-2"].map(event), Frontier::default());
+    for event in &events {
+        let content = tercet_core::cloudevents::from_structured(&author.tenant, event.as_bytes()).unwrap();
+        tree.append(leaf_hash(&content.hash().0));
+    }
+    let message = tercet_core::tenants::batch_message(&author.fed, 2, &tree.root());
+    let signature = json!({ "key": author.key.public(), "signature": author.key.sign(&message) });
+    let batch = cluster.api().post(&format!("{}/v1/tenants/default/events/batch", cluster.leader_url("gcp")));
+    let batch = batch.body("application/cloudevents-batch+json", format!("[{}]", events.join(",")));
+    batch.header("tercet-batch-signature", &signature.to_string()).send().ok();
+    cli.run(&["event", "get", "bare-1", "--source", "/batches", "--wait", "sealed"]).ok();
+
+    for (id, is_exposed) in [("paired-1", false), ("bare-1", true)] {
+        let said = cli.run(&["event", "erase", id, "--source", "/batches", "--plan"]).ok().stderr;
+        assert_eq!(said.contains("stays exposed"), is_exposed, "{said}");
+    }
+}

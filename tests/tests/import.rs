@@ -24,7 +24,8 @@ fn an_import_is_sealed_everywhere_survives_a_restart_and_repeats_nothing() {
 
     let empty = cluster.equal_heads(LIMIT);
     let begun = Instant::now();
-    let summary = cluster.cli().json(&import);
+    let mut summary = cluster.cli().json(&import);
+    assert!(summary.as_object_mut().unwrap().remove("answeredBy").unwrap().is_string());
     eprintln!("{count} events SEALED in {:.1} s", begun.elapsed().as_secs_f64());
     // A batch whose answer was late is sent again, and finds its events.
     let existing = summary["existing"].as_u64().unwrap();
@@ -46,7 +47,8 @@ fn an_import_is_sealed_everywhere_survives_a_restart_and_repeats_nothing() {
         assert!(after[cloud].0 >= count, "{cloud} voted on everything: {}", after[cloud].0);
     }
     all_sealed(&cluster, count);
-    let summary = cluster.cli().json(&import);
+    let mut summary = cluster.cli().json(&import);
+    summary.as_object_mut().unwrap().remove("answeredBy");
     assert_eq!(
         summary,
         json!({ "total": count, "new": 0, "existing": count, "final": count, "sealed": count, "failed": 0 })

@@ -4,9 +4,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::json;
-use tercet::Error;
 use tercet::context::ContextError;
-use tercet_api::problem::{MEDIA_TYPE, Problem};
+use tercet::{Error, ReplyError};
+use tercet_api::problem::{MEDIA_TYPE, Outcome, Problem};
+use tercet_api::unverified::ANSWERED_BY;
 use tercet_core::ids::InvalidId;
 use tercet_core::quote::abridge;
 use tercet_core::rejection::Code;
@@ -56,6 +57,27 @@ impl From<Error> for Failure {
     }
 }
 
+/// A program may give up for good after a refusal, so one that no second cloud confirms is retryable.
+impl From<ReplyError> for Failure {
+    fn from(error: ReplyError) -> Self {
+        let cloud = error.cloud().filter(|_| error.certain().is_none()).cloned();
+        let failure = Self::from(Error::from(error));
+        let Some(cloud) = cloud else { return failure };
+        let mut unconfirmed = match failure.0.outcome {
+            _ if failure.0.retryable => failure,
+            Outcome::None => Self::new(Code::NoLeader, format!("no second cloud confirms this: {}", failure.0)),
+            Outcome::Unknown => {
+                Self::new(Code::OutcomeUnknown, format!("no second cloud confirms this: {}", failure.0))
+            }
+        };
+        // Programs also decide by the status whether to retry.
+        if ![409, 429, 503, 504].contains(&unconfirmed.0.status) {
+            unconfirmed.0.status = StatusCode::SERVICE_UNAVAILABLE.as_u16();
+        }
+        unconfirmed.with(ANSWERED_BY, cloud)
+    }
+}
+
 /// The proxy lacks a key that the request needs.
 impl From<ContextError> for Failure {
     fn from(error: ContextError) -> Self {
@@ -87,5 +109,18 @@ impl IntoResponse for Failure {
             response.headers_mut().insert(header::RETRY_AFTER, 1.into());
         }
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_only_one_cloud_gave_is_retryable() {
+        let refusal = || Error::Refused(tercet::error::problem(Code::IdReuse, "taken".into()));
+        let Failure(problem) = ReplyError::from(tercet::Unverified::new(&"aws".parse().unwrap(), refusal())).into();
+        assert_eq!((problem.retryable, problem.status, problem.text(ANSWERED_BY)), (true, 503, Some("aws")));
+        assert!(Failure::from(ReplyError::from(refusal())).is(Code::IdReuse));
     }
 }

@@ -16,11 +16,12 @@ use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tercet::client::Route;
-use tercet::events::{BatchItem, ItemResult, MAX_BATCH_EVENTS, Receipt, Wait, level_name};
+use tercet::client::{Patience, Route};
+use tercet::events::{Accepted, BatchItem, MAX_BATCH_EVENTS, Receipt, Wait, level_name};
 use tercet::http::Call;
 use tercet::import::Prepared;
 use tercet::sign::Signer;
+use tercet::{OneCloud, ReplyError, Unverified};
 use tercet_core::canonical::{self, Json};
 use tercet_core::certificate::Verified;
 use tercet_core::cloudevents;
@@ -140,16 +141,26 @@ struct Submission<'a> {
     deadline: Instant,
 }
 
+/// The result of an accepted event. Its key, `contentHash` and `level` do not rest on one cloud.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Submitted {
+    #[serde(flatten)]
+    receipt: Receipt,
+    /// The cloud that gave the rest of the receipt.
+    answered_by: CloudId,
+}
+
 /// What one cloud did with one event.
 enum Progress {
-    Done(Result<Receipt, Failure>),
+    Done(Result<Submitted, Failure>),
     /// It was accepted, but its level is not proven, for this reason.
-    Open(Receipt, String),
+    Open(Submitted, String),
 }
 
 impl Submission<'_> {
     /// Goes from cloud to cloud until each event is proven or refused. A cloud that is cut off or lies accepts an event and proves nothing.
-    async fn run(&self, events: &[Event]) -> Result<Vec<Result<Receipt, Failure>>, Failure> {
+    async fn run(&self, events: &[Event]) -> Result<Vec<Result<Submitted, Failure>>, Failure> {
         let client = &self.cluster.client;
         let mut progress: Vec<Option<Progress>> = events.iter().map(|_| None).collect();
         let clouds = self.cluster.clouds();
@@ -163,18 +174,19 @@ impl Submission<'_> {
             if turn >= clouds.len() {
                 sleep(PAUSE).await;
             }
-            let items: Vec<BatchItem> = open.iter().map(|at| events[*at].item.clone()).collect();
+            let items = Vec::from_iter(open.iter().map(|at| (&events[*at].content.key, &events[*at].item)));
             let (route, wait) = (Route::Prefer(cloud.clone()), self.wait.map(|wait| (wait, left.min(TURN))));
             // One cloud gets half of this, which must cover its wait.
-            let patience = tercet::client::Patience { total: Some(left.max(3 * TURN)), ..client.patience() };
-            let results = match client.submit_batch(&route, &self.signer, &items, wait, patience).await {
-                Ok(results) => results,
-                Err(error) if turn == 0 => return Err(error.into()),
-                Err(_) => continue,
-            };
+            let patience = Patience { total: Some(left.max(3 * TURN)), ..client.patience() };
+            let results =
+                match client.one_cloud(&route).with_patience(patience).submit_each(&self.signer, &items, wait).await {
+                    Ok(results) => results,
+                    Err(error) if turn == 0 => return Err(error.into()),
+                    Err(_) => continue,
+                };
             let mut judged = Vec::new();
             for (at, result) in open.into_iter().zip(results) {
-                judged.push(self.judge(cloud, at, &events[at], progress[at].take(), result));
+                judged.push(self.judge(at, &events[at], progress[at].take(), result));
             }
             for (at, now) in iter(judged).buffered(AT_ONCE).collect::<Vec<_>>().await {
                 if turn > 0 && matches!(now, Progress::Done(Ok(_))) {
@@ -188,53 +200,67 @@ impl Submission<'_> {
 
     async fn judge(
         &self,
-        cloud: &CloudId,
         at: usize,
         event: &Event,
         before: Option<Progress>,
-        result: ItemResult,
+        result: Result<Accepted, ReplyError>,
     ) -> (usize, Progress) {
-        let receipt = match (result, before) {
-            (Ok(receipt), Some(Progress::Open(first, _))) => Receipt { new: first.new, ..receipt },
-            (Ok(receipt), _) => receipt,
-            // Another cloud has accepted it, so this refusal does not mean that nothing happened.
-            (Err(problem), Some(Progress::Open(first, _))) if problem.code != Code::IdReuse.as_str() => {
-                return (at, Progress::Open(first, problem.to_string()));
+        let is_refused = |error: &ReplyError| error.certain().is_some_and(|error| !error.is_retryable());
+        let (accepted, was_new) = match (result, before) {
+            (Ok(accepted), before) => (accepted, matches!(before, Some(Progress::Open(it, _)) if it.receipt.new)),
+            // Another cloud has accepted it, so this error does not mean that nothing happened.
+            (Err(error), Some(Progress::Open(first, _))) if !is_refused(&error) => {
+                return (at, Progress::Open(first, error.to_string()));
             }
-            (Err(problem), _) => return (at, Progress::Done(Err(Failure(problem)))),
+            (Err(error), _) => return (at, Progress::Done(Err(error.into()))),
         };
-        (at, self.prove(cloud, event, receipt).await)
+        let (answered_by, Content { tenant, key, .. }) = (accepted.receipt.cloud().clone(), &event.content);
+        let said = accepted.receipt.believe("its level only chooses what to check, and the response names the cloud");
+        let (claimed, id, source) = (said.level, key.id().to_owned(), key.source().to_owned());
+        let (tenant, content_hash, new) = (tenant.clone(), accepted.content, was_new || said.new);
+        let receipt = Receipt { tenant, id, source, content_hash, level: Level::Pending, new, ..said };
+        (at, self.prove(event, Submitted { receipt, answered_by }, claimed).await)
     }
 
-    async fn prove(&self, cloud: &CloudId, event: &Event, receipt: Receipt) -> Progress {
-        let (tenant, key) = (&event.content.tenant, &event.content.key);
+    /// Checks the level that the answering cloud has `claimed`.
+    async fn prove(&self, event: &Event, mut submitted: Submitted, claimed: Level) -> Progress {
+        let (tenant, key, cloud) = (&event.content.tenant, &event.content.key, submitted.answered_by.clone());
         let taken = || {
             let detail =
                 format!("the clouds did not confirm this content of event {key}, because another one has its id");
             Progress::Done(Err(Failure::new(Code::IdReuse, detail)))
         };
-        let Some(wait) = self.wait else { return Progress::Done(Ok(receipt)) };
+        let Some(wait) = self.wait else { return Progress::Done(Ok(submitted)) };
         let missed = |level| format!("it is {}, and waits for more clouds", level_name(level));
-        match receipt.level {
-            Level::Quarantined => return taken(),
-            level if !wait.is_met_by(level) => return Progress::Open(receipt, missed(level)),
-            _ => {}
+        if claimed == Level::Quarantined && self.is_quarantined(tenant, key, &submitted.receipt.content_hash).await {
+            return taken();
         }
-        match self.cluster.certificate_from(cloud, tenant, key).await {
+        if !wait.is_met_by(claimed) {
+            return Progress::Open(submitted, Unverified::new(&cloud, missed(claimed)).to_string());
+        }
+        match self.cluster.certificate_from(&cloud, tenant, key).await {
             Ok((proven, _)) if proven.content.settled_hash() != event.content.settled_hash() => taken(),
-            Ok((proven, _)) if !wait.is_met_by(proven.level) => Progress::Open(receipt, missed(proven.level)),
-            Ok((Verified { level, content, envelope, content_hash, hash, .. }, _)) => {
-                let (id, source) = (content.key.id().to_owned(), content.key.source().to_owned());
-                let (tenant, origin_cloud) = (content.tenant, envelope.origin_cloud);
-                Progress::Done(Ok(Receipt { tenant, id, source, content_hash, hash, origin_cloud, level, ..receipt }))
+            Ok((proven, _)) if !wait.is_met_by(proven.level) => Progress::Open(submitted, missed(proven.level)),
+            Ok((Verified { level, envelope, content_hash, hash, .. }, _)) => {
+                let origin_cloud = envelope.origin_cloud;
+                submitted.receipt = Receipt { content_hash, hash, origin_cloud, level, ..submitted.receipt };
+                Progress::Done(Ok(submitted))
             }
-            Err(failure) => Progress::Open(receipt, failure.0.detail),
+            Err(failure) => Progress::Open(submitted, failure.0.detail),
         }
+    }
+
+    /// Whether a quorum of clouds says that this content can reach no quorum.
+    async fn is_quarantined(&self, tenant: &TenantId, key: &EventKey, content: &Hash) -> bool {
+        let patience = Patience::once(TURN);
+        let read = |cloud: OneCloud| async move { cloud.levels(tenant, &[(key, content)], patience).await };
+        let levels = self.cluster.client.with_patience(patience).quorum("the level of an event", read).await;
+        levels.is_ok_and(|levels| *levels == [Some(Level::Quarantined)])
     }
 }
 
 impl Progress {
-    fn end(self) -> Result<Receipt, Failure> {
+    fn end(self) -> Result<Submitted, Failure> {
         match self {
             Self::Done(result) => result,
             Self::Open(_, why) => {

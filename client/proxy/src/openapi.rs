@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 type Operation = [&'static str; 6];
 
 const EVENT: &str = "id! source payload:any payloadBase64 contentType supersedes";
-const RECEIPT: &str = "tenant id source contentHash hash originCloud level new:boolean";
+const RECEIPT: &str = "tenant id source contentHash hash originCloud level new:boolean answeredBy";
 const SUBMIT: &str = "wait timeoutMs:integer";
 const CHANGE: &str = "plan:boolean why version:integer";
 const TENURE: &str = "session! fencingToken:integer! validForMs:integer! leaseMs:integer! grant!";
@@ -44,7 +44,10 @@ const OPERATIONS: &[Operation] = &[
 
 pub fn document() -> Value {
     let relayed = "Passed to one cloud; the nodes' /openapi.json describes its parameters and its answer";
-    let reads = crate::reads::ROUTES.map(|path| ["get", path, relayed, "", "", ""]);
+    let reads = crate::reads::ROUTES.map(|path| match path {
+        "/v1/objects" => ["get", path, "List objects, with the parameters of a node", "verify:boolean", "", ""],
+        _ => ["get", path, relayed, "", "", ""],
+    });
     let mut paths = json!({});
     for [method, path, summary, query, request, answer] in OPERATIONS.iter().chain(&reads) {
         let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
@@ -57,8 +60,13 @@ pub fn document() -> Value {
             "summary": summary,
             "parameters": Vec::from_iter(in_path.chain(in_query)),
             "responses": {
-                "200": { "description": "The header Tercet-Verified says how it was verified" },
-                "default": { "description": "An error", "content": content("application/problem+json", "code! detail! retryable:boolean") },
+                "200": {
+                    "description": "The header Tercet-Verified says how it was verified",
+                    "headers": { "Tercet-Answered-By": {
+                        "description": "The cloud that gave what is not verified", "schema": { "type": "string" },
+                    } },
+                },
+                "default": { "description": "An error", "content": content("application/problem+json", "code! detail! retryable:boolean answeredBy") },
             },
         });
         if !request.is_empty() {

@@ -177,8 +177,14 @@ pub async fn fetch_proof(
     let trust = match context.trust_bundle() {
         Ok(trust) => trust,
         Err(why) => {
-            globals.warn(format!("nothing is verified, so check the result with `tercet verify`: {why}"));
-            return Ok(client.unverified_proof(route, proof).await?.to_vec());
+            let bytes = client.one_cloud(route).unverified_proof(proof).await?;
+            let cloud = bytes.cloud();
+            globals.warn(format!(
+                "nothing is verified, so check the result with `tercet verify`: {why} (answered by {cloud})"
+            ));
+            return Ok(bytes
+                .believe("a proof counts only once it verifies, and a warning says that this one is not")
+                .to_vec());
         }
     };
     let checked = client.proof(route, &trust, proof).await?;

@@ -6,11 +6,12 @@ use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
 use clap::Args;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tercet::Client;
 use tercet::client::{Patience, Route};
 use tercet::http::Call;
 use tercet::watch::Message;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::{escape, word};
+use tercet_core::quote::{escape, inert, word};
 use tokio::time::Instant;
 
 /// How long a cloud may take to show that it answers, before another one is asked.
@@ -47,20 +48,39 @@ pub async fn run(globals: &Globals, command: Watch) -> Result<(), Failure> {
     }
     let context = globals.context()?;
     let client = globals.client(&context, Patience::once(DEFAULT_TIMEOUT))?;
-    let cloud = match &globals.cloud {
-        Some(cloud) => cloud.clone(),
-        None => client
-            .cloud_of(&client.send(&Route::Any, &Call::get(&["v1", "status"]).attempt_timeout(PROBE)).await?)
-            .clone(),
-    };
+    let (deadline, mut seen) = (globals.timeout.map(|timeout| Instant::now() + timeout), 0);
+    let mut clouds = Vec::from_iter(globals.cloud.clone());
+    if clouds.is_empty() {
+        let status = client.one_cloud(&Route::Any).send(&Call::get(&["v1", "status"]).attempt_timeout(PROBE)).await?;
+        clouds.extend(client.clouds().iter().map(|cloud| cloud.name.clone()));
+        clouds.sort_by_key(|cloud| cloud != status.cloud());
+    }
+    loop {
+        let cloud = clouds.remove(0);
+        match follow(globals, &command, (&client, &cloud), deadline, &mut seen).await? {
+            Some(refusal) if clouds.is_empty() => return Err(refusal.into()),
+            Some(refusal) => globals.tell(&refusal.to_string()),
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Prints the messages of one cloud until the command is done, or returns that cloud's refusal.
+async fn follow(
+    globals: &Globals,
+    command: &Watch,
+    (client, cloud): (&Client, &CloudId),
+    deadline: Option<Instant>,
+    seen: &mut u64,
+) -> Result<Option<tercet::ReplyError>, Failure> {
     tercet::tell!("watching cloud {cloud}; stop with Ctrl-C");
-    let mut watch = tercet::watch::Watch::new(&client, cloud.clone(), command.tenant.tenant, command.from);
-    let deadline = globals.timeout.map(|timeout| Instant::now() + timeout);
-    let (mut seen, mut told) = (0, false);
-    while command.count.is_none_or(|count| seen < count) {
+    let mut watch =
+        tercet::watch::Watch::new(client, cloud.clone(), command.tenant.tenant.clone(), command.from.clone());
+    let mut told = false;
+    while command.count.is_none_or(|count| *seen < count) {
         let next = match deadline {
-            None => watch.next().await,
-            Some(deadline) => match tokio::time::timeout_at(deadline, watch.next()).await {
+            None => watch.receive().await,
+            Some(deadline) => match tokio::time::timeout_at(deadline, watch.receive()).await {
                 Ok(next) => next,
                 Err(_) if command.count.is_some() => {
                     return Err(Failure::new(
@@ -68,13 +88,14 @@ pub async fn run(globals: &Globals, command: Watch) -> Result<(), Failure> {
                         format!("timed out after {seen} messages; raise --timeout or lower --count"),
                     ));
                 }
-                Err(_) => return Ok(()),
+                Err(_) => return Ok(None),
             },
         };
-        match next? {
+        let Ok(next) = next else { return Ok(next.err()) };
+        match next.believe("a message is only counted and printed, in a line that names its cloud") {
             Some(message) => {
                 told = false;
-                seen += u64::from(show(globals, command.all, &cloud, watch.is_live, &message)?);
+                *seen += u64::from(show(globals, command.all, cloud, watch.is_live, &message)?);
             }
             None if !told => {
                 told = true;
@@ -84,7 +105,7 @@ pub async fn run(globals: &Globals, command: Watch) -> Result<(), Failure> {
             None => {}
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Prints a message. Returns false if the text output omits it.
@@ -96,6 +117,7 @@ fn show(globals: &Globals, all: bool, cloud: &CloudId, is_live: bool, message: &
         return output::print(&line.to_string()).map(|()| true);
     }
     let Some(Line { level, event, who }) = line(&message.event, &data, all) else { return Ok(false) };
+    let [level, event, who] = [level, event, who].map(|text| inert(&text));
     let when = if is_live { now() } else { "earlier".into() };
     // The padding is computed before colouring, because colour codes would count towards the width.
     let (room, level) = (" ".repeat(11_usize.saturating_sub(level.len())), paint(colour(&level), &level));

@@ -22,15 +22,15 @@ pub struct Contents {
 pub async fn run(globals: &Globals, command: Contents) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let (tenant, key) = (command.key.tenant.tenant(&context)?, command.key.key()?);
-    let view = client.contents(&globals.reading(), &tenant, &key).await?;
-    if globals.is_json() {
-        return output::json(&view);
-    }
-    output::print(&draw(&view))?;
-    if view.decision.is_none() && (view.marks.conflict || view.marks.review) {
-        let decide = super::command(globals, &command.key.tenant, "decide", &key);
-        tercet::tell!("to record which content applies: `{decide} --content HASH --why TEXT`");
-    }
+    let view = globals.one_cloud(&client).contents(&tenant, &key).await?;
+    globals.show(view.clone(), draw)?;
+    let decide = super::command(globals, &command.key.tenant, "tercet event decide", &key);
+    let decide = decide.words("--content HASH --why TEXT");
+    let hint = |view: ContentsView| match view.decision.is_none() && (view.marks.conflict || view.marks.review) {
+        true if !globals.is_json() => format!("to record which content applies: `{decide}`"),
+        _ => String::new(),
+    };
+    super::hint(globals, view.map(hint));
     Ok(())
 }
 

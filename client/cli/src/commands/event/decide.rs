@@ -5,9 +5,10 @@ use crate::output;
 use crate::session::{DEFAULT_WAIT, Globals, SignArgs, TenantArgs};
 use clap::Args;
 use serde_json::json;
+use tercet::OneCloud;
 use tercet::client::{Patience, Route};
 use tercet::contents::ContentsView;
-use tercet::events::{Draft, Wait};
+use tercet::events::{Draft, Receipt, Wait};
 use tercet_core::decision::Decision;
 use tercet_core::ids::{EventKey, Hash};
 
@@ -43,31 +44,30 @@ pub async fn run(globals: &Globals, command: Decide) -> Result<(), Failure> {
     let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
     let client = globals.client(&context, Patience::interactive(limit))?;
     let (client, event) = (&client, (signer.tenant(), &of));
-    let read = |route| async move { client.contents(&route, event.0, event.1).await };
+    let read = |cloud: OneCloud| async move { cloud.contents(event.0, event.1).await };
     let verdict = |view: &ContentsView| check(globals, &command.sign.tenant, &of, view, &command.content);
     let reason = |view: &ContentsView| Some(verdict(view).err().map(|refusal| refusal.message));
-    let (_, view) = client.agreed_by(&format!("the contents of {of}"), read, reason).await?;
-    verdict(&view)?;
+    if let Some(why) = client.quorum_by(&format!("the contents of {of}"), read, reason).await?.0.into_inner() {
+        return Err(Failure::new(REFUSED, why));
+    }
     let decision = Decision { of, content: command.content, why: command.why };
     let draft = Draft::of(&decision.content(signer.tenant()))?;
     let route = globals.cloud.clone().map_or(Route::Any, Route::Prefer);
-    let receipt = client.submit_and_wait(&route, &signer, &draft, (Wait::Final, limit)).await?;
-    if Wait::Final.is_met_by(receipt.level) {
-        let content = draft.content(signer.tenant())?.hash();
-        super::confirm_level(client, signer.tenant(), &draft.key, Some(&content), Wait::Final).await?;
-    }
+    let receipt = client.one_cloud(&route).submit(&signer, &draft).await?;
+    let level = super::reach(client, (&signer, &draft), (Wait::Final, limit), true).await?;
     if globals.is_json() {
-        output::json(&json!({ "contentHash": decision.content, "why": decision.why, "decision": receipt }))?;
+        let shown = |receipt| json!({ "contentHash": decision.content, "why": decision.why, "decision": Receipt { level, ..receipt } });
+        globals.show(receipt.map(shown), ToString::to_string)?;
     } else {
         output::print(&output::fields(&[
             ("decided for", decision.content.to_string()),
             ("why", decision.why),
-            ("level", output::level(receipt.level)),
-            ("source", receipt.source),
-            ("id", receipt.id),
+            ("level", output::level(level)),
+            ("source", draft.key.source().to_owned()),
+            ("id", draft.key.id().to_owned()),
         ]))?;
     }
-    if Wait::Final.is_met_by(receipt.level) {
+    if Wait::Final.is_met_by(level) {
         return Ok(());
     }
     let why = "the decision was accepted but is not FINAL yet; it is safe to run the same command again to check";
@@ -84,7 +84,7 @@ fn check(
     content: &Hash,
 ) -> Result<(), Failure> {
     let refused = |why: String| Err(Failure::new(REFUSED, why));
-    let see = super::command(globals, tenant, "contents", of);
+    let see = super::command(globals, tenant, "tercet event contents", of);
     match &view.decision {
         Some(decision) if decision.content_hash != *content => {
             return refused(format!(

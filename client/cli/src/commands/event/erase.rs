@@ -9,6 +9,7 @@ use crate::output::{self, grouped};
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
+use tercet::OneCloud;
 use tercet_api::erasure::EventErasure;
 use tercet_core::erasure::erasure_id;
 use tercet_core::events::Level;
@@ -37,17 +38,20 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     // The tag is read from a quorum, because one lying cloud could return another event's tag and get that event
     // erased.
     let (client, of) = (&cluster.client, (&tenant, &key));
-    let read = |route| async move { client.event_erasure(&route, of.0, of.1).await };
+    let read = |cloud: OneCloud| async move { cloud.event_erasure(of.0, of.1).await };
     let part = |it: &EventErasure| Some((it.tag, it.order.is_some(), it.obstacle.is_some()));
-    let (_, event) = client.agreed_by(&format!("event {key}"), read, part).await?;
-    let is_ordered = event.order.is_some();
-    if let Some(obstacle) = event.obstacle.as_ref().filter(|_| !is_ordered) {
+    let (agreed, event) = client.quorum_by(&format!("event {key}"), read, part).await?;
+    let (tag, is_ordered, has_obstacle) = *agreed;
+    if has_obstacle && !is_ordered {
+        let obstacle = event.map(|event| event.obstacle.unwrap_or_default());
         return Err(Failure::new(REFUSED, format!("cannot erase {key} yet: {obstacle}")));
     }
     if !is_ordered && !globals.is_json() {
-        output::part(&format!("{}\n\n", effects(&tenant, &key, &event)))?;
+        output::part(&format!("{}\n\n", globals.showing(event.map(|event| effects(&tenant, &key, &event)))))?;
     }
-    let id = erasure_id(&tenant, &event.tag);
+    // The signature is erased with the event, so this must be read first.
+    let exposed = erasure::warn_if_exposed(&cluster, &tenant, &key).await;
+    let id = erasure_id(&tenant, &tag);
     let plan = if is_ordered { Plan::default() } else { cluster.plan([(id.clone(), json!({}))]).await? };
     if command.change.plan {
         return carry_out(&cluster, &command.change, Plan { unchanged: usize::from(plan.steps.is_empty()), ..plan })
@@ -64,7 +68,7 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
             sent => _ = sent?,
         }
     }
-    erasure::report(&cluster, &Subject { tenant, key: Some(key), args: &command.key.tenant }, true).await
+    erasure::report(&cluster, &Subject { tenant, key: Some(key), args: &command.key.tenant }, &exposed, true).await
 }
 
 const REJECTS: &str = "it at every cloud that waits for a manual decision, so it may never become FINAL";

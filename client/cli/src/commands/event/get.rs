@@ -1,15 +1,20 @@
 //! `tercet event get`.
 
 use super::{KeyArgs, WaitArg};
-use crate::exit::Failure;
+use crate::exit::{Failure, TIMED_OUT};
 use crate::output::{self, Colour, paint};
 use crate::session::{DEFAULT_WAIT, Globals};
 use clap::Args;
+use std::time::Duration;
+use tercet::client::Patience;
 use tercet::events::{EventView, VoteView, Wait};
+use tercet::{Error, Unverified};
 use tercet_core::ids::CloudId;
 
 /// The key under which an ANCHORED event lists its receipts.
 const ANCHORS: &str = "anchors";
+/// How long a read may take that only adds to the output.
+const LOOK: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -28,34 +33,52 @@ pub struct Get {
 pub async fn run(globals: &Globals, command: Get) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let (tenant, key) = (command.key.tenant.tenant(&context)?, command.key.key()?);
-    let (route, wait) = (globals.reading(), command.wait.map(Wait::from));
-    let mut view = match wait {
-        None => client.event(&route, &tenant, &key).await?,
-        Some(wait) => {
-            client.wait_for(&route, &tenant, &key, wait, Some(globals.timeout.unwrap_or(DEFAULT_WAIT))).await?
+    let (cloud, limit) = (globals.one_cloud(&client), globals.timeout.unwrap_or(DEFAULT_WAIT));
+    let (mut view, waited) = match command.wait.map(Wait::from) {
+        None => (cloud.event(&tenant, &key).await?, None),
+        Some(wait) if globals.cloud.is_some() => {
+            let view = cloud.wait_for(&tenant, &key, wait, Some(limit)).await?;
+            let level = view.as_ref().believe("the user waits for the level at the cloud that --cloud names").level;
+            (view, Some((wait, level)))
         }
+        Some(wait) => match client.wait_for_quorum(&tenant, &key, None, (wait, limit)).await {
+            Ok((level, view)) => (view, Some((wait, *level))),
+            Err(Error::NoQuorum(why)) => {
+                show(globals, &command.key, cloud.with_patience(Patience::once(LOOK)).event(&tenant, &key).await?)?;
+                return Err(Failure::new(TIMED_OUT, why).with_key(&key));
+            }
+            Err(error) => return Err(error.into()),
+        },
     };
-    if let Some(wait) = wait.filter(|wait| wait.is_met_by(view.level) && globals.cloud.is_none()) {
-        super::confirm_level(&client, &tenant, &key, view.content_hash.as_ref(), wait).await?;
-    }
     // Older nodes lack the route, and the event is worth showing without its anchors.
-    if Wait::Final.is_met_by(view.level)
-        && let Ok(found) = client.event_anchors(&route, &tenant, &key).await
-        && !found.anchors.is_empty()
-    {
-        view.extra.insert(ANCHORS.into(), serde_json::json!(found.anchors));
+    let same = cloud.only(view.cloud()).with_patience(Patience::once(LOOK));
+    if let Ok(found) = same.event_anchors(&tenant, &key).await {
+        view = view.zip(found).map(|(mut view, found)| {
+            if Wait::Final.is_met_by(view.level) && !found.anchors.is_empty() {
+                view.extra.insert(ANCHORS.into(), serde_json::json!(found.anchors));
+            }
+            view
+        });
     }
-    show(globals, &command.key, &view)?;
-    match wait.filter(|wait| !wait.is_met_by(view.level)) {
-        Some(wait) => Err(super::missed(globals, &command.key.tenant, wait, view.level, &key)),
+    show(globals, &command.key, view)?;
+    match waited.filter(|(wait, level)| !wait.is_met_by(*level)) {
+        Some((wait, level)) => Err(super::missed(globals, &command.key.tenant, wait, level, &key)),
         None => Ok(()),
     }
 }
 
-pub fn show(globals: &Globals, asked: &KeyArgs, view: &EventView) -> Result<(), Failure> {
-    if globals.is_json() {
-        return output::json(view);
-    }
+pub fn show(globals: &Globals, asked: &KeyArgs, view: Unverified<EventView>) -> Result<(), Failure> {
+    let contents = super::command(globals, &asked.tenant, "tercet event contents", &asked.key()?);
+    let hint = view.as_ref().map(|view| match view.marks.conflict && !globals.is_json() {
+        true => format!("to see which cloud voted for which content: `{contents}`"),
+        false => String::new(),
+    });
+    globals.show(view, draw)?;
+    super::hint(globals, hint);
+    Ok(())
+}
+
+fn draw(view: &EventView) -> String {
     let mut rows = vec![
         ("id", view.id.clone()),
         ("source", view.source.clone()),
@@ -78,12 +101,7 @@ pub fn show(globals: &Globals, asked: &KeyArgs, view: &EventView) -> Result<(), 
         let (method, time) = (output::text(&anchor["method"]), output::moment(&anchor["time"]));
         rows.push(("anchor", format!("{method} at {time}, snapshot {}", anchor["snapshot"])));
     }
-    output::print(&format!("{}\n\n{}", output::fields(&rows), votes(&view.votes)))?;
-    if view.marks.conflict {
-        let contents = super::command(globals, &asked.tenant, "contents", &asked.key()?);
-        tercet::tell!("to see which cloud voted for which content: `{contents}`");
-    }
-    Ok(())
+    format!("{}\n\n{}", output::fields(&rows), votes(&view.votes))
 }
 
 pub fn votes(votes: &[VoteView]) -> String {

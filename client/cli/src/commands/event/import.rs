@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
-use tercet::import::{BadLine, DEFAULT_BATCH, Ended, Options, Progress, Summary, import};
+use tercet::import::{BadLine, DEFAULT_BATCH, Ended, Options, Progress, Summary, import_naming_clouds};
+use tercet_api::unverified::ANSWERED_BY;
 
 /// How many bad lines are printed; all are counted.
 const MAX_SHOWN: u64 = 20;
@@ -51,7 +52,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let (input, length) = open(&command.file)?;
     let client = globals.client(&context, Patience::interactive(crate::session::DEFAULT_TIMEOUT))?;
     // Fail at once if the cluster is not running at all. That is likely a mistake, not an outage to wait out.
-    client.send(&Route::Any, &tercet::http::Call::get(&["v1", "status"])).await?;
+    let _ = client.one_cloud(&Route::Any).send(&tercet::http::Call::get(&["v1", "status"])).await?;
     let options = Options {
         batch: command.batch as usize,
         wait: command.wait.map(Into::into),
@@ -62,10 +63,10 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let bar = bar(length);
     let report = reporter(&bar);
     let drawing = tokio::spawn(draw(progress.clone(), bar.clone(), begun));
-    let ended = import(client, signer, input, options, progress, Box::new(report)).await;
+    let (ended, clouds) = import_naming_clouds(client, signer, input, options, progress, Box::new(report)).await;
     drawing.abort();
     bar.finish_and_clear();
-    finish(globals, &command, ended, begun.elapsed())
+    finish(globals, &command, ended, &output::listed(clouds, ", "), begun.elapsed())
 }
 
 /// Prints the first bad lines above the bar.
@@ -89,12 +90,18 @@ pub fn with_resume_advice(mut failure: Failure) -> Failure {
     failure
 }
 
-fn finish(globals: &Globals, command: &Import, ended: Ended, took: Duration) -> Result<(), Failure> {
+/// Prints the summary. Whether an event was new is the word of the cloud that accepted it, which is one of `clouds`.
+fn finish(globals: &Globals, command: &Import, ended: Ended, clouds: &str, took: Duration) -> Result<(), Failure> {
     let Ended { summary, quarantined, timed_out, refusal, stopped } = ended;
     if globals.is_json() {
-        output::json(&summary)?;
+        let mut document = serde_json::json!(summary);
+        document[ANSWERED_BY] = Some(clouds).filter(|clouds| !clouds.is_empty()).into();
+        output::json(&document)?;
     } else {
         show(&summary)?;
+        if !clouds.is_empty() {
+            tercet::tell!("new and existing as answered by {clouds}");
+        }
     }
     let rate = (summary.new + summary.existing) as f64 / took.as_secs_f64().max(0.001);
     tercet::tell!("{:.1} s, {} events/s", took.as_secs_f64(), grouped(rate as u64));

@@ -16,13 +16,17 @@ use crate::exit::{Failure, REFUSED, TIMED_OUT};
 use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use std::time::{Duration, Instant};
-use tercet::events::Wait;
+use tercet::events::{Draft, Wait};
+use tercet::sign::Signer;
+use tercet::{Client, Error, OneCloud};
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash};
-use tercet_core::quote::{option, word};
+use tercet_core::quote;
 
 /// How long to wait for an unknown event, which another cloud may have just accepted.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
+/// How long an event may take to reach its level before it is sent to all clouds, because the one that accepted it may have dropped it.
+const RESEND_AFTER: Duration = Duration::from_secs(1);
 
 /// Submit, read, import and erase events, and resolve conflicts
 #[derive(Debug, Subcommand)]
@@ -114,22 +118,17 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// Returns a `tercet event` command line for this event that the user can paste.
-fn command(globals: &Globals, tenant: &TenantArgs, verb: &str, key: &EventKey) -> String {
-    // An id that begins with a dash goes last, after `--`, so that it is not parsed as an option.
-    let (first, last) = match key.id().starts_with('-') {
-        true => (String::new(), format!(" -- {}", word(key.id()))),
-        false => (format!(" {}", word(key.id())), String::new()),
-    };
-    let source = if key.source().is_empty() { String::new() } else { format!(" {}", option("--source", key.source())) };
-    globals.command(tenant, &format!("event {verb}{first}{source}")) + &last
+/// Returns a command for this event that the user can paste.
+fn command(globals: &Globals, tenant: &TenantArgs, words: &'static str, key: &EventKey) -> quote::Command {
+    let source = Some(key.source()).filter(|source| !source.is_empty());
+    globals.suggest(tenant, quote::Command::new(words).arg(key.id()).options("--source", source))
 }
 
 /// Returns the error for a wait that ended before the event reached the wanted level.
 fn missed(globals: &Globals, tenant: &TenantArgs, wait: Wait, level: Level, key: &EventKey) -> Failure {
     if level == Level::Quarantined {
         let why = "this content is QUARANTINED: the clouds rejected it or voted for other contents under the same ID, so it cannot reach a quorum";
-        return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, tenant, "get", key)));
+        return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, tenant, "tercet event get", key)));
     }
     let end = if level == Level::Final { "which needs all three clouds" } else { "when the timeout expired" };
     let (level, wanted) = (tercet::events::level_name(level), wait.as_str().to_uppercase());
@@ -145,29 +144,52 @@ async fn decide(globals: &Globals, answer: &AnswerArgs, confirm: bool) -> Result
     let cloud: &CloudId = globals.required_cloud(what)?;
     let (context, client) = globals.asking()?;
     let (tenant, key) = (args.tenant.tenant(&context)?, args.key()?);
-    let begun = Instant::now();
-    while let Err(error) = client.decide(cloud, &tenant, &key, confirm, answer.content_hash).await {
-        if error.code() != Some("unknown_event") || begun.elapsed() > ON_ITS_WAY {
+    let (begun, asked) = (Instant::now(), client.only(cloud));
+    while let Err(error) = asked.decide(&tenant, &key, confirm, answer.content_hash).await {
+        let refusal = error.clone().believe("the command is about this cloud's own vote");
+        if refusal.code() != Some("unknown_event") || begun.elapsed() > ON_ITS_WAY {
             return Err(error.into());
         }
         tokio::time::sleep(ON_ITS_WAY / 40).await;
     }
-    let view = client.event(&tercet::client::Route::Only(cloud.clone()), &tenant, &key).await?;
+    let view = asked.event(&tenant, &key).await?;
     let word = if confirm { "confirms" } else { "rejects" };
     tercet::tell!("cloud {cloud} {word} {key}");
-    get::show(globals, args, &view)
+    get::show(globals, args, view)
 }
 
-/// Waits until a second cloud reports the level that one has reported.
-async fn confirm_level(
-    client: &tercet::Client,
-    tenant: &tercet_core::ids::TenantId,
-    key: &EventKey,
-    content: Option<&Hash>,
-    wait: Wait,
-) -> Result<(), Failure> {
-    let confirmed = client.confirm_level(tenant, key, content, wait).await;
-    confirmed.map_err(|error| {
-        Failure::new(TIMED_OUT, format!("one cloud reported the level {}, but {error}", wait.as_str())).with_key(key)
-    })
+/// Waits for the level of an event that one cloud has accepted, and returns the one that a quorum reports in the end.
+async fn reach(
+    client: &Client,
+    (signer, draft): (&Signer, &Draft),
+    wait: (Wait, Duration),
+    may_resend: bool,
+) -> Result<Level, Failure> {
+    let content = draft.content(signer.tenant())?.hash();
+    let refusal = async {
+        tokio::time::sleep(RESEND_AFTER).await;
+        let resend = |cloud: OneCloud| async move { Ok(cloud.submit(signer, draft).await?.map(drop)) };
+        match client.quorum("the submission", resend).await {
+            Err(error @ Error::Refused(_)) if !error.is_retryable() => error,
+            _ => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        error = refusal, if may_resend => Err(error.into()),
+        reached = client.wait_for_quorum(signer.tenant(), &draft.key, Some(&content), wait) => match reached {
+            Ok((level, _)) => Ok(*level),
+            Err(error) => {
+                let why = format!("one cloud accepted the event, but its level is not confirmed: {error}");
+                Err(Failure::new(TIMED_OUT, why).with_key(&draft.key))
+            }
+        },
+    }
+}
+
+/// Writes a hint that one cloud's answer calls for to stderr, unless it is empty.
+pub fn hint(globals: &Globals, hint: tercet::Unverified<String>) {
+    let hint = globals.showing(hint);
+    if !hint.is_empty() {
+        tercet::tell!("{hint}");
+    }
 }

@@ -1,7 +1,7 @@
 //! `tercet event submit`.
 
 use super::WaitArg;
-use crate::exit::{Failure, TIMED_OUT};
+use crate::exit::Failure;
 use crate::output;
 use crate::session::{DEFAULT_WAIT, Globals, SignArgs, read_file};
 use clap::Args;
@@ -11,6 +11,7 @@ use tercet::client::Route;
 use tercet::events::{Draft, Payload, Receipt, Wait};
 use tercet_core::canonical::canonicalise;
 use tercet_core::cloudevents::is_json;
+use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey};
 use tercet_core::text;
 
@@ -60,33 +61,21 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     let draft = command.draft()?;
     let context = globals.context()?;
     let signer = command.sign.signer(&context)?;
-    let content = draft.content(signer.tenant())?.hash();
     let client = globals.interactive(&context, crate::session::DEFAULT_TIMEOUT)?;
     let route = command.at.clone().map_or(Route::Any, Route::Only);
-    let sent = client.submit(&route, &signer, &draft).await;
-    let mut receipt = sent.map_err(|error| Failure::from(error).with_key(&draft.key))?;
+    let sent = client.one_cloud(&route).submit(&signer, &draft).await;
+    let receipt = sent.map_err(|error| Failure::from(error).with_key(&draft.key))?;
     let Some(wait) = command.wait.map(Wait::from) else {
-        return show(globals, &receipt);
+        return globals.show(receipt, draw);
     };
-    if !wait.is_met_by(receipt.level) {
-        let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
-        // Prefer the cloud that accepted the event, since it learns the level first. Any other cloud can answer too.
-        let near = Route::Prefer(receipt.origin_cloud.clone());
-        match client.wait_for(&near, signer.tenant(), &draft.key, wait, Some(limit)).await {
-            Ok(view) => receipt.learn(&view),
-            Err(error) => {
-                show(globals, &receipt)?;
-                let why = format!("the event was accepted, but its level could not be read: {error}");
-                return Err(Failure::new(TIMED_OUT, why).with_key(&draft.key));
-            }
-        }
+    let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
+    let reached = super::reach(&client, (&signer, &draft), (wait, limit), command.at.is_none()).await;
+    let level = *reached.as_ref().unwrap_or(&Level::Pending);
+    globals.show(receipt.map(|receipt| Receipt { level, ..receipt }), draw)?;
+    match reached? {
+        level if wait.is_met_by(level) => Ok(()),
+        level => Err(super::missed(globals, &command.sign.tenant, wait, level, &draft.key)),
     }
-    if wait.is_met_by(receipt.level) {
-        super::confirm_level(&client, signer.tenant(), &draft.key, Some(&content), wait).await?;
-        return show(globals, &receipt);
-    }
-    show(globals, &receipt)?;
-    Err(super::missed(globals, &command.sign.tenant, wait, receipt.level, &draft.key))
 }
 
 impl Submit {
@@ -124,11 +113,8 @@ impl Submit {
     }
 }
 
-fn show(globals: &Globals, receipt: &Receipt) -> Result<(), Failure> {
-    if globals.is_json() {
-        return output::json(receipt);
-    }
-    output::print(&output::fields(&[
+fn draw(receipt: &Receipt) -> String {
+    output::fields(&[
         ("id", receipt.id.clone()),
         ("source", receipt.source.clone()),
         ("tenant", receipt.tenant.to_string()),
@@ -137,5 +123,5 @@ fn show(globals: &Globals, receipt: &Receipt) -> Result<(), Failure> {
         ("origin", receipt.origin_cloud.to_string()),
         ("content hash", receipt.content_hash.to_string()),
         ("hash", receipt.hash.to_string()),
-    ]))
+    ])
 }
