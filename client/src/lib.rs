@@ -59,6 +59,7 @@ pub use context::Context;
 pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic};
 pub use error::Error;
 pub use finality::{contents, events, evidence, exports, import, sign, verify, watch};
+pub use cluster::members::NextStep;
 pub use one_cloud::{OneCloud, Reply, ReplyError};
 pub use register::{objects, plan};
 pub use tercet_api::unverified::Unverified;
