@@ -7,7 +7,7 @@ use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId, TenantId};
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::Tenant;
 
@@ -35,16 +35,17 @@ pub enum ContextError {
     Invalid { path: PathBuf, why: String },
     /// Other users can read or replace the secret at `path`, whose permission bits are `mode`.
     #[error(
-        "{} holds a secret, and others may read or replace it (mode {mode:03o}); run `chmod 600 {}` as its owner. In a secret that \
+        "{} holds a secret, and others may read or replace it (mode {mode:03o}); run `{}` as its owner. In a secret that \
          Kubernetes mounts, set `defaultMode: 0440`, and an `fsGroup` for the pod",
         path.display(),
-        word(path)
+        Command::new("chmod 600").path(path)
     )]
     LoosePermissions { path: PathBuf, mode: u32 },
     /// The signing key of `tenant` is not at `path`, and the tenant is not known to be unsigned.
     #[error(
         "there is no key for tenant {tenant} at {path}; copy it there from the tenant's administrator, or pass --tenant-key. To create the \
-         tenant or replace a lost key, run `tercet tenant create {tenant}`"
+         tenant or replace a lost key, run `{}`",
+        Command::new("tercet tenant create").arg(tenant)
     )]
     NoTenantKey { tenant: TenantId, path: PathBuf },
 }

@@ -4,8 +4,8 @@ use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply};
 use crate::register::objects::{Author, Draft};
-use futures::future::join_all;
 use reqwest::Method;
 use serde_json::value::to_raw_value;
 use std::time::Duration;
@@ -104,7 +104,7 @@ impl NewSecret {
 impl Client {
     /// The clouds' sealing keys, and whether a device lacks a key, from a quorum of clouds. The caller verifies the keys.
     pub async fn agreed_sealing(&self) -> Result<Agreed<Sealing>, Error> {
-        self.agreed("the sealing keys", |route| self.sealing(route, self.patience())).await
+        self.quorum("the sealing keys", sealing).await
     }
 
     /// Encrypts the value and seals its shares, unless it has to be stored whole. No single cloud can influence that decision.
@@ -131,10 +131,10 @@ impl Client {
         let NewSecret { id, value, after, why, .. } = secret;
         let (tenant, name) = id.in_tenant().map_err(Error::Invalid)?;
         let (event, _) = values::event(&id.name, &value).map_err(Error::Invalid)?;
-        let signed = author.sign(Draft { after, operations, secrets: Vec::new(), why });
+        let (change, signed) = author.sign(Draft { after, operations, secrets: Vec::new(), why });
         let request = SetSecretRequest::new(signed.change, signed.signature, value, author.signature(&event.hash()));
         let call = Call::new(Method::PUT, &["v1", "tenants", tenant.as_str(), "secrets", name]).json(&request);
-        self.submit_change(route, &call).await
+        self.submit_change(route, change, &call).await
     }
 
     async fn share(&self, secret: &mut NewSecret) -> Result<Storage, Error> {
@@ -164,11 +164,13 @@ impl Client {
     /// Byzantine cloud and a lagging one could agree that there are no keys, and the secret would be stored
     /// unencrypted.
     async fn expect_no_sealing_keys(&self, roots: &Roots) -> Result<(), Error> {
-        let genesis = roots.genesis();
-        let ask = |cloud: &CloudId| self.sealing(Route::Only(cloud.clone()), Patience::once(OBJECTION));
-        for (cloud, answer) in genesis.clouds().zip(join_all(genesis.clouds().map(ask)).await) {
-            let keys = answer.map(|sealing| [sealing.keys, sealing.retired].concat()).unwrap_or_default();
-            if genesis.clouds().all(|of| keys.iter().any(|key| key.cloud == *of && key.was_signed(roots))) {
+        let is_signed = |sealing: Sealing| {
+            let keys = [sealing.keys, sealing.retired].concat();
+            let has_key = |of: &CloudId| keys.iter().any(|key| key.cloud == *of && key.was_signed(roots));
+            roots.genesis().clouds().all(has_key).then_some(()).ok_or(())
+        };
+        for (cloud, answer) in self.with_patience(Patience::once(OBJECTION)).each_cloud(sealing).await {
+            if answer.is_ok_and(|answer| answer.verify(is_signed).is_ok()) {
                 return Err(Error::NoQuorum(format!(
                     "the clouds disagree on the sealing keys: {cloud} has them, so another lags or lies; see `tercet status`"
                 )));
@@ -177,21 +179,21 @@ impl Client {
         Ok(())
     }
 
-    /// Reads one cloud's sealing keys. Every answer without keys becomes the default, so that an older node, which
-    /// lacks the route, agrees with a newer one.
-    async fn sealing(&self, route: Route, patience: Patience) -> Result<Sealing, Error> {
-        let sealing = self.with_patience(patience).find::<Sealing>(&route, &Call::get(&["v1", "sealing"])).await?;
-        Ok(sealing.filter(|sealing| !sealing.keys.is_empty() || !sealing.retired.is_empty()).unwrap_or_default())
-    }
-
     /// The root keys in force: from the context's trust bundle and the updates since, or else from a quorum of clouds.
     async fn roots_for_sealing(&self) -> Result<Roots, Error> {
         if let Some(roots) = self.addresses.roots() {
             return Ok(roots);
         }
-        let read = |route| async move {
-            Ok(self.send(&route, &Call::get(&["v1", "trust"])).await?.json::<TrustBundle>()?.roots())
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.json::<TrustBundle>(&Call::get(&["v1", "trust"])).await?.map(|trust| trust.roots()))
         };
-        Ok(self.agreed("the root keys", read).await?.into_inner())
+        Ok(self.quorum("the root keys", read).await?.into_inner())
     }
+}
+
+/// Reads one cloud's sealing keys. Every answer without keys becomes the default, so that an older node, which
+/// lacks the route, agrees with a newer one.
+async fn sealing(cloud: OneCloud) -> Reply<Sealing> {
+    let has_keys = |sealing: &Sealing| !sealing.keys.is_empty() || !sealing.retired.is_empty();
+    Ok(cloud.find(&Call::get(&["v1", "sealing"])).await?.map(|sealing| sealing.filter(has_keys).unwrap_or_default()))
 }

@@ -2,16 +2,18 @@
 //! idempotent.
 
 use crate::base::files::{self, Readers};
-use crate::connection::client::{Client, Route};
+use crate::connection::client::Client;
 use crate::connection::context::{Context, unreadable};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed, released};
 use crate::random;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::Path;
 use tercet_api::tenants::{Tenant as Known, TenantAnswer, TenantRequest};
+use tercet_api::unverified::Unverified;
 use tercet_core::content::TenantSecret;
 use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::signature::{PublicKey, SigningKey};
@@ -115,79 +117,121 @@ fn to_json(tenant: &Tenant) -> Vec<u8> {
     serde_json::to_vec_pretty(tenant).expect("a tenant has string keys and no failing serialisers")
 }
 
-impl Client {
-    /// Creates or updates the tenant at one cloud.
-    pub async fn put_tenant(&self, cloud: &CloudId, tenant: &Tenant) -> Result<(), Error> {
-        self.put_request(cloud, &TenantRequest::from(tenant)).await
+impl OneCloud {
+    /// Creates or updates the tenant.
+    pub async fn put_tenant(&self, tenant: &Tenant) -> Reply<()> {
+        self.put_request(&TenantRequest::from(tenant)).await
     }
 
-    /// Adds a signing key to an existing tenant at one cloud. It does not need the tenant's secret.
-    pub async fn add_tenant_key(&self, cloud: &CloudId, tenant: &TenantId, key: PublicKey) -> Result<(), Error> {
+    /// Adds a signing key to an existing tenant. It does not need the tenant's secret.
+    pub async fn add_tenant_key(&self, tenant: &TenantId, key: PublicKey) -> Reply<()> {
         let add = |keys: &mut Vec<PublicKey>| {
             if !keys.contains(&key) {
                 add_key(keys, key);
             }
         };
-        self.change_tenant_keys(cloud, tenant, add).await
+        self.change_tenant_keys(tenant, add).await
     }
 
-    /// Changes the keys of a tenant that is not declared, at one cloud.
+    /// Changes the keys of a tenant that is not declared.
+    pub async fn change_tenant_keys(&self, tenant: &TenantId, change: impl FnOnce(&mut Vec<PublicKey>)) -> Reply<()> {
+        let (cloud, mut request) = self.settings(tenant).await?;
+        let before = request.keys.clone();
+        change(&mut request.keys);
+        if request.keys == before { Ok(Unverified::new(cloud.first(), ())) } else { cloud.put_request(&request).await }
+    }
+
+    /// A tenant as the cloud knows it.
+    pub async fn tenant(&self, tenant: &TenantId) -> Reply<Known> {
+        Ok(self.json::<TenantAnswer>(&Call::get(&["v1", "tenants", tenant.as_str()])).await?.map(|it| it.tenant))
+    }
+
+    /// Whether this is the tenant's secret. Clouds never return secrets, so it sends the tenant's current
+    /// settings with this secret, which changes nothing and fails if the secret differs.
+    pub async fn is_secret_of(&self, tenant: &TenantId, secret: &TenantSecret) -> Reply<bool> {
+        let (cloud, request) = self.settings(tenant).await?;
+        match cloud.put_request(&TenantRequest { secret: Some(secret.clone()), ..request }).await {
+            Ok(done) => Ok(done.map(|()| true)),
+            Err(error) => error.recover(|problem| (problem.code == "tenant_fixed").then_some(false)),
+        }
+    }
+
+    /// The cloud that answers, and a request that repeats the tenant's settings there.
+    async fn settings(&self, tenant: &TenantId) -> Result<(Self, TenantRequest), ReplyError> {
+        let known = self.tenant(tenant).await?;
+        let cloud = self.only(known.cloud());
+        let Known { confirm, keys, unsigned, max_pending, .. } =
+            known.believe("the settings are sent back, unsigned, only to the cloud that gave them");
+        Ok((cloud, TenantRequest { id: tenant.clone(), secret: None, confirm, keys, unsigned, max_pending }))
+    }
+
+    async fn put_request(&self, request: &TenantRequest) -> Reply<()> {
+        let call = Call::new(Method::PUT, &["v1", "tenants", request.id.as_str()]).json(request).once();
+        Ok(self.send(&call).await?.map(drop))
+    }
+
+    /// Whether the cloud knows this tenant.
+    pub async fn knows_tenant(&self, tenant: &TenantId) -> Reply<bool> {
+        match self.send(&Call::get(&["v1", "tenants", tenant.as_str()])).await {
+            Ok(answer) => Ok(answer.map(|_| true)),
+            Err(error) => error.recover(|problem| (problem.code == "unknown_tenant").then_some(false)),
+        }
+    }
+
+    /// The tenants that the cloud knows; their secrets are never shown.
+    pub async fn tenants(&self) -> Reply<Vec<Value>> {
+        #[derive(Deserialize)]
+        struct Tenants {
+            tenants: Vec<Value>,
+        }
+        Ok(self.json::<Tenants>(&Call::get(&["v1", "tenants"])).await?.map(|it| it.tenants))
+    }
+}
+
+released! {
+    fn knows_tenant(tenant: &TenantId) -> bool;
+}
+
+impl Client {
+    /// Like [`OneCloud::put_tenant`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn put_tenant(&self, cloud: &CloudId, tenant: &Tenant) -> Result<(), Error> {
+        believed(self.only(cloud).put_tenant(tenant).await)
+    }
+
+    /// Like [`OneCloud::add_tenant_key`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn add_tenant_key(&self, cloud: &CloudId, tenant: &TenantId, key: PublicKey) -> Result<(), Error> {
+        believed(self.only(cloud).add_tenant_key(tenant, key).await)
+    }
+
+    /// Like [`OneCloud::change_tenant_keys`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn change_tenant_keys(
         &self,
         cloud: &CloudId,
         tenant: &TenantId,
         change: impl FnOnce(&mut Vec<PublicKey>),
     ) -> Result<(), Error> {
-        let Known { confirm, keys: before, unsigned, max_pending, .. } = self.tenant(cloud, tenant).await?;
-        let mut keys = before.clone();
-        change(&mut keys);
-        if keys == before {
-            return Ok(());
-        }
-        let (id, secret) = (tenant.clone(), None);
-        self.put_request(cloud, &TenantRequest { id, secret, confirm, keys, unsigned, max_pending }).await
+        believed(self.only(cloud).change_tenant_keys(tenant, change).await)
     }
 
-    /// A tenant as one cloud knows it.
+    /// Like [`OneCloud::tenant`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn tenant(&self, cloud: &CloudId, tenant: &TenantId) -> Result<Known, Error> {
-        let answer = self.send(&Route::Only(cloud.clone()), &Call::get(&["v1", "tenants", tenant.as_str()])).await?;
-        Ok(answer.json::<TenantAnswer>()?.tenant)
+        believed(self.only(cloud).tenant(tenant).await)
     }
 
-    /// Whether this is the tenant's secret at one cloud. Clouds never return secrets, so it sends the tenant's current
-    /// settings with this secret, which changes nothing and fails if the secret differs.
+    /// Like [`OneCloud::is_secret_of`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn is_secret_of(&self, cloud: &CloudId, tenant: &TenantId, secret: &TenantSecret) -> Result<bool, Error> {
-        let Known { id, confirm, keys, unsigned, max_pending } = self.tenant(cloud, tenant).await?;
-        let request = TenantRequest { id, secret: Some(secret.clone()), confirm, keys, unsigned, max_pending };
-        match self.put_request(cloud, &request).await {
-            Ok(()) => Ok(true),
-            Err(error) if error.code() == Some("tenant_fixed") => Ok(false),
-            Err(error) => Err(error),
-        }
+        believed(self.only(cloud).is_secret_of(tenant, secret).await)
     }
 
-    async fn put_request(&self, cloud: &CloudId, request: &TenantRequest) -> Result<(), Error> {
-        let call = Call::new(Method::PUT, &["v1", "tenants", request.id.as_str()]).json(request).once();
-        self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
-    }
-
-    /// Whether a cloud knows this tenant.
-    pub async fn knows_tenant(&self, route: &Route, tenant: &TenantId) -> Result<bool, Error> {
-        match self.send(route, &Call::get(&["v1", "tenants", tenant.as_str()])).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.code() == Some("unknown_tenant") => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// The tenants that one cloud knows; their secrets are never shown.
+    /// Like [`OneCloud::tenants`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn tenants(&self, cloud: &CloudId) -> Result<Vec<Value>, Error> {
-        #[derive(Deserialize)]
-        struct Tenants {
-            tenants: Vec<Value>,
-        }
-        let answer = self.send(&Route::Only(cloud.clone()), &Call::get(&["v1", "tenants"])).await?;
-        Ok(answer.json::<Tenants>()?.tenants)
+        believed(self.only(cloud).tenants().await)
     }
 }
 

@@ -6,13 +6,16 @@ use crate::connection::client::{Client, Patience, Route};
 use crate::connection::context::{Context, read_signing_key};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
+use futures::TryStreamExt;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::Mutex;
 use std::time::Duration;
 use tercet_api::objects::{ChangeAnswer, ChangeRequest, MAX_OBJECTS, Object, Objects, Secret, Standing};
+use tercet_api::unverified::Unverified;
 use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, FedId, Hash, RequestId};
@@ -87,7 +90,8 @@ impl Author {
         TenantSignature::sign(&self.fed, content, &self.key)
     }
 
-    pub(crate) fn sign(&self, draft: Draft) -> ChangeRequest {
+    /// Returns the id of the change, and the request that submits it.
+    pub(crate) fn sign(&self, draft: Draft) -> (Hash, ChangeRequest) {
         let Draft { after, operations, secrets, why } = draft;
         let mut change = Change {
             after,
@@ -108,11 +112,13 @@ impl Author {
         let signature = |content: &Hash| self.signature(content);
         let secret =
             |secret| Secret { signature: signature(&secret_content(&secret).hash()), secret: TenantSecret(secret) };
-        ChangeRequest {
-            signature: signature(&change.content().hash()),
+        let content = change.content();
+        let request = ChangeRequest {
+            signature: signature(&content.hash()),
             change: serde_json::to_value(&change).expect("changes are plain JSON"),
             secrets: secrets.into_iter().map(secret).collect(),
-        }
+        };
+        (content.key.id().parse().expect("the id of a change is a hash"), request)
     }
 }
 
@@ -129,72 +135,90 @@ pub fn parse_spec<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
     })
 }
 
-impl Client {
+impl OneCloud {
     /// Lists all objects, or those of one kind. `deleted` includes deleted objects.
-    pub async fn objects(&self, route: &Route, kind: Option<&str>, deleted: bool) -> Result<Objects, Error> {
-        let mut all = self.page_of_objects(route, kind, deleted, None, MAX_OBJECTS).await?;
-        while let Some(after) = all.next.take() {
-            let page = self.page_of_objects(route, kind, deleted, Some(&after), MAX_OBJECTS).await?;
-            all.objects.extend(page.objects);
-            all.next = page.next;
-        }
-        Ok(all)
+    pub async fn objects(&self, kind: Option<&str>, deleted: bool) -> Reply<Objects> {
+        let fetch = |cloud: Self, after: Option<String>| async move {
+            cloud.page_of_objects(kind, deleted, after.as_deref(), MAX_OBJECTS).await
+        };
+        let all = |pages: Vec<Objects>| Objects {
+            height: pages.first().map_or(0, |page| page.height),
+            objects: pages.into_iter().flat_map(|page| page.objects).collect(),
+            next: None,
+        };
+        Ok(self.pages(fetch, |page| page.next.clone()).await?.map(all))
     }
 
     /// Reads one page of objects. `after` is the `next` of the previous page.
     pub async fn page_of_objects(
         &self,
-        route: &Route,
         kind: Option<&str>,
         deleted: bool,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Objects, Error> {
+    ) -> Reply<Objects> {
         let mut call = Call::get(&["v1", "objects"]).query("limit", limit);
         call = call.query_unless_empty("kind", kind.unwrap_or_default());
         call = call.query_unless_empty("after", after.unwrap_or_default());
-        self.send(route, &call.query_if("deleted", deleted.then_some(true))).await?.json()
+        self.json(&call.query_if("deleted", deleted.then_some(true))).await
     }
 
     /// Reads an object; `None` if it never existed. A deleted object has no `spec`.
-    pub async fn object(&self, route: &Route, id: &ObjectId) -> Result<Option<Object>, Error> {
-        self.find(route, &Call::get(&["v1", "objects", &id.kind, &id.name])).await
+    pub async fn object(&self, id: &ObjectId) -> Reply<Option<Object>> {
+        self.find(&Call::get(&["v1", "objects", &id.kind, &id.name])).await
     }
 
     /// Lists the versions of an object, newest first. The list is empty if the object never existed.
-    pub async fn object_history(&self, route: &Route, id: &ObjectId, limit: usize) -> Result<Vec<Object>, Error> {
+    pub async fn object_history(&self, id: &ObjectId, limit: usize) -> Reply<Vec<Object>> {
         let call = Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit.min(MAX_OBJECTS));
-        Ok(self.find::<Objects>(route, &call).await?.map(|found| found.objects).unwrap_or_default())
+        Ok(self.find::<Objects>(&call).await?.map(|found| found.map(|found| found.objects).unwrap_or_default()))
     }
 
+    /// Reads a change's outcome, and waits up to `limit` for it.
+    pub async fn change_standing(&self, change: &Hash, limit: Duration, patience: Patience) -> Reply<ChangeAnswer> {
+        self.with_patience(patience).json(&waiting(Call::get(&["v1", "changes", &change.to_string()]), limit)).await
+    }
+}
+
+released! {
+    fn objects(kind: Option<&str>, deleted: bool) -> Objects;
+    fn page_of_objects(kind: Option<&str>, deleted: bool, after: Option<&str>, limit: usize) -> Objects;
+    fn object(id: &ObjectId) -> Option<Object>;
+    fn object_history(id: &ObjectId, limit: usize) -> Vec<Object>;
+    fn change_standing(change: &Hash, limit: Duration, patience: Patience) -> ChangeAnswer;
+}
+
+impl Client {
     /// A height that the register has reached, for [`Draft::after`].
     pub async fn agreed_height(&self) -> Result<Agreed<u64>, Error> {
-        let read = |route| async move { Ok(self.page_of_objects(&route, None, false, None, 1).await?.height) };
-        self.agreed("the height of the register", read).await
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.page_of_objects(None, false, None, 1).await?.map(|page| page.height))
+        };
+        self.quorum("the height of the register", read).await
     }
 
-    /// Like [`Client::object`], from a quorum of clouds.
+    /// Like [`OneCloud::object`], from a quorum of clouds.
     pub async fn agreed_object(&self, id: &ObjectId) -> Result<Option<Agreed<Object>>, Error> {
-        let read = |route| async move { self.object(&route, id).await };
-        Ok(self.agreed(&id.to_string(), read).await?.each().next())
+        Ok(self.quorum(&id.to_string(), |cloud| async move { cloud.object(id).await }).await?.each().next())
     }
 
-    /// Like [`Client::objects`], with each page from a quorum of clouds.
+    /// Like [`OneCloud::objects`] for one kind, with each page from a quorum of clouds.
     pub async fn agreed_objects(&self, kind: &str, deleted: bool) -> Result<Vec<Agreed<Object>>, Error> {
-        let (mut all, mut next) = (Vec::new(), None::<String>);
-        loop {
-            let after = next.as_deref();
-            let read = |route| async move {
-                let page = self.page_of_objects(&route, Some(kind), deleted, after, MAX_OBJECTS).await?;
-                Ok((page.objects, page.next))
-            };
-            let page = self.agreed(&format!("the objects of kind {kind}"), read).await?;
-            next = page.1.clone();
+        self.agreed_list(Some(kind), deleted).await
+    }
+
+    /// Like [`OneCloud::objects`], with each page from a quorum of clouds.
+    pub async fn agreed_list(&self, kind: Option<&str>, deleted: bool) -> Result<Vec<Agreed<Object>>, Error> {
+        let what = kind.map_or_else(|| "the objects".to_owned(), |kind| format!("the objects of kind {kind}"));
+        let fetch = |cloud: OneCloud, after: Option<String>| async move {
+            let page = cloud.page_of_objects(kind, deleted, after.as_deref(), MAX_OBJECTS).await?;
+            Ok(page.map(|page| (page.objects, page.next)))
+        };
+        let (mut pages, mut all) = (self.agreed_pages(&what, None, fetch, |page| page.1.clone()), Vec::new());
+        while let Some(page) = pages.try_next().await? {
             all.extend(page.map(|(objects, _)| objects).each());
-            if next.is_none() {
-                return Ok(all);
-            }
         }
+        Ok(all)
     }
 
     /// The specs of all objects of a kind that this account may see, by name. One that does not parse is an error.
@@ -203,42 +227,47 @@ impl Client {
         objects.iter().map(|object| Ok((object.name.clone(), parse_spec(object)?))).collect()
     }
 
-    /// Like [`Client::object_history`], from a quorum of clouds.
+    /// Like [`OneCloud::object_history`], from a quorum of clouds.
     pub async fn agreed_history(&self, id: &ObjectId, limit: usize) -> Result<Agreed<Vec<Object>>, Error> {
-        let read = |route| async move { self.object_history(&route, id, limit).await };
-        self.agreed(&format!("the history of {id}"), read).await
+        self.quorum(&format!("the history of {id}"), |cloud| async move { cloud.object_history(id, limit).await }).await
     }
 
     /// Submits a change, and waits until a quorum of clouds has it in force. On a timeout the answer says that the
     /// change is still waiting, which may come from a single cloud. Every cloud gets the change, so that none can drop
     /// it silently; with [`Route::Only`], that cloud must accept it first.
     pub async fn change(&self, route: &Route, author: &Author, draft: Draft) -> Result<ChangeAnswer, Error> {
-        self.submit_change(route, &Call::new(Method::POST, &["v1", "objects"]).json(&author.sign(draft))).await
+        let (id, request) = author.sign(draft);
+        self.submit_change(route, id, &Call::new(Method::POST, &["v1", "objects"]).json(&request)).await
     }
 
-    /// Repeats a call that submits a change until a quorum of clouds gives the same outcome. Success means in force
+    /// Repeats a call that submits the change `id` until a quorum of clouds gives the same outcome. Success means in force
     /// (ordering.md, rule 3). One cloud's refusal is not final either: it may have forwarded the change, and the caller
     /// would delete the keys that it created for a change that takes effect.
-    pub(crate) async fn submit_change(&self, route: &Route, call: &Call) -> Result<ChangeAnswer, Error> {
-        let (begun, is_accepted) = (Instant::now(), &AtomicBool::new(false));
-        if matches!(route, Route::Only(_)) {
-            self.send(route, &waiting(call.clone(), Duration::ZERO)).await?;
+    pub(crate) async fn submit_change(&self, route: &Route, id: Hash, call: &Call) -> Result<ChangeAnswer, Error> {
+        // For each answer that accepts the change, whether it calls the change sealed.
+        let (begun, accepted) = (Instant::now(), &Mutex::new(Vec::new()));
+        if let Route::Only(cloud) = route {
+            drop(self.only(cloud).send(&waiting(call.clone(), Duration::ZERO)).await?);
         }
-        let submit = |cloud: crate::OneCloud| async move {
+        let submit = |cloud: OneCloud| async move {
             let left = self.patience().after(begun.elapsed());
             let call = waiting(call.clone(), left.total.map_or(TURN, |left| left.min(TURN)));
             // Allow extra time, because the answer may come at the very end of the long poll.
             let patience = Patience { total: left.total.map(|left| left + GRACE), ..left };
             let answer = cloud.with_patience(patience).json::<ChangeAnswer>(&call).await?;
-            is_accepted.store(true, Relaxed);
+            let mut accepted = crate::lock(accepted);
+            accepted.retain(|earlier: &Unverified<bool>| earlier.cloud() != answer.cloud());
+            accepted.push(answer.as_ref().map(|answer| answer.sealed));
             Ok(answer)
         };
-        let in_force =
-            |answer: &ChangeAnswer| (answer.standing == Standing::InForce).then_some((answer.id, answer.height));
+        let in_force = |answer: &ChangeAnswer| (answer.standing == Standing::InForce).then_some(answer.height);
         let undecided = match self.poll_clouds(Patience { again: true, ..self.patience() }, submit, in_force).await {
-            Ok(Ok((_, answer))) => return Ok(answer.believe("TODO")),
+            Ok(Ok((height, _))) => {
+                let sealed = self.agreed_among(crate::lock(accepted).drain(..)).is_some_and(Agreed::into_inner);
+                return Ok(ChangeAnswer { id, standing: Standing::InForce, height: *height, sealed });
+            }
             // The change itself may have revoked the token.
-            Ok(Err(error)) if error.code() == Some("unauthenticated") && is_accepted.load(Relaxed) => {
+            Ok(Err(error)) if error.code() == Some("unauthenticated") && !crate::lock(accepted).is_empty() => {
                 return Err(error.after_a_lost_attempt());
             }
             Ok(Err(error)) => return Err(error),
@@ -246,12 +275,7 @@ impl Client {
         };
         let said = || undecided.0.iter().filter_map(|(_, latest)| latest.as_ref()).filter(|it| has_answered(it));
         match said().map(|it| it.as_ref().ok()).collect::<Option<Vec<_>>>().as_deref() {
-            Some([first, ..]) => Ok(ChangeAnswer {
-                id: first.as_ref().believe("TODO").id,
-                standing: Standing::Waiting,
-                height: None,
-                sealed: false,
-            }),
+            Some([_, ..]) => Ok(ChangeAnswer { id, standing: Standing::Waiting, height: None, sealed: false }),
             Some([]) if undecided.0.iter().all(|(_, latest)| latest.is_some()) => Err(undecided.silence()),
             _ => {
                 let each = undecided.describe(|it| if in_force(it).is_some() { "in force" } else { "waiting" });
@@ -260,18 +284,6 @@ impl Client {
                 )))
             }
         }
-    }
-
-    /// Reads a change's outcome at one cloud, and waits up to `limit` for it.
-    pub async fn change_standing(
-        &self,
-        route: &Route,
-        change: &Hash,
-        limit: Duration,
-        patience: Patience,
-    ) -> Result<ChangeAnswer, Error> {
-        let call = waiting(Call::get(&["v1", "changes", &change.to_string()]), limit);
-        self.send_for(route, &call, patience).await?.json()
     }
 }
 
@@ -285,8 +297,9 @@ mod tests {
     use crate::connection::client::tests::{client_of_played, node};
     use crate::connection::error::Outcome;
 
-    fn answer(standing: &str) -> String {
-        format!(r#"{{"id": "{}", "standing": "{standing}"}}"#, Hash([7; 32]))
+    fn answer(word: &str) -> String {
+        let (standing, sealed) = if word == "sealed" { ("in-force", true) } else { (word, false) };
+        format!(r#"{{"id": "{}", "standing": "{standing}", "sealed": {sealed}}}"#, Hash([7; 32]))
     }
 
     fn author() -> Author {
@@ -298,7 +311,7 @@ mod tests {
         let mut ports = Vec::new();
         for word in said {
             let (status, body) = match word {
-                "waiting" | "in-force" => (200, answer(word)),
+                "waiting" | "in-force" | "sealed" => (200, answer(word)),
                 code => (409, format!(r#"{{"code": "{code}"}}"#)),
             };
             ports.push([node(Duration::ZERO, (word != "dead").then_some((status, body.as_str()))).await]);
@@ -312,9 +325,18 @@ mod tests {
     async fn a_change_is_in_force_only_when_two_clouds_say_so() {
         for third in ["waiting", "change_conflict", "dead"] {
             let told = change(["in-force", "in-force", third]).await.unwrap();
-            assert_eq!((told.standing, told.id), (Standing::InForce, Hash([7; 32])));
+            assert_eq!(told.standing, Standing::InForce);
         }
         assert_eq!(change(["waiting", "waiting", "in-force"]).await.unwrap().standing, Standing::Waiting);
+    }
+
+    #[tokio::test]
+    async fn one_cloud_neither_names_a_change_nor_calls_it_sealed() {
+        for said in [["sealed", "in-force", "dead"], ["in-force", "sealed", "dead"], ["waiting", "dead", "dead"]] {
+            let told = change(said).await.unwrap();
+            assert!(!told.sealed && told.id != Hash([7; 32]), "{told:?}");
+        }
+        assert!(change(["sealed", "sealed", "dead"]).await.unwrap().sealed);
     }
 
     #[tokio::test]
@@ -346,8 +368,9 @@ mod tests {
             spec: Some(serde_json::value::to_raw_value(&serde_json::json!({"rights": {"*": "viewer"}})).unwrap()),
         };
         let draft = Draft { after: 5, operations: vec![operation], secrets: vec![[9; 32]], why: "because".into() };
-        let request = author().sign(draft);
+        let (id, request) = author().sign(draft);
         let change: Change = serde_json::from_value(request.change).unwrap();
+        assert_eq!(id.to_string(), change.content().key.id());
         assert!(request.signature.verify(&FedId([3; 32]), &change.content().hash()).is_ok());
         assert!(Change::read(&change.content()).is_ok_and(|read| read.why == "because" && read.after == 5));
         let secret = &request.secrets[0];

@@ -192,7 +192,7 @@ impl Client {
     /// old for a dry run refuse nothing.
     pub async fn check_edits(&self, author: &Author, edits: &[Edit]) -> Result<Option<Problem>, Error> {
         let request = DryRunRequest::new(Some(author.public()), vec![operations(edits)?]);
-        Ok(self.agreed_dry_run(&request).await?.and_then(|mut answer| answer.refusals.pop()).map(|it| it.problem))
+        Ok(self.dry_run_refusals(&request).await?.and_then(|mut refusals| refusals.pop()).map(|it| it.problem))
     }
 
     /// Signs the edits as one change, and waits as [`Client::change`] does.
