@@ -10,6 +10,7 @@ use tercet::tenants::write_secret;
 use tercet_api::objects::Standing;
 use tercet_core::declared::ObjectId;
 use tercet_core::signature::SigningKey;
+use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
 
@@ -282,6 +283,43 @@ fn what_was_put_on_each_cloud_alone_is_taken_over_as_it_is() {
     // With their own secrets: what was signed and sent before goes on.
     assert_eq!(spec("agent", "shop/db-1")["weight"], 3);
     cli.run(&["event", "submit", "--tenant", "books", "--id", "b-1", "--payload", "{}", "--wait", "sealed"]).ok();
+}
+
+#[test]
+fn a_tenants_key_is_rotated_while_a_cloud_is_down() {
+    let mut cluster = Cluster::small();
+    let (cli, dir) = (cluster.cli(), cluster.data_dir());
+    cli.run(&["tenant", "create", "declared"]).ok();
+    cluster.kill_cloud("aws");
+    std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
+    cli.run(&["tenant", "create", "separate"]).ok();
+    std::fs::rename(dir.join("mine.key"), dir.join("account.key")).unwrap();
+    for tenant in ["declared", "separate"] {
+        let begun = cli.json(&["rotate", "tenant-key", "--tenant", tenant]);
+        let finished = cli.json(&["rotate", "tenant-key", "--tenant", tenant, "--finish"]);
+        assert_eq!(finished["behind"], json!(["aws"]));
+        let url = format!("{}/v1/tenants/{tenant}", cluster.leader_url("gcp"));
+        assert_eq!(cluster.api().get(&url).send().ok()["tenant"]["keys"], json!([begun["newKey"]]));
+    }
+    cluster.kill_cloud("azure");
+    assert_eq!(cli.json(&["get", "tenant", "declared"])["answeredBy"], "gcp");
+}
+
+#[test]
+fn one_cloud_forges_no_object_that_is_exported_or_adopted() {
+    let cluster = Cluster::small();
+    let (cli, dir) = (cluster.cli(), cluster.data_dir());
+    std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
+    cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).ok();
+    std::fs::rename(dir.join("mine.key"), dir.join("account.key")).unwrap();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    liar.replace(r#""maxPending":9\b"#, r#""maxPending":666"#);
+    let listed = liar.cli.json(&["tenant", "list"]);
+    let forged = listed["tenants"].as_array().unwrap().iter().find(|it| it["maxPending"] == 666).unwrap();
+    assert_eq!((&forged["clouds"], &forged["answeredBy"]), (&json!(["aws"]), &json!("aws")));
+    liar.cli.run(&["adopt"]).ok();
+    assert_eq!(liar.cli.json(&["get", "tenant", "shop"])["spec"]["maxPending"], 9);
+    assert_eq!(liar.cli.json(&["history", "tenant", "shop"])["objects"][0]["spec"]["maxPending"], 9);
 }
 
 #[test]

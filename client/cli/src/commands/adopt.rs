@@ -11,7 +11,7 @@ use clap::Args;
   tercet adopt --why 'from before there was a register'
 
 Declares the tenants, roles and agents that were created on each cloud separately, with their existing secrets and keys. A renewed cloud \
-then recovers them automatically. An object is skipped and listed if the clouds disagree on it or no local file holds its secret. The \
+then recovers them automatically. An object is skipped and listed if no two clouds agree on it or no local file holds its secret. The \
 command is idempotent.")]
 pub struct Adopt {
     #[command(flatten)]

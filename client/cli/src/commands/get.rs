@@ -7,8 +7,9 @@ use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
+use tercet::Agreed;
 use tercet::plan::flat;
-use tercet_api::objects::Object;
+use tercet_api::objects::{Object, Objects};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -32,27 +33,43 @@ pub struct Get {
 
 pub async fn run(globals: &Globals, command: &Get) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
+    let client = &cluster.client;
     if let (Some(kind), Some(name)) = (&command.kind, &command.name) {
         let id = cluster.id(kind, Some(name))?;
-        let object = cluster.client.object(&globals.reading(), &id).await?.ok_or_else(|| never_declared(&id))?;
-        return if globals.is_json() { output::json(&object) } else { output::print(&one(&object)) };
+        let agreed = async { Ok(client.agreed_object(&id).await?.map(Agreed::into_inner)) };
+        let object = cluster.read(agreed, async |cloud| cloud.object(&id).await).await?;
+        return object.try_map(|object| object.ok_or_else(|| never_declared(&id)))?.show(globals, one);
     }
-    let kind = command.kind.as_deref().map(kind_of);
-    let found = cluster.client.objects(&globals.reading(), kind.as_deref(), command.deleted).await?;
+    let (kind, deleted) = (command.kind.as_deref().map(kind_of), command.deleted);
+    let agreed = async {
+        let height = *client.agreed_height().await?;
+        let objects = client.agreed_list(kind.as_deref(), deleted).await?;
+        Ok(Objects { objects: objects.into_iter().map(Agreed::into_inner).collect(), height, next: None })
+    };
+    let found = cluster.read(agreed, async |cloud| cloud.objects(kind.as_deref(), deleted).await).await?;
     if globals.is_json() {
-        return output::json(&found);
+        return found.show(globals, table);
     }
-    if found.objects.is_empty() {
+    let table = found.text(globals, table);
+    if table.is_empty() {
         let mistyped = kind.as_deref().and_then(|kind| tercet_api::kinds::known(kind).err());
         let advice = mistyped.unwrap_or_else(|| "see `tercet apply --help`".into());
         tercet::tell!("nothing is declared{}; {advice}", kind.map_or_else(String::new, |kind| format!(" as {kind}")));
         return Ok(());
     }
+    output::print(&table)
+}
+
+/// Empty if there are no objects.
+fn table(found: &Objects) -> String {
+    if found.objects.is_empty() {
+        return String::new();
+    }
     let rows = found.objects.iter().map(|object| {
         let name = if object.spec.is_some() { object.name.clone() } else { format!("{} (deleted)", object.name) };
         vec![object.kind.clone(), name, object.version.to_string(), object.time.to_rfc3339(), by(object), why(object)]
     });
-    output::print(&output::table(&["kind", "name", "version", "changed", "by", "why"], rows))
+    output::table(&["kind", "name", "version", "changed", "by", "why"], rows)
 }
 
 pub fn by(object: &Object) -> String {

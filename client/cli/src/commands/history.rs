@@ -2,10 +2,11 @@
 
 use super::get::{by, why};
 use super::verify::fetch_proof;
-use crate::declared::Cluster;
 use crate::declared::kinds::Spec;
 use crate::declared::plan::{row_of, spec_of};
-use crate::exit::{Failure, REFUSED};
+use crate::declared::read::Read;
+use crate::declared::{Cluster, never_declared};
+use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
@@ -49,11 +50,21 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     let id = cluster.id(&command.kind, command.name.as_deref())?;
     // One extra version is fetched, to compute the changes of the oldest version shown.
     let limit = command.limit.max(1);
-    let versions = cluster.client.object_history(&globals.reading(), &id, limit + 1).await?;
-    if versions.is_empty() {
-        return Err(Failure::new(REFUSED, format!("{id} was never declared; see `tercet get {}`", id.kind)));
-    }
+    let asked = limit.saturating_add(1);
+    let agreed = async { Ok(cluster.client.agreed_history(&id, asked).await?.into_inner()) };
+    let versions = match command.certificate.is_some() && globals.cloud.is_none() {
+        // One cloud could name another change, whose certificate is valid too.
+        true => Read::Agreed(agreed.await?),
+        false => cluster.read(agreed, async |cloud| cloud.object_history(&id, asked).await).await?,
+    };
+    let versions = versions.try_map(|all| if all.is_empty() { Err(never_declared(&id)) } else { Ok(all) })?;
     if let Some(out) = &command.certificate {
+        let versions = match &versions {
+            Read::Agreed(versions) => versions,
+            Read::Alone(answer) => answer
+                .as_ref()
+                .believe("the user named this cloud, and the certificate is verified and contains its change"),
+        };
         let wanted = versions.iter().find(|object| command.of_version.is_none_or(|version| version == object.version));
         let wanted = wanted.ok_or_else(|| {
             Failure::usage(format!("that version is not among the latest {limit} of {id}; raise --limit"))
@@ -63,13 +74,16 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
         output::file(out, &fetch_proof(globals, &cluster.context, &cluster.client, &globals.reading(), proof).await?)?;
     }
     if globals.is_json() {
-        return output::json(&json!({ "objects": &versions[..versions.len().min(limit)] }));
+        let shown = versions.try_map(|all| Ok(json!({ "objects": &all[..all.len().min(limit)] })))?;
+        return shown.show(globals, Value::to_string);
     }
-    let rows = versions.iter().enumerate().take(limit).map(|(at, object)| {
-        let what = what(versions.get(at + 1), object);
-        vec![object.version.to_string(), object.time.to_rfc3339(), by(object), what, why(object)]
-    });
-    output::print(&output::table(&["version", "changed", "by", "what", "why"], rows))
+    output::print(&versions.text(globals, |versions| {
+        let rows = versions.iter().enumerate().take(limit).map(|(at, object)| {
+            let what = what(versions.get(at + 1), object);
+            vec![object.version.to_string(), object.time.to_rfc3339(), by(object), what, why(object)]
+        });
+        output::table(&["version", "changed", "by", "what", "why"], rows)
+    }))
 }
 
 /// Shortens a rollout's spec to the service versions of its revisions. Its failure is left out, because the reason of

@@ -3,7 +3,7 @@
 use crate::commands::service::rollout;
 use crate::declared::credentials::rolled_back;
 use crate::declared::plan::Step;
-use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
+use crate::declared::{ChangeArgs, Cluster, Plan, carry_out, command_for};
 use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
@@ -12,6 +12,7 @@ use tercet_api::kinds;
 use tercet_api::objects::MAX_OBJECTS;
 use tercet_core::declared::ObjectId;
 use tercet_core::erasure::ERASURE;
+use tercet_core::quote::Command;
 use tercet_core::services::kind::SERVICE;
 
 #[derive(Debug, Args)]
@@ -53,12 +54,9 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
             1 if id.kind == ERASURE => format!("{id} cannot be undone"),
             1 if kinds::find(&id.kind).is_some_and(|kind| kind.is_by_clouds) => format!("{id} has only one version"),
             1 => {
-                format!("{id} has only one version; `tercet delete {} {}` removes it", id.kind, id.name)
+                format!("{id} has only one version; `{}` removes it", command_for("tercet delete", &id.kind, &id.name))
             }
-            last => format!(
-                "{id} has no version {to}; it is at version {last}, see `tercet history {} {}`",
-                id.kind, id.name
-            ),
+            last => format!("{id} has no version {to}; it is at version {last}, see `{}`", history(&id)),
         };
         return Err(Failure::new(REFUSED, why));
     };
@@ -66,6 +64,10 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
     let steps: Vec<Step> = Step::to(now, spec).into_iter().collect();
     let plan = Plan { unchanged: 1 - steps.len(), steps, after, ..Plan::default() };
     carry_out(&cluster, &command.change, plan).await
+}
+
+fn history(id: &ObjectId) -> Command {
+    command_for("tercet history", &id.kind, &id.name)
 }
 
 /// Returns the latest earlier version that worked, skipping those that failed or were superseded. A version without an
@@ -84,7 +86,7 @@ async fn last_working(cluster: &Cluster<'_>, id: &ObjectId) -> Result<u64, Failu
     found.map(|it| it.version).ok_or_else(|| {
         Failure::new(
             REFUSED,
-            format!("no earlier version of {id} has worked; see `tercet history {id}`, and choose one with --to"),
+            format!("no earlier version of {id} has worked; see `{}`, and choose one with --to", history(id)),
         )
     })
 }

@@ -5,10 +5,10 @@ use super::{Cluster, REFUSED};
 use crate::exit::Failure;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tercet::Agreed;
 use tercet::objects::{Author, parse_spec};
 use tercet::plan::Edit;
-use tercet_api::objects::{ChangeAnswer, Object};
+use tercet::{Agreed, Error, OneCloud, Reply};
+use tercet_api::objects::{ChangeAnswer, Object, Objects};
 use tercet_core::accounts::{Account, AccountId, Named};
 use tercet_core::declared::ObjectId;
 use tercet_core::register::tokens::PublicToken;
@@ -32,19 +32,32 @@ impl Cluster<'_> {
     }
 
     pub async fn accounts(&self) -> Result<Vec<Known>, Failure> {
-        self.client.agreed_objects(ACCOUNT, false).await?.iter().map(|object| known(object)).collect()
+        self.client.agreed_objects(ACCOUNT, false).await?.iter().map(|object| Ok(known(object)?)).collect()
     }
 
     pub async fn administrators(&self) -> Result<Vec<AccountId>, Failure> {
-        named(self.object(&ObjectId::new(ADMINISTRATORS, CLUSTER)).await?.as_deref())
+        Ok(named(self.object(&ObjectId::new(ADMINISTRATORS, CLUSTER)).await?.as_deref())?)
     }
 
-    /// The accounts and the administrators as one cloud has them, for commands that only show them.
+    /// The accounts and the administrators, from a quorum of clouds.
     pub async fn shown_accounts(&self) -> Result<(Vec<Known>, Vec<AccountId>), Failure> {
-        let route = self.globals.reading();
-        let accounts = self.client.objects(&route, Some(ACCOUNT), false).await?.objects;
-        let administrators = self.client.object(&route, &ObjectId::new(ADMINISTRATORS, CLUSTER)).await?;
-        Ok((accounts.iter().map(known).collect::<Result<_, _>>()?, named(administrators.as_ref())?))
+        futures::future::try_join(self.accounts(), self.administrators()).await
+    }
+
+    /// The accounts and the administrators as one cloud has them, for commands that only list them.
+    pub async fn listed_accounts(&self) -> Reply<(Vec<Known>, Vec<AccountId>)> {
+        let parse = |(accounts, administrators): (Objects, Option<Object>)| {
+            Ok::<_, Error>((
+                accounts.objects.iter().map(known).collect::<Result<_, _>>()?,
+                named(administrators.as_ref())?,
+            ))
+        };
+        let read = |cloud: OneCloud| async move {
+            let accounts = cloud.objects(Some(ACCOUNT), false).await?;
+            let administrators = cloud.only(accounts.cloud()).object(&ObjectId::new(ADMINISTRATORS, CLUSTER)).await?;
+            Ok(accounts.zip(administrators).try_map(parse)?)
+        };
+        self.globals.one_cloud(&self.client).or_another(read).await
     }
 
     async fn account_object(&self, name: &AccountId) -> Result<Agreed<Object>, Failure> {
@@ -61,7 +74,7 @@ impl Cluster<'_> {
     /// The account with this name, else the one that the key belongs to.
     pub async fn account(&self, name: Option<&AccountId>, author: &Author) -> Result<Known, Failure> {
         if let Some(name) = name {
-            return known(&*self.account_object(name).await?);
+            return Ok(known(&*self.account_object(name).await?)?);
         }
         let key = author.public();
         let missing = || Failure::new(REFUSED, format!("key {key} belongs to no account; name one with --account"));
@@ -91,13 +104,14 @@ impl Cluster<'_> {
     }
 }
 
-fn known(object: &Object) -> Result<Known, Failure> {
-    Ok(Known { id: AccountId::new(&object.name)?, account: read(object)? })
+fn known(object: &Object) -> Result<Known, Error> {
+    let id = AccountId::new(&object.name).map_err(|error| Error::Invalid(error.to_string()))?;
+    Ok(Known { id, account: parse_spec(object)? })
 }
 
-fn named(administrators: Option<&Object>) -> Result<Vec<AccountId>, Failure> {
+fn named(administrators: Option<&Object>) -> Result<Vec<AccountId>, Error> {
     match administrators.filter(|object| object.spec.is_some()) {
-        Some(object) => Ok(read::<Named>(object)?.accounts.into_iter().collect()),
+        Some(object) => Ok(parse_spec::<Named>(object)?.accounts.into_iter().collect()),
         None => Ok(Vec::new()),
     }
 }

@@ -25,7 +25,7 @@ impl Sender<'_> {
             operations.push(self.with_placeholders(steps)?);
         }
         let request = DryRunRequest::new(self.cluster.signing_key(account)?, operations);
-        let Some(answer) = self.cluster.client.agreed_dry_run(&request).await? else {
+        let Some(refusals) = self.cluster.client.dry_run_refusals(&request).await? else {
             tercet::tell!(
                 "note: the node is too old for a dry run, so only fields and names are checked; applying may still be refused"
             );
@@ -37,7 +37,7 @@ impl Sender<'_> {
                 "note: a dry run has at most {MAX_CHANGES} changes, so the last {unchecked} objects are not checked"
             );
         }
-        let failures = answer.refusals.into_iter().map(|refusal| {
+        let failures = refusals.into_iter().map(|refusal| {
             let steps = judged.get(refusal.change).map_or(&[][..], |steps| steps.as_slice());
             let mut failure = self.refused(steps, Error::Refused(Box::new(refusal.problem)));
             // Keep the wording that plans use for a missing reference.
@@ -62,7 +62,7 @@ impl Sender<'_> {
         }
         let operations = changes.iter().take(MAX_CHANGES).map(|steps| self.with_placeholders(steps));
         let request = DryRunRequest::new(None, operations.collect::<Result<_, _>>()?);
-        Ok(self.cluster.client.agreed_dry_run(&request).await?.and_then(|answer| answer.billing))
+        Ok(self.cluster.client.dry_run_billing(&request).await?)
     }
 
     fn with_placeholders(&self, steps: &[Step]) -> Result<Vec<Operation>, Failure> {

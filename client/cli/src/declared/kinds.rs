@@ -4,6 +4,7 @@
 use super::file::{Entry, Wrong};
 use serde_json::Value;
 use tercet_api::kinds::{Scope, find, known, text};
+use tercet_core::quote::Command;
 use tercet_core::quote::escape;
 use tercet_core::secrets::SECRET;
 use tercet_core::traffic::{RecordSpec, ZONE};
@@ -42,7 +43,8 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
 pub fn merged(entry: &Entry, held: Option<Spec>) -> Result<(Spec, Vec<&'static str>), Wrong> {
     // An exported secret has only its `value_id`.
     if entry.id.kind == SECRET && !entry.fields.keys().any(|name| ["value_id", "valueId"].contains(&name.as_str())) {
-        let why = format!("a file cannot hold a secret; set it with `tercet secret set {} --file -`", entry.id.name);
+        let set = Command::new("tercet secret set").arg(&entry.id.name).words("--file -");
+        let why = format!("a file cannot hold a secret; set it with `{set}`");
         return Err(Wrong::new(entry.line, why));
     }
     let given = given(entry)?;

@@ -6,6 +6,7 @@ use super::plan::Step;
 use crate::exit::Failure;
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use tercet::OneCloud;
 use tercet::agent::AgentKey;
 use tercet::context::Context;
 use tercet::tenants::{NewTenant, add_key, prepare, prepare_with_keys, read_or_make_key};
@@ -160,8 +161,8 @@ pub async fn omit_unusable_agent_keys(cluster: &Cluster<'_>, steps: &mut [Step])
         return Ok(());
     }
     // Keys of agents came with the same rules as bound tokens.
-    let knows_keys = |route| async move { Ok(cluster.client.token_status(&route).await?.is_some()) };
-    let knows_keys = *cluster.client.agreed("whether agents can have keys", knows_keys).await?;
+    let knows_keys = |cloud: OneCloud| async move { Ok(cloud.token_status().await?.map(|it| it.is_some())) };
+    let knows_keys = *cluster.client.quorum("whether agents can have keys", knows_keys).await?;
     if !knows_keys {
         tercet::tell!("warning: the clouds are too old for signing keys, so any one of them can speak for a new agent");
     }

@@ -14,6 +14,7 @@ mod make;
 mod money;
 pub mod one;
 pub mod plan;
+pub mod read;
 mod send;
 mod sets;
 pub mod sources;
@@ -32,12 +33,16 @@ use sources::Sources;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use tercet::client::Patience;
 use tercet::context::Context;
 use tercet::objects::Author;
-use tercet::{Agreed, Client};
+use tercet::{Agreed, Client, OneCloud, Reply};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
+use tercet_core::ids::CloudId;
 use tercet_core::leases::Asked;
+use tercet_core::quote::Command;
 use tercet_core::secrets;
 
 /// How many objects are requested concurrently.
@@ -46,6 +51,9 @@ const AT_ONCE: usize = 32;
 const MAX_ASKED_SINGLY: usize = 256;
 /// The maximum number of errors that are printed.
 const MAX_TOLD: usize = 20;
+
+/// How long each cloud may take to say what it alone holds, unless `--timeout` says otherwise.
+const EACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Who signs a change.
 #[derive(Debug, Clone, Args)]
@@ -131,6 +139,15 @@ impl<'a> Cluster<'a> {
         Ok(*self.client.agreed_height().await?)
     }
 
+    /// Asks each cloud for what it alone holds.
+    pub async fn each_cloud<T, F>(&self, read: impl Fn(OneCloud) -> F) -> Vec<(CloudId, Reply<T>)>
+    where
+        F: Future<Output = Reply<T>>,
+    {
+        let patience = Patience::interactive(self.globals.timeout.unwrap_or(EACH_TIMEOUT));
+        self.client.with_patience(patience).each_cloud(read).await
+    }
+
     pub async fn object(&self, id: &ObjectId) -> Result<Option<Agreed<Object>>, Failure> {
         Ok(self.client.agreed_object(id).await?)
     }
@@ -147,7 +164,7 @@ impl<'a> Cluster<'a> {
 
     /// Returns an object, and fails if it was never declared.
     pub async fn known(&self, id: &ObjectId) -> Result<Agreed<Object>, Failure> {
-        self.object(id).await?.ok_or_else(|| never_declared(id))
+        self.object(id).await?.ok_or_else(|| Failure::new(REFUSED, never_declared(id)))
     }
 
     /// Compares a file or folder with what the clouds have.
@@ -220,7 +237,8 @@ impl<'a> Cluster<'a> {
         let kind = kinds::kind_of(kind);
         let name = match (name.or(kinds::only_name(&kind)), &self.context.tenant) {
             (None, _) => {
-                return Err(Failure::usage(format!("the name of the {kind} is missing; see `tercet get {kind}`")));
+                let get = Command::new("tercet get").arg(&kind);
+                return Err(Failure::usage(format!("the name of the {kind} is missing; see `{get}`")));
             }
             (Some(name), Some(tenant)) if kinds::is_in_tenant(&kind) && !name.contains('/') => {
                 format!("{tenant}/{name}")
@@ -231,10 +249,14 @@ impl<'a> Cluster<'a> {
     }
 }
 
-pub fn never_declared(id: &ObjectId) -> Failure {
-    let advice =
-        tercet_api::kinds::known(&id.kind).map_or_else(|why| why, |kind| format!("see `tercet get {}`", kind.name));
-    Failure::new(REFUSED, format!("{id} was never declared; {advice}"))
+pub fn never_declared(id: &ObjectId) -> String {
+    let see = |kind: &tercet_api::kinds::Kind| format!("see `{}`", Command::new("tercet get").arg(kind.name));
+    format!("{id} was never declared; {}", tercet_api::kinds::known(&id.kind).map_or_else(|why| why, see))
+}
+
+/// A command for the user that names this object, such as `tercet history KIND NAME`.
+pub fn command_for(words: &'static str, kind: &str, name: &str) -> Command {
+    Command::new(words).arg(kind).arg(name)
 }
 
 /// Joins the first errors, one per line. The rest are only counted, because a generated file may repeat a mistake in

@@ -1,7 +1,7 @@
 //! Declares a single object and its dependencies, for commands such as `tercet role create`. Without an administrator or a local account
 //! key, these commands write to each cloud separately instead.
 
-use super::existing::{agreed, tenant_spec};
+use super::existing::{Said, agreed, hear, tenant_spec};
 use super::file::{Entry, fields_of};
 use super::kinds::{Spec, TENANT};
 use super::plan::{Step, spec_of};
@@ -9,18 +9,19 @@ use super::send::send_one;
 use super::{AccountArgs, Cluster};
 use crate::everywhere::{self, Told};
 use crate::exit::{Failure, REFUSED};
-use futures::future::join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
-use tercet::client::{Patience, Route};
+use tercet::client::Patience;
 use tercet::objects::{Author, KEY_FILE, key_path};
 use tercet::plan::Edit;
 use tercet::tenants::described;
-use tercet::{Agreed, Error};
-use tercet_api::objects::{Object, Standing};
+use tercet::{Agreed, Error, OneCloud, Reply};
+use tercet_api::objects::{ChangeAnswer, Object, Standing};
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::{Hash, TenantId};
+use tercet_core::ids::{CloudId, Hash, TenantId};
+use tercet_core::quote::Command;
+use tercet_core::tenants::Tenant;
 
 /// How often a change is attempted. Each attempt rereads the object, which others may change concurrently.
 const ATTEMPTS: usize = 5;
@@ -100,20 +101,27 @@ impl Cluster<'_> {
 
     /// Waits until each cloud that answers has a change that is in force.
     pub async fn follow(&self, change: &Hash) -> Told {
-        let look = async |cloud: &_| {
-            let (route, patience) = (Route::Only(Clone::clone(cloud)), Patience::once(FOLLOWS + GRACE));
-            match self.client.change_standing(&route, change, FOLLOWS, patience).await?.standing {
-                Standing::InForce => Ok(()),
-                Standing::Waiting => Err(Error::NoQuorum("it has not received the whole change yet".into())),
-            }
+        let in_force = |answer: ChangeAnswer| match answer.standing {
+            Standing::InForce => Ok(()),
+            Standing::Waiting => Err(Error::NoQuorum("it has not received the whole change yet".into())),
+        };
+        let look = async |cloud: &CloudId| -> Reply<()> {
+            let (cloud, patience) = (self.client.only(cloud), Patience::once(FOLLOWS + GRACE));
+            Ok(cloud.change_standing(change, FOLLOWS, patience).await?.try_map(in_force)?)
         };
         everywhere::tell(&self.client, look).await
     }
 
     /// Whether the clouds have this tenant, declared or not.
     pub async fn knows_tenant(&self, tenant: &TenantId) -> Result<bool, Failure> {
-        let read = |route| async move { self.client.knows_tenant(&route, tenant).await };
-        Ok(*self.client.agreed(&format!("whether tenant {tenant} exists"), read).await?)
+        let read = |cloud: OneCloud| async move { cloud.knows_tenant(tenant).await };
+        Ok(*self.client.quorum(&format!("whether tenant {tenant} exists"), read).await?)
+    }
+
+    /// Whether this local description has the secret of the clouds' tenant.
+    pub async fn is_secret_of(&self, known: &Tenant) -> Result<bool, Error> {
+        let read = |cloud: OneCloud| async move { cloud.is_secret_of(&known.id, &known.secret).await };
+        Ok(*self.client.quorum(&format!("the secret of tenant {}", known.id), read).await?)
     }
 
     /// Returns the steps that must precede declaring an object of a tenant: none, or the adoption of the tenant.
@@ -136,13 +144,11 @@ impl Cluster<'_> {
             let is_there = self.knows_tenant(tenant).await?;
             return if is_there { alone("no local file holds its secret") } else { Ok(None) };
         }
-        let clouds = self.client.clouds().iter();
-        let said = clouds.map(async |cloud| (cloud.name.clone(), self.client.tenant(&cloud.name, tenant).await));
-        let said = join_all(said).await.into_iter().filter_map(|(cloud, shown)| {
-            let shown = serde_json::to_value(shown.ok()?).ok()?;
-            Some((cloud, tenant_spec(&shown)))
-        });
-        match agreed(TENANT, &said.collect::<Vec<_>>()) {
+        let mut said = Said::new();
+        for (_, shown) in self.each_cloud(|cloud| async move { cloud.tenant(tenant).await }).await {
+            shown.into_iter().for_each(|shown| hear(&mut said, shown.map(|shown| tenant_spec(&json!(shown)))));
+        }
+        match agreed(TENANT, &said, |clouds| self.client.is_quorum(clouds)) {
             Ok(spec) => Ok(Some(put(id, spec, there, &[])?)),
             Err(why) => alone(&why),
         }
@@ -171,7 +177,8 @@ pub fn put(
 pub fn no_secret(tenant: &TenantId, description: &Path) -> String {
     format!(
         "tenant {tenant} exists, but its secret is not in {}. If it is yours, copy that file from where it was created, or run \
-         `tercet tenant create {tenant} --new-key`; if not, choose another name (nothing was changed)",
-        description.display()
+         `{}`; if not, choose another name (nothing was changed)",
+        description.display(),
+        Command::new("tercet tenant create").arg(tenant).words("--new-key")
     )
 }

@@ -187,8 +187,9 @@ fn overtaken(wanted: u64, there: &Object) -> String {
     let who = there.by.as_ref().map_or("root keys", |account| account.as_str());
     let why = there.why.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
     format!(
-        "the file expects version {wanted}, but {who} made version {} of it{why}; see `tercet history {} {}`, then update `version`",
-        there.version, there.kind, there.name
+        "the file expects version {wanted}, but {who} made version {} of it{why}; see `{}`, then update `version`",
+        there.version,
+        super::command_for("tercet history", &there.kind, &there.name)
     )
 }
 

@@ -10,7 +10,6 @@ use super::split::split;
 use super::{ChangeArgs, Cluster, Plan, first_of, money};
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, Colour, grouped, paint};
-use futures::future::join_all;
 use futures::stream::{StreamExt, iter};
 use serde::Serialize;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use tercet::client::{Patience, Route};
 use tercet::error::Outcome;
 use tercet::objects::{Author, Draft};
 use tercet::tenants::described;
-use tercet::{Client, Error};
+use tercet::{Client, Error, OneCloud, Reply, Unverified};
 use tercet_api::kinds;
 use tercet_api::objects::{ChangeAnswer, Standing};
 use tercet_core::ids::{CloudId, Hash, TenantId};
@@ -31,6 +30,8 @@ const AT_ONCE: usize = 8;
 const LOOK: Duration = Duration::from_secs(1);
 /// The pause between polls for whether every cloud has seen a change.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long the last cloud may take to see a change that a quorum has seen.
+const LAST_CLOUD: Duration = Duration::from_secs(3);
 /// The minimum interval between progress lines for a large file.
 const TELL: Duration = Duration::from_secs(2);
 
@@ -225,7 +226,7 @@ impl Sender<'_> {
         if !is_plan {
             super::make::recognise_agent_keys(self.cluster, steps).await?;
         }
-        let (client, context) = (&self.cluster.client, &self.cluster.context);
+        let context = &self.cluster.context;
         for step in steps.iter().filter(|step| step.id.kind == TENANT && step.makes.contains(&"secret")) {
             let tenant = TenantId::new(&step.id.name)?;
             if !self.cluster.knows_tenant(&tenant).await? {
@@ -239,14 +240,9 @@ impl Sender<'_> {
             if is_plan {
                 continue;
             }
-            let asked = client.clouds().iter().map(|cloud| client.is_secret_of(&cloud.name, &tenant, &known.secret));
-            let told = join_all(asked).await;
-            if told.iter().any(|is_its| matches!(is_its, Ok(false))) {
+            if !self.cluster.is_secret_of(&known).await? {
                 let why = format!("{} does not hold the secret of the clouds' tenant {tenant}", description.display());
                 return Err(refuse(format!("{why}; restore the right file, or choose another name")));
-            }
-            if !told.iter().any(Result::is_ok) {
-                told.into_iter().collect::<Result<Vec<_>, _>>()?;
             }
         }
         Ok(())
@@ -293,14 +289,16 @@ impl Sender<'_> {
 
     async fn until_seen(&self, mut answer: ChangeAnswer) -> ChangeAnswer {
         let client = &self.cluster.client;
-        let limit = client.patience().total.unwrap_or_default();
+        let mut deadline = self.begun + client.patience().total.unwrap_or_default();
         loop {
-            let looks = standings(client, &answer.id).await;
-            let says = |sealed| looks.iter().filter(move |(_, look)| look.as_ref().is_ok_and(|it| it.sealed == sealed));
-            answer.sealed = client.is_quorum(says(true).map(|(cloud, _)| *cloud));
+            let looks = Vec::from_iter(standings(client, &answer.id).await.into_iter().filter_map(|(_, it)| it.ok()));
+            let sealed = Vec::from_iter(looks.iter().filter(|look| says(look, |it| it.sealed)).map(Unverified::cloud));
+            if !answer.sealed && client.is_quorum(sealed.iter().copied()) {
+                (answer.sealed, deadline) = (true, deadline.min(Instant::now() + LAST_CLOUD));
+            }
             // Wait until every reachable cloud has seen the change, because any of them may write the link of the next
             // change, which is judged by that cloud's state.
-            if (answer.sealed && says(false).next().is_none()) || self.begun.elapsed() + PAUSE >= limit {
+            if (answer.sealed && sealed.len() == looks.len()) || Instant::now() + PAUSE >= deadline {
                 return answer;
             }
             sleep(PAUSE).await;
@@ -330,24 +328,25 @@ fn culprit<'a>(steps: &'a [Step], text: &str) -> Option<&'a Step> {
 }
 
 /// Returns the status of a change at each cloud.
-async fn standings<'a>(client: &'a Client, change: &Hash) -> Vec<(&'a CloudId, Result<ChangeAnswer, Error>)> {
-    let looks = client.clouds().iter().map(|cloud| async {
-        let route = Route::Only(cloud.name.clone());
-        (&cloud.name, client.change_standing(&route, change, Duration::ZERO, Patience::once(LOOK)).await)
-    });
-    join_all(looks).await
+async fn standings(client: &Client, change: &Hash) -> Vec<(CloudId, Reply<ChangeAnswer>)> {
+    let look =
+        |cloud: OneCloud| async move { cloud.change_standing(change, Duration::ZERO, Patience::once(LOOK)).await };
+    client.each_cloud(look).await
+}
+
+fn says(look: &Unverified<ChangeAnswer>, claim: impl Fn(&ChangeAnswer) -> bool) -> bool {
+    claim(look.as_ref().believe("it counts towards a quorum, or makes the command wait for that cloud and name it"))
 }
 
 /// The clouds that a change waits for: those that do not answer, else those that do not have it in force.
 async fn missing(client: &Client, change: &Hash) -> Vec<CloudId> {
     let looks = standings(client, change).await;
-    let names = |wanted: &dyn Fn(&Result<ChangeAnswer, Error>) -> bool| -> Vec<CloudId> {
-        looks.iter().filter(|(_, look)| wanted(look)).map(|(name, _)| (*name).clone()).collect()
+    let names = |wanted: &dyn Fn(&Reply<ChangeAnswer>) -> bool| -> Vec<CloudId> {
+        looks.iter().filter(|(_, look)| wanted(look)).map(|(name, _)| name.clone()).collect()
     };
-    let silent = names(&|look| matches!(look, Err(error) if !matches!(error, Error::Refused(_))));
-    let behind =
-        |look: &Result<ChangeAnswer, Error>| !matches!(look, Ok(answer) if answer.standing == Standing::InForce);
-    if silent.is_empty() { names(&behind) } else { silent }
+    let silent = names(&|look| look.as_ref().is_err_and(|error| error.cloud().is_none()));
+    let in_force = |look: &Unverified<ChangeAnswer>| says(look, |it| it.standing == Standing::InForce);
+    if silent.is_empty() { names(&|look| !look.as_ref().is_ok_and(in_force)) } else { silent }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::declared::file::{Entry, fields_of};
 use crate::declared::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use crate::declared::plan::Step;
-use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
+use crate::declared::{ChangeArgs, Cluster, Plan, carry_out, command_for};
 use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
@@ -48,7 +48,8 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
     let id = ObjectId::new(ACCOUNT, command.name.as_str());
     let there = cluster.object(&id).await?;
     if there.as_ref().is_some_and(|there| there.spec.is_some()) {
-        let why = format!("{id} exists; `tercet get account {}` shows it, and `tercet apply` changes it", id.name);
+        let get = command_for("tercet get", ACCOUNT, &id.name);
+        let why = format!("{id} exists; `{get}` shows it, and `tercet apply` changes it");
         return Err(Failure::new(REFUSED, why));
     }
     let mut put = |id: ObjectId, spec: Value, there| {

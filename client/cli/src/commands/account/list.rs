@@ -16,20 +16,26 @@ use tercet_core::accounts::{Account, Right};
 pub struct List {}
 
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
-    let cluster = Cluster::of(globals)?;
-    let (accounts, administrators) = cluster.shown_accounts().await?;
+    let listed = Cluster::of(globals)?.listed_accounts().await?;
     if globals.is_json() {
-        let shown = |Known { id, account, .. }: &Known| {
-            json!({ "account": id, "administrator": administrators.contains(id), "rights": account.rights,
-                "keys": account.keys, "tokens": account.named_tokens().map(|(name, _)| name).collect::<Vec<_>>() })
-        };
-        return output::json(&json!({ "accounts": accounts.iter().map(shown).collect::<Vec<Value>>() }));
+        return globals.show(
+            listed.map(|(accounts, administrators)| {
+                let shown = |Known { id, account, .. }: &Known| {
+                    json!({ "account": id, "administrator": administrators.contains(id), "rights": account.rights,
+                    "keys": account.keys, "tokens": account.named_tokens().map(|(name, _)| name).collect::<Vec<_>>() })
+                };
+                json!({ "accounts": accounts.iter().map(shown).collect::<Vec<Value>>() })
+            }),
+            Value::to_string,
+        );
     }
-    let rows = accounts.iter().map(|Known { id, account, .. }| {
-        let rights = rights(account, administrators.contains(id));
-        vec![id.to_string(), rights, account.keys.len().to_string(), account.named_tokens().count().to_string()]
-    });
-    output::print(&output::table(&["account", "rights", "keys", "tokens"], rows))
+    output::print(&globals.showing(listed.map(|(accounts, administrators)| {
+        let rows = accounts.iter().map(|Known { id, account, .. }| {
+            let rights = rights(account, administrators.contains(id));
+            vec![id.to_string(), rights, account.keys.len().to_string(), account.named_tokens().count().to_string()]
+        });
+        output::table(&["account", "rights", "keys", "tokens"], rows)
+    })))
 }
 
 /// Describes an account's rights in words.

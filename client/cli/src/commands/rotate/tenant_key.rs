@@ -1,32 +1,38 @@
 //! `tercet rotate tenant-key`: adds a new signing key to a tenant, and later removes the one that it replaced.
 //!
-//! The new key waits in `NAME.key.next` until every cloud accepts it, and the old one stays in `NAME.key.previous` until it is removed.
+//! The new key waits in `NAME.key.next` until two clouds accept it, and the old one stays in `NAME.key.previous` until it is removed.
 //! The files say how far a rotation is, so an interrupted command can be repeated.
 
 use crate::declared::kinds::TENANT;
 use crate::declared::one::put;
 use crate::declared::plan::spec_of;
 use crate::declared::{ChangeArgs, Cluster};
-use crate::everywhere;
+use crate::everywhere::{self, Told};
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
+use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use tercet::client::Route;
+use std::time::Duration;
 use tercet::context::read_signing_key;
+use tercet::events::MAX_PAGE;
 use tercet::files::{self, Readers};
 use tercet::sign::KEY_FILE_INTERVAL;
 use tercet::tenants::{describe_again, described, read_or_make_key};
+use tercet::{OneCloud, Reply};
 use tercet_core::declared::ObjectId;
 use tercet_core::events::Level;
-use tercet_core::ids::TenantId;
+use tercet_core::ids::{CloudId, TenantId};
+use tercet_core::quote::Command;
 use tercet_core::signature::PublicKey;
 use tercet_core::tenants::{Confirm, MAX_KEYS};
+use tokio::time::{Instant, timeout_at};
 
 const POLL: Duration = Duration::from_millis(200);
+/// How long the last cloud may take to finish its PENDING events, once a quorum has.
+const LAST_CLOUD: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -75,7 +81,7 @@ pub async fn run(globals: &Globals, command: &TenantKey) -> Result<(), Failure> 
 impl Rotation<'_> {
     async fn begin(&self) -> Result<(), Failure> {
         let Self { cluster, tenant, next, current, previous, .. } = self;
-        let finish = cluster.globals.command(&self.command.tenant, "rotate tenant-key --finish");
+        let finish = cluster.globals.suggest(&self.command.tenant, Command::new("tercet rotate tenant-key --finish"));
         let Some(old) = cluster.context.signing_key(tenant)? else {
             return Err(Failure::usage(format!("tenant {tenant} is unsigned, so it has no key")));
         };
@@ -85,25 +91,21 @@ impl Rotation<'_> {
                 format!("the last rotation of tenant {tenant} is not finished; run `{finish}` first"),
             ));
         }
-        let mut accepted = Vec::new();
-        for cloud in cluster.client.clouds() {
-            let keys = cluster.client.tenant(&cloud.name, tenant).await?.keys;
-            accepted.extend_from_slice(&keys);
-            if keys.len() >= MAX_KEYS && !next.exists() {
-                let why =
-                    format!("tenant {tenant} has the maximum of {MAX_KEYS} keys; remove one that is not in use first");
-                return Err(Failure::new(REFUSED, why));
-            }
+        let (accepted, _) = self.settings().await?;
+        if accepted.len() >= MAX_KEYS && !next.exists() {
+            let why =
+                format!("tenant {tenant} has the maximum of {MAX_KEYS} keys; remove one that is not in use first");
+            return Err(Failure::new(REFUSED, why));
         }
         if self.command.change.plan {
             let text = format!(
                 "Would add a new key to tenant {tenant}, and write it to {}. Nothing was changed.",
                 current.display()
             );
-            return self.show("planned", old.public(), None, &text);
+            return self.show("planned", old.public(), None, &[], &text);
         }
         let new = read_or_make_key(next)?.public();
-        self.change_keys(|keys| keys.extend((!keys.contains(&new)).then_some(new))).await?;
+        let behind = self.change_keys(|keys| keys.extend((!keys.contains(&new)).then_some(new))).await?;
         let old_file = std::fs::read(current).map_err(|error| unwritable(current, &error))?;
         files::replace(previous, &old_file, Readers::Owner).map_err(|error| unwritable(previous, &error))?;
         std::fs::rename(next, current).map_err(|error| unwritable(current, &error))?;
@@ -115,37 +117,30 @@ impl Rotation<'_> {
             "Tenant {tenant} accepts {accepts}. Copy {} to every program that signs with the old one, then run:\n\n  {finish}",
             current.display()
         );
-        self.show("overlap", old.public(), Some(new), &text)
+        self.show("overlap", old.public(), Some(new), &behind, &text)
     }
 
     async fn finish(&self) -> Result<(), Failure> {
         let Self { cluster, tenant, next, current, previous, .. } = self;
         if !previous.exists() || next.exists() {
-            let begin = cluster.globals.command(&self.command.tenant, "rotate tenant-key");
+            let begin = cluster.globals.suggest(&self.command.tenant, Command::new("tercet rotate tenant-key"));
             return Err(Failure::new(
                 REFUSED,
                 format!("no key of tenant {tenant} was replaced here; run `{begin}` first"),
             ));
         }
         let (old, new) = (read_signing_key(previous)?.public(), read_signing_key(current)?.public());
-        let (mut is_automatic, mut others) = (true, BTreeSet::new());
-        for cloud in cluster.client.clouds() {
-            let known = cluster.client.tenant(&cloud.name, tenant).await?;
-            is_automatic &= known.confirm == Confirm::Auto;
-            others.extend(known.keys.iter().filter(|key| ![old, new].contains(key)).map(ToString::to_string));
-            if old == new || !known.keys.contains(&new) {
-                let why = format!(
-                    "{} is not a new key that cloud {} accepts, so the old key stays",
-                    current.display(),
-                    cloud.name
-                );
-                return Err(Failure::new(REFUSED, why));
-            }
+        let (accepted, confirm) = self.settings().await?;
+        if old == new || !accepted.contains(&new) {
+            let why = format!("{} is not a new key that the clouds accept, so the old key stays", current.display());
+            return Err(Failure::new(REFUSED, why));
         }
+        let others =
+            BTreeSet::from_iter(accepted.iter().filter(|key| ![old, new].contains(key)).map(ToString::to_string));
         if !self.command.force {
             // Wait until running programs have reloaded the key file.
             tokio::time::sleep(2 * KEY_FILE_INTERVAL).await;
-            if is_automatic {
+            if confirm == Confirm::Auto {
                 self.wait_for_pending().await?;
             }
         }
@@ -154,12 +149,14 @@ impl Rotation<'_> {
                 "planned",
                 old,
                 Some(new),
+                &[],
                 &format!("Would remove key {old} from tenant {tenant}. Nothing was changed."),
             );
         }
-        self.change_keys(|keys| keys.retain(|key| *key != old)).await?;
+        let behind = self.change_keys(|keys| keys.retain(|key| *key != old)).await?;
         std::fs::remove_file(previous).map_err(|error| unwritable(previous, &error))?;
         let mut text = format!("Tenant {tenant} no longer accepts its old key.");
+        text.extend(behind.iter().map(|cloud| format!(" Cloud {cloud} accepts it until that cloud has caught up.")));
         // List the other accepted keys, because after a restore one of them may be a key that an earlier rotation
         // removed.
         if !others.is_empty() {
@@ -167,52 +164,68 @@ impl Rotation<'_> {
             text.extend(others.iter().map(|key| format!("\n  {key}")));
             text += "\n\nTo remove one, declare the tenant's `keys` without it.";
         }
-        self.show("finished", old, Some(new), &text)
+        self.show("finished", old, Some(new), &behind, &text)
+    }
+
+    /// The tenant's keys and its way of confirming, from a quorum of clouds.
+    async fn settings(&self) -> Result<(Vec<PublicKey>, Confirm), Failure> {
+        let tenant = &self.tenant;
+        let read = |cloud: OneCloud| async move { Ok(cloud.tenant(tenant).await?.map(|it| (it.keys, it.confirm))) };
+        Ok(self.cluster.client.quorum(&format!("the keys of tenant {tenant}"), read).await?.into_inner())
     }
 
     /// Waits for the events that are PENDING now to reach a quorum. Other clouds refuse an event signed by a removed
-    /// key unless a quorum has voted for it. Later events have the new key.
+    /// key unless a quorum has voted for it. Later events have the new key. One cloud alone only causes a warning.
     async fn wait_for_pending(&self) -> Result<(), Failure> {
-        let deadline = Instant::now() + self.cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        for cloud in self.cluster.client.clouds() {
-            let route = Route::Only(cloud.name.clone());
-            let pending = async |after, limit| {
-                let (_, page) =
-                    self.cluster.client.list(&route, &self.tenant, after, limit, Some(Level::Pending)).await?;
-                Ok::<_, Failure>((
-                    page.events.iter().filter_map(|event| event["seq"].as_u64()).collect::<Vec<_>>(),
-                    page.next,
-                ))
-            };
-            let (mut newest, mut after) = (None, None);
-            loop {
-                let (page, next) = pending(after, tercet::events::MAX_PAGE).await?;
-                (newest, after) = (page.last().copied().or(newest), next);
-                if next.is_none() || Instant::now() >= deadline {
-                    break;
-                }
-            }
-            while pending(None, 1).await?.0.first().is_some_and(|oldest| Some(*oldest) <= newest) {
-                if Instant::now() >= deadline {
-                    let list = format!("event list --level pending --cloud {}", cloud.name);
-                    let list = self.cluster.globals.command(&self.command.tenant, &list);
-                    let why = format!(
-                        "events that the old key may have signed are still PENDING; see `{list}`, or pass --force"
-                    );
-                    return Err(Failure::new(REFUSED, why));
-                }
-                tokio::time::sleep(POLL).await;
+        let Cluster { globals, client, .. } = &self.cluster;
+        let clouds = Vec::from_iter(client.clouds().iter().map(|cloud| &cloud.name));
+        let mut waits = FuturesUnordered::from_iter(clouds.iter().map(|cloud| self.until_final(client.only(cloud))));
+        let (mut deadline, mut done) = (Instant::now() + globals.timeout.unwrap_or(DEFAULT_TIMEOUT), Vec::new());
+        while let Ok(Some(reply)) = timeout_at(deadline, waits.next()).await {
+            done.extend(reply.ok().map(|answer| answer.cloud().clone()));
+            if client.is_quorum(&done) {
+                deadline = deadline.min(Instant::now() + LAST_CLOUD);
             }
         }
+        let Some(cloud) = clouds.into_iter().find(|cloud| !done.contains(cloud)) else { return Ok(()) };
+        let list = Command::new("tercet event list --level pending").option("--cloud", cloud);
+        let list = globals.suggest(&self.command.tenant, list);
+        if !client.is_quorum(&done) {
+            let why =
+                format!("events that the old key may have signed are still PENDING; see `{list}`, or pass --force");
+            return Err(Failure::new(REFUSED, why));
+        }
+        globals.warn(format!(
+            "cloud {cloud} may hold PENDING events of the old key, which must be sent again; see `{list}`"
+        ));
         Ok(())
     }
 
+    /// Returns once the cloud says that none of the events that are PENDING there now is PENDING any more.
+    async fn until_final(&self, cloud: OneCloud) -> Reply<()> {
+        let pending = |cloud: OneCloud, after, limit| async move {
+            let page = cloud.list(&self.tenant, after, limit, Some(Level::Pending)).await?;
+            Ok(page.map(|(_, page)| (page.events.iter().filter_map(|event| event["seq"].as_u64()).max(), page.next)))
+        };
+        let pages = cloud.pages(|cloud, after| pending(cloud, after, MAX_PAGE), |page| page.1).await?;
+        let newest = pages.map(|pages| pages.iter().filter_map(|page| page.0).max());
+        loop {
+            let both = pending(cloud.clone(), None, 1).await?.zip(newest.clone());
+            let is_final = |((oldest, _), newest): ((Option<u64>, _), _)| oldest.is_none() || oldest > newest;
+            if let Ok(done) = both.try_map(|both| is_final(both).then_some(()).ok_or(())) {
+                return Ok(done);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Changes the tenant's keys in the register, or at each cloud if the tenant is not declared. It also updates the
-    /// tenant's local file.
-    async fn change_keys(&self, change: impl Fn(&mut Vec<PublicKey>)) -> Result<(), Failure> {
+    /// tenant's local file. A quorum of clouds is enough; it returns the others, and says how they catch up.
+    async fn change_keys(&self, change: impl Fn(&mut Vec<PublicKey>)) -> Result<Vec<CloudId>, Failure> {
         let Self { cluster, tenant, command, .. } = self;
-        let id = ObjectId::new(TENANT, tenant.as_str());
-        let told = if cluster.spec(&id).await?.is_some() {
+        let (id, description) = (ObjectId::new(TENANT, tenant.as_str()), described(&cluster.context, tenant)?);
+        let behind = |told: &Told| Vec::from_iter(told.failed.iter().map(|(cloud, _)| cloud.clone()));
+        let behind = if cluster.spec(&id).await?.is_some() {
             let steps = async || {
                 let there = cluster.object(&id).await?;
                 let mut spec = spec_of(there.as_deref()).unwrap_or_default();
@@ -221,26 +234,51 @@ impl Rotation<'_> {
                 put(id.clone(), [("keys".to_owned(), json!(keys))].into_iter().collect(), there, &[])
             };
             let author = command.change.account.author(&cluster.context)?;
-            cluster.make(&author, &command.change.why()?, &id, steps).await?.told
+            behind(&cluster.make(&author, &command.change.why()?, &id, steps).await?.told)
         } else {
-            everywhere::tell(&cluster.client, async |cloud| {
-                cluster.client.change_tenant_keys(cloud, tenant, &change).await
-            })
-            .await
+            // Every cloud gets the same list, so that one which missed an earlier step catches up.
+            let (mut keys, _) = self.settings().await?;
+            change(&mut keys);
+            let set = async |cloud: &CloudId| {
+                cluster.client.only(cloud).change_tenant_keys(tenant, |held| held.clone_from(&keys)).await
+            };
+            let told = everywhere::tell(&cluster.client, set).await;
+            let behind = behind(&told);
+            if !cluster.client.is_quorum(&told.done) {
+                return told.sum_up().map(|()| behind);
+            }
+            let advice = match description {
+                Some(_) => {
+                    cluster.globals.advice(format!("run `{}`", Command::new("tercet tenant create").arg(tenant)))
+                }
+                None => "rotate the key again".to_owned(),
+            };
+            for (cloud, why) in told.reasons() {
+                cluster
+                    .globals
+                    .warn(format!("cloud {cloud} keeps its former keys ({why}); {advice} once it is reachable"));
+            }
+            behind
         };
-        told.sum_up()?;
-        if let Some(mut description) = described(&cluster.context, tenant)? {
+        if let Some(mut description) = description {
             change(&mut description.keys);
             describe_again(&cluster.context, &description)?;
         }
-        Ok(())
+        Ok(behind)
     }
 
-    fn show(&self, state: &str, old: PublicKey, new: Option<PublicKey>, text: &str) -> Result<(), Failure> {
+    fn show(
+        &self,
+        state: &str,
+        old: PublicKey,
+        new: Option<PublicKey>,
+        behind: &[CloudId],
+        text: &str,
+    ) -> Result<(), Failure> {
         if self.cluster.globals.is_json() {
             let file = self.current.to_string_lossy();
             return output::json(
-                &json!({ "tenant": self.tenant, "state": state, "oldKey": old, "newKey": new, "file": file }),
+                &json!({ "tenant": self.tenant, "state": state, "oldKey": old, "newKey": new, "file": file, "behind": behind }),
             );
         }
         output::print(text)

@@ -5,13 +5,16 @@ use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
-use serde_json::json;
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use tercet::OneCloud;
 use tercet_api::objects::Object;
+use tercet_core::accounts::AccountId;
 use tercet_core::ids::TenantId;
 use tercet_core::secrets::SECRET;
 use tercet_core::services::ServiceDefinition;
 use tercet_core::services::kind::{ROLLOUT, SERVICE};
+use tercet_core::time::WallMillis;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -23,35 +26,63 @@ pub struct List {
     tenant: Option<TenantId>,
 }
 
+#[derive(Serialize)]
+struct Listed {
+    secrets: Vec<Secret>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Secret {
+    by: Option<AccountId>,
+    name: String,
+    outdated_in: BTreeSet<String>,
+    time: WallMillis,
+    used_by: Vec<String>,
+    version: u64,
+    whole: bool,
+}
+
 pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
-    let ((_, client), route) = (globals.asking()?, globals.reading());
-    let mut secrets = client.objects(&route, Some(SECRET), false).await?.objects;
-    if let Some(tenant) = &command.tenant {
-        secrets.retain(|secret| secret.name.starts_with(&format!("{tenant}/")));
-    }
-    let users = users(client.objects(&route, Some(SERVICE), false).await?.objects);
-    let used_by = |secret: &Object| users.get(&secret.name).cloned().unwrap_or_default();
-    let running = running(&client.objects(&route, Some(ROLLOUT), false).await?.objects);
-    let outdated_in = |secret: &Object| -> BTreeSet<&str> {
-        let versions = running.get(&secret.name).into_iter().flatten();
-        versions.filter(|(_, version)| *version < secret.version).map(|(service, _)| service.as_str()).collect()
+    let read = |cloud: OneCloud| async move {
+        let secrets = cloud.objects(Some(SECRET), false).await?;
+        let cloud = cloud.only(secrets.cloud());
+        let (services, rollouts) =
+            (cloud.objects(Some(SERVICE), false).await?, cloud.objects(Some(ROLLOUT), false).await?);
+        Ok(secrets.zip(services).zip(rollouts))
     };
-    if globals.is_json() {
-        let shown = secrets.iter().map(
-            |it| json!({ "name": it.name, "version": it.version, "time": it.time, "by": it.by, "usedBy": used_by(it), "outdatedIn": outdated_in(it), "whole": is_whole(it) }),
-        );
-        return output::json(&json!({ "secrets": shown.collect::<Vec<_>>() }));
-    }
-    let rows = secrets.iter().map(|it| {
+    let found = globals.one_cloud(&globals.asking()?.1).or_another(read).await?;
+    let prefix = command.tenant.as_ref().map_or_else(String::new, |tenant| format!("{tenant}/"));
+    let listed = found.map(|((secrets, services), rollouts)| {
+        let (users, running) = (users(services.objects), running(&rollouts.objects));
+        let secrets = secrets.objects.into_iter().filter(|secret| secret.name.starts_with(&prefix)).map(|secret| {
+            let older =
+                running.get(&secret.name).into_iter().flatten().filter(|(_, version)| *version < secret.version);
+            Secret {
+                outdated_in: older.map(|(service, _)| service.clone()).collect(),
+                used_by: users.get(&secret.name).cloned().unwrap_or_default(),
+                whole: is_whole(&secret),
+                by: secret.by,
+                name: secret.name,
+                time: secret.time,
+                version: secret.version,
+            }
+        });
+        Listed { secrets: secrets.collect() }
+    });
+    globals.show(listed, table)
+}
+
+fn table(listed: &Listed) -> String {
+    let rows = listed.secrets.iter().map(|it| {
         let by = it.by.as_ref().map_or("root keys".into(), ToString::to_string);
-        let stored = if is_whole(it) { "whole" } else { "shared" };
-        let outdated = outdated_in(it);
-        let current = used_by(it).into_iter().filter(|service| !outdated.contains(service.as_str()));
+        let stored = if it.whole { "whole" } else { "shared" };
+        let current = it.used_by.iter().filter(|service| !it.outdated_in.contains(*service)).cloned();
         let users: Vec<String> =
-            current.chain(outdated.iter().map(|it| format!("{it} (runs an older value)"))).collect();
+            current.chain(it.outdated_in.iter().map(|it| format!("{it} (runs an older value)"))).collect();
         vec![it.name.clone(), it.version.to_string(), stored.into(), it.time.to_rfc3339(), by, users.join(", ")]
     });
-    output::print(&output::table(&["secret", "version", "stored", "set", "by", "used by"], rows))
+    output::table(&["secret", "version", "stored", "set", "by", "used by"], rows)
 }
 
 fn is_whole(secret: &Object) -> bool {

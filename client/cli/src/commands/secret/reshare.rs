@@ -23,6 +23,7 @@ use tercet::plan::Edit;
 use tercet_api::secrets::{InstallSealingKeys, Sealing};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, Hash};
+use tercet_core::quote::{abridge, inert};
 use tercet_core::secrets::{MAX_SEALING_KEYS, MAX_SERIAL, SEALING_KEY, SealingKey};
 use tercet_sealing::{CERTIFICATES_FILE, PrivateKey, THRESHOLD, certify};
 
@@ -218,14 +219,15 @@ impl Run<'_> {
         };
         let client = &self.cluster.client;
         let sent = client.cloud(&key.cloud)?.nodes.iter().map(|node| async move {
-            let why =
-                match client.transport().attempt(node.id.as_str(), &node.url, call, INSTALL_TIMEOUT).await.err()? {
-                    http::Failure::Refused { problem, .. } if problem.code == "not_found" => {
-                        "upgrade it first".to_owned()
-                    }
-                    http::Failure::Refused { problem, .. } => problem.to_string(),
-                    http::Failure::Unsent(why) | http::Failure::Lost(why) => why,
-                };
+            let reply =
+                client.transport().ask_node(&key.cloud, node.id.as_str(), &node.url, call, INSTALL_TIMEOUT).await;
+            let why = reply.try_map(|reply| reply).err()?.map(|failure| match failure {
+                http::Failure::Refused { problem, .. } if problem.code == "not_found" => "upgrade it first".to_owned(),
+                http::Failure::Refused { problem, .. } => problem.to_string(),
+                http::Failure::Unsent(why) | http::Failure::Lost(why) => why,
+            });
+            let why = why.believe("it is escaped, and shown after the name of that cloud's node");
+            let why = inert(&abridge(why));
             Some(format!("\n  {}: {why}", node.id))
         });
         Ok(join_all(sent).await)

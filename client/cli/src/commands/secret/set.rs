@@ -87,10 +87,10 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
 /// Fails if the register would refuse this change.
 pub async fn check_plan(cluster: &Cluster<'_>, author: &Author, change: Vec<Operation>) -> Result<(), Failure> {
     let request = DryRunRequest::new(Some(author.public()), vec![change]);
-    let Some(judged) = cluster.client.agreed_dry_run(&request).await? else {
+    let Some(refusals) = cluster.client.dry_run_refusals(&request).await? else {
         return Err(Failure::new(REFUSED, "the node is too old for secrets; upgrade the cluster"));
     };
-    match judged.refusals.into_iter().next() {
+    match refusals.into_iter().next() {
         Some(refusal) => Err(tercet::Error::Refused(Box::new(refusal.problem)).into()),
         None => Ok(()),
     }

@@ -14,6 +14,7 @@ use tercet::client::Client;
 use tercet::context::Context;
 use tercet::tenants::{DEFAULT_MAX_PENDING, NewTenant, describe_again, described, prepare_from, read_or_make_key};
 use tercet_core::ids::{CloudId, TenantId};
+use tercet_core::quote::Command;
 use tercet_core::signature::PublicKey;
 use tercet_core::tenants::{Confirm, Tenant};
 
@@ -69,9 +70,9 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         tenant.max_pending = new.max_pending;
         describe_again(context, &tenant)?;
     }
-    let told = everywhere::tell(client, async |cloud| client.put_tenant(cloud, &tenant).await).await;
-    let is_another = told.failed.iter().any(|(_, error)| error.code() == Some("tenant_fixed"));
-    if fresh && is_another && told.done.is_empty() {
+    let told = everywhere::tell(client, async |cloud| client.only(cloud).put_tenant(&tenant).await).await;
+    let have_another = told.failed.iter().filter(|(_, error)| error.code() == Some("tenant_fixed"));
+    if fresh && client.is_quorum(have_another.map(|(cloud, _)| cloud)) {
         // Remove the new files, or they would be mistaken for those of the existing tenant.
         let _ = std::fs::remove_file(&description);
         if !had_key {
@@ -124,7 +125,7 @@ async fn add_key(globals: &Globals, context: &Context, client: &Client, tenant: 
     let (path, description) = context.tenant_files(tenant);
     has_no_description(context, tenant)?;
     let key = read_or_make_key(&path)?.public();
-    let told = everywhere::tell(client, async |cloud| client.add_tenant_key(cloud, tenant, key).await).await;
+    let told = everywhere::tell(client, async |cloud| client.only(cloud).add_tenant_key(tenant, key).await).await;
     show_key(globals, context, tenant, key, &told)?;
     tercet::tell!(
         "no local file holds the tenant's secret. A renewed cloud needs it, so look for a copy of {} where the tenant was created",
@@ -141,7 +142,8 @@ pub fn has_no_description(context: &Context, tenant: &TenantId) -> Result<(), Fa
         return Ok(());
     }
     let here = description.display();
-    Err(Failure::usage(format!("{here} exists: run `tercet tenant create {tenant}`, which makes a lost key again")))
+    let create = Command::new("tercet tenant create").arg(tenant);
+    Err(Failure::usage(format!("{here} exists: run `{create}`, which makes a lost key again")))
 }
 
 pub fn show_key(

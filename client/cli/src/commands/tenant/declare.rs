@@ -1,10 +1,10 @@
 //! `tercet tenant create` through the register.
 
 use super::create::{Create, has_no_description, show, show_key, wanted};
-use crate::declared::Cluster;
 use crate::declared::kinds::{Spec, TENANT};
 use crate::declared::one::{no_secret, put};
 use crate::declared::plan::{Step, spec_of};
+use crate::declared::{Cluster, command_for};
 use crate::exit::{Failure, OTHER, REFUSED};
 use serde_json::{Value, json};
 use tercet::context::read_signing_key;
@@ -63,7 +63,8 @@ async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result
     let is = |name: &str, value: Value| spec.get(name) == Some(&value);
     let is_unsigned = is("unsigned", json!(true));
     if (command.manual && !is("confirm", json!(Confirm::Manual))) || (command.unsigned && !is_unsigned) {
-        let why = format!("{id} exists with other settings; see `tercet get tenant {tenant}`, or choose another name");
+        let get = command_for("tercet get", TENANT, &id.name);
+        let why = format!("{id} exists with other settings; see `{get}`, or choose another name");
         return Err(Failure::usage(why));
     }
     let (path, description) = context.tenant_files(tenant);

@@ -1,12 +1,14 @@
 //! `tercet tenant list`.
 
+use crate::declared::Cluster;
 use crate::exit::{Failure, NO_QUORUM, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
-use futures::future::join_all;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use tercet_api::unverified::ANSWERED_BY;
+use tercet_core::ids::CloudId;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -15,45 +17,48 @@ use std::collections::BTreeMap;
 pub struct List {}
 
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
-    let (_, client) = globals.asking()?;
-    let answers = join_all(client.clouds().iter().map(|cloud| client.tenants(&cloud.name))).await;
-    let mut tenants: BTreeMap<String, (Value, Vec<String>)> = BTreeMap::new();
-    let mut failures = Vec::new();
-    for (cloud, answer) in client.clouds().iter().zip(answers) {
+    let cluster = Cluster::of(globals)?;
+    let client = &cluster.client;
+    // Each version of a tenant, with the clouds that give it.
+    let mut tenants: BTreeMap<(String, String), (Value, BTreeSet<CloudId>)> = BTreeMap::new();
+    let (mut failures, mut refusers) = (Vec::new(), Vec::new());
+    for (cloud, answer) in cluster.each_cloud(|cloud| async move { cloud.tenants().await }).await {
         match answer {
             Err(error) => {
-                tercet::tell!("cannot list the tenants of cloud {}: {error}", cloud.name);
-                failures.push(Failure::from(error));
+                tercet::tell!("cannot list the tenants of cloud {cloud}: {error}");
+                let failure = Failure::from(error);
+                refusers.extend((failure.code == REFUSED).then_some(cloud));
+                failures.push(failure);
             }
             Ok(list) => {
-                for tenant in list {
-                    let id = tenant.get("id").map(output::text).unwrap_or_default();
-                    tenants.entry(id).or_insert_with(|| (tenant, Vec::new())).1.push(cloud.name.to_string());
+                let list = list.believe("each version of a tenant is printed with the clouds that give it");
+                for tenant in list.into_iter().filter(Value::is_object) {
+                    let version = (tenant.get("id").map(output::text).unwrap_or_default(), tenant.to_string());
+                    tenants.entry(version).or_insert_with(|| (tenant, BTreeSet::new())).1.insert(cloud.clone());
                 }
             }
         }
     }
-    if failures.len() == client.clouds().len() {
+    if failures.len() == client.clouds().len() || client.is_quorum(&refusers) {
         // Report a refusal, such as a wrong token, in preference to a cloud that does not answer.
         let refusal = failures.iter().position(|failure| failure.code == REFUSED);
         let told = failures.swap_remove(refusal.unwrap_or(0));
         return Err(if refusal.is_some() { told } else { Failure::new(NO_QUORUM, told.message) });
     }
     if globals.is_json() {
-        let list: Vec<Value> = tenants
-            .into_values()
-            .map(|(mut tenant, clouds)| {
-                if let Some(members) = tenant.as_object_mut() {
-                    members.insert("clouds".into(), json!(clouds));
-                }
-                tenant
-            })
-            .collect();
-        return output::json(&json!({ "tenants": list }));
+        let shown = tenants.into_values().map(|(mut tenant, clouds)| {
+            if !client.is_quorum(&clouds) {
+                tenant[ANSWERED_BY] = json!(clouds.first());
+            }
+            tenant["clouds"] = json!(clouds);
+            tenant
+        });
+        return output::json(&json!({ "tenants": Vec::from_iter(shown) }));
     }
     let text = |tenant: &Value, name: &str| tenant.get(name).map_or_else(|| "-".into(), output::text);
-    let rows = tenants.into_iter().map(|(id, (tenant, clouds))| {
-        let known = if clouds.len() == client.clouds().len() { "all".into() } else { clouds.join(", ") };
+    let rows = tenants.into_iter().map(|((id, _), (tenant, clouds))| {
+        let names = Vec::from_iter(clouds.iter().map(CloudId::as_str));
+        let known = if names.len() == client.clouds().len() { "all".into() } else { names.join(", ") };
         vec![id, text(&tenant, "confirm"), text(&tenant, "unsigned"), known]
     });
     output::print(&output::table(&["tenant", "confirm", "unsigned", "known to"], rows))

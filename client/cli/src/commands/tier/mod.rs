@@ -4,7 +4,11 @@ use crate::exit::Failure;
 use crate::output::{self, percent};
 use crate::session::Globals;
 use clap::Subcommand;
+use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeMap;
+use tercet::OneCloud;
+use tercet_core::services::{Constraints, Tier};
 
 /// Show the SLA tiers that services can choose
 #[derive(Debug, Subcommand)]
@@ -18,18 +22,27 @@ To declare a custom tier, apply a [[tier]] with `like = \"gold\"` and the fields
     List,
 }
 
+#[derive(Serialize)]
+struct Listed {
+    constraints: BTreeMap<String, Constraints>,
+    tiers: BTreeMap<String, Tier>,
+}
+
 pub async fn run(globals: &Globals, Command::List: Command) -> Result<(), Failure> {
-    let (_, client) = globals.asking()?;
-    let tiers = client.tiers(&globals.reading()).await?;
-    let constraints = client.tier_constraints(&globals.reading()).await?;
-    if globals.is_json() {
-        return output::json(&json!({ "tiers": tiers, "constraints": constraints }));
-    }
-    let mut tiers: Vec<_> = tiers.into_iter().collect();
+    let read = |cloud: OneCloud| async move {
+        let tiers = cloud.tiers().await?;
+        let constraints = cloud.only(tiers.cloud()).tier_constraints().await?;
+        Ok(tiers.zip(constraints).map(|(tiers, constraints)| Listed { constraints, tiers }))
+    };
+    globals.show(globals.one_cloud(&globals.asking()?.1).or_another(read).await?, text)
+}
+
+fn text(Listed { tiers, constraints }: &Listed) -> String {
+    let mut tiers = Vec::from_iter(tiers);
     tiers.sort_by_key(|(_, tier)| tier.price_milli);
     let rows = tiers.into_iter().map(|(name, tier)| {
         vec![
-            name,
+            name.clone(),
             format!("{} ms", tier.p95_ms),
             percent(tier.uptime_ppm.into()),
             percent(tier.errors_ppm.into()),
@@ -41,5 +54,5 @@ pub async fn run(globals: &Globals, Command::List: Command) -> Result<(), Failur
     });
     let table = output::table(&["tier", "p95", "uptime", "errors", "replicas", "level", "evidence", "price"], rows);
     let added: String = constraints.iter().map(|(tier, added)| format!("\n{tier} also requires {added}")).collect();
-    output::print(&(table.trim_end().to_owned() + &added))
+    table.trim_end().to_owned() + &added
 }

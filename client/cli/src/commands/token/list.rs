@@ -7,7 +7,8 @@ use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
-use serde_json::json;
+use serde::Serialize;
+use tercet_core::accounts::AccountId;
 use tercet_core::time::WallMillis;
 
 #[derive(Debug, Args)]
@@ -21,24 +22,36 @@ pub struct List {
     of: OfAccount,
 }
 
+#[derive(Serialize)]
+struct Listed {
+    tokens: Vec<Token>,
+}
+
+#[derive(Serialize)]
+struct Token {
+    account: AccountId,
+    bound: bool,
+    expires: Option<WallMillis>,
+    name: String,
+}
+
 pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
-    let (accounts, _) = Cluster::of(globals)?.shown_accounts().await?;
     let wanted = |known: &&Known| command.of.account.as_ref().is_none_or(|account| known.id == *account);
-    let tokens: Vec<_> = accounts
-        .iter()
-        .filter(wanted)
-        .flat_map(|known| known.account.named_tokens().map(|it| (&known.id, it, known.account.has_key_of(it.1))))
-        .collect();
-    if globals.is_json() {
-        let shown = tokens.iter().map(|(account, (name, token), is_bound)| {
-            let expires = Some(token.expires).filter(|expires| *expires != WallMillis(0));
-            json!({ "name": name, "account": account, "expires": expires, "bound": is_bound })
+    let listed = Cluster::of(globals)?.listed_accounts().await?.map(|(accounts, _)| {
+        let tokens = accounts.iter().filter(wanted).flat_map(|Known { id, account }| {
+            account.named_tokens().map(|(name, token)| Token {
+                account: id.clone(),
+                bound: account.has_key_of(token),
+                expires: Some(token.expires).filter(|expires| *expires != WallMillis(0)),
+                name: name.clone(),
+            })
         });
-        return output::json(&json!({ "tokens": shown.collect::<Vec<_>>() }));
-    }
-    let rows = tokens.iter().map(|(account, (name, token), is_bound)| {
-        let expires = if token.expires == WallMillis(0) { "never".into() } else { token.expires.to_rfc3339() };
-        vec![(*name).clone(), account.to_string(), expires, if *is_bound { "yes" } else { "no" }.into()]
+        Listed { tokens: tokens.collect() }
     });
-    output::print(&output::table(&["token", "account", "expires", "bound"], rows))
+    let row = |token: &Token| {
+        let expires = token.expires.map_or_else(|| "never".into(), WallMillis::to_rfc3339);
+        vec![token.name.clone(), token.account.to_string(), expires, if token.bound { "yes" } else { "no" }.into()]
+    };
+    globals
+        .show(listed, |listed| output::table(&["token", "account", "expires", "bound"], listed.tokens.iter().map(row)))
 }
