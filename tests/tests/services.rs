@@ -8,6 +8,7 @@ use std::time::Duration;
 use tercet_tests::cli::Cli;
 use tercet_tests::engine::{Engine, IMAGE};
 use tercet_tests::process::Process;
+use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
 use tercet_tests::{Cluster, eventually};
 
@@ -271,4 +272,21 @@ fn provision_says_why_there_is_no_place_and_a_manual_placement_needs_a_free_port
     assert_eq!(cli.json(&["service", "provision", "two"])["cloud_losses"][0]["cloud"], "gcp");
     let refused = cli.run(&["service", "place", "one", "--without", "aws"]).expect(3).stderr;
     assert!(refused.contains("port 80 is taken on 1 device"), "{refused}");
+}
+
+#[test]
+fn one_cloud_neither_hides_a_service_nor_writes_its_rollout() {
+    let cluster = Cluster::small();
+    let (cli, file) = (cluster.cli(), cluster.scratch().join("web.toml"));
+    std::fs::write(&file, "service = [{ name = 'default/web', tier = 'bronze', image = 'web:1' }]").unwrap();
+    cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+
+    liar.replace(r#""name":"default/web","state""#, r#""name":"forged $(date)","state""#);
+    let followed = liar.cli.run(&["service", "rollout", "default/web", "--no-wait"]).expect(7);
+    assert!(!format!("{}{}", followed.text(), followed.stderr).contains("forged"));
+
+    liar.replace(r#"^\{"services":.*"#, r#"{"services":[],"next":null}"#);
+    let shown = liar.cli.json(&["service", "show"]);
+    assert!(shown["services"][0]["name"] == "default/web" && shown["answeredBy"] != "aws", "{shown}");
 }

@@ -17,7 +17,7 @@ use tercet::exports;
 use tercet::http::Answer;
 use tercet::objects::Author;
 use tercet::sign::Signer;
-use tercet::{Client, Context, Error};
+use tercet::{Client, Context, Error, Unverified};
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
@@ -56,9 +56,9 @@ impl Proof {
         self.of(Json(body))
     }
 
-    /// A node's JSON, byte for byte.
-    pub fn relay(self, answer: Answer) -> Response {
-        self.of(([(CONTENT_TYPE, "application/json")], answer.body))
+    /// A node's JSON, byte for byte, with the name of its cloud.
+    pub fn relay(self, answer: Unverified<Answer>) -> Response {
+        self.of(answered(answer.map(|answer| ([(CONTENT_TYPE, "application/json")], answer.body))))
     }
 
     pub fn of(self, body: impl IntoResponse) -> Response {
@@ -69,6 +69,12 @@ impl Proof {
         };
         ([("tercet-verified", value)], body).into_response()
     }
+}
+
+/// A response that rests on one cloud's word, with the header that names that cloud.
+pub fn answered(body: Unverified<impl IntoResponse>) -> Response {
+    let cloud = [("tercet-answered-by", body.cloud().to_string())];
+    (cloud, body.believe("it goes to the program with a header that names the cloud")).into_response()
 }
 
 impl Cluster {
@@ -131,7 +137,7 @@ impl Cluster {
         key: &EventKey,
     ) -> Result<(Verified, Bytes), Failure> {
         let (client, route) = (self.client.with_patience(Patience::once(self.timeout)), Route::Prefer(cloud.clone()));
-        let proof = client.proof(&route, &self.trust(), exports::Proof::Certificate(tenant, key)).await?;
+        let proof = client.one_cloud(&route).proof(&self.trust(), exports::Proof::Certificate(tenant, key)).await?;
         if let Some(newer) = proof.newer_trust {
             Arc::make_mut(&mut lock(&self.trust)).merge(newer.openings);
         }

@@ -1,20 +1,21 @@
-//! Reads that are passed to a node as they are. They carry no signature, so they are one cloud's word. Only the listed routes are passed
+//! Reads that are passed to a node as they are. They carry no signature, so they are one cloud's word, except for the list of objects. Only the listed routes are passed
 //! on: a program with access to the proxy does not get everything that the context's token opens.
 
-use crate::cluster::{Cluster, Proof, TURN};
+use crate::cluster::{Cluster, Proof, TURN, answered};
 use crate::error::Failure;
 use crate::request::{Params, Search};
-use axum::Router;
 use axum::extract::{MatchedPath, State};
 use axum::http::HeaderValue;
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Json, Router};
 use std::cell::Cell;
 use std::sync::Arc;
-use tercet::Client;
 use tercet::client::{Patience, Route};
 use tercet::http::Call;
+use tercet::{Client, Error, OneCloud};
 use tercet_api::health::{STALE_HEADER, Stale};
+use tercet_api::objects::Objects;
 use tercet_core::quote::shown;
 
 pub const ROUTES: [&str; 17] = [
@@ -66,12 +67,26 @@ async fn read(
     for segment in route.as_str().split('/').skip(1) {
         call.path.push(if segment.starts_with('{') { params.next().unwrap_or_default() } else { segment.to_owned() });
     }
+    let is_objects = route.as_str() == "/v1/objects";
+    let mut needs_quorum = is_objects;
     for (name, value) in search {
+        if is_objects && name == "verify" {
+            needs_quorum = value.parse().map_err(|_| Failure::invalid("verify must be true or false"))?;
+            continue;
+        }
         let known = PARAMETERS.into_iter().find(|known| *known == name);
         let unknown = || Failure::invalid(format!("unknown query parameter {}", shown(&name)));
         call = call.query(known.ok_or_else(unknown)?, value);
     }
-    relay(&cluster, &call).await
+    if needs_quorum { objects(&cluster, &call).await } else { relay(&cluster, &call).await }
+}
+
+/// A page of objects that a quorum gives. Its height differs between honest clouds, so the response names the cloud of that.
+async fn objects(cluster: &Cluster, call: &Call) -> Result<Response, Failure> {
+    let read = |cloud: OneCloud| async move { cloud.json::<Objects>(call).await };
+    let page = |page: &Objects| Some((page.objects.clone(), page.next.clone()));
+    let (_, page) = cluster.client.quorum_by("the objects", read, page).await?;
+    Ok(Proof::Quorum.of(answered(page.map(Json))))
 }
 
 /// Reads from the first cloud that does not mark its answer as stale. If all that answer do, the response carries the mark.
@@ -80,16 +95,19 @@ pub async fn relay(cluster: &Cluster, call: &Call) -> Result<Response, Failure> 
     if call.path.iter().any(|segment| matches!(segment.as_str(), "." | "..")) {
         return Err(Failure::invalid("a name in the path cannot be . or .."));
     }
-    let mut fallback = None;
+    let (mut fallback, mut was_refused) = (None, false);
     for cloud in cluster.clouds() {
         let (route, patience) = match fallback {
             None => (Route::Prefer(cloud), cluster.client.patience()),
             Some(_) => (Route::Only(cloud), Patience::once(TURN)),
         };
-        let asked = async { (cluster.client.send_for(&route, call, patience).await, STALE.with(Cell::take)) };
+        let cloud = cluster.client.one_cloud(&route).with_patience(patience);
+        let asked = async { (cloud.send(call).await.map_err(Error::from), STALE.with(Cell::take)) };
         match STALE.scope(Cell::new(None), asked).await {
             (answer, Some(stale)) => fallback = fallback.or(Some((answer, stale))),
             (Err(error), None) if fallback.is_some() && error.is_retryable() => {}
+            // It takes the refusals of both other clouds to overrule a stale answer.
+            (Err(_), None) if fallback.is_some() && !was_refused => was_refused = true,
             (answer, None) => return Ok(Proof::No.relay(answer?)),
         }
     }

@@ -1,26 +1,31 @@
 //! Reads the summary of a cluster, and pages of its services and devices with the most urgent first.
 
-use crate::connection::client::{Client, Route};
-use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use std::ops::Range;
 use tercet_api::dashboard::{Dashboard, DeviceRows, ServiceRows};
 
-impl Client {
+impl OneCloud {
     /// Health, alerts and diversity, as far as the token may see them.
-    pub async fn dashboard(&self, route: &Route) -> Result<Dashboard, Error> {
-        self.send(route, &Call::get(&["v1", "dashboard"])).await?.json()
+    pub async fn dashboard(&self) -> Reply<Dashboard> {
+        self.json(&Call::get(&["v1", "dashboard"])).await
     }
 
     /// Reads a range of the services whose name contains `search`, or that are placed on a device of that name.
-    pub async fn service_rows(&self, route: &Route, search: &str, rows: Range<usize>) -> Result<ServiceRows, Error> {
-        self.send(route, &page("services", search, rows)).await?.json()
+    pub async fn service_rows(&self, search: &str, rows: Range<usize>) -> Reply<ServiceRows> {
+        self.json(&page("services", search, rows)).await
     }
 
     /// Reads a range of the devices whose name contains `search`.
-    pub async fn device_rows(&self, route: &Route, search: &str, rows: Range<usize>) -> Result<DeviceRows, Error> {
-        self.send(route, &page("devices", search, rows)).await?.json()
+    pub async fn device_rows(&self, search: &str, rows: Range<usize>) -> Reply<DeviceRows> {
+        self.json(&page("devices", search, rows)).await
     }
+}
+
+released! {
+    fn dashboard() -> Dashboard;
+    fn service_rows(search: &str, rows: Range<usize>) -> ServiceRows;
+    fn device_rows(search: &str, rows: Range<usize>) -> DeviceRows;
 }
 
 fn page(of: &str, search: &str, rows: Range<usize>) -> Call {

@@ -1,27 +1,41 @@
 //! Reports a service's real traffic, and compares figures with its tier. A service is named `TENANT/NAME`.
 
-use crate::connection::client::{Client, Route};
+use crate::connection::client::Client;
 use crate::connection::error::Error;
+use crate::connection::one_cloud::{OneCloud, Reply, believed, released};
 use crate::domains::services::of_service;
 use reqwest::Method;
 use tercet_api::compliance::{ReportedRequests, RequestReport, SlaFigures, SlaVerdict};
 use tercet_core::ids::CloudId;
 
-impl Client {
+impl OneCloud {
     /// Reports a service's real requests to one cloud. Call it for every cloud: clouds do not forward reports, and an
     /// alert needs two clouds. Repeating it is safe.
-    pub async fn report_requests(&self, cloud: &CloudId, service: &str, report: &RequestReport) -> Result<(), Error> {
+    pub async fn report_requests(&self, service: &str, report: &RequestReport) -> Reply<()> {
         let call = of_service(Method::POST, service, &["requests"])?.json(report);
-        self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
+        Ok(self.send(&call).await?.map(drop))
     }
 
     /// Reads the requests that were reported for a service, which is named `TENANT/NAME`.
-    pub async fn reported_requests(&self, route: &Route, service: &str) -> Result<ReportedRequests, Error> {
-        self.send(route, &of_service(Method::GET, service, &["requests"])?).await?.json()
+    pub async fn reported_requests(&self, service: &str) -> Reply<ReportedRequests> {
+        self.json(&of_service(Method::GET, service, &["requests"])?).await
     }
 
     /// Compares the figures with the service's tier, without storing them.
-    pub async fn validate_sla(&self, route: &Route, service: &str, figures: &SlaFigures) -> Result<SlaVerdict, Error> {
-        self.send(route, &of_service(Method::POST, service, &["validate_sla_compliance"])?.json(figures)).await?.json()
+    pub async fn validate_sla(&self, service: &str, figures: &SlaFigures) -> Reply<SlaVerdict> {
+        self.json(&of_service(Method::POST, service, &["validate_sla_compliance"])?.json(figures)).await
+    }
+}
+
+released! {
+    fn reported_requests(service: &str) -> ReportedRequests;
+    fn validate_sla(service: &str, figures: &SlaFigures) -> SlaVerdict;
+}
+
+impl Client {
+    /// Like [`OneCloud::report_requests`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn report_requests(&self, cloud: &CloudId, service: &str, report: &RequestReport) -> Result<(), Error> {
+        believed(self.only(cloud).report_requests(service, report).await)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
-use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed, released};
 use crate::domains::services::of_service;
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
@@ -15,43 +15,67 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// How long one cloud has before the next one is asked as well. A device answers within about a second.
 const HEAD_START: Duration = Duration::from_secs(2);
 
-impl Client {
+impl OneCloud {
     /// The devices that may have logs of a service, which is named `TENANT/NAME`.
-    pub async fn log_devices(&self, route: &Route, service: &str) -> Result<LogDevices, Error> {
-        self.send(route, &of_service(Method::GET, service, &["logs", "devices"])?).await?.json()
+    pub async fn log_devices(&self, service: &str) -> Reply<LogDevices> {
+        self.json(&of_service(Method::GET, service, &["logs", "devices"])?).await
     }
 
-    /// Returns a page, and the cloud that relayed it. The device may not reach every cloud that this client does, so unless the route
-    /// names only one, the others are asked too when the first one is slow or fails.
-    pub async fn logs(&self, route: &Route, service: &str, query: &LogQuery) -> Result<(LogPage, CloudId), Error> {
-        let call = of_service(Method::POST, service, &["logs"])?.json(query).attempt_timeout(ANSWER);
-        let first = match route {
-            Route::Any => self.preferred(),
-            Route::Prefer(cloud) | Route::Only(cloud) => cloud,
+    /// Returns a page, which a cloud relays from the device. The device may not reach every cloud that this client does, so unless the
+    /// route names only one, the others are asked too when the first one is slow or fails.
+    pub async fn logs(&self, service: &str, query: &LogQuery) -> Reply<LogPage> {
+        let call = &of_service(Method::POST, service, &["logs"])?.json(query).attempt_timeout(ANSWER);
+        let through = |cloud: &CloudId| {
+            let cloud = self.only(cloud).with_patience(Patience::once(ANSWER));
+            async move { cloud.json(call).await }
         };
-        let others = self.clouds().iter().map(|cloud| &cloud.name).filter(|cloud| *cloud != first);
-        let mut waiting: Vec<&CloudId> = if matches!(route, Route::Only(_)) { Vec::new() } else { others.collect() };
-        let (mut asked, mut errors) = (FuturesUnordered::new(), Vec::new());
-        asked.push(self.logs_through(first, &call));
+        let others = self.client().clouds().iter().map(|cloud| &cloud.name).filter(|cloud| *cloud != self.first());
+        let mut waiting: Vec<&CloudId> = others.filter(|_| !matches!(self.route(), Route::Only(_))).collect();
+        let (mut asked, mut errors) = (FuturesUnordered::new(), Vec::<ReplyError>::new());
+        asked.push(through(self.first()));
         while !asked.is_empty() {
             match tokio::time::timeout(HEAD_START, asked.next()).await {
                 Ok(Some(Ok(page))) => return Ok(page),
                 Ok(Some(Err(error))) => errors.push(error),
                 Ok(None) | Err(_) => {}
             }
-            if let Some(cloud) = waiting.pop() {
-                asked.push(self.logs_through(cloud, &call));
-            }
+            asked.extend(waiting.pop().map(through));
         }
-        // Prefer a node's refusal to an unreachable cloud, because it explains more.
-        let telling =
-            errors.into_iter().max_by_key(|error| (error.code().is_some(), !matches!(error, Error::NoQuorum(_))));
-        Err(telling.expect("one cloud was asked"))
+        Err(self.most_telling(errors))
     }
 
-    async fn logs_through(&self, cloud: &CloudId, call: &Call) -> Result<(LogPage, CloudId), Error> {
-        let page = self.send_for(&Route::Only(cloud.clone()), call, Patience::once(ANSWER)).await?.json()?;
-        Ok((page, cloud.clone()))
+    /// A refusal that a quorum gave. Otherwise a retryable error comes first, so that one cloud's refusal ends nothing, and a node's own
+    /// comes before an unreachable cloud, because it explains more.
+    fn most_telling(&self, mut errors: Vec<ReplyError>) -> ReplyError {
+        let code = |error: &ReplyError| error.refusal().map(|it| it.code.clone());
+        let has_quorum = |error: &ReplyError| {
+            let alike = errors.iter().filter(|other| code(other) == code(error));
+            code(error).is_some() && self.client().is_quorum(alike.filter_map(ReplyError::cloud))
+        };
+        if let Some(at) = errors.iter().position(has_quorum) {
+            return errors.swap_remove(at).confirmed(&errors);
+        }
+        let rank = |error: &ReplyError| {
+            let error = Error::from(error.clone());
+            (error.is_retryable(), error.code().is_some(), !matches!(error, Error::NoQuorum(_)))
+        };
+        errors.into_iter().max_by_key(rank).expect("one cloud was asked")
+    }
+}
+
+released! {
+    fn log_devices(service: &str) -> LogDevices;
+}
+
+impl Client {
+    /// Like [`OneCloud::logs`], but **believes one cloud**, which it returns too.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn logs(&self, route: &Route, service: &str, query: &LogQuery) -> Result<(LogPage, CloudId), Error> {
+        let page = self.one_cloud(route).logs(service, query).await;
+        believed(page.map(|page| {
+            let cloud = page.cloud().clone();
+            page.map(|page| (page, cloud.clone()))
+        }))
     }
 }
 
@@ -67,7 +91,18 @@ mod tests {
         let client = client_of_played([&[unreached], &[relays], &[1]]);
         let [first, second] = [0, 1].map(|at| client.clouds()[at].name.clone());
         let query = LogQuery::new("rack".parse().unwrap(), 10, None);
-        let (page, cloud) = client.logs(&Route::Prefer(first), "shop/web", &query).await.unwrap();
-        assert_eq!((page.truncated, cloud), (true, second));
+        let page = client.one_cloud(&Route::Prefer(first)).logs("shop/web", &query).await.unwrap();
+        assert_eq!(page.map(|page| page.truncated).to_string(), format!("true (answered by {second})"));
+    }
+
+    #[tokio::test]
+    async fn one_clouds_refusal_does_not_end_the_wait_for_a_device() {
+        let unreached = node(Duration::ZERO, Some((504, r#"{"code": "outcome_unknown", "retryable": true}"#))).await;
+        let refuses = node(Duration::ZERO, Some((403, r#"{"code": "forbidden"}"#))).await;
+        let query = LogQuery::new("rack".parse().unwrap(), 10, None);
+        for (second, is_retryable) in [(unreached, true), (refuses, false)] {
+            let cloud = client_of_played([&[refuses], &[second], &[unreached]]).one_cloud(&Route::Any);
+            assert_eq!(Error::from(cloud.logs("shop/web", &query).await.unwrap_err()).is_retryable(), is_retryable);
+        }
     }
 }

@@ -3,6 +3,7 @@
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -20,88 +21,105 @@ use tokio::time::Instant;
 /// One request waits at most this long for a placement.
 const PROVISION_TURN: Duration = Duration::from_secs(1);
 
-impl Client {
+impl OneCloud {
     /// Lists the services with their status.
-    pub async fn services(&self, route: &Route) -> Result<Vec<Service>, Error> {
-        self.pages(route, &["v1", "services"], |page: Services| (page.services, page.next)).await
+    pub async fn services(&self) -> Reply<Vec<Service>> {
+        self.list_all(&Call::get(&["v1", "services"]), |page: Services| (page.services, page.next)).await
     }
 
     /// Reads the status of a service, which is named `TENANT/NAME`.
-    pub async fn service(&self, route: &Route, service: &str) -> Result<Service, Error> {
-        self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
+    pub async fn service(&self, service: &str) -> Reply<Service> {
+        self.json(&of_service(Method::GET, service, &[])?).await
     }
 
-    /// Like [`Client::services`], with each service's whole definition and the status of its replicas.
-    pub async fn all_service_details(&self, route: &Route) -> Result<Vec<ServiceDetails>, Error> {
-        self.pages(route, &["v1", "services"], |page: ServiceList| (page.services, page.next)).await
+    /// Like [`OneCloud::services`], with each service's whole definition and the status of its replicas.
+    pub async fn all_service_details(&self) -> Reply<Vec<ServiceDetails>> {
+        self.list_all(&Call::get(&["v1", "services"]), |page: ServiceList| (page.services, page.next)).await
     }
 
-    /// Like [`Client::service`], with the whole definition and the status of each replica.
-    pub async fn service_details(&self, route: &Route, service: &str) -> Result<ServiceDetails, Error> {
-        self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
+    /// Like [`OneCloud::service`], with the whole definition and the status of each replica.
+    pub async fn service_details(&self, service: &str) -> Reply<ServiceDetails> {
+        self.json(&of_service(Method::GET, service, &[])?).await
     }
 
     /// Reads the progress of a service's rollout to its declared version.
-    pub async fn rollout(&self, route: &Route, service: &str) -> Result<Rollout, Error> {
-        self.send(route, &of_service(Method::GET, service, &["rollout"])?).await?.json()
+    pub async fn rollout(&self, service: &str) -> Reply<Rollout> {
+        self.json(&of_service(Method::GET, service, &["rollout"])?).await
     }
 
     /// Reads how well a service, which is named `TENANT/NAME`, meets its SLA.
-    pub async fn compliance(&self, route: &Route, service: &str) -> Result<Compliance, Error> {
-        self.send(route, &of_service(Method::GET, service, &["compliance"])?).await?.json()
+    pub async fn compliance(&self, service: &str) -> Reply<Compliance> {
+        self.json(&of_service(Method::GET, service, &["compliance"])?).await
     }
 
     /// Waits up to `wait` until a declared service is placed on devices.
-    pub async fn provisioned(&self, route: &Route, service: &str, wait: Duration) -> Result<Provisioned, Error> {
-        Ok(self.provision_details(route, service, wait).await?.summary)
+    pub async fn provisioned(&self, service: &str, wait: Duration) -> Reply<Provisioned> {
+        Ok(self.provision_details(service, wait).await?.map(|details| details.summary))
     }
 
-    /// Like [`Client::provisioned`], with the effect of losing each cloud.
-    pub async fn provision_details(
-        &self,
-        route: &Route,
-        service: &str,
-        wait: Duration,
-    ) -> Result<ProvisionDetails, Error> {
+    /// Like [`OneCloud::provisioned`], with the effect of losing each cloud.
+    pub async fn provision_details(&self, service: &str, wait: Duration) -> Reply<ProvisionDetails> {
         let (call, begun) =
             (of_service(Method::POST, service, &["provision"])?.json(&ProvisionRequest::default()), Instant::now());
         loop {
             let turn = wait.saturating_sub(begun.elapsed()).min(PROVISION_TURN);
             // Add twice the long poll to the timeout, because one attempt gets only half of the remaining time.
-            let patience = Patience { total: self.patience().total.map(|total| total + 2 * turn), ..self.patience() };
-            let answer: ProvisionDetails =
-                self.send_for(route, &crate::register::objects::waiting(call.clone(), turn), patience).await?.json()?;
-            if answer.summary.success || begun.elapsed() >= wait {
-                return Ok(answer);
+            let usual = self.client().patience();
+            let cloud = self.with_patience(Patience { total: usual.total.map(|total| total + 2 * turn), ..usual });
+            let answer = cloud.json(&crate::register::objects::waiting(call.clone(), turn)).await?;
+            let is_late = begun.elapsed() >= wait;
+            if let Ok(last) =
+                answer.try_map(|it: ProvisionDetails| (it.summary.success || is_late).then_some(it).ok_or(()))
+            {
+                return Ok(last);
             }
         }
     }
 
     /// The constraints of the custom tiers that have any.
-    pub async fn tier_constraints(&self, route: &Route) -> Result<BTreeMap<String, Constraints>, Error> {
-        self.pages(route, &["v1", "tiers"], |list: TierList| (list.constraints, list.page.next)).await
+    pub async fn tier_constraints(&self) -> Reply<BTreeMap<String, Constraints>> {
+        self.list_all(&Call::get(&["v1", "tiers"]), |list: TierList| (list.constraints, list.page.next)).await
     }
 
     /// Lists the SLA tiers by name.
-    pub async fn tiers(&self, route: &Route) -> Result<BTreeMap<String, Tier>, Error> {
-        self.pages(route, &["v1", "tiers"], |page: Tiers| (page.tiers, page.next)).await
+    pub async fn tiers(&self) -> Reply<BTreeMap<String, Tier>> {
+        self.list_all(&Call::get(&["v1", "tiers"]), |page: Tiers| (page.tiers, page.next)).await
     }
 
     /// Reads a device's facts and status.
-    pub async fn device(&self, route: &Route, device: &DeviceId) -> Result<DeviceView, Error> {
-        self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
+    pub async fn device(&self, device: &DeviceId) -> Reply<DeviceView> {
+        self.json(&Call::get(&["v1", "devices", device.as_str()])).await
     }
 
-    /// Like [`Client::device`], with the revisions that the device should run.
-    pub async fn device_details(&self, route: &Route, device: &DeviceId) -> Result<DeviceDetails, Error> {
-        self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
+    /// Like [`OneCloud::device`], with the revisions that the device should run.
+    pub async fn device_details(&self, device: &DeviceId) -> Reply<DeviceDetails> {
+        self.json(&Call::get(&["v1", "devices", device.as_str()])).await
     }
 
     /// Lists the active alerts that one node knows.
-    pub async fn alerts(&self, route: &Route) -> Result<Vec<Alert>, Error> {
-        self.pages(route, &["v1", "alerts"], |page: Alerts| (page.alerts, page.next)).await
+    pub async fn alerts(&self) -> Reply<Vec<Alert>> {
+        self.list_all(&Call::get(&["v1", "alerts"]), |page: Alerts| (page.alerts, page.next)).await
     }
+}
 
+released! {
+    fn services() -> Vec<Service>;
+    fn service(service: &str) -> Service;
+    fn all_service_details() -> Vec<ServiceDetails>;
+    fn service_details(service: &str) -> ServiceDetails;
+    fn rollout(service: &str) -> Rollout;
+    fn compliance(service: &str) -> Compliance;
+    fn provisioned(service: &str, wait: Duration) -> Provisioned;
+    fn provision_details(service: &str, wait: Duration) -> ProvisionDetails;
+    fn tier_constraints() -> BTreeMap<String, Constraints>;
+    fn tiers() -> BTreeMap<String, Tier>;
+    fn device(device: &DeviceId) -> DeviceView;
+    fn device_details(device: &DeviceId) -> DeviceDetails;
+    fn alerts() -> Vec<Alert>;
+}
+
+// TEMPORARY: removed once no caller is left.
+impl Client {
     pub(crate) async fn pages<Page, All>(
         &self,
         route: &Route,

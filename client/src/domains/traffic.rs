@@ -1,38 +1,67 @@
 //! Reads the current routes over HTTP. For client-side load balancing, pass their endpoints to a [`picker`](crate::picker).
 
-use crate::connection::client::{Client, Route};
-use crate::connection::error::Error;
+use crate::connection::client::{Client, Patience};
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use std::time::Duration;
-use tercet_api::health::Health;
 use tercet_api::traffic::{HostRoutes, WeightedRoutes};
 use tercet_core::ids::CloudId;
 use tercet_core::services::Range;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Client {
+impl OneCloud {
     /// Reads the routes of one host or of all hosts. `from` selects the routes for clients in that address range.
-    pub async fn routes(&self, route: &Route, host: Option<&str>, from: Option<Range>) -> Result<HostRoutes, Error> {
-        Ok(self.weighted_routes(route, host, from).await?.routes)
+    pub async fn routes(&self, host: Option<&str>, from: Option<Range>) -> Reply<HostRoutes> {
+        Ok(self.weighted_routes(host, from).await?.map(|all| all.routes))
     }
 
     /// Like `routes`, with the weights that the adaptive policy has set.
-    pub async fn weighted_routes(
-        &self,
-        route: &Route,
-        host: Option<&str>,
-        from: Option<Range>,
-    ) -> Result<WeightedRoutes, Error> {
+    pub async fn weighted_routes(&self, host: Option<&str>, from: Option<Range>) -> Reply<WeightedRoutes> {
         let call = Call::get(&["v1", "routes"]).query_unless_empty("host", host.unwrap_or_default());
-        self.send(route, &call.query_unless_empty("from", &from.map(String::from).unwrap_or_default())).await?.json()
+        self.json(&call.query_unless_empty("from", &from.map(String::from).unwrap_or_default())).await
     }
+}
 
-    /// A cloud that the other two have declared down, if any. A cloud that reports its own outage is not counted: it is
+released! {
+    fn routes(host: Option<&str>, from: Option<Range>) -> HostRoutes;
+    fn weighted_routes(host: Option<&str>, from: Option<Range>) -> WeightedRoutes;
+}
+
+impl Client {
+    /// A cloud that two clouds report as down, if any. A cloud that reports its own outage is not counted: it is
     /// in contact with the others again, and about to be back.
     pub async fn down(&self) -> Option<CloudId> {
-        let answers: Vec<Health> = self.ask_each(&Call::get(&["health"]), TIMEOUT).await;
-        let is_back = |cloud: &CloudId| answers.iter().any(|own| own.cloud == *cloud && own.down.contains(cloud));
-        answers.iter().flat_map(|health| &health.down).find(|cloud| !is_back(cloud)).cloned()
+        #[derive(serde::Deserialize)]
+        struct Health {
+            #[serde(default)]
+            down: Vec<CloudId>,
+        }
+        let read = |cloud: OneCloud| async move { cloud.json::<Health>(&Call::get(&["health"])).await };
+        let answers = self.with_patience(Patience::once(TIMEOUT)).each_cloud(read).await;
+        let is_down = |cloud: &&CloudId| {
+            let reports = answers.iter().filter_map(|(_, health)| {
+                health.as_ref().ok()?.as_ref().try_map(|it| it.down.contains(cloud).then_some(()).ok_or(())).ok()
+            });
+            let reports = Vec::from_iter(reports);
+            reports.iter().all(|report| report.cloud() != *cloud) && self.agreed_among(reports).is_some()
+        };
+        answers.iter().map(|(cloud, _)| cloud).find(is_down).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection::client::tests::{client_of_played, node};
+
+    #[tokio::test]
+    async fn a_cloud_is_down_only_if_two_others_say_so() {
+        let accuses = node(Duration::ZERO, Some((200, r#"{"down": ["gcp"]}"#))).await;
+        let silent = node(Duration::ZERO, Some((200, "{}"))).await;
+        for (azure, gcp, down) in [(silent, silent, None), (accuses, 1, Some("gcp")), (accuses, accuses, None)] {
+            let client = client_of_played([&[accuses], &[azure], &[gcp]]);
+            assert_eq!(client.down().await.as_ref().map(CloudId::as_str), down);
+        }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_api::kinds::{self, Kind};
 use tercet_core::alerts::Severity;
-use tercet_core::quote::{escape, escape_lines};
+use tercet_core::quote::{escape, escape_lines, inert};
 
 /// The most characters of a payload or log that a page shows.
 const MAX_PRE_CHARS: usize = 65_536;
@@ -64,6 +64,11 @@ pub fn prose(message: &str) -> Markup {
             }
         } @else { (text(message)) }
     }
+}
+
+/// A message that a cloud or a device wrote. It cannot pass off shell syntax as a command.
+pub fn reported(message: &str) -> Markup {
+    prose(&inert(message))
 }
 
 pub fn badge(tone: Tone, label: impl Render) -> Markup {

@@ -4,11 +4,10 @@
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tercet::Context;
-use tercet::client::{Client, Route};
 use tercet::http::Call;
 use tercet::status::{ClusterStatus, NodeStatus};
 use tercet::verify::{Checked, is_against_predecessor, verify};
+use tercet::{Client, Context, OneCloud, Unverified};
 use tercet_core::ids::CloudId;
 use tokio::time::timeout;
 
@@ -56,13 +55,12 @@ impl Convictions {
 }
 
 async fn confirmed(client: &Client, context: &Context, accused: Vec<CloudId>) -> Vec<CloudId> {
-    let routes = || client.clouds().iter().map(|cloud| Route::Only(cloud.name.clone()));
     let checks = accused.into_iter().map(|cloud| async move {
-        let accusing = join_all(routes().map(|route| timeout(TIMEOUT, accuses(client, route, &cloud)))).await;
-        let accusers: Vec<_> = routes().zip(accusing).filter(|(_, said)| *said == Ok(true)).collect();
-        let is_confirmed = match accusers.as_slice() {
+        let accusations = join_all(client.clouds().iter().map(|by| accusation(client.only(&by.name), &cloud))).await;
+        let accusations = Vec::from_iter(accusations.into_iter().flatten());
+        let is_confirmed = match accusations.as_slice() {
             [] => false,
-            [(route, _)] => timeout(TIMEOUT, proves(client, context, route, &cloud)).await == Ok(true),
+            [one] => timeout(TIMEOUT, proves(client.only(one.cloud()), context, &cloud)).await == Ok(true),
             _ => true,
         };
         is_confirmed.then_some(cloud)
@@ -70,27 +68,31 @@ async fn confirmed(client: &Client, context: &Context, accused: Vec<CloudId>) ->
     join_all(checks).await.into_iter().flatten().collect()
 }
 
-async fn accuses(client: &Client, route: Route, accused: &CloudId) -> bool {
-    let status =
-        client.send(&route, &Call::get(&["v1", "status"])).await.and_then(|answer| answer.json::<NodeStatus>());
-    status.is_ok_and(|status| status.clouds.iter().any(|seen| seen.cloud == *accused && seen.flagged))
+/// The cloud's claim that `accused` is convicted, if it makes one.
+async fn accusation(cloud: OneCloud, accused: &CloudId) -> Option<Unverified<()>> {
+    let status = timeout(TIMEOUT, cloud.json::<NodeStatus>(&Call::get(&["v1", "status"]))).await.ok()?.ok()?;
+    let accuses = |status: NodeStatus| status.clouds.iter().any(|seen| seen.cloud == *accused && seen.flagged);
+    status.try_map(|status| accuses(status).then_some(()).ok_or(())).ok()
 }
 
-async fn proves(client: &Client, context: &Context, route: &Route, accused: &CloudId) -> bool {
-    let (Ok(mut trust), Ok(mut listed)) = (context.trust_bundle(), client.evidence_list(route).await) else {
+async fn proves(cloud: OneCloud, context: &Context, accused: &CloudId) -> bool {
+    let (Ok(mut trust), Ok(listed)) = (context.trust_bundle(), cloud.evidence_list().await) else {
         return false;
     };
     // A successor's epoch is not in a bundle from before the replacement.
+    let client = cloud.client();
     if client.root_updates() > 0 {
         client.add_root_updates(&mut trust);
-        let _ = client.refresh_trust(route, &mut trust).await;
+        let _ = client.refresh_trust(cloud.route(), &mut trust).await;
     }
-    listed.retain(|evidence| evidence.cloud == accused.as_str());
-    for evidence in listed.into_iter().rev().take(MAX_TRIED) {
-        let Ok(bytes) = client.evidence(route, &evidence.id).await else { continue };
-        if matches!(verify(&bytes, &trust), Ok(Checked::Evidence(checked)) if checked.cloud == *accused)
-            && !is_against_predecessor(&bytes, &trust)
-        {
+    let convicts = |bytes: &[u8]| {
+        matches!(verify(bytes, &trust), Ok(Checked::Evidence(checked)) if checked.cloud == *accused)
+            && !is_against_predecessor(bytes, &trust)
+    };
+    let listed = listed.believe("it only chooses which of that cloud's evidence is fetched and verified");
+    for evidence in listed.iter().filter(|evidence| evidence.cloud == accused.as_str()).rev().take(MAX_TRIED) {
+        let Ok(bytes) = cloud.evidence(&evidence.id).await else { continue };
+        if bytes.verify(|bytes| convicts(&bytes).then_some(()).ok_or(())).is_ok() {
             return true;
         }
     }

@@ -6,6 +6,7 @@ pub use tercet::status::CloudState as State;
 use tercet::status::ClusterStatus;
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::SystemStatus;
+use tercet_core::quote::Command;
 
 /// An event that waits longer for FINAL is worth mentioning.
 const STALLED_MS: u64 = 5_000;
@@ -79,9 +80,9 @@ impl Health {
                 Self::new(Tone::Warn, sentence, "The token may be revoked or expired; see `tercet status`.")
             }
             [(cloud, State::Convicted)] => {
+                let replace = Command::new("tercetd renew").option("--cloud", &cloud.cloud).words("--replace");
                 let consequence = format!(
-                    "It signed conflicting statements, so its new votes do not count. Replace it with `tercetd renew --cloud {} --replace`.",
-                    cloud.cloud
+                    "It signed conflicting statements, so its new votes do not count. Replace it with `{replace}`."
                 );
                 Self::new(Tone::Bad, sentence, consequence)
             }

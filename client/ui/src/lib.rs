@@ -47,7 +47,9 @@ mod prelude {
     pub(crate) use maud::{Markup, Render, html};
     pub(crate) use tercet::client::{Client, Route};
     pub(crate) use tercet::http::Call;
+    pub(crate) use tercet::one_cloud::Reply;
     pub(crate) use tercet::plan::Edit;
+    pub(crate) use tercet::{OneCloud, Unverified};
     pub(crate) use tercet_api::objects::Object;
     pub(crate) use tercet_core::declared::ObjectId;
     pub(crate) use tercet_core::ids::CloudId;

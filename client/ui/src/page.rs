@@ -6,6 +6,7 @@ use bytes::Bytes;
 use maud::Markup;
 use tercet::Error;
 use tercet::error::OperationError;
+use tercet::one_cloud::ReplyError;
 
 #[derive(Default)]
 pub struct Page {
@@ -103,6 +104,12 @@ impl From<Error> for Failure {
             Error::Context(_) | Error::Invalid(_) => Self::invalid(error),
             _ => Self::unavailable(error),
         }
+    }
+}
+
+impl From<ReplyError> for Failure {
+    fn from(error: ReplyError) -> Self {
+        Error::from(error).into()
     }
 }
 

@@ -7,7 +7,7 @@ use crate::page::Failure;
 use crate::sources::{Slot, is_refusal};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use tercet::Error;
+use tercet::{Error, Unverified};
 use tercet_api::reason::Reason;
 use tercet_core::ids::CloudId;
 use tokio::time::Instant;
@@ -23,10 +23,21 @@ pub struct Reads<T> {
 struct Answer<T> {
     cloud: CloudId,
     trust: Trust,
-    value: Option<Arc<T>>,
+    value: Option<Unverified<Arc<T>>>,
     error: Option<Error>,
     is_current: bool,
     at: Option<Instant>,
+}
+
+impl<T> Answer<T> {
+    /// The value, with the cloud that gave it.
+    fn said(&self) -> Option<(&CloudId, &Arc<T>)> {
+        let value = self.value.as_ref()?;
+        Some((
+            value.cloud(),
+            value.as_ref().believe("pages compare it with other clouds', or show it and name its cloud"),
+        ))
+    }
 }
 
 impl<T: Send + Sync + 'static> Reads<T> {
@@ -35,7 +46,7 @@ impl<T: Send + Sync + 'static> Reads<T> {
             cloud,
             trust,
             is_current: slot.is_current(),
-            value: slot.value.and_then(|value| value.downcast().ok()),
+            value: slot.value.and_then(|value| value.downcast_ref().cloned()),
             error: slot.error,
             at: slot.answered,
         };
@@ -67,27 +78,34 @@ impl<T> Reads<T> {
         let best = self.choose(|_| ())?;
         let Some(own) = self.answers.iter().find(|it| Some(&it.cloud) == cloud) else { return Ok(best) };
         let silent = || Failure::unavailable(format!("This list continues at {}, which does not answer.", own.cloud));
-        Ok((&own.cloud, own.value.clone().ok_or_else(silent)?))
+        Ok((&own.cloud, own.said().ok_or_else(silent)?.1.clone()))
     }
 
     /// Each cloud's current answer.
     pub fn each(&self) -> impl Iterator<Item = (&CloudId, Option<&T>)> {
-        self.answers.iter().map(|it| (&it.cloud, it.value.as_deref().filter(|_| it.is_current)))
+        self.answers.iter().map(|it| (&it.cloud, it.said().filter(|_| it.is_current).map(|(_, value)| &**value)))
     }
 
-    /// The current answers of the clouds that are not proven to lie.
+    /// Names the clouds whose answers the page shows. An answer may itself name any cloud as its source.
+    pub fn name_sources(&self, is_shown: impl Fn(&T) -> bool) {
+        let shown = self.answers.iter().filter_map(Answer::said).filter(|(_, value)| is_shown(value));
+        lock(&self.observers).extend(shown.map(|(cloud, _)| cloud.clone()));
+    }
+
+    /// The current answers of the clouds that are not proven to lie. A page that shows one must [name](Self::name_sources) it.
     pub fn credible(&self) -> impl Iterator<Item = &T> {
         self.credible_by_cloud().map(|(_, value)| value)
     }
 
     pub fn credible_by_cloud(&self) -> impl Iterator<Item = (&CloudId, &T)> {
         let credible = self.answers.iter().filter(|it| it.is_current && it.trust > Trust::Convicted);
-        credible.filter_map(|it| Some((&it.cloud, it.value.as_deref()?)))
+        credible.filter_map(Answer::said).map(|(cloud, value)| (cloud, &**value))
     }
 
-    /// Whether [`best`](Self::best) fails because the clouds refuse with this code.
+    /// Whether [`best`](Self::best) fails because most clouds refuse with this code.
     pub fn is_refused(&self, code: &str) -> bool {
-        self.choose(|_| ()).is_err() && self.preferred().any(|it| it.error.as_ref().and_then(Error::code) == Some(code))
+        let refusing = self.answers.iter().filter(|it| it.error.as_ref().and_then(Error::code) == Some(code));
+        self.choose(|_| ()).is_err() && refusing.count() * 2 > self.answers.len()
     }
 
     /// The reason of the refusal that `best` returns if it has no answer.
@@ -120,7 +138,7 @@ impl<T> Reads<T> {
 
     fn choose<K: Ord>(&self, key: impl Fn(&T) -> K) -> Result<(&CloudId, Arc<T>), Failure> {
         // Of equals the first cloud wins, so that a page does not alternate between clouds.
-        let values = self.preferred().rev().filter_map(|it| Some((&it.cloud, it.value.clone()?)));
+        let values = self.preferred().rev().filter_map(Answer::said).map(|(cloud, value)| (cloud, value.clone()));
         values.max_by_key(|(_, value)| key(value)).ok_or_else(|| {
             let errors = self.preferred().filter_map(|it| it.error.clone());
             match errors.min_by_key(|error| !is_refusal(error)) {
@@ -144,7 +162,7 @@ mod tests {
         let answer = |(name, (trust, is_current, value)): (&str, (Trust, bool, Option<u32>))| Answer {
             cloud: CloudId::new(name).unwrap(),
             trust,
-            value: value.map(Arc::new),
+            value: value.map(|value| Unverified::new(&CloudId::new(name).unwrap(), Arc::new(value))),
             error: value.is_none().then(forbidden),
             is_current,
             at: Some(Instant::now()),
@@ -180,6 +198,13 @@ mod tests {
             (Trust::Doubtful, false, Some(1)),
         ]);
         assert_eq!(*reads.best().unwrap(), 1);
+    }
+
+    #[test]
+    fn one_clouds_refusal_is_not_that_of_the_clouds() {
+        let reads =
+            reads([(Trust::Healthy, true, None), (Trust::Doubtful, true, Some(1)), (Trust::Doubtful, true, Some(1))]);
+        assert!(!reads.is_refused("forbidden"));
     }
 
     #[test]

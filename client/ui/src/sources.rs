@@ -34,6 +34,7 @@ const REFRESH_WAIT: Duration = Duration::from_millis(350);
 /// For this long after an action, a page waits until no healthy cloud's answer is from before it.
 const ACTION_WAIT: Duration = Duration::from_secs(2);
 
+/// One cloud's answer is kept as an `Unverified`, which only `reads` and `View::observe` open.
 pub type Value = Arc<dyn Any + Send + Sync>;
 /// Reads a source at the cloud with this index.
 pub type Fetch = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync>;

@@ -74,19 +74,15 @@ pub struct Disagreement {
 /// One cloud's answer, and the part of it that a quorum gave.
 struct Confirmed<T, K> {
     part: Agreed<K>,
-    cloud: CloudId,
-    whole: Arc<T>,
+    whole: Unverified<Arc<T>>,
 }
 
 impl<T: DeserializeOwned + Send + Sync + 'static, K: PartialEq + Send + Sync + 'static> Confirmed<T, K> {
     async fn fetch(client: Client, about: String, call: Call, part: fn(&T) -> K) -> Result<Value, Error> {
-        let (client, call) = (&client, &call);
-        let read = |route: Route| async move {
-            let answer = client.send(&route, call).await?;
-            Ok((client.cloud_of(&answer).clone(), answer.json::<T>()?))
-        };
-        let (part, (cloud, whole)) = client.agreed_by(&about, read, |it: &(CloudId, T)| Some(part(&it.1))).await?;
-        Ok(Arc::new(Self { part, cloud, whole: Arc::new(whole) }))
+        let call = &call;
+        let read = |cloud: OneCloud| async move { cloud.json::<T>(call).await };
+        let (part, whole) = client.quorum_by(&about, read, |it| Some(part(it))).await?;
+        Ok(Arc::new(Self { part, whole: whole.map(Arc::new) }))
     }
 }
 
@@ -189,13 +185,13 @@ impl View {
     pub async fn read<T, F, Fut>(&self, key: impl Into<String>, every: Duration, fetch: F) -> Reads<T>
     where
         T: Send + Sync + 'static,
-        F: Fn(Client, CloudId) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<T, Error>> + Send + 'static,
+        F: Fn(OneCloud) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Reply<T>> + Send + 'static,
     {
         let (client, clouds) = (self.app.reader.clone(), self.clouds());
         let fetch: Fetch = Arc::new(move |cloud| {
-            let read = fetch(client.clone(), clouds[cloud].clone());
-            read.map(|result| result.map(|value| Arc::new(value) as Value)).boxed()
+            let read = fetch(client.only(&clouds[cloud]));
+            read.map(|reply| Ok(Arc::new(reply?.map(Arc::new)) as Value)).boxed()
         });
         let trust: Vec<_> =
             self.app.clouds.iter().map(|it| self.state_of(it).map_or(Trust::Healthy, State::trust)).collect();
@@ -221,9 +217,9 @@ impl View {
     /// Reads one route.
     pub async fn get<T: DeserializeOwned + Send + Sync + 'static>(&self, call: Call) -> Reads<T> {
         let key = format!("{:?} {:?}", call.path, call.query);
-        self.read(key, EVERY, move |client, cloud| {
+        self.read(key, EVERY, move |cloud| {
             let call = call.clone();
-            async move { client.send(&Route::Only(cloud), &call).await?.json() }
+            async move { cloud.json(&call).await }
         })
         .await
     }
@@ -243,9 +239,7 @@ impl View {
         T: DeserializeOwned + Send + Sync + 'static,
         K: PartialEq + Send + Sync + 'static,
     {
-        let confirmed = self.confirmed(about, call, part).await?;
-        self.name_observer(confirmed.cloud.clone());
-        Ok(confirmed.whole.clone())
+        Ok(self.observe(self.confirmed(about, call, part).await?.whole.clone()))
     }
 
     /// The latest versions of an object, the newest first.
@@ -284,9 +278,10 @@ impl View {
         Ok(self.client().proof(route, &trust, proof).await?.bytes)
     }
 
-    /// Records that this page shows something on the word of this cloud alone.
-    pub fn name_observer(&self, cloud: CloudId) {
-        lock(&self.observers).insert(cloud);
+    /// Returns one cloud's answer for this page to show, and names that cloud on it.
+    pub fn observe<T>(&self, answer: Unverified<T>) -> T {
+        lock(&self.observers).insert(answer.cloud().clone());
+        answer.believe("the page shows it, and names its cloud")
     }
 
     pub fn observers(&self) -> Vec<CloudId> {
@@ -307,7 +302,7 @@ impl View {
 
     /// The active alerts of all clouds, the most severe first. One that no second cloud confirms names its cloud, and no node.
     pub async fn alerts(&self) -> Result<ClusterAlerts, Failure> {
-        let fetch = |client: Client, cloud| async move { client.alerts(&Route::Only(cloud)).await };
+        let fetch = |cloud: OneCloud| async move { cloud.alerts().await };
         let reads = self.read("alerts", EVERY, fetch).await;
         let (shown, best) = reads.of_or_best(None)?;
         let answers = Vec::from_iter(reads.credible_by_cloud());

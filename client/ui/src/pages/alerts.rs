@@ -40,7 +40,7 @@ async fn active(view: &View) -> Result<Markup, Failure> {
             tr {
                 td { (alert_link(&alert.name)) }
                 td { (severity(alert.severity)) }
-                td.prose { (prose(&alert.says)) p.muted.small { (observer(alert)) } }
+                td.prose { (reported(&alert.says)) p.muted.small { (observer(alert)) } }
                 td { (view.ago(alert.since)) }
                 td.num { (answer(view, alert)) }
             }
@@ -113,7 +113,7 @@ fn transition(view: &View, version: &Object, previous: Option<&Value>) -> Markup
             }
         }
         td { @if let Some(spec) = &spec { (severity(spec.severity)) } }
-        td.prose { @if let Some(spec) = &spec { (prose(&spec.says)) } }
+        td.prose { @if let Some(spec) = &spec { (reported(&spec.says)) } }
         td { (view.ago(version.time)) }
     }
 }
@@ -129,7 +129,7 @@ async fn one(view: &View, name: &str) -> Result<Page, Failure> {
         @for alert in &active {
             (facts([
                 ("Severity", severity(alert.severity)),
-                ("Description", prose(&alert.says)),
+                ("Description", reported(&alert.says)),
                 ("Raised", view.ago(alert.since)),
                 ("Source", text(observer(alert))),
             ]))
@@ -177,7 +177,7 @@ pub async fn plan_acknowledge(view: &View) -> Result<Plan, Failure> {
     let before = view.client().agreed_object(&id).await?;
     let edit = Edit::new(id, before, Some(Map::from_iter([("alertVersion".to_owned(), alert.version.into())])));
     let note = html! {
-        p { (severity(alert.severity)) " " (prose(&alert.says)) }
+        p { (severity(alert.severity)) " " (reported(&alert.says)) }
         p.muted { (observer(&alert)) "." }
         p.muted { "The alert stays listed. It counts as acknowledged until it changes or is raised again." }
     };

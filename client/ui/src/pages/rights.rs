@@ -5,8 +5,9 @@ use tercet_core::accounts::Right;
 use tercet_core::ids::TenantId;
 
 pub async fn expect_right(view: &View, tenant: &TenantId, needed: Right) -> Result<(), Failure> {
-    let token = view.context().token().map_err(tercet::Error::from)?;
-    match view.client().limited_account(&view.route(), &token).await? {
+    let token = &view.context().token().map_err(tercet::Error::from)?;
+    let read = |cloud: OneCloud| async move { cloud.limited_account(token).await };
+    match view.client().quorum("the rights of this account", read).await?.into_inner() {
         Some((account, rights)) if rights.right(tenant) < Some(needed) => {
             let right = match needed {
                 Right::Viewer => "viewer",

@@ -190,8 +190,8 @@ pub async fn plan_release(view: &View) -> Result<Plan, Failure> {
 
 async fn named_host(view: &View) -> Result<HostRoute, Failure> {
     let (client, host) = (view.client(), view.required("host")?);
-    let read = |route: Route| async move { Ok(client.routes(&route, Some(host), None).await?.hosts.pop()) };
-    let agreed = client.agreed(&format!("the route of {host}"), read).await?;
+    let read = |cloud: OneCloud| async move { Ok(cloud.routes(Some(host), None).await?.map(|mut it| it.hosts.pop())) };
+    let agreed = client.quorum(&format!("the route of {host}"), read).await?;
     agreed.into_inner().ok_or_else(|| Failure::not_found("there is no such host"))
 }
 

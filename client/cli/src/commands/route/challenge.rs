@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tercet::plan::Edit;
-use tercet::{Agreed, Client};
+use tercet::{Agreed, Client, OneCloud};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, TenantId};
@@ -140,11 +140,11 @@ impl Challenge {
 /// The port of a host's zone, and the tenant of its route if the caller may see that.
 async fn locate(cluster: &Cluster<'_>, host: &str) -> Result<(u16, Option<TenantId>), Failure> {
     let client = &cluster.client;
-    let read = |route| async move {
-        let hosts = client.routes(&route, Some(host), None).await?.hosts;
-        Ok(hosts.into_iter().next().map(|found| (found.port, found.route.service)))
+    let read = |cloud: OneCloud| async move {
+        let routes = cloud.routes(Some(host), None).await?;
+        Ok(routes.map(|it| it.hosts.into_iter().next().map(|found| (found.port, found.route.service))))
     };
-    match client.agreed("the route", read).await.map(Agreed::into_inner) {
+    match client.quorum("the route", read).await.map(Agreed::into_inner) {
         Ok(Some((port, service))) => return Ok((port, service.and_then(|it| it.split_once('/')?.0.parse().ok()))),
         Err(error) if error.code() != Some("not_found") => return Err(error.into()),
         _ => {}

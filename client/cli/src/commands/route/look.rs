@@ -1,6 +1,6 @@
 //! `tercet route show`, `explain` and `plan`.
 
-use crate::commands::service::advice;
+use crate::commands::service::{advice, fleet};
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::output::{self, percent};
@@ -8,9 +8,10 @@ use crate::session::Globals;
 use clap::Args;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use tercet::OneCloud;
 use tercet_api::traffic::{HostRoute, HostRoutes, ReducedWeight, WeightedRoutes};
 use tercet_core::declared::ObjectId;
-use tercet_core::quote::escape;
+use tercet_core::quote::{Command, escape};
 use tercet_core::services::Range;
 use tercet_core::traffic::{Health, Share, Shift, Subject, Traffic};
 
@@ -65,7 +66,8 @@ pub struct Plan {
 
 pub async fn show(globals: &Globals, host: Option<&str>, from: Option<Range>) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let routes = cluster.client.weighted_routes(&globals.reading(), host, from).await?;
+    let read = |cloud: OneCloud| async move { cloud.weighted_routes(host, from).await };
+    let routes = cluster.client.quorum_unless_only(&globals.reading(), "the routes", read).await?;
     print(globals, &routes)?;
     for (host, service) in routes.routes.hosts.iter().filter_map(|it| Some((&it.host, it.route.service.as_ref()?))) {
         if let Some(warning) =
@@ -99,7 +101,7 @@ pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {
         traffic.put(&id, spec.map(|spec| spec.to_string().into_bytes()).as_deref()).map_err(Failure::usage)
     };
     for kind in Traffic::ALL_KINDS.iter().copied() {
-        let there = cluster.client.objects(&globals.reading(), Some(kind), false).await?.objects;
+        let there = fleet::of_kind(&cluster, kind).await?;
         there.into_iter().try_for_each(|object| put(ObjectId::new(kind, object.name), object.spec))?;
     }
     if let Some(file) = &command.file {
@@ -147,7 +149,7 @@ fn picture(HostRoute { host, route, shares, .. }: &HostRoute, weights: Option<&[
         answered().all(|share| share.health == Health::Down).then(|| "NO eligible endpoint is up".into()),
     ];
     if let Some(service) = route.service.as_ref().filter(|_| shares.is_empty()) {
-        let advice = format!("see `tercet service show {service}`");
+        let advice = format!("see `{}`", Command::new("tercet service show").arg(service));
         return format!(
             "{host} has NO endpoint: no replica of {service} serves on a device with an `address`; {advice}"
         );
@@ -159,7 +161,7 @@ fn picture(HostRoute { host, route, shares, .. }: &HostRoute, weights: Option<&[
             share.address.clone(),
             share.health.as_str().into(),
             percent(u64::from(share.permille) * 1000),
-            share.left_out.clone().unwrap_or_else(|| "█".repeat(share.permille.div_ceil(50) as usize)),
+            share.left_out.clone().unwrap_or_else(|| "█".repeat(share.permille.min(1000).div_ceil(50) as usize)),
         ]
     });
     let table = output::table(&["endpoint", "cloud", "address", "health", "share", ""], rows);

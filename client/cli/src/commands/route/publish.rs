@@ -9,13 +9,14 @@ use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tercet::agreed::Agreed;
-use tercet::{Client, Error};
+use tercet::error::Outcome;
+use tercet::{Client, Error, OneCloud};
+use tercet_api::objects::Objects;
 use tercet_core::declared::ObjectId;
 use tercet_core::traffic::Traffic;
 use tercet_dns::{Publisher, Zone, keep_published, publishers, zones_of};
@@ -127,7 +128,9 @@ async fn follow(client: &Client, zones: &watch::Sender<Arc<Vec<Zone>>>) -> Error
                 }
             }
             Err(error @ Error::Invalid(_)) => return error,
-            Err(error) if error.code().is_some() && !error.is_retryable() => return error,
+            Err(error) if error.code().is_some() && !error.is_retryable() && error.outcome() == Outcome::None => {
+                return error;
+            }
             Err(error) if !std::mem::replace(&mut is_failing, true) => {
                 tercet::tell!("warning: the name servers keep their last records: {error}");
             }
@@ -140,32 +143,26 @@ async fn follow(client: &Client, zones: &watch::Sender<Arc<Vec<Zone>>>) -> Error
 /// The zones that a quorum gives, or `None` if their serial is still `known`.
 async fn read(client: &Client, known: Option<u64>) -> Result<Option<Vec<Zone>>, Error> {
     for _ in 0..MAX_READS {
-        let serial = |route| async move { Ok(client.routes(&route, None, None).await?.height) };
-        let serial = *client.agreed("the serial of the zones", serial).await?;
+        let serial = |cloud: OneCloud| async move { Ok(cloud.routes(None, None).await?.map(|it| it.height)) };
+        let serial = *client.quorum("the serial of the zones", serial).await?;
         if Some(serial) == known {
             return Ok(None);
         }
-        // Each cloud must return all objects, with none newer than the serial. A mix of two versions would stay
+        // A quorum must have reached the serial, and no object may be newer than the serial. A mix of two versions would stay
         // published under that serial.
-        let objects = |route| async move {
-            let mut all = Vec::new();
-            for page in join_all(Traffic::ALL_KINDS.iter().map(|kind| client.objects(&route, Some(kind), true))).await {
-                let page = page?;
-                if page.height < serial {
-                    return Err(Error::NoQuorum(format!("it has not reached height {serial}")));
-                }
-                all.extend(page.objects);
-            }
-            Ok(all)
+        let of_kind = |kind: &'static str| async move {
+            let read = |cloud: OneCloud| async move { cloud.objects(Some(kind), true).await };
+            let caught_up = |all: &Objects| (all.height >= serial).then(|| all.objects.clone());
+            Ok::<_, Error>(client.quorum_by("the zones", read, caught_up).await?.0.into_inner())
         };
-        let objects: Agreed<_> = client.agreed("the zones", objects).await?;
+        let objects = try_join_all(Traffic::ALL_KINDS.iter().copied().map(of_kind)).await?.concat();
         match objects.iter().map(|object| object.height).max().unwrap_or(0) {
             height if height > serial => continue,
             height if height == serial => {}
             _ => return Err(Error::Invalid("the token cannot read all zones; use an administrator's".into())),
         }
         let mut traffic = Traffic::default();
-        for object in objects.iter() {
+        for object in &objects {
             let (id, spec) = (ObjectId::new(&object.kind, &object.name), object.spec.as_ref().map(ToString::to_string));
             if let Err(why) = traffic.put(&id, spec.as_deref().map(str::as_bytes)) {
                 tercet::tell!("warning: {id} is ignored because this program cannot read it: {why}");

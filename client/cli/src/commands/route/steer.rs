@@ -6,6 +6,7 @@ use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
 use serde_json::{Value, json};
+use tercet::OneCloud;
 use tercet_api::traffic::HostRoute;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
@@ -105,8 +106,9 @@ impl Hosts {
     ) -> Result<(), Failure> {
         let cluster = Cluster::of(globals)?;
         let client = &cluster.client;
-        let read = |route| async move { Ok(client.routes(&route, self.host.as_deref(), None).await?.hosts) };
-        let mut hosts = client.agreed("the routes", read).await?.into_inner();
+        let read =
+            |cloud: OneCloud| async move { Ok(cloud.routes(self.host.as_deref(), None).await?.map(|it| it.hosts)) };
+        let mut hosts = client.quorum("the routes", read).await?.into_inner();
         if hosts.len() > 1 && !self.all {
             return Err(Failure::usage(format!(
                 "there are {} hosts; name one, such as {}, or pass --all",

@@ -5,10 +5,14 @@ use super::fleet;
 use super::reports::Reports;
 use crate::declared::plan::Step;
 use crate::declared::{Cluster, Plan};
+use crate::exit::Failure;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use tercet::OneCloud;
+use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
 use tercet_core::register::motion;
 use tercet_core::services::kind::{PLACEMENT, SERVICE};
 use tercet_core::services::{Availability, DeviceId, Observed, PlacementSpec, Planner, ServiceDefinition};
@@ -32,8 +36,8 @@ impl Advice {
             let Some(after) = after::<ServiceDefinition>(step).filter(|after| after.image.is_some()) else { continue };
             let before = step.before.as_ref().and_then(|before| read::<ServiceDefinition>(before.spec.clone()?));
             if !after.is_published() {
-                let all = cluster.client.objects(&cluster.globals.reading(), Some(ROUTE), false).await;
-                let all = all.into_iter().flat_map(|found| found.objects).filter_map(|it| Some((it.name, it.spec?)));
+                let all = fleet::of_kind(cluster, ROUTE).await;
+                let all = all.into_iter().flatten().filter_map(|it| Some((it.name, it.spec?)));
                 routes.extend(all.filter(|(_, spec)| spec["service"] == step.id.name.as_str()));
             }
             let may_grow = |before: &ServiceDefinition| after.replicas > before.replicas || after.tier != before.tier;
@@ -66,13 +70,21 @@ impl Advice {
             tercet::tell!("warning: {warning}");
         }
         for service in self.rollouts.iter().filter(|_| is_applied) {
-            tercet::tell!("next: `tercet service rollout {service}` follows the rollout, and reports a failure");
+            let follow = Command::new("tercet service rollout").arg(service);
+            tercet::tell!("next: `{follow}` follows the rollout, and reports a failure");
         }
     }
 }
 
 pub async fn definition(cluster: &Cluster<'_>, service: &str) -> Option<ServiceDefinition> {
-    read(cluster.client.object(&cluster.globals.reading(), &ObjectId::new(SERVICE, service)).await.ok()??.spec?)
+    read(declared(cluster, service).await.ok()??.spec?)
+}
+
+/// The object that declares a service, for display only.
+pub async fn declared(cluster: &Cluster<'_>, service: &str) -> Result<Option<Object>, Failure> {
+    let id = &ObjectId::new(SERVICE, service);
+    let read = |cloud: OneCloud| async move { cloud.object(id).await };
+    Ok(cluster.client.quorum_unless_only(&cluster.globals.reading(), &id.to_string(), read).await?)
 }
 
 /// The warning for a route to a service that clients cannot reach.

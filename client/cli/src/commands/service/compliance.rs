@@ -8,6 +8,8 @@ use crate::output::{self, Colour, grouped, paint, percent};
 use crate::session::Globals;
 use clap::Args;
 use serde::Serialize;
+use tercet::OneCloud;
+use tercet::error::Problem;
 use tercet_api::compliance::{ReportedRequests, ReportedWindow};
 use tercet_api::services::{self, ComplianceWindow};
 use tercet_core::rejection::Code;
@@ -27,24 +29,26 @@ pub struct Compliance {
 }
 
 #[derive(Serialize)]
-struct Figures<'a> {
+struct Figures {
     #[serde(flatten)]
-    probed: &'a services::Compliance,
-    reported: &'a [ReportedWindow],
+    probed: services::Compliance,
+    reported: Vec<ReportedWindow>,
 }
 
 pub async fn run(globals: &Globals, command: &Compliance) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let found =
-        cluster.client.compliance(&globals.reading(), &cluster.id(SERVICE, Some(&command.service))?.name).await?;
-    let reported = match cluster.client.reported_requests(&globals.reading(), &found.name).await {
+    let name = &cluster.id(SERVICE, Some(&command.service))?.name;
+    let read = |cloud: OneCloud| async move {
+        let probed = cloud.compliance(name).await?;
         // An older node does not have this route.
-        Err(error) if error.code() == Some(Code::NotFound.as_str()) => ReportedRequests::default(),
-        other => other?,
+        let is_older = |problem: &Problem| (problem.code == Code::NotFound.as_str()).then(ReportedRequests::default);
+        let reported = cloud.only(probed.cloud()).reported_requests(name).await.or_else(|it| it.recover(is_older))?;
+        Ok(probed.zip(reported).map(|(probed, reported)| Figures { probed, reported: reported.windows }))
     };
-    if globals.is_json() {
-        return output::json(&Figures { probed: &found, reported: &reported.windows });
-    }
+    globals.show(globals.one_cloud(&cluster.client).or_another(read).await?, |figures| page(name, figures))
+}
+
+fn page(name: &str, Figures { probed: found, reported }: &Figures) -> String {
     let verdict = match (found.compliant, found.windows.iter().any(|window| window.uptime_ppm.is_some())) {
         (true, true) => paint(Colour::Green, "keeps its tier"),
         (_, false) if found.compliant || found.judgement.severity.is_none() => paint(
@@ -67,18 +71,14 @@ pub async fn run(globals: &Globals, command: &Compliance) -> Result<(), Failure>
     };
     let rows = [promised].into_iter().chain(found.windows.iter().map(row));
     let mut table = output::table(&["window", "p95", "uptime", "errors", "probes", "broken"], rows);
-    if !reported.windows.is_empty() {
-        let rows = reported.windows.iter().map(reported_row);
+    if !reported.is_empty() {
+        let rows = reported.iter().map(reported_row);
         table = format!("{table}\n{}", output::table(&["reported", "p95", "errors", "requests", "broken"], rows));
     }
     let bars: String =
         found.diversity.iter().filter_map(|it| "▁▂▃▄▅▆▇█".chars().nth(it.score as usize * 7 / 1000)).collect();
     let trend = format!("diversity over time {bars}, {:+.2} in 30 days", found.trend as f64 / 1000.0);
-    output::print(&format!(
-        "{} {verdict}\n{table}\n{trend}\n{}",
-        found.name,
-        picture::verdict(&found.judgement, found.test_root)
-    ))
+    format!("{name} {verdict}\n{table}\n{trend}\n{}", picture::verdict(&found.judgement, found.test_root))
 }
 
 fn reported_row(it: &ReportedWindow) -> Vec<String> {

@@ -8,6 +8,7 @@ use futures::future::try_join_all;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use tercet::OneCloud;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 use tercet_core::services::{Device, DeviceId, Fleet, NetworkSpec, kind};
@@ -65,11 +66,18 @@ pub fn without(fleet: &Fleet, names: &[String]) -> Result<BTreeSet<DeviceId>, Fa
     Ok(unusable)
 }
 
-/// Reads the fleet's objects from one cloud, for display only.
+/// Reads the fleet's objects, for display only.
 pub async fn objects(cluster: &Cluster<'_>) -> Result<Vec<Object>, Failure> {
-    let (client, route) = (&cluster.client, cluster.globals.reading());
-    let found = try_join_all(Fleet::KINDS.map(|kind| client.objects(&route, Some(kind), false))).await?;
-    Ok(found.into_iter().flat_map(|found| found.objects).collect())
+    Ok(try_join_all(Fleet::KINDS.map(|kind| of_kind(cluster, kind))).await?.concat())
+}
+
+/// Reads the objects of one kind, for display only.
+pub async fn of_kind(cluster: &Cluster<'_>, kind: &str) -> Result<Vec<Object>, Failure> {
+    let read = |cloud: OneCloud| async move { Ok(cloud.objects(Some(kind), false).await?.map(|it| it.objects)) };
+    Ok(cluster
+        .client
+        .quorum_unless_only(&cluster.globals.reading(), &format!("the objects of kind {kind}"), read)
+        .await?)
 }
 
 fn add(fleet: &mut Fleet, id: &ObjectId, spec: &Value) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! `tercet service logs`.
 
+use super::advice;
 use crate::declared::Cluster;
 use crate::exit::{Failure, NO_QUORUM, REFUSED};
 use crate::output::{self, Colour, paint};
@@ -10,13 +11,15 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tercet::Error;
 use tercet::client::Route;
+use tercet::{Error, OneCloud, Unverified};
 use tercet_api::logs::{DEFAULT_LINES, LogDevices, LogLine, LogQuery, LogTime, MAX_LINES};
+use tercet_api::unverified::ANSWERED_BY;
+use tercet_core::ids::CloudId;
 use tercet_core::quote::escape;
 use tercet_core::services::DeviceId;
 use tercet_core::services::kind::SERVICE;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// With `--follow`: how often the service's devices are listed again, and the least time between two requests to one device.
 const LIST_EVERY: Duration = Duration::from_secs(2);
@@ -79,6 +82,9 @@ impl Logs {
     }
 }
 
+/// A line, and the cloud that relayed it.
+type Relayed = (CloudId, LogLine);
+
 /// The position in one device's log.
 struct Reader {
     query: LogQuery,
@@ -91,11 +97,10 @@ struct Reader {
 
 pub async fn run(globals: &Globals, command: &Logs) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let id = cluster.id(SERVICE, Some(&command.service))?;
-    let service = id.name.clone();
-    let known = cluster.client.log_devices(&globals.reading(), &service).await?;
+    let service = cluster.id(SERVICE, Some(&command.service))?.name;
+    let known = devices(&cluster, &service).await?;
     if let Some(version) = command.version.filter(|_| !command.follow)
-        && let Some(newest) = cluster.client.object(&globals.reading(), &id).await?.map(|object| object.version)
+        && let Some(newest) = advice::declared(&cluster, &service).await?.map(|object| object.version)
         && !(1..=newest).contains(&version)
     {
         return Err(Failure::new(
@@ -116,13 +121,13 @@ pub async fn run(globals: &Globals, command: &Logs) -> Result<(), Failure> {
     }
     let mut readers: Vec<Reader> = devices.iter().map(reader).collect();
     let pages = join_all(readers.iter_mut().map(|reader| reader.next(&cluster, &service))).await;
-    let (mut lines, mut answers) = (Vec::<(&DeviceId, LogLine)>::new(), 0);
+    let (mut lines, mut answers) = (Vec::<(&DeviceId, Relayed)>::new(), 0);
     for (device, page) in devices.iter().zip(pages) {
         let page = page?;
         answers += usize::from(page.is_some());
         lines.extend(page.into_iter().flatten().map(|line| (device, line)));
     }
-    lines.sort_by_key(|(_, line)| line.time);
+    lines.sort_by_key(|(_, (_, line))| line.time);
     lines.iter().try_for_each(|(device, line)| print(globals, device, line))?;
     if command.follow {
         let is_followed = |it: &Reader| command.device.is_some() || known.current.contains(&it.query.device);
@@ -130,6 +135,14 @@ pub async fn run(globals: &Globals, command: &Logs) -> Result<(), Failure> {
         return follow(&cluster, command, &service, command.device.is_none().then_some(known), active, idle).await;
     }
     if answers == 0 { Err(Failure::new(NO_QUORUM, format!("no device of {service} sent its logs"))) } else { Ok(()) }
+}
+
+async fn devices(cluster: &Cluster<'_>, service: &str) -> Result<LogDevices, Failure> {
+    let read = |cloud: OneCloud| async move { cloud.log_devices(service).await };
+    Ok(cluster
+        .client
+        .quorum_unless_only(&cluster.globals.reading(), &format!("the devices of {service}"), read)
+        .await?)
 }
 
 /// Reads each device at its own pace, so that one that is down delays no other. With `known`, it follows the service as it moves.
@@ -168,7 +181,7 @@ async fn follow(
             }
             () = sleep_until(next_list), if known.is_some() => {
                 let route = cluster.globals.reading();
-                known = cluster.client.log_devices(&route, service).await.ok().or(known);
+                known = timeout(LIST_EVERY, devices(cluster, service)).await.ok().and_then(Result::ok).or(known);
                 next_list = Instant::now() + LIST_EVERY;
                 for device in known.iter().flat_map(|known| &known.current).filter(|it| followed.insert((*it).clone())) {
                     let earlier = idle.iter().position(|reader| reader.query.device == *device);
@@ -183,10 +196,10 @@ async fn follow(
 
 impl Reader {
     /// The lines since the last call, or `None` if the device could not be reached.
-    async fn next(&mut self, cluster: &Cluster<'_>, service: &str) -> Result<Option<Vec<LogLine>>, Failure> {
-        let answer = cluster.client.logs(&self.route, service, &self.query).await;
+    async fn next(&mut self, cluster: &Cluster<'_>, service: &str) -> Result<Option<Vec<Relayed>>, Failure> {
+        let answer = cluster.client.one_cloud(&self.route).logs(service, &self.query).await.map_err(Error::from);
         self.has_failed = answer.is_err();
-        let (page, cloud) = match answer {
+        let page = match answer {
             Ok(answer) => answer,
             Err(error) if error.is_retryable() => {
                 self.report(cluster.globals, Some(describe(error)));
@@ -194,15 +207,17 @@ impl Reader {
             }
             Err(error) => return Err(error.into()),
         };
+        let cloud = page.cloud().clone();
+        let page = page.believe("it is printed with the cloud's name, and its last time only selects later lines");
         if !matches!(self.route, Route::Only(_)) {
-            self.route = Route::Prefer(cloud);
+            self.route = Route::Prefer(cloud.clone());
         }
         let has_gap = page.truncated && self.has_read;
         self.has_read |= !page.lines.is_empty();
         let gap = has_gap.then(|| "lines were skipped, because the service writes faster than they are relayed".into());
-        self.report(cluster.globals, page.error.or(gap));
+        self.report(cluster.globals, page.error.or(gap).map(|why| Unverified::new(&cloud, why).to_string()));
         self.query.after = page.lines.last().map(|line| line.time).max(self.query.after);
-        Ok(Some(page.lines))
+        Ok(Some(page.lines.into_iter().map(|line| (cloud.clone(), line)).collect()))
     }
 
     fn report(&mut self, globals: &Globals, problem: Option<String>) {
@@ -225,13 +240,14 @@ fn describe(error: Error) -> String {
     }
 }
 
-fn print(globals: &Globals, device: &DeviceId, line: &LogLine) -> Result<(), Failure> {
+fn print(globals: &Globals, device: &DeviceId, (cloud, line): &Relayed) -> Result<(), Failure> {
     if globals.is_json() {
         let mut shown = json!(line);
-        shown["device"] = json!(device);
+        (shown["device"], shown[ANSWERED_BY]) = (json!(device), json!(cloud));
         return output::print(&shown.to_string());
     }
-    output::print(&format!("{} {}", paint(Colour::Dim, &prefix(device, line.time, line.version)), text(&line.text)))
+    let shown = format!("{} {}", paint(Colour::Dim, &prefix(device, line.time, line.version)), text(&line.text));
+    output::print(&globals.showing(Unverified::new(cloud, shown)))
 }
 
 fn prefix(device: &DeviceId, time: LogTime, version: u64) -> String {

@@ -15,11 +15,12 @@ use futures::future::try_join_all;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tercet::Agreed;
 use tercet::plan::Edit;
+use tercet::{Agreed, OneCloud};
 use tercet_api::objects::Object;
 use tercet_core::alerts::{self, ALERT, SILENT};
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
 use tercet_core::services::{Availability, DeviceId, Fleet, Observed, Planner};
 
 /// How often the command polls for changes.
@@ -149,9 +150,10 @@ async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> 
         let decided = choose(cluster, command, declared, &reports, &availability)?;
         let known = availability.without_engine.len();
         for device in &decided.arrivals {
-            let read =
-                |route| async move { Ok(cluster.client.device_details(&route, device).await?.engine_error.is_some()) };
-            if asked.insert(device.clone()) && *cluster.client.agreed(&format!("the engine of {device}"), read).await? {
+            let read = |cloud: OneCloud| async move {
+                Ok(cloud.device_details(device).await?.map(|it| it.engine_error.is_some()))
+            };
+            if asked.insert(device.clone()) && *cluster.client.quorum(&format!("the engine of {device}"), read).await? {
                 availability.without_engine.insert(device.clone());
             }
         }
@@ -199,9 +201,9 @@ fn choose(
                 let excluded = fleet::without(fleet, &command.without)?;
                 let pinned = fleet.pinned(name);
                 if let Some(device) = pinned.iter().find(|it| !devices.contains(*it) || excluded.contains(*it)) {
+                    let drain = Command::new("tercet device drain").arg(device).words("--abandon-volumes");
                     obstacles.push(format!(
-                        "{name} stays on {device}, which holds its volumes; to give up that data, run \
-                         `tercet device drain {device} --abandon-volumes`"
+                        "{name} stays on {device}, which holds its volumes; to give up that data, run `{drain}`"
                     ));
                     continue;
                 }

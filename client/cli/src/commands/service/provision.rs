@@ -3,10 +3,10 @@
 use crate::declared::kinds::SERVICE;
 use crate::declared::{ChangeArgs, Cluster, send_one};
 use crate::exit::{Failure, WAITING};
-use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals};
 use clap::Args;
 use serde_json::json;
+use tercet::OneCloud;
 use tercet_api::services::ProvisionDetails;
 
 #[derive(Debug, Args)]
@@ -49,16 +49,15 @@ pub async fn run(globals: &Globals, command: &Provision) -> Result<(), Failure> 
     }
     let wait = globals.timeout.unwrap_or(DEFAULT_TIMEOUT) * 2 / 3;
     let (client, name) = (&cluster.client, &id.name);
-    let read = |route| async move { client.provision_details(&route, name, wait).await };
-    let placed = |it: &ProvisionDetails| Some((it.summary.reason.is_none(), it.summary.allocated_devices.clone()));
-    let (_, answer) = client.agreed_by(&format!("the devices of {name}"), read, placed).await?;
+    let read = |cloud: OneCloud| async move { cloud.provision_details(name, wait).await };
+    // An older node leaves out the rest.
+    let summary = |it: &ProvisionDetails| Some(it.summary.clone());
+    let (placed, answer) = client.quorum_by(&format!("the devices of {name}"), read, summary).await?;
     if globals.is_json() {
-        output::json(&answer)?;
-    } else if answer.summary.success {
-        output::print(&super::show::page(&cluster.client.service(&globals.reading(), &id.name).await?))?;
+        globals.show(answer, |_| String::new())?;
+    } else if placed.success {
+        globals.show(globals.one_cloud(client).service(name).await?, super::show::page)?;
     }
-    answer
-        .summary
-        .reason
-        .map_or(Ok(()), |why| Err(Failure::new(WAITING, format!("{id} is declared but has no place yet: {why}"))))
+    let unplaced = |why| Err(Failure::new(WAITING, format!("{id} is declared but has no place yet: {why}")));
+    placed.into_inner().reason.map_or(Ok(()), unplaced)
 }

@@ -52,7 +52,8 @@ pub async fn run(globals: &Globals, command: &Report) -> Result<(), Failure> {
     report.errors = requests.errors;
     report.latency_ms = requests.latency_ms.iter().map(|(bound, count)| (u32::from(*bound), *count)).collect();
     let client = &cluster.client;
-    let told = everywhere::tell(client, async |cloud| client.report_requests(cloud, &service, &report).await).await;
+    let told =
+        everywhere::tell(client, async |cloud| client.only(cloud).report_requests(&service, &report).await).await;
     if globals.is_json() {
         output::json(&json!({ "service": service, "report": report, "clouds": told.done }))?;
     } else if !told.done.is_empty() {

@@ -7,18 +7,21 @@ use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tercet_api::logs::LogQuery;
+use tercet::{OneCloud, Unverified};
+use tercet_api::logs::{LogLine, LogQuery};
 use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_api::rollouts::{Rollout, RolloutReplica, RolloutState};
+use tercet_api::services::Service;
 use tercet_core::alerts::{self, ALERT};
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::{Command, inert};
 use tercet_core::services::ServiceDefinition;
 use tercet_core::services::kind::{ROLLOUT, SERVICE};
 use tercet_core::services::rollout::{DEFAULT_MIN_HEALTHY_MS, RolloutSpec, Stage};
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL: Duration = Duration::from_millis(500);
-/// How long one cloud may take to answer.
+/// How long the clouds may take to say why a service has no place.
 const ANSWER: Duration = Duration::from_secs(2);
 /// The command gives up if no two clouds agree for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
@@ -65,7 +68,7 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
     let id = cluster.id(SERVICE, Some(&command.service))?;
     let name = &id.name;
     let limit = if command.no_wait { Some(Duration::ZERO) } else { globals.timeout };
-    let (begun, mut now) = (Instant::now(), read(&cluster, name).await?);
+    let (begun, (mut now, mut height)) = (Instant::now(), read(&cluster, name).await?);
     let awaited = command.version.unwrap_or(now.wanted_version);
     let (definition, mut followed) = (definition(&cluster, &id, awaited).await?, awaited);
     let mut watch = Watch::new(&cluster, name, &definition).await?;
@@ -75,9 +78,8 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
         if now.wanted_version > followed {
             followed = now.wanted_version;
             if !self::definition(&cluster, &id, followed).await?.has_container_of(&definition) {
-                let why = format!(
-                    "version {awaited} of {name} was replaced by version {followed}; see `tercet history service {name}`"
-                );
+                let history = Command::new("tercet history service").arg(name);
+                let why = format!("version {awaited} of {name} was replaced by version {followed}; see `{history}`");
                 break Err(Failure::new(REFUSED, why));
             }
         }
@@ -105,14 +107,19 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
         }
         sleep(POLL).await;
         match read(&cluster, name).await {
-            Ok(next) => (now, answered) = (next, Instant::now()),
+            Ok(next) => ((now, height), answered) = (next, Instant::now()),
             Err(failure) if failure.is("not_found") || answered.elapsed() >= MAX_SILENCE => return Err(failure),
             // After a failed read, the last answer is stale, so it must not count as a complete rollout.
             Err(_) => now.state = RolloutState::Rolling,
         }
     };
     if globals.is_json() {
-        output::json(&now)?;
+        let with_height = |height| {
+            let mut shown = now.clone();
+            shown.height = height;
+            shown
+        };
+        globals.show(height.map(with_height), Rollout::summary)?;
     }
     verdict
 }
@@ -153,7 +160,9 @@ impl Watch {
         (is_short && self.short_since.get_or_insert_with(Instant::now).elapsed() >= MAX_SHORTAGE).then(|| {
             let Rollout { name, wanted_version, wanted_replicas, .. } = rollout;
             let (serving, wanted) = (rollout.serving(), rollout.replicas.len().max((*wanted_replicas).into()));
-            let why = format!("version {wanted_version} of {name} serves on {serving} of {wanted} replicas; see `tercet service show {name}`");
+            let show = Command::new("tercet service show").arg(name);
+            let why =
+                format!("version {wanted_version} of {name} serves on {serving} of {wanted} replicas; see `{show}`");
             Err(Failure::new(WAITING, why))
         })
     }
@@ -198,8 +207,8 @@ async fn definition(cluster: &Cluster<'_>, id: &ObjectId, version: u64) -> Resul
     let limit = usize::try_from(later).unwrap_or(usize::MAX).saturating_add(4).min(MAX_OBJECTS);
     let versions = cluster.client.agreed_history(id, limit).await?.into_inner();
     let spec = versions.into_iter().find(|it| it.version == version).and_then(|it| it.spec);
-    let spec =
-        spec.ok_or_else(|| Failure::new(REFUSED, format!("{id} has no version {version}; see `tercet history {id}`")))?;
+    let history = Command::new("tercet history service").arg(&id.name);
+    let spec = spec.ok_or_else(|| Failure::new(REFUSED, format!("{id} has no version {version}; see `{history}`")))?;
     serde_json::from_value(spec)
         .map_err(|error| Failure::new(REFUSED, format!("cannot read {id}: {error}; upgrade tercet")))
 }
@@ -210,13 +219,14 @@ async fn failed(cluster: &Cluster<'_>, rollout: &Rollout) -> Failure {
     if let Some(device) = release_failed_on {
         let mut query = LogQuery::new(device.clone(), OUTPUT_LINES, None);
         query.version = Some(*wanted_version);
-        match cluster.client.logs(&cluster.globals.reading(), name, &query).await {
-            Ok((page, _)) => page.lines.iter().for_each(|line| tercet::tell!("{device}: {}", logs::text(&line.text))),
-            Err(error) => tercet::tell!("warning: cannot show the output of the release command: {error}"),
-        }
+        let (globals, line) = (cluster.globals, |it: &LogLine| format!("{device}: {}", inert(&logs::text(&it.text))));
+        globals.tell(&match globals.one_cloud(&cluster.client).logs(name, &query).await {
+            Ok(page) => globals.showing(page.map(|page| Vec::from_iter(page.lines.iter().map(line)).join("\n"))),
+            Err(error) => format!("warning: cannot show the output of the release command: {error}"),
+        });
     }
-    let (reason, logs) =
-        (reason.as_deref().unwrap_or_default(), format!("tercet service logs {name} --version {wanted_version}"));
+    let reason = inert(reason.as_deref().unwrap_or_default());
+    let logs = Command::new("tercet service logs").arg(name).option("--version", wanted_version);
     Failure::new(
         REFUSED,
         format!(
@@ -235,27 +245,25 @@ fn is_served(rollout: &Rollout) -> bool {
     rollout.state == RolloutState::Complete && (rollout.replicas.is_empty() || rollout.serving() >= wanted)
 }
 
-/// Reads a rollout. Two clouds must agree on the outcome and the replicas' states, because a lagging or lying one could
-/// report any rollout as complete.
-async fn read(cluster: &Cluster<'_>, name: &str) -> Result<Rollout, Failure> {
-    let read = |route| async move { cluster.client.rollout(&route, name).await };
-    let progress = |it: &Rollout| {
-        let replica = |it: &RolloutReplica| {
-            let state = ["runs", "starts", "nobody reports"].map(|state| it.state == state);
-            (it.device.clone(), it.version, it.stage, it.is_outdated, it.is_down(), state)
-        };
-        let replicas: Vec<_> = it.replicas.iter().map(replica).collect();
-        let outcome = (is_over(it).then_some(it.state), is_served(it), it.reason.is_some());
-        Some((it.wanted_version, it.stable_version, outcome, replicas))
+/// Reads a rollout from a quorum, because a lagging or lying cloud could report any rollout as complete. Honest clouds differ only in the
+/// height, which comes separately.
+async fn read(cluster: &Cluster<'_>, name: &str) -> Result<(Rollout, Unverified<u64>), Failure> {
+    let read = |cloud: OneCloud| async move { cloud.rollout(name).await };
+    let without_height = |rollout: &Rollout| {
+        let mut rollout = rollout.clone();
+        rollout.height = 0;
+        Some(rollout)
     };
-    Ok(cluster.client.agreed_by(&format!("the rollout of {name}"), read, progress).await?.1)
+    let (agreed, whole) = cluster.client.quorum_by(&format!("the rollout of {name}"), read, without_height).await?;
+    Ok((agreed.into_inner(), whole.map(|it| it.height)))
 }
 
 /// Why the clouds find no devices for a service.
 pub async fn obstacle(cluster: &Cluster<'_>, name: &str) -> Option<String> {
-    let details = timeout(ANSWER, cluster.client.service_details(&cluster.globals.reading(), name)).await.ok()?.ok()?;
-    let alert = details.summary.alerts.into_iter().find(|alert| alert.name.ends_with(".no-place"))?;
-    Some(format!("{name}: {}", alert.says))
+    let says = |it: Service| Some(it.alerts.into_iter().find(|alert| alert.name.ends_with(".no-place"))?.says);
+    let read = |cloud: OneCloud| async move { Ok(cloud.service(name).await?.map(says)) };
+    let says = timeout(ANSWER, cluster.client.quorum(name, read)).await.ok()?.ok()?.into_inner()?;
+    Some(format!("{name}: {says}"))
 }
 
 /// A line for each replica, then the summary.

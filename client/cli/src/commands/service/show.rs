@@ -4,20 +4,25 @@ use super::picture;
 use crate::commands::{alert, route::idle_replicas};
 use crate::declared::Cluster;
 use crate::declared::kinds::SERVICE;
-use crate::exit::{Failure, REFUSED};
+use crate::exit::Failure;
 use crate::output;
-use crate::session::Globals;
+use crate::session::{DEFAULT_TIMEOUT, Globals};
 use clap::Args;
 use futures::stream::{StreamExt, iter};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tercet::error::problem;
+use tercet::{Error, OneCloud, Unverified};
 use tercet_api::services::{Service, ServiceDetails};
-use tercet_core::quote::escape;
+use tercet_core::quote::inert;
+use tercet_core::rejection::Code;
 use tercet_core::services::{Device, Phase, ReplicaStatus, ServiceDefinition};
+use tokio::time::sleep;
 
 /// How many rollouts are read at a time.
 const AT_ONCE: usize = 16;
+const NONE_DECLARED: &str = "no service is declared; see `tercet service provision --help`";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -32,33 +37,41 @@ pub struct Show {
 
 pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let services = match &command.service {
-        Some(name) => {
-            vec![cluster.client.service_details(&globals.reading(), &cluster.id(SERVICE, Some(name))?.name).await?]
+    let name = command.service.as_ref().map(|name| cluster.id(SERVICE, Some(name))).transpose()?;
+    let name = name.as_ref().map(|id| id.name.as_str());
+    let read = |cloud: OneCloud| async move {
+        match name {
+            Some(name) => Ok(cloud.service_details(name).await?.map(|service| vec![service])),
+            // An empty list counts as a refusal, so that another cloud is asked.
+            None => Ok(cloud.all_service_details().await?.try_map(|all| match all.is_empty() {
+                true => Err(Error::Refused(problem(Code::NotFound, NONE_DECLARED.to_owned()))),
+                false => Ok(all),
+            })?),
         }
-        None => cluster.client.all_service_details(&globals.reading()).await?,
     };
-    if services.is_empty() {
-        return Err(Failure::new(REFUSED, "no service is declared; see `tercet service provision --help`"));
-    }
+    let services = globals.one_cloud(&cluster.client).or_another(read).await?;
     if globals.is_json() {
-        return output::json(&json!({ "services": services }));
+        return globals.show(services.map(|services| json!({ "services": services })), |_| String::new());
     }
-    // An older node has no rollouts.
-    let route = globals.reading();
-    let rollouts = iter(&services).map(|it| cluster.client.rollout(&route, &it.summary.name)).buffered(AT_ONCE);
-    let rollouts: Vec<_> = rollouts.collect().await;
-    // An account may see no route.
-    let hosts = cluster.client.routes(&route, None, None).await.map(|it| it.hosts).unwrap_or_default();
-    let pages = services.iter().zip(rollouts).map(|(service, progress)| {
-        let progress = progress.map(|it| escape(&it.summary()).to_string()).unwrap_or_default();
-        let definition = service.definition.as_ref().filter(|_| command.service.is_some());
-        let (idle, definition) = (idle_replicas(&hosts, &service.summary.name), definition.map(fields));
-        let parts = [page(&service.summary), progress, replicas(service), idle, definition.unwrap_or_default()];
-        let parts: Vec<&str> = parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty()).collect();
-        parts.join("\n\n")
-    });
-    output::print(&pages.collect::<Vec<_>>().join("\n\n"))
+    let cloud = cluster.client.only(services.cloud());
+    // An older node has no rollouts, and an account may see no route.
+    let names = services.as_ref().believe("the names go back to the same cloud, whose answers are shown with them");
+    let rollouts = iter(names).map(|it| cloud.rollout(&it.summary.name)).buffered(AT_ONCE);
+    let rollouts = rollouts.take_until(sleep(globals.timeout.unwrap_or(DEFAULT_TIMEOUT))).collect::<Vec<_>>();
+    let (rollouts, routes) = futures::join!(rollouts, cloud.routes(None, None));
+    let hosts = routes.map_or_else(|_| Unverified::new(cloud.first(), Vec::new()), |it| it.map(|it| it.hosts));
+    let (mut rollouts, mut pages) = (rollouts.into_iter(), Vec::new());
+    for service in names {
+        let progress = rollouts.next().and_then(Result::ok).map(|it| it.map(|it| inert(&it.summary())));
+        let progress = progress.unwrap_or_else(|| Unverified::new(cloud.first(), String::new()));
+        pages.push(globals.showing(progress.zip(hosts.as_ref()).map(|(progress, hosts)| {
+            let definition = service.definition.as_ref().filter(|_| name.is_some());
+            let (idle, definition) = (idle_replicas(hosts, &service.summary.name), definition.map(fields));
+            let parts = [page(&service.summary), progress, replicas(service), idle, definition.unwrap_or_default()];
+            Vec::from_iter(parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty())).join("\n\n")
+        })));
+    }
+    output::print(&pages.join("\n\n"))
 }
 
 /// A table of the replicas, and below it each of their errors in full.
@@ -80,7 +93,7 @@ fn replicas(ServiceDetails { replicas, .. }: &ServiceDetails) -> String {
         };
         let next = prepared.as_ref().and_then(|prepared| prepared.error.as_ref());
         for (what, error) in [(when, error.as_ref()), ("cannot prepare the next version: ", next)] {
-            errors.extend(error.map(|error| format!("\n{device}: {what}{}", escape(error))));
+            errors.extend(error.map(|error| format!("\n{device}: {what}{}", inert(error))));
         }
     }
     output::table(&["replica", "version", "phase", "restarts", "last exit"], rows).trim_end().to_owned() + &errors

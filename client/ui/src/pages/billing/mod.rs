@@ -20,8 +20,7 @@ const TABS: [(&str, &str); 3] = [("margins", "Margins"), ("what-if", "What if"),
 
 pub async fn page(view: &View) -> Result<Page, Failure> {
     let month = view.parsed::<Month>("month")?;
-    let usage =
-        view.read(format!("usage {month:?}"), EVERY, move |client, cloud| read(client, cloud, month)).await.best()?;
+    let usage = view.read(format!("usage {month:?}"), EVERY, move |cloud| read(cloud, month)).await.best()?;
     let page =
         |body| Page::new("Billing", body).lead("What each customer pays, what it costs you, and what to change.");
     if usage.reports.is_empty() && month.is_none() {
@@ -57,20 +56,16 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     Ok(if tab == "what-if" { page.actions(months).still() } else { page.actions(months) })
 }
 
-/// All customers, the lowest margin first.
-async fn read(client: Client, cloud: CloudId, month: Option<Month>) -> Result<UsageReports, tercet::Error> {
-    let route = Route::Only(cloud);
-    let mut all = client.usage_reports(&route, month, None).await?;
-    while let Some(after) = all.next.take() {
-        let page = client.usage_reports(&route, Some(all.month), Some(&after)).await?;
-        all.reports.extend(page.reports);
-        all.next = page.next;
-    }
+async fn read(cloud: OneCloud, month: Option<Month>) -> Reply<UsageReports> {
+    Ok(cloud.all_usage_reports(month).await?.map(lowest_margin_first))
+}
+
+fn lowest_margin_first(mut all: UsageReports) -> UsageReports {
     // Costs without revenue are the worst case, although they have no margin.
     let without_revenue = |report: &UsageReport| if report.cost > Some(Money::ZERO) { i64::MIN } else { i64::MAX };
     all.reports
         .sort_by_key(|report| (report.margin_ppm.unwrap_or_else(|| without_revenue(report)), !has_unpriced(report)));
-    Ok(all)
+    all
 }
 
 fn has_unpriced(report: &UsageReport) -> bool {
@@ -136,7 +131,7 @@ fn margin_tone(ppm: i64) -> Tone {
 
 fn margin_meter(ppm: Option<i64>) -> Markup {
     match ppm {
-        Some(ppm) => meter((ppm.abs() as f64 / 1e6).min(1.0), margin_tone(ppm), figures::percent(ppm)),
+        Some(ppm) => meter((ppm.unsigned_abs() as f64 / 1e6).min(1.0), margin_tone(ppm), figures::percent(ppm)),
         None => html! { span.muted { "no revenue" } },
     }
 }

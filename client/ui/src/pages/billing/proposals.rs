@@ -11,7 +11,7 @@ use tercet_economics::figures::{margin, money};
 pub async fn section(view: &View) -> Result<Markup, Failure> {
     let all = view.read("proposals", EVERY, read).await.best()?;
     if let Some(why) = &all.unavailable {
-        return Ok(card("Proposals", none(prose(&format!("No proposals: {why}.")))));
+        return Ok(card("Proposals", none(reported(&format!("No proposals: {why}.")))));
     }
     let mut proposals = Vec::from_iter(
         all.customers.iter().flat_map(|it| it.proposals.iter().map(move |proposal| (&it.customer, proposal))),
@@ -58,8 +58,8 @@ pub async fn section(view: &View) -> Result<Markup, Failure> {
     })
 }
 
-async fn read(client: Client, cloud: CloudId) -> Result<PricingProposals, tercet::Error> {
-    client.all_pricing_proposals(&Route::Only(cloud), None).await
+async fn read(cloud: OneCloud) -> Reply<PricingProposals> {
+    cloud.all_pricing_proposals(None).await
 }
 
 fn outcome(it: &PricingOutcome) -> Outcome {

@@ -9,6 +9,7 @@ use tercet::what_if::{self, Objects};
 use tercet_api::billing::UsageReports;
 use tercet_core::billing::Month;
 use tercet_core::billing::economics::{ALL, Change, ScenarioSpec};
+use tercet_core::quote::inert;
 use tercet_economics::figures::{self, chance, money, points};
 use tercet_economics::{Analysis, Assumptions, Books, analyse};
 
@@ -66,8 +67,7 @@ fn scenario(view: &View) -> Result<ScenarioSpec, String> {
 /// The inner error is a mistake in the scenario.
 async fn simulate(view: &View, month: Month, scenario: ScenarioSpec) -> Result<Result<Analysis, String>, Failure> {
     let (key, measured) = (format!("books {month} {}", scenario.latency.is_empty()), scenario.clone());
-    let books =
-        view.read(key, EVERY, move |client, cloud| read(client, cloud, month, measured.clone())).await.best()?;
+    let books = view.read(key, EVERY, move |cloud| read(cloud, month, measured.clone())).await.best()?;
     let mut assumptions = Assumptions::new(Month::of(view.now()).next().first_day());
     let draws = MAX_DRAWS.min(MAX_SAMPLES / books.totals.len().max(1) as u64);
     assumptions.sampling.draws = if draws < MIN_DRAWS { 0 } else { draws };
@@ -75,15 +75,17 @@ async fn simulate(view: &View, month: Month, scenario: ScenarioSpec) -> Result<R
     Ok(analysis.unwrap_or_else(|error| Err(format!("the simulation failed: {error}"))))
 }
 
-async fn read(client: Client, cloud: CloudId, month: Month, scenario: ScenarioSpec) -> Result<Books, tercet::Error> {
-    let route = Route::Only(cloud.clone());
+async fn read(cloud: OneCloud, month: Month, scenario: ScenarioSpec) -> Reply<Books> {
+    let (client, route) = (cloud.client(), cloud.route());
     let books = async {
-        what_if::of_cluster(&client, &route, &Objects::of_cluster(&client, &route).await?, Some(month), &scenario).await
+        what_if::of_cluster(client, route, &Objects::of_cluster(client, route).await?, Some(month), &scenario).await
     };
-    books.await.map_err(|error| match error {
+    let books = books.await.map_err(|error| match error {
         OperationError::Call(error) => error,
-        other => tercet::Error::Protocol { node: cloud.to_string(), why: other.to_string() },
-    })
+        other => tercet::Error::Protocol { node: cloud.first().to_string(), why: inert(&other.to_string()) },
+    })?;
+    // The route names one cloud, so all figures are its own.
+    Ok(Unverified::new(cloud.first(), books))
 }
 
 fn outcome(analysis: &Analysis) -> Markup {

@@ -7,14 +7,16 @@ use tercet::evidence::EvidenceSummary;
 use tercet::exports::Proof;
 
 pub async fn list(view: &View) -> Result<Markup, Failure> {
-    let fetch = |client: Client, cloud| async move { client.evidence_list(&Route::Only(cloud)).await };
+    let fetch = |cloud: OneCloud| async move { cloud.evidence_list().await };
     let reads = view.read("evidence", EVERY, fetch).await;
     let best = reads.best()?;
-    let mut held = BTreeMap::<&str, (&EvidenceSummary, Vec<&CloudId>)>::new();
-    held.extend(best.iter().chain(reads.credible().flatten()).map(|it| (it.id.as_str(), (it, Vec::new()))));
+    // A cloud that describes evidence differently gets a row of its own.
+    let key = |it: &EvidenceSummary| (it.id.clone(), it.cloud.clone(), it.kind.clone());
+    let mut held = BTreeMap::<_, (&EvidenceSummary, Vec<&CloudId>)>::new();
+    held.extend(best.iter().chain(reads.credible().flatten()).map(|it| (key(it), (it, Vec::new()))));
     for (cloud, list) in reads.each() {
         for evidence in list.into_iter().flatten() {
-            held.entry(&evidence.id).and_modify(|(_, holders)| holders.push(cloud));
+            held.entry(key(evidence)).and_modify(|(_, holders)| holders.push(cloud));
         }
     }
     let held: Vec<_> = held.into_values().collect();

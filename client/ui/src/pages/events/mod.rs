@@ -64,18 +64,23 @@ fn listing_cloud(view: &View) -> Option<CloudId> {
 
 async fn newest(view: &View, tenant: &TenantId) -> Result<Markup, Failure> {
     let (before, owned, observed) = (view.parsed::<u64>("before")?, tenant.clone(), view.app.observed.subscribe());
-    let fetch = move |client: Client, cloud: CloudId| {
+    let fetch = move |cloud: OneCloud| {
         let status = observed.borrow().status.clone();
-        let own = status.as_ref().and_then(|status| status.clouds.iter().find(|own| own.cloud == cloud));
+        let own = status.as_ref().and_then(|status| status.clouds.iter().find(|own| own.cloud == *cloud.first()));
         let (count, tenant) = (own.and_then(|own| own.counts.get("events").copied()).unwrap_or(0), owned.clone());
         async move {
-            let (client, route) = (&client, &Route::Only(cloud));
+            let cloud = &cloud;
             let call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", latest::BATCH);
             let list = |after: u64| {
                 let call = call.clone().query("after", after);
-                async move { client.send(route, &call).await?.json() }
+                async move {
+                    Ok(cloud
+                        .json(&call)
+                        .await?
+                        .believe("its positions go back to the same cloud, and the result is unverified again"))
+                }
             };
-            latest::find(list, count, before).await
+            Ok(Unverified::new(cloud.first(), latest::find(list, count, before).await?))
         }
     };
     let reads = view.read(format!("events {tenant} {before:?}"), EVERY, fetch).await;

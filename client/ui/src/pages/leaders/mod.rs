@@ -97,9 +97,9 @@ fn all_roles<'a>(view: &View, reads: &'a Reads<Listed>, best: &'a Listed) -> Vec
     ids.into_iter().filter_map(|id| Role::of(id, reads, best, clouds)).collect()
 }
 
-async fn list(client: Client, cloud: CloudId) -> Result<Listed, tercet::Error> {
-    let leaders = client.leaders(&Route::Only(cloud)).await?;
-    Ok(leaders.into_iter().map(|it| (format!("{}/{}", it.summary.tenant, it.summary.lease), it)).collect())
+async fn list(cloud: OneCloud) -> Reply<Listed> {
+    let named = |it: ListedLeader| (format!("{}/{}", it.summary.tenant, it.summary.lease), it);
+    Ok(cloud.leaders().await?.map(|leaders| leaders.into_iter().map(named).collect()))
 }
 
 impl<'a> Role<'a> {
@@ -116,6 +116,7 @@ impl<'a> Role<'a> {
                 && matches!(holder, Holder::Held(_, token) if it.summary.fencing_token == Some(token))
         };
         let listed = answers.iter().copied().find(names_holder).unwrap_or(known);
+        reads.name_sources(|all| all.get(id).is_some_and(|own| std::ptr::eq(own, listed)));
         Some(Self { id, listed, holder })
     }
 

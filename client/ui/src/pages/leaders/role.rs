@@ -129,7 +129,10 @@ fn describe(what: &What, lease_ms: u64) -> (Tone, &'static str, String) {
                 Because::Expired => (
                     Tone::Warn,
                     "failover",
-                    format!("{took}; the previous holder was silent for {}", span(lease_ms + vacant_ms)),
+                    format!(
+                        "{took}; the previous holder was silent for {}",
+                        span(lease_ms.saturating_add(vacant_ms.to_owned()))
+                    ),
                 ),
             }
         }

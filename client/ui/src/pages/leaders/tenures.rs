@@ -35,11 +35,12 @@ pub struct Record {
 
 pub async fn read(view: &View, role: &Role<'_>) -> Reads<Record> {
     let (tenant, lease) = (role.listed.summary.tenant.clone(), role.listed.summary.lease.clone());
-    let read = move |client: Client, cloud: CloudId| {
+    let read = move |cloud: OneCloud| {
         let (tenant, lease) = (tenant.clone(), lease.clone());
         async move {
-            let changes = client.lease_history(&Route::Only(cloud.clone()), &tenant, &lease, MAX_CHANGES).await?;
-            Ok(Record { changes, lease: client.lease(&cloud, &tenant, &lease, None, client.patience()).await? })
+            let changes = cloud.lease_history(&tenant, &lease, MAX_CHANGES).await?;
+            let lease = cloud.lease(&tenant, &lease, None, cloud.client().patience()).await?;
+            Ok(changes.zip(lease).map(|(changes, lease)| Record { changes, lease }))
         }
     };
     view.read(format!("role {}", role.id), EVERY, read).await
@@ -63,7 +64,9 @@ pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
         let lease_ms = record.lease.lease_duration_ms.into();
         let renewed = record.lease.vote.as_ref().and_then(|vote| WallMillis::from_rfc3339(&vote.voted_at));
         // Without a holder now, the last tenure ended one lease after its last renewal.
-        let end = renewed.filter(|_| role.holder().is_none()).map_or(now, |renewed| now.min(renewed.0 + lease_ms));
+        let end = renewed
+            .filter(|_| role.holder().is_none())
+            .map_or(now, |renewed| now.min(renewed.0.saturating_add(lease_ms)));
         lanes.push(Lane { name: role.id.into(), spans: spans(&record.changes, lease_ms, end, now) });
     }
     let chosen = WINDOWS.iter().find(|(key, ..)| view.param("window") == Some(key)).unwrap_or(&WINDOWS[DEFAULT_WINDOW]);
@@ -100,7 +103,7 @@ fn gaps(view: &View, lanes: &[Lane], now: u64) -> Markup {
                 tr {
                     td { (name(role)) }
                     td { (view.ago(WallMillis(gap.from))) }
-                    td.num.bad[gap.to == now] { (span(gap.to - gap.from)) @if gap.to == now { " so far" } }
+                    td.num.bad[gap.to == now] { (span(gap.to.saturating_sub(gap.from))) @if gap.to == now { " so far" } }
                     td.prose { (cause) }
                 }
             }

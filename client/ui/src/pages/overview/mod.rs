@@ -36,7 +36,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
                             @else if alert.silenced_until.is_some() { (badge(Tone::Muted, "silenced")) }
                             span.muted.small.end { (view.ago(alert.since)) }
                         }
-                        p.muted { (prose(&alert.says)) }
+                        p.muted { (reported(&alert.says)) }
                     }
                 }
             }
@@ -146,7 +146,7 @@ fn node_row(node: &NodeLine) -> Markup {
                 span.dot.(tone.class()) title=(node.address) { (node.id.as_str()) }
                 span.muted.small.end { (text(state)) }
             }
-            @if let Some(why) = &node.why { p.muted.small { (text(&node.address)) ": " (prose(why)) } }
+            @if let Some(why) = &node.why { p.muted.small { (text(&node.address)) ": " (reported(why)) } }
             @if node.disk.is_some_and(tercet::status::Disk::is_nearly_full) { (badge(Tone::Warn, "disk nearly full")) " " }
             @if let Some(clock) = clock { (badge(Tone::Warn, format!("clock off by {}", span(clock.ahead_ms.unsigned_abs())))) " " }
             @if let Some(days) = expiry { (badge(Tone::Warn, format!("certificate expires in {days} days"))) }

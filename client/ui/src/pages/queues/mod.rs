@@ -45,9 +45,9 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let lists = Vec::from_iter(reads.credible());
     let answers = |queue: &QueueStats| Vec::from_iter(lists.iter().filter_map(|listed| listed.get(&queue.name)));
     let mut queues = all_queues(&reads, &best);
-    queues.iter().for_each(|queue| view.name_observer(queue.counted_at.clone()));
-    let dead = queues.iter().map(|queue| count(most_dead(queue, &answers(queue)), Stage::Dead)).sum();
-    let sum = |stage| number(queues.iter().map(|queue| count(queue, stage)).sum());
+    let failed = Vec::from_iter(queues.iter().map(|queue| most_dead(queue, &answers(queue))));
+    name_sources(&reads, &failed);
+    let (dead, sum) = (total(&failed, Stage::Dead), |stage| number(total(&queues, stage)));
     let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;
     let totals = stats([
         stat("Queues", number(queues.len() as u64), format!("{} stuck", number(stuck))),
@@ -84,18 +84,29 @@ pub async fn totals(view: &View) -> Result<Totals, Failure> {
     let reads = view.read("queues", EVERY, list).await;
     let best = reads.best()?;
     let queues = all_queues(&reads, &best);
-    let sum = |stage| queues.iter().map(|queue| count(queue, stage)).sum();
+    let sum = |stage| total(&queues, stage);
     let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;
     Ok(Totals { queues: queues.len() as u64, stuck, ready: sum(Stage::Ready), dead_letters: sum(Stage::Dead) })
 }
 
 fn all_queues<'a>(reads: &'a Reads<Listed>, best: &'a Listed) -> Vec<&'a QueueStats> {
     let lists = Vec::from_iter(reads.credible());
-    best.values().map(|queue| telling(queue, lists.iter().filter_map(|it| it.get(&queue.name)))).collect()
+    let all =
+        Vec::from_iter(best.values().map(|queue| telling(queue, lists.iter().filter_map(|it| it.get(&queue.name)))));
+    name_sources(reads, &all);
+    all
 }
 
-async fn list(client: Client, cloud: CloudId) -> Result<Listed, tercet::Error> {
-    Ok(client.queues(&Route::Only(cloud)).await?.into_iter().map(|queue| (queue.name.clone(), queue)).collect())
+fn name_sources(reads: &Reads<Listed>, shown: &[&QueueStats]) {
+    reads.name_sources(|listed| shown.iter().any(|it| listed.get(&it.name).is_some_and(|own| std::ptr::eq(own, *it))));
+}
+
+fn total(queues: &[&QueueStats], stage: Stage) -> u64 {
+    queues.iter().map(|queue| count(queue, stage)).fold(0, u64::saturating_add)
+}
+
+async fn list(cloud: OneCloud) -> Reply<Listed> {
+    Ok(cloud.queues().await?.map(|all| all.into_iter().map(|queue| (queue.name.clone(), queue)).collect()))
 }
 
 /// The answer to show for a queue: its home's, or for a broadcast that of the target in the worst state.

@@ -33,7 +33,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
     let (best, answers) = (reads.best()?, Vec::from_iter(reads.credible()));
     let queue = telling(&best, answers.iter().copied());
     let failed = most_dead(queue, &answers);
-    [queue, failed].into_iter().for_each(|it| view.name_observer(it.counted_at.clone()));
+    reads.name_sources(|it| std::ptr::eq(it, queue) || std::ptr::eq(it, failed));
     let letters = if count(failed, Stage::Dead) > 0 {
         dead_letters(view, &named, failed).await
     } else {
@@ -107,9 +107,9 @@ async fn dead_letters(view: &View, named: &QueueName, queue: &QueueStats) -> Mar
     let key = format!("dead letters {named} {at}");
     // Any cloud forwards to the home, but the targets of a broadcast answer for themselves.
     let only = Some(at).filter(|_| !queue.behind.is_empty());
-    let peek = move |client: Client, cloud: CloudId| {
-        let (call, route) = (call.clone(), Route::Only(only.clone().unwrap_or(cloud)));
-        async move { Ok(previews(client.send(&route, &call).await?.json()?)) }
+    let peek = move |cloud: OneCloud| {
+        let (call, cloud) = (call.clone(), cloud.only(only.as_ref().unwrap_or(cloud.first())));
+        async move { Ok(cloud.json(&call).await?.map(previews)) }
     };
     let Ok(letters) = view.read(key, PEEK_EVERY, peek).await.best() else {
         return none("The dead letters cannot be listed while the queue's home does not answer.");
@@ -140,24 +140,33 @@ pub async fn plan_redrive(view: &View) -> Result<Plan, Failure> {
     expect_right(view, &named.tenant, Right::Operator).await?;
     // A client redrives a broadcast at its preferred cloud.
     let client = Client::new(view.context(), view.parsed::<CloudId>("cloud")?.as_ref(), view.client().patience())?;
-    let queue = client.queue_stats(&Route::Any, &named).await?;
-    let dead = count(&queue, Stage::Dead);
+    let (name_of_queue, figures) = (&named, |it: &QueueStats| (it.counted_at.clone(), count(it, Stage::Dead)));
+    let read = |cloud: OneCloud| async move { cloud.queue_stats(name_of_queue).await };
+    // Every cloud forwards to the home, but each target of a broadcast has its own dead letters.
+    let of_home = |it: &QueueStats| Some(it.behind.is_empty().then(|| figures(it)));
+    let (at, dead) = match client.quorum_by(&format!("queue {named}"), read, of_home).await?.0.into_inner() {
+        Some(figures) => figures,
+        None => {
+            let own = view.observe(read(client.only(client.preferred())).await?);
+            (client.preferred().clone(), count(&own, Stage::Dead))
+        }
+    };
     if dead == 0 {
         return Err(Failure::invalid(format!("queue {named} has no dead letters")));
     }
     let body = html! {
-        (facts([("Queue", name(&queue.name)), ("Dead letters", text(number(dead))), ("At cloud", text(queue.counted_at.as_str()))]))
+        (facts([("Queue", name(&named)), ("Dead letters", text(number(dead))), ("At cloud", text(&at))]))
         p {
             "All dead letters go to the end of the queue and are delivered again. They no longer wait for the messages that they depend on. "
             "Repair the consumer first, or they will fail again."
         }
     };
-    let back = Href::to("queues").with("name", &queue.name);
-    let at = queue.counted_at.clone();
+    let back = Href::to("queues").with("name", &named);
     let run = move |_why: String| async move {
         let unsigned = Err(tercet::Error::Invalid("a redrive publishes nothing".into()));
-        let moved = client.queue_with(named, unsigned).await?.redrive(None).await?;
-        Ok(format!("Redrove {}. That is the word of {at}, which alone delivers them.", plural(moved, "message")))
+        let moved = client.queue_with(named, unsigned).await?.requeue(None).await?;
+        let done = |moved| format!("Redrove {}. Only {at} delivers them.", plural(moved, "message"));
+        Ok(moved.map(done).to_string())
     };
     Ok(Plan::new("Redrive dead letters", body, "Redrive", run).without_reason().back(back))
 }

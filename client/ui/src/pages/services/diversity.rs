@@ -162,7 +162,7 @@ fn losses(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>) -> M
 fn verdict(remaining: usize, replicas: usize) -> Markup {
     match remaining {
         0 => badge(Tone::Bad, "outage"),
-        _ if 2 * remaining > replicas => badge(Tone::Ok, "keeps a majority"),
+        _ if remaining > replicas / 2 => badge(Tone::Ok, "keeps a majority"),
         _ => badge(Tone::Warn, "loses its majority"),
     }
 }

@@ -10,7 +10,8 @@ use tercet_core::services::DeviceId;
 const DEVICE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
-    let known = view.get::<LogDevices>(super::service::call(id, &["logs", "devices"])?).await.best()?;
+    let call = super::service::call(id, &["logs", "devices"])?;
+    let known = view.agreed(&format!("the devices of {id}"), call, LogDevices::clone).await?;
     let (chosen, all) = (view.param("device"), [&known.current[..], &known.former].concat());
     let one = all.iter().find(|device| Some(device.as_str()) == chosen);
     let (devices, mut reading) = (one.map_or(&known.current[..], std::slice::from_ref), Vec::new());
@@ -20,8 +21,8 @@ pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
     let (mut lines, mut problems) = (Vec::new(), Vec::new());
     for (device, page) in devices.iter().zip(join_all(reading).await) {
         match page {
-            Ok((page, cloud)) => {
-                view.name_observer(cloud);
+            Ok(page) => {
+                let page = view.observe(page);
                 problems.extend(page.error.map(|why| format!("{device}: {why}")));
                 lines.extend(page.lines.into_iter().map(|line| (device, line)));
             }
@@ -45,17 +46,17 @@ pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
         }
     };
     Ok(html! {
-        @for problem in &problems { (notice(Tone::Warn, prose(problem))) }
+        @for problem in &problems { (notice(Tone::Warn, reported(problem))) }
         (card_with("Logs, newest first", html! { .row { (choice) a.button href=(view.here()) { "Reload" } } }, html! {
             @if lines.is_empty() { (none("No lines.")) } @else { (table("Log lines", &["Time (UTC)", "Replica", "Line"], rows)) }
         }))
     })
 }
 
-async fn read(view: &View, id: &str, device: &DeviceId) -> Result<(LogPage, CloudId), tercet::Error> {
+async fn read(view: &View, id: &str, device: &DeviceId) -> Result<Unverified<LogPage>, tercet::Error> {
     let query = LogQuery::new(device.clone(), DEFAULT_LINES, None);
     let silent =
         || tercet::Error::NoQuorum("the device did not answer; check that `tercet device run` runs there".into());
-    let answer = tokio::time::timeout(DEVICE_TIMEOUT, view.client().logs(&view.route(), id, &query)).await;
-    answer.map_err(|_| silent())?
+    let cloud = view.client().one_cloud(&view.route());
+    Ok(tokio::time::timeout(DEVICE_TIMEOUT, cloud.logs(id, &query)).await.map_err(|_| silent())??)
 }

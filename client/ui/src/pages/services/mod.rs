@@ -52,13 +52,14 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let summary = summary.best()?;
     let Dashboard { services, devices, diversity_metrics: diversity, .. } = &*summary;
     let page = |body| Page::new("Services", body).lead("Where your services run, and which failures they survive.");
-    if services.total + devices.total == 0 {
+    if services.total == 0 && devices.total == 0 {
         return Ok(page(empty(
             "No services that you may see. Declare devices and a service in a file.",
             "tercet apply -f shop.toml",
         )));
     }
-    let (lost, troubled) = (devices.dead + devices.failing, services.down + services.unplaced + services.degraded);
+    let lost = devices.dead.saturating_add(devices.failing);
+    let troubled = services.down.saturating_add(services.unplaced).saturating_add(services.degraded);
     let score = if diversity.placed_services == 0 { "–".into() } else { format!("{:.2}", diversity.diversity_score) };
     let lists = tabs([
         ("Services", Href::to("services"), !shows_devices),
@@ -122,7 +123,7 @@ fn service_table(rows: &[ServiceRow]) -> Markup {
                             (score_meter(permille, if row.unmet.is_empty() { Tone::Ok } else { Tone::Warn }))
                         }
                     }
-                    td.prose { (prose(&problem(row))) }
+                    td.prose { (reported(&problem(row))) }
                 }
             }
         },

@@ -46,7 +46,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
     let uptime = compliance.windows.last().and_then(|month| month.uptime_ppm);
     let here = Href::to("services").with("name", id);
     let body = html! {
-        @for alert in &service.alerts { (notice(Tone::Warn, html! { (severity(alert.severity)) " " (prose(&alert.says)) })) }
+        @for alert in &service.alerts { (notice(Tone::Warn, html! { (severity(alert.severity)) " " (reported(&alert.says)) })) }
         (stats([
             stat("Replicas running", format!("{running} of {}", service.guarantees.replicas), majority),
             stat("Declared version", number(rollout.wanted_version), rollout.stable_version.map_or("none has worked yet".into(), |stable| format!("version {stable} is stable"))),
