@@ -13,8 +13,8 @@ use futures::stream::{StreamExt, iter};
 use serde_json::json;
 use std::collections::HashMap;
 use std::sync::Arc;
-use tercet::client::{Patience, Route};
-use tercet::{Error, import_source};
+use tercet::client::Patience;
+use tercet::{Agreed, Error, OneCloud, import_source};
 use tercet_core::billing::{METER, MeterSpec, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::cloudevents::SPEC_VERSION;
@@ -38,12 +38,10 @@ async fn report(
     Search(search): Search<SubmitSearch>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let objects = match cluster.client.objects(&Route::Any, Some(METER), false).await {
-        Ok(found) => found.objects,
-        // Only administrators may read meters.
-        Err(Error::Refused(_)) => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
+    // Without a quorum, or for an account that may not read meters, usage is accepted unchecked: one cloud's meters could refuse it.
+    let read = |cloud: OneCloud| async move { Ok(cloud.objects(Some(METER), false).await?.map(|it| it.objects)) };
+    let objects = cluster.client.with_patience(Patience::once(TURN)).quorum("the meters", read).await;
+    let objects = objects.map(Agreed::into_inner).unwrap_or_default();
     let meters: Vec<(String, MeterSpec)> =
         objects.into_iter().filter_map(|it| Some((it.name, serde_json::from_value(it.spec?).ok()?))).collect();
     let screen = |parsed| refuse_imported(&cluster, &tenant, parsed);
@@ -92,10 +90,17 @@ async fn refusal(cluster: &Cluster, tenant: &TenantId, event: &Content, row: &Ev
         Ok((proven, _)) if second(&proven.content) != second(event) => return None,
         Ok(_) => format!("this usage is counted: it was imported as {row}"),
         Err(failure) if failure.0.retryable => return Some(failure),
-        Err(failure) => format!(
-            "usage with this ID was imported as {row}, and cannot be compared: {}. If this is other usage, give it another ID",
-            failure.0.detail
-        ),
+        // The event is refused for good only if a quorum has no certificate for the row.
+        Err(_) => {
+            let read = |cloud: OneCloud| async move { Ok(cloud.certificate(tenant, row).await?.map(drop)) };
+            let why = format!("usage with this ID was imported as {row}, and cannot be compared");
+            match cluster.client.with_patience(Patience::once(TURN)).quorum("its certificate", read).await {
+                Err(Error::Refused(problem)) if !problem.retryable => {
+                    format!("{why}: {}. If this is other usage, give it another ID", problem.detail)
+                }
+                _ => return Some(Failure::new(Code::NoLeader, format!("{why} yet; try again"))),
+            }
+        }
     };
     Some(Failure::new(Code::IdReuse, why))
 }

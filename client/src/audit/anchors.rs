@@ -1,28 +1,41 @@
 //! Anchors of the audit log's snapshots.
 
-use crate::connection::client::{Client, Route};
+use crate::connection::client::Client;
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, believed, released};
 use crate::finality::events::event_call;
 use tercet_api::anchors::{Anchors, EventAnchors};
 use tercet_core::audit::anchors::Method;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
 
-impl Client {
+impl OneCloud {
     /// Lists the latest anchor receipts, and the anchoring attempts of the cloud that answers.
-    pub async fn anchors(&self, route: &Route) -> Result<Anchors, Error> {
-        self.send(route, &Call::get(&["v1", "audit", "anchors"])).await?.json()
+    pub async fn anchors(&self) -> Reply<Anchors> {
+        self.json(&Call::get(&["v1", "audit", "anchors"])).await
     }
 
-    /// Makes one cloud anchor a snapshot now. Repeating the call at the same cloud never pays a second fee; at another
-    /// cloud it may.
-    pub async fn send_anchor(&self, cloud: &CloudId, snapshot: u64, method: Method) -> Result<(), Error> {
+    /// Makes the first cloud anchor a snapshot now. Repeating the call at the same cloud never pays a second fee; at another cloud it may.
+    pub async fn send_anchor(&self, snapshot: u64, method: Method) -> Reply<()> {
         let path = ["v1", "audit", "snapshots", &snapshot.to_string(), "anchors", method.as_str()];
-        self.send(&Route::Only(cloud.clone()), &Call::new(reqwest::Method::PUT, &path)).await.map(drop)
+        Ok(self.only(self.first()).send(&Call::new(reqwest::Method::PUT, &path)).await?.map(drop))
     }
 
     /// The anchors that cover an event.
-    pub async fn event_anchors(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<EventAnchors, Error> {
-        self.send(route, &event_call(tenant, key, &["anchors"])).await?.json()
+    pub async fn event_anchors(&self, tenant: &TenantId, key: &EventKey) -> Reply<EventAnchors> {
+        self.json(&event_call(tenant, key, &["anchors"])).await
+    }
+}
+
+released! {
+    fn anchors() -> Anchors;
+    fn event_anchors(tenant: &TenantId, key: &EventKey) -> EventAnchors;
+}
+
+impl Client {
+    /// Like [`OneCloud::send_anchor`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn send_anchor(&self, cloud: &CloudId, snapshot: u64, method: Method) -> Result<(), Error> {
+        believed(self.only(cloud).send_anchor(snapshot, method).await)
     }
 }

@@ -1,17 +1,21 @@
 //! Reading the audit log, and requesting a cut.
 
-use crate::connection::client::{Client, Route};
+use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use reqwest::Method;
 use std::time::Duration;
 use tercet_api::audit_log::{AuditLogPage, Cursor, CutMade, RESUME_FROM};
 use tercet_api::erasure::AuditLogListing;
+use tercet_api::unverified::Unverified;
 use tercet_core::ids::TenantId;
 use tercet_core::rejection::Code;
+use tokio::time::sleep;
 
 /// The timeout of a request for a cut: slightly longer than the node's own wait.
 const CUT_TIMEOUT: Duration = Duration::from_secs(35);
+const POLL: Duration = Duration::from_millis(50);
 
 /// The result of reading the audit log at a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,29 +36,43 @@ impl Client {
         limit: usize,
     ) -> Result<Resumed, Error> {
         // The place to resume from is part of the value, so that one cloud cannot make a reader skip events.
-        let read = |route| async move {
+        let read = |cloud: OneCloud| async move {
             if cursor.fingerprint.is_none() {
-                return self.audit_log_with_erased(&route, tenant, cursor.position, limit).await.map(Resumed::Page);
+                return Ok(cloud.audit_log_with_erased(tenant, cursor.position, limit).await?.map(Resumed::Page));
             }
-            let call = Call::get(&["v1", "tenants", tenant.as_str(), "audit", "log"]);
-            match self.send(&route, &call.query("after", cursor).query("limit", limit)).await {
-                Ok(answer) => answer.json().map(Resumed::Page),
-                Err(Error::Refused(problem)) if problem.code == Code::StaleToken.as_str() => {
-                    let resume = problem.text(RESUME_FROM).and_then(|text| text.parse().ok());
-                    resume.map(Resumed::Rewound).ok_or(Error::Refused(problem))
-                }
-                Err(error) => Err(error),
+            match cloud.json(&log_call(tenant, limit).query("after", cursor)).await {
+                Ok(listing) => Ok(listing.map(Resumed::Page)),
+                Err(error) => error.recover(|problem| {
+                    let resume = problem.text(RESUME_FROM).filter(|_| problem.code == Code::StaleToken.as_str());
+                    resume?.parse().ok().map(Resumed::Rewound)
+                }),
             }
         };
-        match route {
-            Route::Only(_) => read(route.clone()).await,
-            _ => Ok(self.agreed(&format!("the audit log from position {}", cursor.position), read).await?.into_inner()),
-        }
+        self.quorum_unless_only(route, &format!("the audit log from position {}", cursor.position), read).await
     }
 
-    /// One page of a tenant's part of the audit log, from a position on. If a cloud lacks the event at that position, the others that
-    /// the route allows are asked.
+    /// Returns once the audit log lists the events that were confirmed before the call. A cloud could name an old cut, so a quorum of
+    /// clouds must each make one and list it.
+    pub async fn list_confirmed_events(&self, tenant: &TenantId) -> Result<(), Error> {
+        let list = |cloud: OneCloud| async move {
+            let cloud = cloud.with_patience(self.patience());
+            let made = cloud.make_cut().await?;
+            loop {
+                let sizes = made.clone().zip(cloud.audit_log_with_erased(tenant, 0, 1).await?);
+                let is_listed = sizes.map(|(made, listing)| listing.page.size >= made.size);
+                if is_listed.believe("it only decides when this cloud counts towards the quorum") {
+                    return Ok(made.map(drop));
+                }
+                sleep(POLL).await;
+            }
+        };
+        let listed = self.poll_clouds(Patience { again: false, ..self.patience() }, list, |()| Some(())).await;
+        listed.unwrap_or_else(|it| Err(it.error("a cut of the audit log", |()| "it has listed one"))).map(drop)
+    }
+
+    /// One page of a tenant's part of the audit log, from a position on. It **believes one cloud**.
     #[deprecated(note = "use `Client::audit_log_with_erased`")]
+    #[allow(clippy::disallowed_methods)]
     pub async fn audit_log(
         &self,
         route: &Route,
@@ -64,25 +82,21 @@ impl Client {
     ) -> Result<AuditLogPage, Error> {
         Ok(self.audit_log_with_erased(route, tenant, from, limit).await?.page)
     }
+}
 
+impl OneCloud {
     /// One page of a tenant's part of the audit log, from a position on, with the tenant's erased events in the same range. If a cloud
     /// lacks the event at that position, the others that the route allows are asked.
-    pub async fn audit_log_with_erased(
-        &self,
-        route: &Route,
-        tenant: &TenantId,
-        from: u64,
-        limit: usize,
-    ) -> Result<AuditLogListing, Error> {
-        let call = Call::get(&["v1", "tenants", tenant.as_str(), "audit", "log"]);
-        let call = call.query("from", from).query("limit", limit);
-        let answer = self.send(route, &call).await?;
-        let listing: AuditLogListing = answer.json()?;
-        if listing.page.blocked && listing.page.next == from && !matches!(route, Route::Only(_)) {
-            for cloud in self.clouds().iter().filter(|cloud| cloud.name != *self.cloud_of(&answer)) {
-                let other = self.send(&Route::Only(cloud.name.clone()), &call).await;
-                let other = other.and_then(|it| it.json::<AuditLogListing>()).ok();
-                if let Some(other) = other.filter(|it| it.page.next > from) {
+    pub async fn audit_log_with_erased(&self, tenant: &TenantId, from: u64, limit: usize) -> Reply<AuditLogListing> {
+        let call = log_call(tenant, limit).query("from", from);
+        let is_blocked = |listing: &AuditLogListing| listing.page.blocked && listing.page.next <= from;
+        let is_blocked = |listing: &Unverified<AuditLogListing>| {
+            listing.as_ref().map(is_blocked).believe("it only chooses whose unverified page is returned")
+        };
+        let listing = self.json(&call).await?;
+        if is_blocked(&listing) && !matches!(self.route(), Route::Only(_)) {
+            for cloud in self.client().clouds().iter().filter(|cloud| cloud.name != *listing.cloud()) {
+                if let Some(other) = self.only(&cloud.name).json(&call).await.ok().filter(|it| !is_blocked(it)) {
                     return Ok(other);
                 }
             }
@@ -92,8 +106,16 @@ impl Client {
 
     /// Makes the clouds cut the audit log now, so that it lists every event that the answering cloud knows to be
     /// confirmed.
-    pub async fn make_cut(&self, route: &Route) -> Result<CutMade, Error> {
-        let call = Call::new(Method::POST, &["v1", "audit", "cuts"]).attempt_timeout(CUT_TIMEOUT);
-        self.send(route, &call).await?.json()
+    pub async fn make_cut(&self) -> Reply<CutMade> {
+        self.json(&Call::new(Method::POST, &["v1", "audit", "cuts"]).attempt_timeout(CUT_TIMEOUT)).await
     }
+}
+
+released! {
+    fn audit_log_with_erased(tenant: &TenantId, from: u64, limit: usize) -> AuditLogListing;
+    fn make_cut() -> CutMade;
+}
+
+fn log_call(tenant: &TenantId, limit: usize) -> Call {
+    Call::get(&["v1", "tenants", tenant.as_str(), "audit", "log"]).query("limit", limit)
 }

@@ -17,6 +17,22 @@ impl OneCloud {
         self.json(&page(&["v1", "usage"], month, after)).await
     }
 
+    /// Like [`OneCloud::usage_reports`], with all pages.
+    pub async fn all_usage_reports(&self, month: Option<Month>) -> Reply<UsageReports> {
+        // Later pages name the month of the first, because the current one may end meanwhile.
+        let fetch = |cloud: Self, after: Option<(Month, String)>| async move {
+            let (same, after) = after.unzip();
+            cloud.usage_reports(same.or(month), after.as_deref()).await
+        };
+        let pages = self.pages(fetch, |page: &UsageReports| Some((page.month, page.next.clone()?))).await?;
+        let join = |mut all: UsageReports, page: UsageReports| {
+            all.reports.extend(page.reports);
+            all.next = page.next;
+            all
+        };
+        Ok(pages.map(|pages| pages.into_iter().reduce(join).unwrap_or_default()))
+    }
+
     /// One page of closed invoices and drafts. Pass its `next` as `after` until there is none.
     pub async fn invoices(&self, customer: Option<&str>, month: Option<Month>, after: Option<&str>) -> Reply<Invoices> {
         let call = page(&["v1", "invoices"], month, after).query_unless_empty("customer", customer.unwrap_or_default());

@@ -4,46 +4,51 @@ mod decision;
 
 pub use decision::{Decision, Update, spec_or_default};
 
-use crate::connection::client::{Client, Route};
-use crate::connection::error::Error;
 use crate::connection::http::Call;
+use crate::connection::one_cloud::{OneCloud, Reply, released};
 use tercet_api::pricing::{PricingHistory, PricingProposals};
 
-impl Client {
+impl OneCloud {
     /// The proposals for one customer, or for the page of customers after `after`.
-    pub async fn pricing_proposals(
-        &self,
-        route: &Route,
-        customer: Option<&str>,
-        after: Option<&str>,
-    ) -> Result<PricingProposals, Error> {
-        self.send(route, &call("proposals", customer, after)).await?.json()
+    pub async fn pricing_proposals(&self, customer: Option<&str>, after: Option<&str>) -> Reply<PricingProposals> {
+        self.json(&call("proposals", customer, after)).await
     }
 
-    /// Like [`Client::pricing_proposals`], with all pages.
-    pub async fn all_pricing_proposals(
-        &self,
-        route: &Route,
-        customer: Option<&str>,
-    ) -> Result<PricingProposals, Error> {
-        let mut all = self.pricing_proposals(route, customer, None).await?;
-        while let Some(after) = all.next.take() {
-            let page = self.pricing_proposals(route, None, Some(&after)).await?;
+    /// Like [`OneCloud::pricing_proposals`], with all pages.
+    pub async fn all_pricing_proposals(&self, customer: Option<&str>) -> Reply<PricingProposals> {
+        let fetch = |cloud: Self, after: Option<String>| async move {
+            cloud.pricing_proposals(customer, after.as_deref()).await
+        };
+        let pages = self.pages(fetch, |page: &PricingProposals| page.next.clone()).await?;
+        let join = |mut all: PricingProposals, page: PricingProposals| {
             all.customers.extend(page.customers);
-            (all.next, all.unavailable) = (page.next, page.unavailable);
-        }
-        Ok(all)
+            PricingProposals { next: page.next, unavailable: page.unavailable, ..all }
+        };
+        Ok(pages.map(|pages| pages.into_iter().reduce(join).expect("a list has a page")))
     }
 
     /// The price changes and decisions of one customer, or of the page of customers after `after`.
-    pub async fn pricing_history(
-        &self,
-        route: &Route,
-        customer: Option<&str>,
-        after: Option<&str>,
-    ) -> Result<PricingHistory, Error> {
-        self.send(route, &call("history", customer, after)).await?.json()
+    pub async fn pricing_history(&self, customer: Option<&str>, after: Option<&str>) -> Reply<PricingHistory> {
+        self.json(&call("history", customer, after)).await
     }
+
+    /// Like [`OneCloud::pricing_history`], with all pages.
+    pub async fn all_pricing_history(&self, customer: Option<&str>) -> Reply<PricingHistory> {
+        let fetch =
+            |cloud: Self, after: Option<String>| async move { cloud.pricing_history(customer, after.as_deref()).await };
+        let pages = self.pages(fetch, |page: &PricingHistory| page.next.clone()).await?;
+        let join = |mut all: PricingHistory, page: PricingHistory| {
+            all.entries.extend(page.entries);
+            PricingHistory { next: page.next, ..all }
+        };
+        Ok(pages.map(|pages| pages.into_iter().reduce(join).expect("a list has a page")))
+    }
+}
+
+released! {
+    fn pricing_proposals(customer: Option<&str>, after: Option<&str>) -> PricingProposals;
+    fn all_pricing_proposals(customer: Option<&str>) -> PricingProposals;
+    fn pricing_history(customer: Option<&str>, after: Option<&str>) -> PricingHistory;
 }
 
 fn call(what: &str, customer: Option<&str>, after: Option<&str>) -> Call {

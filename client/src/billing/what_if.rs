@@ -1,12 +1,16 @@
 //! Collects a month's totals and the declared objects that a what-if simulation refers to.
 //!
 //! Use an administrator's token. Nodes give others only their own customers and no costs, which would look like a full margin.
+//! Everything comes from a quorum of clouds, unless the route names one cloud.
 
-use crate::connection::client::{Client, Route};
+use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, OperationError};
+use crate::connection::one_cloud::OneCloud;
+use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tercet_core::billing::economics::{Item, SCENARIO, ScenarioSpec, Totals};
 use tercet_core::billing::rating::{Line, LineKind, Unpriced};
 use tercet_core::billing::{BILLING, BillingSpec, CUSTOMER, Dimensions, Money, Month, PRICE, SETTINGS};
@@ -16,6 +20,11 @@ use tercet_core::services::{Standard, TierDefinition};
 use tercet_core::traffic::{ENDPOINT, EndpointSpec, Policy, ROUTE, RouteDefinition};
 use tercet_economics::{Books, Endpoint};
 
+/// How long a cloud has to report the latency of a service.
+const ASK_LATENCY: Duration = Duration::from_secs(3);
+/// How many services' latencies are requested concurrently.
+const AT_ONCE: usize = 16;
+
 /// Specs by kind and name.
 #[derive(Debug, Default)]
 pub struct Objects(BTreeMap<String, BTreeMap<String, Value>>);
@@ -24,7 +33,9 @@ impl Objects {
     pub async fn of_cluster(client: &Client, route: &Route) -> Result<Self, OperationError> {
         let mut objects = Self::default();
         for kind in [BILLING, PRICE, CUSTOMER, TIER, SCENARIO, ENDPOINT, ROUTE] {
-            for object in client.objects(route, Some(kind), false).await?.objects {
+            let read =
+                |cloud: OneCloud| async move { Ok(cloud.objects(Some(kind), false).await?.map(|it| it.objects)) };
+            for object in client.quorum_unless_only(route, &format!("the objects of kind {kind}"), read).await? {
                 objects.insert(object.kind, object.name, object.spec.unwrap_or_default());
             }
         }
@@ -116,32 +127,26 @@ pub async fn of_cluster(
     client: &Client,
     route: &Route,
     objects: &Objects,
-    mut month: Option<Month>,
+    month: Option<Month>,
     scenario: &ScenarioSpec,
 ) -> Result<Books, OperationError> {
-    let (mut builder, mut after) = (Builder::new(objects, month)?, None);
-    let mut has_malformed = false;
-    loop {
-        let page = client.usage_reports(route, month, after.as_deref()).await?;
-        for report in page.reports {
-            builder.add(&report.customer, &report.lines, report.credits, &report.unpriced, None);
-            has_malformed |= !report.malformed.is_empty();
-        }
-        (month, after) = (Some(page.month), page.next);
-        if after.is_none() {
-            break;
-        }
+    let read = |cloud: OneCloud| async move { cloud.all_usage_reports(month).await };
+    let all = client.quorum_unless_only(route, "the usage", read).await?;
+    let (mut builder, month) = (Builder::new(objects, Some(all.month))?, all.month);
+    for report in &all.reports {
+        builder.add(&report.customer, &report.lines, report.credits, &report.unpriced, None);
     }
     let mut books = builder.books;
-    books.month = month;
-    if let Some(month) = month.filter(|_| books.gaps.is_empty() && books.totals.iter().all(|it| it.items.is_empty())) {
+    if books.gaps.is_empty() && books.totals.iter().all(|it| it.items.is_empty()) {
         books.gaps.push(format!("No usage is counted in {month}; name another month with --month."));
     }
-    let metering = client.metering(route).await?;
-    if metering.paused_at.is_some() || metering.is_backlogged {
+    let is_behind = |cloud: OneCloud| async move {
+        Ok(cloud.metering().await?.map(|it| it.paused_at.is_some() || it.is_backlogged))
+    };
+    if client.quorum_unless_only(route, "the progress of metering", is_behind).await? {
         books.gaps.insert(0, "Metering is behind, so recent usage is missing; see `tercet usage status`.".into());
     }
-    if has_malformed {
+    if all.reports.iter().any(|report| !report.malformed.is_empty()) {
         books.gaps.insert(0, "Some usage events are malformed; `tercet usage status` lists them.".into());
     }
     if !scenario.latency.is_empty() {
@@ -153,25 +158,49 @@ pub async fn of_cluster(
 /// Fills in each customer's latency: the p95 of its tenant's service that is worst relative to its target, by the
 /// probes of the last 30 days. Probes are used because they, not reported requests, decide SLA credits.
 async fn measure(client: &Client, route: &Route, books: &mut Books) -> Result<(), OperationError> {
-    let services = client.services(route).await?;
-    for totals in &mut books.totals {
-        let Some(tenant) = books.customers.get(&totals.name).and_then(|spec| spec.tenant.as_ref()) else { continue };
-        let mut measured = Vec::new();
-        for service in &services {
-            if service.name.split('/').next() != Some(tenant.as_str()) {
-                continue;
-            }
-            let found = client.compliance(route, &service.name).await?;
-            let p95_ms = found.windows.iter().rev().find_map(|window| window.p95_ms);
-            measured.extend(p95_ms.map(|ms| (u32::from(ms), found.guarantees.p95_ms)));
+    let names = |cloud: OneCloud| async move {
+        Ok(cloud.services().await?.map(|all| Vec::from_iter(all.into_iter().map(|it| it.name))))
+    };
+    let mut services = client.quorum_unless_only(route, "the services", names).await?;
+    let is_of = |service: &str, customer: &str| {
+        let tenant = books.customers.get(customer).and_then(|spec| spec.tenant.as_ref());
+        tenant.is_some_and(|tenant| service.split('/').next() == Some(tenant.as_str()))
+    };
+    services.retain(|service| books.totals.iter().any(|totals| is_of(service, &totals.name)));
+    let mut latencies = Vec::new();
+    for some in services.chunks(AT_ONCE) {
+        let asked = Vec::from_iter(some.iter().map(|service| latency(client, route, service)));
+        for found in join_all(asked).await {
+            latencies.push(found?);
         }
-        let closest =
-            measured.into_iter().max_by_key(|(ms, target)| u64::from(*ms) * 1_000_000 / u64::from(*target).max(1));
+    }
+    for totals in &mut books.totals {
+        let own = services.iter().zip(&latencies).filter(|(service, _)| is_of(service, &totals.name));
+        let measured = own.filter_map(|(_, (p95_ms, target_ms))| Some((u32::from((*p95_ms)?), *target_ms)));
+        let closest = measured.max_by_key(|(ms, target)| u64::from(*ms) * 1_000_000 / u64::from(*target).max(1));
         if let Some((p95_ms, target_ms)) = closest {
             (totals.p95_ms, totals.target_ms) = (Some(p95_ms), Some(target_ms));
         }
     }
     Ok(())
+}
+
+/// A service's p95 latency and its target. Clouds hold different probes, so these are the figures that a quorum reaches.
+async fn latency(client: &Client, route: &Route, service: &str) -> Result<(Option<u16>, u32), Error> {
+    let read = |cloud: OneCloud| async move {
+        let found = cloud.compliance(service).await?;
+        Ok(found.map(|it| (it.windows.iter().rev().find_map(|window| window.p95_ms), it.guarantees.p95_ms)))
+    };
+    if !matches!(route, Route::Only(_)) {
+        let replies = client.with_patience(Patience::once(ASK_LATENCY)).each_cloud(read).await;
+        let answers = || replies.iter().filter_map(|(_, reply)| reply.clone().ok());
+        let p95_ms = client.reached_among(answers().map(|answer| answer.map(|it| it.0)));
+        let target_ms = client.reached_among(answers().map(|answer| answer.map(|it| it.1)));
+        if let Some((p95_ms, target_ms)) = p95_ms.zip(target_ms) {
+            return Ok((*p95_ms, *target_ms));
+        }
+    }
+    client.quorum_unless_only(route, &format!("the latency of {service}"), read).await
 }
 
 /// Formats a meter with its dimensions, such as `input-tokens (model=gpt-4o)`.

@@ -212,7 +212,7 @@ fn an_authority_that_is_down_raises_alerts_and_blocks_nothing_and_the_next_cloud
     configure(&cluster.data_dir(), &format!("overdue_after = '1s'\n{tables}[ethereum]\nnode = '{API_KEY}'"));
     submit(&cli, "order-1");
     cli.json(&["audit", "snapshot"]);
-    let failed = cli.run(&["audit", "anchor", "--to", "rfc3161"]).expect(1);
+    let failed = cli.run(&["audit", "anchor", "--to", "rfc3161", "--cloud", "aws"]).expect(1);
     assert!(failed.text().contains("the time-stamping authority answered with the HTTP status 503"), "{failed:?}");
     let alerts =
         until_alerts(&cluster, &["anchor.rfc3161.failing", "anchor.rfc3161.overdue", "anchors.toml.invalid"], &[]);

@@ -95,6 +95,7 @@ fn snapshots_chain_and_prove_events_to_an_outsider() {
     no_secret_is_exported(&cluster, &second["snapshot"]["number"]);
     go_reproduces_the_root(&cluster, &second["snapshot"]);
     a_lying_cloud_is_found_out(&cluster);
+    one_cloud_decides_no_result(&cluster);
     one_cloud_changes_no_export(&cluster);
 
     cluster.kill_cloud("gcp");
@@ -220,6 +221,28 @@ fn a_lying_cloud_is_found_out(cluster: &Cluster) {
     }
 }
 
+/// aws is asked first.
+fn one_cloud_decides_no_result(cluster: &Cluster) {
+    let Some(liar) = StandIn::start(cluster, "aws-1") else { return };
+    liar.tell("entry");
+    let full = liar.cli.json(&["audit", "verify", "--full"]);
+    assert!(full["cloud"] == "azure" && full["leftOut"][0].as_str().unwrap().starts_with("aws: "), "{full}");
+    let [honest, other] = ["honest.txt", "other.txt"].map(|name| scratch(cluster, name));
+    let number = full["snapshot"].to_string();
+    for (cli, out) in [(&cluster.cli(), &honest), (&liar.cli, &other)] {
+        cli.run(&["audit", "export", "--entries", "--snapshot", &number, "--out", out]).ok();
+    }
+    assert_eq!(fs::read(honest).unwrap(), fs::read(other).unwrap());
+
+    let receipt = json!({ "method": "rfc3161", "snapshot": 1, "digest": "00".repeat(32), "time": 1 });
+    let status = json!({ "method": "rfc3161", "sends": false, "receipt": receipt, "attempts": [] });
+    liar.replace(r#""anchors":\[\],"errors""#, &format!(r#""anchors":[{status}],"errors""#));
+    let is_anchored = |flags: &[&str]| {
+        liar.cli.run(&[&["audit", "anchor", "--status"], flags].concat()).ok().text().contains("anchored")
+    };
+    assert_eq!([is_anchored(&["--cloud", "aws"]), is_anchored(&[])], [true, false]);
+}
+
 fn one_cloud_changes_no_export(cluster: &Cluster) {
     let Some(liar) = StandIn::start(cluster, "aws-1") else { return };
     liar.replace("order-1", "order-2");
@@ -227,6 +250,9 @@ fn one_cloud_changes_no_export(cluster: &Cluster) {
     assert_eq!([lists(&["--cloud", "aws"]), lists(&[])], [false, true]);
     let export = ["audit", "export", "--event", "order-1", "--cloud", "aws"];
     assert_refused(&liar.cli, &export, "proves something other than what was asked for");
+    let bundle = scratch(cluster, "confirmed.bundle");
+    liar.cli.run(&["audit", "export", "--event", "order-1", "--out", &bundle]).ok();
+    assert_eq!(verified(&bundle, &trust(cluster))["id"], "order-1");
 }
 
 #[test]

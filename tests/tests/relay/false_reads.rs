@@ -120,7 +120,8 @@ fn one_cloud_switches_off_no_duplicate_check_and_changes_no_verdict_or_report() 
     liar.cli.run(&["usage", "check", "c", "--running", "1"]).expect(3);
 
     liar.replace("15005", "99999");
-    let shown = |flags: &[&str]| liar.cli.json(&[&["usage", "show", "c", "--month", "2024-03"], flags].concat()).to_string();
+    let shown =
+        |flags: &[&str]| liar.cli.json(&[&["usage", "show", "c", "--month", "2024-03"], flags].concat()).to_string();
     assert!(shown(&["--cloud", "aws"]).contains("99999") && shown(&[]).contains("15005"));
 }
 

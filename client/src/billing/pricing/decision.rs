@@ -3,6 +3,7 @@
 use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Route};
 use crate::connection::error::{Error, OperationError};
+use crate::connection::one_cloud::OneCloud;
 use crate::register::plan::Edit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +13,7 @@ use tercet_api::pricing::{PricingProposal, PricingProposals};
 use tercet_core::billing::pricing::{ADJUSTMENT, Action, AdjustmentSpec, DECISION, Step, Verdict, topic};
 use tercet_core::billing::{CUSTOMER, CustomerSpec, Day};
 use tercet_core::declared::ObjectId;
-use tercet_core::quote::shown;
+use tercet_core::quote::{Command, shown};
 
 /// A verdict that is ready to be signed.
 #[derive(Debug, Clone)]
@@ -71,14 +72,16 @@ impl Client {
         // The objects are read first: if one changes after that, the register refuses the decision.
         let adjustment = self.agreed_object(&ObjectId::new(ADJUSTMENT, customer)).await?.map(Agreed::into_inner);
         let declared = self.agreed_object(&ObjectId::new(CUSTOMER, customer)).await?.map(Agreed::into_inner);
-        let read = |route| async move { self.pricing_proposals(&route, Some(customer), None).await };
+        let read = |cloud: OneCloud| async move { cloud.pricing_proposals(Some(customer), None).await };
         let part = |all: &PricingProposals| {
             let mut proposals = all.customers.iter().flat_map(|it| &it.proposals);
-            Some(proposals.find(|it| it.topic == topic).map(|it| (it.clone(), all.tomorrow, all.snapshot)))
+            let found = proposals.find(|it| it.topic == topic).map(|it| (it.clone(), all.tomorrow, all.snapshot));
+            Some(found.ok_or_else(|| all.unavailable.clone()))
         };
-        let (found, all) = self.agreed_by(&format!("the proposal {customer}.{topic}"), read, part).await?;
-        let (proposal, tomorrow, snapshot) = found.into_inner().ok_or_else(|| {
-            let why = all.unavailable.unwrap_or_else(|| format!("see `tercet pricing proposals {customer}`"));
+        let (found, _) = self.quorum_by(&format!("the proposal {customer}.{topic}"), read, part).await?;
+        let (proposal, tomorrow, snapshot) = found.into_inner().map_err(|unavailable| {
+            let why = unavailable
+                .unwrap_or_else(|| format!("see `{}`", Command::new("tercet pricing proposals").arg(customer)));
             OperationError::Refused(format!("there is no proposal {customer}.{topic}; {why}"))
         })?;
         if id != proposal.id && id != format!("{customer}.{topic}") {

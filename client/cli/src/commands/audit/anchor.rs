@@ -7,11 +7,12 @@ use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
 use std::time::Duration;
-use tercet::client::{Patience, Route};
-use tercet::{Client, tell};
-use tercet_api::anchors::{AnchorAttempt, AnchorStatus, Anchors};
+use tercet::client::Patience;
+use tercet::{Client, OneCloud, tell};
+use tercet_api::anchors::{AnchorAttempt, AnchorReceipt, AnchorStatus, Anchors};
 use tercet_core::audit::anchors::{Method, Stage};
 use tercet_core::ids::CloudId;
+use tercet_core::quote::inert;
 use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep};
 
@@ -56,23 +57,29 @@ struct Row {
 }
 
 const ANCHORED: &str = "anchored";
+const SUBMITTED: &str = "submitted";
 
 pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
-    let (context, client) = globals.asking()?;
-    let mut clouds = ask_clouds(globals, &*globals.client(&context, Patience::interactive(ASK_TIMEOUT))?).await?;
-    let errors =
-        Vec::from_iter(clouds.iter().flat_map(|(cloud, seen)| {
-            seen.errors.iter().map(move |error| format!("anchors.toml of {cloud}: {error}"))
-        }));
+    let (_, client) = globals.asking()?;
+    let (snapshot, mut receipts) = agreed(globals, &client).await?;
+    let mut clouds = ask_clouds(globals, &client.with_patience(Patience::interactive(ASK_TIMEOUT))).await;
+    let errors = Vec::from_iter(clouds.iter().flat_map(|(cloud, seen)| {
+        seen.errors.iter().map(move |error| format!("anchors.toml of {cloud}: {}", inert(error)))
+    }));
     let wanted = |method: &Method| command.to.is_empty() || command.to.contains(method);
     clouds.iter_mut().for_each(|(_, seen)| seen.anchors.retain(|status| wanted(&status.method)));
+    receipts.retain(|receipt| wanted(&receipt.method));
     if command.status {
-        return show(globals, &command.to, &overview(&clouds), &errors);
+        return show(globals, &command.to, &overview(&client, &clouds, &receipts), &errors);
     }
     // The first cloud also sends the scheduled anchors, so choosing it avoids a second fee.
-    let sender = |method| clouds.iter().find(|(_, seen)| status_of(seen, method).is_some_and(|it| it.sends));
-    let senders = Vec::from_iter(Method::ALL.into_iter().filter_map(|method| Some((method, &sender(method)?.0))));
-    let missing = command.to.iter().find(|method| sender(**method).is_none());
+    let senders_to = |method| {
+        let sending = clouds.iter().filter(|(_, seen)| status_of(seen, method).is_some_and(|it| it.sends));
+        Vec::from_iter(sending.map(|(cloud, _)| cloud))
+    };
+    let mut senders = Vec::from(Method::ALL.map(|method| (method, senders_to(method))));
+    senders.retain(|(_, clouds)| !clouds.is_empty());
+    let missing = command.to.iter().find(|method| senders_to(**method).is_empty());
     if senders.is_empty() || missing.is_some() {
         let what = missing.map_or("anchors".into(), |method| format!("to {method}"));
         let why = errors
@@ -80,13 +87,14 @@ pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
             .map_or("configure it in anchors.toml, beside cluster.toml (see docs/anchors.md)", String::as_str);
         return Err(Failure::new(REFUSED, format!("no cloud that answers sends {what}; {why}")));
     }
-    let snapshot = clouds.iter().filter_map(|(_, seen)| seen.snapshot).max();
     let snapshot =
         snapshot.ok_or_else(|| Failure::new(REFUSED, "there is no snapshot yet; run `tercet audit snapshot` first"))?;
     let limit = globals.timeout.unwrap_or(if command.wait { Duration::MAX } else { DEFAULT_WAIT });
-    let sent =
-        senders.iter().map(|(method, cloud)| send(globals, &client, (cloud, snapshot, *method), command.wait, limit));
-    let rows = join_all(sent).await.into_iter().collect::<Result<Vec<Row>, Failure>>()?;
+    let sent = senders
+        .iter()
+        .map(|(method, clouds)| send_in_turn(globals, &client, (clouds, snapshot, *method), command.wait, limit));
+    let rows = join_all(sent).await.into_iter().map(|row| Ok(row?.with_schedule(&client, &clouds)));
+    let rows = rows.collect::<Result<Vec<Row>, Failure>>()?;
     show(globals, &command.to, &rows, &errors)?;
     let later = globals.advice("`tercet audit anchor --status` shows the progress".into());
     if let Some(row) = rows.iter().find(|row| row.problem().is_some()) {
@@ -98,26 +106,60 @@ pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
     }
 }
 
+/// The latest snapshot, and the latest receipt of each method.
+async fn agreed(globals: &Globals, client: &Client) -> Result<(Option<u64>, Vec<AnchorReceipt>), Failure> {
+    let shared = |seen: Anchors| (seen.snapshot, Vec::from_iter(seen.anchors.into_iter().filter_map(|it| it.receipt)));
+    let read = |cloud: OneCloud| async move { Ok(cloud.anchors().await?.map(shared)) };
+    Ok(client.quorum_unless_only(&globals.reading(), "the anchors", read).await?)
+}
+
+/// A cloud's settings and attempts. Its receipts are not used.
+async fn own_view(cloud: &OneCloud) -> Result<Anchors, Failure> {
+    let seen = cloud.anchors().await?;
+    Ok(seen.believe(
+        "only this cloud knows its settings and attempts, which are shown with its name; `anchored` needs a quorum",
+    ))
+}
+
 /// The clouds that answer, in genesis order, which is by name.
-async fn ask_clouds(globals: &Globals, client: &Client) -> Result<Vec<(CloudId, Anchors)>, Failure> {
+async fn ask_clouds(globals: &Globals, client: &Client) -> Vec<(CloudId, Anchors)> {
     let all = client.clouds().iter().map(|cloud| cloud.name.clone());
     let asked = all.filter(|cloud| globals.cloud.as_ref().is_none_or(|only| only == cloud));
-    let answers = asked.map(|cloud| async { (client.anchors(&Route::Only(cloud.clone())).await, cloud) });
-    let (mut answered, mut failed) = (Vec::new(), Vec::new());
-    for (answer, cloud) in join_all(answers).await {
+    let mut answered = Vec::new();
+    for (answer, cloud) in join_all(asked.map(async |cloud| (own_view(&client.only(&cloud)).await, cloud))).await {
         match answer {
             Ok(anchors) => answered.push((cloud, anchors)),
-            Err(error) => failed.push((cloud, Failure::from(error))),
+            Err(failure) => globals.tell(&format!("warning: cloud {cloud} is left out: {}", failure.message)),
         }
     }
-    if answered.is_empty() && !failed.is_empty() {
-        return Err(failed.remove(0).1);
-    }
-    for (cloud, failure) in failed.iter().filter(|_| !globals.is_json()) {
-        tell!("warning: cloud {cloud} is left out: {}", failure.message);
-    }
     answered.sort_by(|(one, _), (other, _)| one.cmp(other));
-    Ok(answered)
+    answered
+}
+
+/// Like [`send`], at the first of these clouds. If that brings no result, and the method costs no fee, the others get a turn.
+async fn send_in_turn(
+    globals: &Globals,
+    client: &Client,
+    (clouds, snapshot, method): (&[&CloudId], u64, Method),
+    wait: bool,
+    limit: Duration,
+) -> Result<Row, Failure> {
+    let (begun, mut followed) = (Instant::now(), clouds[0]);
+    let has_turns = clouds.len() > 1 && matches!(method, Method::Rfc3161 | Method::OpenTimestamps);
+    let turn = limit.min(DEFAULT_WAIT) / clouds.len() as u32;
+    for cloud in clouds.iter().filter(|_| has_turns) {
+        let Ok(row) = send(globals, client, (cloud, snapshot, method), false, turn).await else { continue };
+        if row.state == ANCHORED
+            || (method == Method::OpenTimestamps && row.state == SUBMITTED && row.problem().is_none())
+        {
+            followed = cloud;
+            if !wait || row.state == ANCHORED {
+                return Ok(row);
+            }
+            break;
+        }
+    }
+    send(globals, client, (followed, snapshot, method), wait, limit.saturating_sub(begun.elapsed())).await
 }
 
 /// Requests one anchor, and follows its progress while each step takes only seconds. With `wait`, it follows it until
@@ -131,14 +173,15 @@ async fn send(
 ) -> Result<Row, Failure> {
     let (begun, mut is_sent, mut told) = (Instant::now(), false, String::new());
     loop {
-        let seen = client.anchors(&Route::Only(cloud.clone())).await?;
+        let seen = own_view(&client.only(cloud)).await?;
         let status = status_of(&seen, method).cloned().unwrap_or_else(|| AnchorStatus::new(method));
-        if status.receipt.as_ref().is_some_and(|receipt| receipt.snapshot >= snapshot) {
-            return Ok(Row::of_receipt(&status));
+        let is_it = |receipt: &&AnchorReceipt| receipt.method == method && receipt.snapshot >= snapshot;
+        if let Some(receipt) = agreed(globals, client).await?.1.iter().find(is_it) {
+            return Ok(Row::of_receipt(method, Some(receipt)));
         }
         // A cloud may be a moment behind the one that named the snapshot.
         if !is_sent && seen.snapshot >= Some(snapshot) {
-            client.send_anchor(cloud, snapshot, method).await?;
+            let _ = client.only(cloud).send_anchor(snapshot, method).await?;
             is_sent = true;
             continue;
         }
@@ -154,7 +197,7 @@ async fn send(
         if (is_settled && !wait) || begun.elapsed() >= limit {
             return Ok(row);
         }
-        let progress = format!("{method}: {}, {}", row.state, row.detail());
+        let progress = format!("{method} at {cloud}: {}, {}", row.state, row.detail());
         if wait && !globals.is_json() && std::mem::replace(&mut told, progress) != told {
             tell!("{}", told.trim_end_matches(", "));
         }
@@ -167,20 +210,19 @@ fn status_of(seen: &Anchors, method: Method) -> Option<&AnchorStatus> {
 }
 
 /// For each method, the latest receipt and every cloud's attempts after it.
-fn overview(clouds: &[(CloudId, Anchors)]) -> Vec<Row> {
+fn overview(client: &Client, clouds: &[(CloudId, Anchors)], receipts: &[AnchorReceipt]) -> Vec<Row> {
     let mut rows = Vec::new();
     for method in Method::ALL {
         let known = Vec::from_iter(clouds.iter().filter_map(|(cloud, seen)| Some((cloud, status_of(seen, method)?))));
-        let furthest = known
-            .iter()
-            .map(|(_, status)| Row::of_receipt(status))
-            .max_by_key(|row| (row.snapshot, row.every.is_some()));
-        let Some(anchored) = furthest else { continue };
+        let anchored =
+            Row::of_receipt(method, receipts.iter().find(|it| it.method == method)).with_schedule(client, clouds);
         let attempts = known
             .iter()
             .flat_map(|(cloud, status)| status.attempts.iter().map(|it| Row::of_attempt(cloud, status, Some(it))));
         let attempts = Vec::from_iter(attempts.filter(|row| row.snapshot > anchored.snapshot));
-        rows.extend((anchored.snapshot.is_some() || attempts.is_empty()).then_some(anchored));
+        rows.extend(
+            (anchored.snapshot.is_some() || (attempts.is_empty() && anchored.every.is_some())).then_some(anchored),
+        );
         rows.extend(attempts);
     }
     rows
@@ -212,21 +254,34 @@ fn show(globals: &Globals, wanted: &[Method], rows: &[Row], errors: &[String]) -
 }
 
 impl Row {
-    fn of_receipt(status: &AnchorStatus) -> Self {
-        let (snapshot, time) = status.receipt.as_ref().map(|receipt| (receipt.snapshot, receipt.time)).unzip();
-        let (method, state) = (status.method, if snapshot.is_some() { ANCHORED } else { "none" });
-        Self { method, snapshot, state, cloud: None, every: status.every.clone(), time, attempt: None }
+    fn of_receipt(method: Method, receipt: Option<&AnchorReceipt>) -> Self {
+        let (snapshot, time) = receipt.map(|receipt| (receipt.snapshot, receipt.time)).unzip();
+        let state = if snapshot.is_some() { ANCHORED } else { "none" };
+        Self { method, snapshot, state, cloud: None, every: None, time, attempt: None }
+    }
+
+    /// Adds the schedule to the row of a receipt. The row names the cloud if no second one has the same.
+    fn with_schedule(mut self, client: &Client, clouds: &[(CloudId, Anchors)]) -> Self {
+        let method = self.method;
+        let all = clouds.iter().filter_map(|(cloud, seen)| Some((cloud, status_of(seen, method)?.every.as_ref()?)));
+        let is_shared = |every| client.is_quorum(all.clone().filter(|it| it.1 == every).map(|it| it.0));
+        let chosen = all.clone().min_by_key(|(_, every)| !is_shared(*every));
+        if let Some((cloud, every)) = chosen.filter(|_| self.cloud.is_none()) {
+            let named = (!is_shared(every)).then(|| cloud.clone());
+            (self.cloud, self.every) = (named, Some(every.clone()));
+        }
+        self
     }
 
     fn of_attempt(cloud: &CloudId, status: &AnchorStatus, attempt: Option<&AnchorAttempt>) -> Self {
         let state = match attempt.map_or(Stage::Pending, |attempt| attempt.state) {
             Stage::Pending => "pending",
-            Stage::Submitted => "submitted",
+            Stage::Submitted => SUBMITTED,
             Stage::Reorganised => "reorganised",
             Stage::Confirmed => "confirmed",
         };
         let (snapshot, cloud, attempt) = (attempt.map(|it| it.snapshot), Some(cloud.clone()), attempt.cloned());
-        Self { snapshot, state, cloud, time: None, attempt, ..Self::of_receipt(status) }
+        Self { method: status.method, snapshot, state, cloud, every: status.every.clone(), time: None, attempt }
     }
 
     fn problem(&self) -> Option<&String> {
@@ -246,6 +301,6 @@ impl Row {
             (.., Some(block)) => Some(format!("waiting for six confirmations of block {block}")),
         };
         let transaction = attempt.transaction.as_ref().map(|id| format!("transaction {id}"));
-        Vec::from_iter(attempt.problem.clone().or(waits_for).into_iter().chain(transaction)).join("; ")
+        inert(&Vec::from_iter(attempt.problem.clone().or(waits_for).into_iter().chain(transaction)).join("; "))
     }
 }

@@ -5,6 +5,7 @@
 //! any root. A [`Proof`] holds the data for both checks, so it can prove either a rewrite or an extension to a third
 //! party.
 
+use super::full::{certified, latest_number};
 use super::verify::{Shown, refuse};
 use crate::declared::Cluster;
 use crate::exit::{Failure, NO_QUORUM, REFUSED};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::Path;
 use tercet::client::Route;
+use tercet::{OneCloud, Reply, Unverified};
 use tercet_api::snapshots::{LogPrefix, MAX_SNAPSHOTS};
 use tercet_core::audit::bundle::{Verified, certified_snapshot};
 use tercet_core::audit::snapshot::Snapshot;
@@ -75,34 +77,24 @@ impl Proof {
         extends(&latest, &self.snapshots, &self.prefixes, kept).map(|()| latest)
     }
 
-    async fn fetch(
-        cluster: &Cluster<'_>,
-        cloud: &CloudId,
-        trust: &TrustBundle,
-        kept: &[Kept],
-    ) -> Result<Self, Failure> {
-        let (client, route) = (&cluster.client, Route::Only(cloud.clone()));
-        let number = client.snapshots(&route, None, 1).await?.latest;
+    async fn fetch(cloud: &OneCloud, trust: &TrustBundle, kept: &[Kept]) -> Result<Unverified<Self>, Failure> {
+        let number = latest_number(cloud).await?;
         if number == 0 {
             let why = "it has no snapshot at all, so it lags or was restored; `tercet audit snapshot` makes one";
             return Err(Failure::new(REFUSED, why));
         }
-        let certificate = client.snapshot_certificate(&Route::Prefer(cloud.clone()), number).await?.to_vec();
-        let mut proof = Self { certificate, snapshots: Vec::new(), prefixes: Vec::new() };
         // Verify the latest snapshot first, so that a forged number cannot make this command fetch without bound.
-        let latest = proof.latest(trust).map_err(|why| Failure::new(REFUSED, why))?.snapshot;
+        let (latest, certificate) =
+            certified(cloud.client(), &Route::Prefer(cloud.first().clone()), trust, number).await?;
         let first = kept.iter().map(|it| it.snapshot.number).min().unwrap_or(1).max(1);
-        let count = latest.number.saturating_sub(first) as usize;
-        while proof.snapshots.len() < count {
-            let (held, limit) = (proof.snapshots.len(), MAX_SNAPSHOTS.min(count - proof.snapshots.len()));
-            let page = client.snapshots(&route, Some(first - 1 + held as u64), limit).await?.snapshots;
-            if page.is_empty() {
-                break;
-            }
-            proof.snapshots.extend(page.into_iter().map(|view| view.snapshot));
-        }
+        let snapshots = chain(cloud, first - 1, number - 1).await?;
+        let mut proof =
+            snapshots.map(|snapshots| Self { certificate: certificate.clone(), snapshots, prefixes: Vec::new() });
         for size in kept.iter().map(|it| it.snapshot.log_size).filter(|size| *size <= latest.log_size) {
-            proof.prefixes.push(client.log_prefix(&route, latest.number, size).await?);
+            proof = proof.zip(cloud.log_prefix(number, size).await?).map(|(mut proof, prefix)| {
+                proof.prefixes.push(prefix);
+                proof
+            });
         }
         Ok(proof)
     }
@@ -110,6 +102,26 @@ impl Proof {
     fn save(&self, path: &Path) -> Result<(), Failure> {
         output::file(path, format!("{}\n", json!(self)).as_bytes())
     }
+}
+
+/// A cloud's snapshots after the number `after` and up to `last`, as far as it has them.
+pub async fn chain(cloud: &OneCloud, after: u64, last: u64) -> Reply<Vec<Snapshot>> {
+    let fetch = |cloud: OneCloud, next: Option<u64>| async move {
+        let after = next.unwrap_or(after);
+        let limit = last.saturating_sub(after).min(MAX_SNAPSHOTS as u64) as usize;
+        Ok(cloud.snapshots(Some(after), limit.max(1)).await?.map(|list| {
+            let page = Vec::from_iter(list.snapshots.into_iter().take(limit).map(|view| view.snapshot));
+            (Some(after + page.len() as u64).filter(|end| after < *end && *end < last), page)
+        }))
+    };
+    let pages = cloud.pages(fetch, |page: &(Option<u64>, Vec<Snapshot>)| page.0).await?;
+    Ok(pages.map(|pages| pages.into_iter().flat_map(|page| page.1).collect()))
+}
+
+/// The exit code of several clouds' failures: the one that two of them share, or else the lowest.
+pub fn shared_code(mut codes: Vec<u8>) -> u8 {
+    codes.sort_unstable();
+    codes.windows(2).find(|pair| pair[0] == pair[1]).unwrap_or(&codes).first().copied().unwrap_or(NO_QUORUM)
 }
 
 /// Checks a saved proof, without a network.
@@ -132,20 +144,28 @@ pub async fn online(
 ) -> Result<Shown, Failure> {
     let only = cluster.globals.cloud.as_ref();
     let clouds = cluster.client.clouds().iter().map(|it| &it.name).filter(|it| only.is_none_or(|only| only == *it));
-    let answers = join_all(clouds.map(|cloud| async move { (cloud, Proof::fetch(cluster, cloud, trust, kept).await) }));
-    let (mut proven, mut failed, mut code) = (Vec::new(), Vec::new(), NO_QUORUM);
-    for (cloud, answer) in answers.await {
-        let failure = match answer.map(|proof| (proof.judge(kept, trust), proof)) {
+    let judge = |proof: Proof| match proof.judge(kept, trust) {
+        Err(Fault::Invalid(why)) => Err(why),
+        verdict => Ok((verdict, proof)),
+    };
+    let ask = async |cloud: &CloudId| {
+        let proof = Proof::fetch(&cluster.client.only(cloud), trust, kept).await?;
+        proof.verify(judge).map_err(|why| Failure::new(REFUSED, format!("its proof is false: {why}")))
+    };
+    let (mut proven, mut failed, mut codes) = (Vec::new(), Vec::new(), Vec::new());
+    for (cloud, answer) in join_all(clouds.map(async |cloud| (cloud, ask(cloud).await))).await {
+        let failure = match answer {
             Ok((Ok(latest), proof)) => {
                 proven.push((cloud.clone(), latest, proof));
                 continue;
             }
             Ok((Err(Fault::Rewritten(why)), proof)) => return Err(rewritten(cloud, &why, &proof, save)),
-            Ok((Err(Fault::Behind(why)), _)) => Failure::new(REFUSED, format!("{why}, so it lags or was restored")),
-            Ok((Err(Fault::Invalid(why)), _)) => Failure::new(REFUSED, format!("its proof is false: {why}")),
+            Ok((Err(Fault::Behind(why) | Fault::Invalid(why)), _)) => {
+                Failure::new(REFUSED, format!("{why}, so it lags or was restored"))
+            }
             Err(failure) => failure,
         };
-        code = code.min(failure.code);
+        codes.push(failure.code.min(NO_QUORUM));
         failed.push(format!("{cloud}: {}", failure.message));
     }
     let clouds = Vec::from_iter(proven.iter().map(|(cloud, ..)| cloud.clone()));
@@ -153,7 +173,7 @@ pub async fn online(
     let Some((_, latest, proof)) = proven.iter().max_by_key(|(_, latest, _)| latest.number).filter(|_| is_enough)
     else {
         let why = format!("too few clouds prove that their log extends {}", numbers(kept));
-        return Err(Failure::new(code, format!("NOT VERIFIED: {why}\n  {}", failed.join("\n  "))));
+        return Err(Failure::new(shared_code(codes), format!("NOT VERIFIED: {why}\n  {}", failed.join("\n  "))));
     };
     if !failed.is_empty() {
         cluster.globals.warn(format!("left out {}", failed.join("; ")));

@@ -2,22 +2,28 @@
 
 use super::{full, snapshot};
 use crate::declared::{AccountArgs, Cluster};
-use crate::exit::{Failure, OTHER, REFUSED};
+use crate::exit::{Failure, OTHER};
 use crate::output::{self, grouped};
 use crate::session::{Globals, TenantArgs, read_file};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use tercet::client::Route;
+use std::time::Duration;
+use tercet::client::Patience;
+use tercet::error::problem;
 use tercet::exports::Proof;
+use tercet::{Error, OneCloud, Reply};
 use tercet_core::audit::bundle::{Bundle, Proven, Verified};
 use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::ids::{EventKey, TenantId};
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
+use tercet_core::rejection::Code;
 
 /// The error code that the server returns while no snapshot covers an event.
 const TOO_NEW: &str = "missing_reference";
+/// How long a second cloud gets to confirm what no signature covers.
+const CONFIRMATION: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").required(true), after_help = "Examples:
@@ -65,21 +71,23 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
         return entries(&cluster, &trust, command.snapshot, out).await;
     }
     let held = command.certificate.as_deref().map(read_certificate).transpose()?;
-    let bytes = match fetch(&cluster, command, held.as_ref()).await {
+    let (tenant, key) = subject(&cluster, command, held.as_ref())?;
+    let fetch = async |cloud: &OneCloud| {
+        let bytes = match &held {
+            Some(certificate) => cloud.bundle_for(certificate, command.snapshot).await?,
+            None => cloud.bundle(&tenant, &key, command.snapshot).await?,
+        };
+        Ok(bytes.map(Vec::from))
+    };
+    let proof = Proof::Bundle(&tenant, &key, command.snapshot);
+    let (bytes, verified) = match bundle(&cluster, &trust, proof, &fetch).await {
         Err(failure) if failure.is(TOO_NEW) && command.snapshot.is_none() && may_request(&cluster, command).await => {
             globals.tell("no snapshot covers the event yet; requesting one");
             snapshot::take(&cluster, &command.account).await?;
-            fetch(&cluster, command, held.as_ref()).await?
+            bundle(&cluster, &trust, proof, &fetch).await?
         }
         fetched => fetched?,
     };
-    let verified = Bundle::verify(&bytes, &trust).map_err(|why| {
-        Failure::new(REFUSED, format!("the cloud's answer does not verify: {why}; try another --cloud"))
-    })?;
-    let (tenant, key) = subject(&cluster, command, held.as_ref())?;
-    Proof::Bundle(&tenant, &key, command.snapshot)
-        .check(&bytes, &trust)
-        .map_err(|why| Failure::new(REFUSED, format!("the cloud's answer is refused: {why}; try another --cloud")))?;
     let (number, is_omission) = (verified.snapshot.number, matches!(verified.subject, Proven::Omission { .. }));
     if is_omission && !globals.is_json() {
         tercet::tell!("warning: the event is MISSING from the audit log; this bundle is the proof of that omission");
@@ -90,16 +98,20 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let Some(out) = out else { return output::binary(&bytes, None) };
     output::file(out, &bytes)?;
     let files = stock_files(&verified, out)?;
-    let listed = cluster.client.snapshots(&globals.reading(), Some(number.saturating_sub(1)), 1).await?.snapshots;
-    let is_provisional = listed.first().is_none_or(|view| view.provisional);
+    let read = |cloud: OneCloud| async move {
+        let list = cloud.snapshots(Some(number.saturating_sub(1)), 1).await?;
+        Ok(list.map(|list| list.snapshots.first().is_none_or(|view| view.provisional)))
+    };
+    let quick = cluster.client.with_patience(Patience::interactive(CONFIRMATION));
+    let is_provisional = quick.quorum_unless_only(&globals.reading(), "the snapshot", read).await.unwrap_or(true);
     if globals.is_json() {
         return output::json(&json!({
             "file": out, "snapshot": number, "digest": verified.snapshot.digest(), "provisional": is_provisional,
             "omission": is_omission, "receiptFiles": files,
         }));
     }
-    let (name, size, path) = (out.display(), grouped(bytes.len() as u64), word(out));
-    tercet::tell!("wrote {name} ({size} bytes, snapshot {number}); check it with `tercet audit verify {path}`");
+    let (name, size, check) = (out.display(), grouped(bytes.len() as u64), verify_command(out));
+    tercet::tell!("wrote {name} ({size} bytes, snapshot {number}); check it with `{check}`");
     files.iter().for_each(|file| tercet::tell!("wrote {}", file.display()));
     if is_provisional {
         tercet::tell!("warning: snapshot {number} is provisional until all three clouds have seen it");
@@ -114,13 +126,48 @@ fn read_certificate(path: &Path) -> Result<Certificate, Failure> {
     certificate.ok_or_else(|| Failure::usage(format!("{} {why}", path.display())))
 }
 
-async fn fetch(cluster: &Cluster<'_>, command: &Export, held: Option<&Certificate>) -> Result<Vec<u8>, Failure> {
-    let route = cluster.globals.reading();
-    if let Some(certificate) = held {
-        return Ok(cluster.client.bundle_for(&route, certificate, command.snapshot).await?.to_vec());
-    }
-    let (tenant, key) = subject(cluster, command, None)?;
-    Ok(cluster.client.bundle(&route, &tenant, &key, command.snapshot).await?.to_vec())
+pub fn verify_command(bundle: &Path) -> Command {
+    Command::new("tercet audit verify").path(bundle)
+}
+
+/// Fetches a bundle that verifies. No signature covers its receipts or the choice of its snapshot, and both name files, so a second
+/// cloud must give the same ones. If none does, the bundle comes with a warning.
+pub async fn bundle(
+    Cluster { globals, client, .. }: &Cluster<'_>,
+    trust: &TrustBundle,
+    proof: Proof<'_>,
+    fetch: &impl AsyncFn(&OneCloud) -> Reply<Vec<u8>>,
+) -> Result<(Vec<u8>, Verified), Failure> {
+    let open = |bytes: Vec<u8>| {
+        let verified =
+            proof.check(&bytes, trust).and_then(|()| Bundle::verify(&bytes, trust).map_err(|why| why.to_string()));
+        let refuse = |why| Error::Refused(problem(Code::BadSignature, format!("the bundle does not verify: {why}")));
+        verified.map(|verified| (bytes, verified)).map_err(refuse)
+    };
+    let read = |cloud: OneCloud| async move { Ok(fetch(&cloud).await?.try_map(open)?) };
+    let unsigned = |(_, it): &(Vec<u8>, Verified)| Some((it.snapshot.number, it.receipts.clone()));
+    let quick = client.with_patience(Patience::interactive(CONFIRMATION));
+    let confirmed = match globals.cloud {
+        Some(_) => None,
+        None => match quick.quorum_by("the bundle", read, unsigned).await {
+            Err(error @ Error::Refused(_)) if !error.is_retryable() => return Err(error.into()),
+            answer => answer.ok(),
+        },
+    };
+    let found = match confirmed {
+        Some((_, found)) => found,
+        None => {
+            let found = globals.one_cloud(client).or_another(read).await?;
+            if globals.cloud.is_none() {
+                globals.warn(format!(
+                    "no second cloud confirms the anchors in the bundle (answered by {})",
+                    found.cloud()
+                ));
+            }
+            found
+        }
+    };
+    Ok(found.believe("its certificate is verified, and its receipts are confirmed or come with a warning"))
 }
 
 /// The event that the bundle must be about.
@@ -139,7 +186,8 @@ fn subject(
 /// Whether the export may request a snapshot. Auditing must be on already: an export never starts it, because it cannot
 /// be turned off again.
 async fn may_request(cluster: &Cluster<'_>, command: &Export) -> bool {
-    let is_on = cluster.client.snapshots(&Route::Any, None, 1).await.is_ok_and(|list| list.auditing);
+    let read = |cloud: OneCloud| async move { Ok(cloud.snapshots(None, 1).await?.map(|list| list.auditing)) };
+    let is_on = cluster.client.quorum("whether auditing has started", read).await.is_ok_and(|is_on| *is_on);
     let Ok(author) = command.account.author(&cluster.context) else { return false };
     let (Ok(Some(own)), Ok(all)) = (cluster.owner(&author.public()).await, cluster.administrators().await) else {
         return false;
@@ -169,17 +217,27 @@ pub fn stock_files(verified: &Verified, out: &Path) -> Result<Vec<PathBuf>, Fail
 }
 
 async fn entries(cluster: &Cluster<'_>, trust: &TrustBundle, number: Option<u64>, out: &Path) -> Result<(), Failure> {
-    let mut walk = full::Walk::start(cluster, trust, number).await?;
     let unwritten = |error: std::io::Error| Failure::new(OTHER, format!("cannot write {}: {error}", out.display()));
-    // The first page shows whether the caller may read the log, before the file is touched.
-    let mut page = walk.next(false).await?;
-    let mut file = BufWriter::new(std::fs::File::create(out).map_err(unwritten)?);
-    while let Some((_, rows)) = page {
-        rows.iter().try_for_each(|row| writeln!(file, "{}{}", row.tag, row.content)).map_err(unwritten)?;
-        page = walk.next(false).await?;
-    }
-    file.flush().map_err(unwritten)?;
-    let snapshot = walk.finish();
+    let (mut file, mut written) = (None, 0);
+    let write = async |mut walk: full::Walk<'_>| {
+        // The first page shows whether the caller may read the log, before the file is touched.
+        let mut page = walk.next(false).await?;
+        let file = match &mut file {
+            Some(file) => file,
+            none => none.insert(BufWriter::new(std::fs::File::create(out).map_err(unwritten)?)),
+        };
+        while let Some((from, rows)) = page {
+            // An earlier cloud may have given the first entries.
+            for row in rows.iter().skip((written - from) as usize) {
+                writeln!(file, "{}{}", row.tag, row.content).map_err(unwritten)?;
+                written += 1;
+            }
+            page = walk.next(false).await?;
+        }
+        file.flush().map_err(unwritten)?;
+        Ok(walk.finish())
+    };
+    let (snapshot, _) = full::walk_a_cloud(cluster, trust, number, write).await?;
     let (number, size, root) = (snapshot.number, snapshot.log_size, snapshot.log_root);
     if cluster.globals.is_json() {
         return output::json(&json!({ "file": out, "snapshot": number, "entries": size, "logRoot": root }));

@@ -1,34 +1,44 @@
 //! `tercet audit verify --full`: rehashes one cloud's stored bodies against the snapshots. Everything that the cloud says is checked
 //! against the latest snapshot's certificate.
 
-use super::consistency::Kept;
+use super::consistency::{Kept, chain, shared_code};
 use super::verify::{Shown, refuse};
 use crate::commands::event::import::bar;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::output::grouped;
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
+use tercet::exports::Proof;
+use tercet::{Client, OneCloud};
 use tercet_api::erasure::ErasedEntry;
-use tercet_api::snapshots::{MAX_ROWS, MAX_SNAPSHOTS};
+use tercet_api::snapshots::MAX_ROWS;
 use tercet_core::audit::bundle::certified_snapshot;
 use tercet_core::audit::rehash::{Fault, Page, Replay, Row};
 use tercet_core::audit::snapshot::Snapshot;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::CloudId;
+use tercet_core::quote::inert;
 
-/// How long the other clouds get to name their latest snapshot.
+/// How long each cloud gets to name its latest snapshot.
 const ASK_OTHERS: Duration = Duration::from_secs(3);
 /// The interval between progress lines when there is no terminal.
 const TELL: Duration = Duration::from_secs(10);
 
 pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> Result<Shown, Failure> {
-    let mut walk = Walk::start(cluster, trust, None).await?;
-    let (fed, cloud) = (trust.genesis.fed_id(), walk.cloud.clone());
+    let ((fields, mut value), left_out) =
+        walk_a_cloud(cluster, trust, None, async |walk| rehash(walk, kept).await).await?;
+    value["leftOut"] = json!(left_out);
+    Ok((fields, value))
+}
+
+async fn rehash(mut walk: Walk<'_>, kept: &[Kept]) -> Result<Shown, Failure> {
+    let (fed, cloud) = (walk.snapshot.federation, walk.cloud.clone());
     if let Some(Kept { snapshot, .. }) = kept.iter().find(|it| !walk.chain.contains(&it.snapshot)) {
         return Err(refuse(format!("the snapshots on {cloud} lack the snapshot {} that you kept", snapshot.number)));
     }
@@ -77,7 +87,7 @@ pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> R
 
 fn name(position: u64, row: &Row) -> String {
     match &row.event {
-        Some(event) => format!("row {position} (event {} of tenant {})", event.key, event.tenant),
+        Some(event) => format!("row {position} (event {} of tenant {})", inert(&event.key.to_string()), event.tenant),
         None => format!("row {position} (tag {})", row.tag),
     }
 }
@@ -85,8 +95,46 @@ fn name(position: u64, row: &Row) -> String {
 /// Adds the epochs and signer sets that are new since a trust bundle was written. The same root keys must have signed them.
 pub async fn current_trust(cluster: &Cluster<'_>, mut trust: TrustBundle) -> TrustBundle {
     // A failed refresh is ignored, because the existing trust bundle may be enough.
-    let _ = cluster.client.refresh_trust(&cluster.globals.reading(), &mut trust).await;
+    let _ = cluster.client.refresh_trust(&Route::Any, &mut trust).await;
     trust
+}
+
+/// Has `read` walk the log of the cloud in `--cloud`, or else of one cloud after another until that succeeds. The walk ends at snapshot
+/// `number`, or else at the latest one that any cloud can prove. Also returns why earlier clouds were left out, and warns of that.
+pub async fn walk_a_cloud<T>(
+    cluster: &Cluster<'_>,
+    trust: &TrustBundle,
+    number: Option<u64>,
+    mut read: impl AsyncFnMut(Walk<'_>) -> Result<T, Failure>,
+) -> Result<(T, Vec<String>), Failure> {
+    let Cluster { globals, client, .. } = cluster;
+    let quick = client.with_patience(Patience::once(ASK_OTHERS));
+    let mut clouds = Vec::from_iter(client.clouds().iter().map(|cloud| &cloud.name));
+    let ask = async |cloud: &CloudId| Some((latest_number(&quick.only(cloud)).await.ok()?, cloud.clone()));
+    let claims = Vec::from_iter(join_all(clouds.iter().map(|cloud| ask(cloud))).await.into_iter().flatten());
+    let numbers = match number {
+        Some(number) => vec![number],
+        None if claims.is_empty() => vec![latest_number(&globals.one_cloud(client)).await?],
+        None => claims.iter().map(|claim| claim.0).collect(),
+    };
+    let snapshot = highest_certified(client, trust, numbers).await?;
+    clouds.retain(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud));
+    clouds.sort_by_key(|cloud| (claims.iter().all(|claim| claim.1 != **cloud), *cloud != client.preferred()));
+    let mut failures = Vec::<(&CloudId, Failure)>::new();
+    let told = |(cloud, failure): &(&CloudId, Failure)| format!("{cloud}: {}", failure.message);
+    for cloud in clouds {
+        match async { read(Walk::start(cluster, cloud, &snapshot).await?).await }.await {
+            Ok(value) => {
+                let left_out = Vec::from_iter(failures.iter().map(told));
+                left_out.iter().for_each(|why| globals.warn(format!("left out {why}")));
+                return Ok((value, left_out));
+            }
+            Err(failure) if globals.cloud.is_some() => return Err(failure),
+            Err(failure) => failures.push((cloud, failure)),
+        }
+    }
+    let code = shared_code(failures.iter().map(|(_, failure)| failure.code).collect());
+    Err(Failure::new(code, Vec::from_iter(failures.iter().map(told)).join("\n  ")))
 }
 
 /// Reads one cloud's audit log, and hands out only rows whose entries belong to the snapshots.
@@ -104,27 +152,18 @@ pub struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Starts reading the log up to snapshot `number`, or else up to the latest snapshot that any cloud can prove.
-    pub async fn start(cluster: &'a Cluster<'a>, trust: &TrustBundle, number: Option<u64>) -> Result<Self, Failure> {
-        let cloud = chosen(cluster).await?;
-        let snapshot = match number {
-            Some(number) => certified(cluster, trust, &cloud, number).await?,
-            None => latest(cluster, trust, &cloud).await?,
+    async fn start(cluster: &'a Cluster<'a>, cloud: &CloudId, snapshot: &Snapshot) -> Result<Self, Failure> {
+        let check = |chain: Vec<Snapshot>| match Replay::new(snapshot, &chain) {
+            Ok(replay) => Ok((replay, chain)),
+            Err(_) if (chain.len() as u64) < snapshot.number => Err(format!(
+                "{cloud} lacks snapshot {}, which the clouds agreed on; if it is catching up, try again later",
+                chain.len() + 1
+            )),
+            Err(number) => Err(format!("snapshot {number} on {cloud} is not the one that the clouds agreed on")),
         };
-        let mut chain = Vec::new();
-        while (chain.len() as u64) < snapshot.number {
-            let (route, after) = (Route::Only(cloud.clone()), Some(chain.len() as u64));
-            let page = cluster.client.snapshots(&route, after, MAX_SNAPSHOTS).await?.snapshots;
-            if page.is_empty() {
-                let why = format!("{cloud} lacks snapshot {}, which the clouds agreed on", chain.len() + 1);
-                return Err(Failure::new(REFUSED, format!("{why}; if it is catching up, try again later")));
-            }
-            chain.extend(page.into_iter().map(|view| view.snapshot));
-        }
-        chain.truncate(snapshot.number as usize);
-        let replay = Replay::new(&snapshot, &chain).map_err(|number| {
-            refuse(format!("snapshot {number} on {cloud} is not the one that the clouds agreed on"))
-        })?;
+        let chain = chain(&cluster.client.only(cloud), 0, snapshot.number).await?;
+        let (replay, chain) = chain.verify(check).map_err(|why| refuse(why.to_string()))?;
+        let (cloud, snapshot) = (cloud.clone(), snapshot.clone());
         let bar = bar(Some(snapshot.log_size));
         Ok(Self { cluster, cloud, bar, snapshot, chain, replay, erased: Vec::new(), told: Instant::now() })
     }
@@ -154,11 +193,12 @@ impl<'a> Walk<'a> {
     /// that, a cloud could pass off a lost body as an erased one.
     async fn erasures(&self, from: u64) -> BTreeMap<u64, bool> {
         let mut claims: BTreeMap<u64, bool> = self.erased.iter().map(|entry| (entry.position, false)).collect();
-        for other in self.cluster.client.clouds().iter().filter(|other| other.name != self.cloud) {
-            if claims.values().all(|is_confirmed| *is_confirmed) {
-                break;
-            }
-            for entry in self.page(&other.name, from, false).await.into_iter().flat_map(|(_, erased)| erased) {
+        let others = self.cluster.client.clouds().iter().filter(|other| other.name != self.cloud);
+        let mut asked = FuturesUnordered::from_iter(others.map(|other| self.page(&other.name, from, false)));
+        while claims.values().any(|is_confirmed| !is_confirmed)
+            && let Some(page) = asked.next().await
+        {
+            for entry in page.into_iter().flat_map(|(_, erased)| erased) {
                 claims.entry(entry.position).and_modify(|is_confirmed| *is_confirmed = true);
             }
         }
@@ -171,8 +211,15 @@ impl<'a> Walk<'a> {
     }
 
     async fn page(&self, cloud: &CloudId, from: u64, bodies: bool) -> Result<(Page, Vec<ErasedEntry>), Failure> {
-        let route = Route::Only(cloud.clone());
-        Ok(self.cluster.client.audit_rows_with_erased(&route, self.snapshot.number, from, MAX_ROWS, bodies).await?)
+        let page = self
+            .cluster
+            .client
+            .only(cloud)
+            .audit_rows_with_erased(self.snapshot.number, from, MAX_ROWS, bodies)
+            .await?;
+        Ok(page.believe(
+            "entries are checked against the snapshots, bodies against entries, and erasures with a second cloud",
+        ))
     }
 
     /// Builds the error for a page that does not match the Merkle root. It compares the page with another cloud's, to
@@ -191,52 +238,33 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The cloud in `--cloud`, or else the first that answers.
-async fn chosen(cluster: &Cluster<'_>) -> Result<CloudId, Failure> {
-    let preferred = cluster.client.preferred();
-    if cluster.globals.cloud.is_none() {
-        let quick = cluster.globals.client(&cluster.context, Patience::once(ASK_OTHERS))?;
-        let others = quick.clouds().iter().map(|other| &other.name).filter(|other| *other != preferred);
-        for cloud in std::iter::once(preferred).chain(others) {
-            if quick.snapshots(&Route::Only(cloud.clone()), None, 1).await.is_ok() {
-                return Ok(cloud.clone());
-            }
-        }
-    }
-    Ok(preferred.clone())
+/// The number of a cloud's latest snapshot, or 0.
+pub async fn latest_number(cloud: &OneCloud) -> Result<u64, Failure> {
+    let number = cloud.snapshots(None, 1).await?.map(|list| list.latest);
+    Ok(number.believe("a number that is too high has no certificate, and other clouds are asked for a higher one"))
 }
 
-/// Returns the latest certified snapshot. The other clouds are asked too, so that the audited cloud cannot hide recent
-/// snapshots.
-async fn latest(cluster: &Cluster<'_>, trust: &TrustBundle, cloud: &CloudId) -> Result<Snapshot, Failure> {
-    let quick = cluster.globals.client(&cluster.context, Patience::once(ASK_OTHERS))?;
-    let others = quick.clouds().iter().map(|other| &other.name).filter(|other| *other != cloud);
-    let ask =
-        async |other| Some((quick.snapshots(&Route::Only(CloudId::clone(other)), None, 1).await.ok()?.latest, other));
-    let mut claims: Vec<(u64, &CloudId)> = join_all(others.map(ask)).await.into_iter().flatten().collect();
-    claims.sort_unstable();
-    let own = cluster.client.snapshots(&Route::Only(cloud.clone()), None, 1).await?.latest;
-    for (number, other) in claims.into_iter().rev().filter(|(number, _)| *number > own) {
-        if let Ok(snapshot) = certified(cluster, trust, other, number).await {
-            return Ok(snapshot);
+/// The snapshot with the highest of these numbers, or with the second highest, because one may be false.
+async fn highest_certified(client: &Client, trust: &TrustBundle, mut numbers: Vec<u64>) -> Result<Snapshot, Failure> {
+    numbers.sort_unstable();
+    let mut found = Err(Failure::new(REFUSED, "there is no snapshot yet; make one with `tercet audit snapshot`"));
+    for number in numbers.into_iter().rev().take(2).filter(|number| *number > 0) {
+        found = certified(client, &Route::Any, trust, number).await;
+        if found.is_ok() {
+            break;
         }
     }
-    if own == 0 {
-        return Err(Failure::new(REFUSED, "there is no snapshot yet; make one with `tercet audit snapshot`"));
-    }
-    certified(cluster, trust, cloud, own).await
+    Ok(found?.0)
 }
 
-async fn certified(
-    cluster: &Cluster<'_>,
+/// A snapshot with its verified certificate.
+pub async fn certified(
+    client: &Client,
+    route: &Route,
     trust: &TrustBundle,
-    cloud: &CloudId,
     number: u64,
-) -> Result<Snapshot, Failure> {
-    let certificate = cluster.client.snapshot_certificate(&Route::Prefer(cloud.clone()), number).await?;
-    let refuse = |why: String| Failure::new(REFUSED, format!("REFUSED snapshot {number} of {cloud}: {why}"));
-    match certified_snapshot(&certificate, trust).map_err(|why| refuse(why.to_string()))? {
-        (snapshot, _) if snapshot.number == number => Ok(snapshot),
-        (other, _) => Err(refuse(format!("its certificate is that of snapshot {}", other.number))),
-    }
+) -> Result<(Snapshot, Vec<u8>), Failure> {
+    let checked = client.proof(route, trust, Proof::Snapshot(number)).await?;
+    let certified = certified_snapshot(&checked.bytes, checked.newer_trust.as_ref().unwrap_or(trust));
+    Ok((certified.map_err(|why| refuse(format!("snapshot {number}: {why}")))?.0, checked.bytes.to_vec()))
 }

@@ -4,7 +4,7 @@ use crate::exit::Failure;
 use crate::output::{self, grouped};
 use crate::session::Globals;
 use clap::Args;
-use tercet_api::snapshots::{MAX_SNAPSHOTS, SnapshotView};
+use tercet_api::snapshots::{MAX_SNAPSHOTS, SnapshotList, SnapshotView};
 
 /// How many hexadecimal digits of a digest a table shows.
 const SHORT_DIGEST: usize = 16;
@@ -26,12 +26,22 @@ pub struct List {
 pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
     let after = command.from.map(|from| from.saturating_sub(1));
-    let list = client.snapshots(&globals.reading(), after, command.limit.into()).await?;
-    if globals.is_json() {
-        return output::json(&list);
+    let list = globals.one_cloud(&client).snapshots(after, command.limit.into()).await?;
+    let rest = list.as_ref().map(|list| match (list.snapshots.len() as u64, list.latest) {
+        (count, all) if count < all => format!("showing {count} of {all} snapshots; --from and --limit show others"),
+        _ => String::new(),
+    });
+    globals.show(list, table)?;
+    let rest = globals.showing(rest);
+    if !rest.is_empty() {
+        globals.tell(&rest);
     }
+    Ok(())
+}
+
+fn table(list: &SnapshotList) -> String {
     if list.latest == 0 {
-        return output::print(match list.auditing {
+        return String::from(match list.auditing {
             true => "no snapshots yet; the clouds are working on the first one",
             false => "no snapshots; `tercet audit snapshot` makes the first one and starts auditing",
         });
@@ -47,11 +57,7 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
         ]
     };
     let header = ["snapshot", "time", "events", "digest", "state", "anchors"];
-    output::print(&output::table(&header, list.snapshots.iter().map(row)))?;
-    if (list.snapshots.len() as u64) < list.latest {
-        tercet::tell!("showing {} of {} snapshots; --from and --limit show others", list.snapshots.len(), list.latest);
-    }
-    Ok(())
+    output::table(&header, list.snapshots.iter().map(row))
 }
 
 fn anchors(view: &SnapshotView) -> String {

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tercet::OneCloud;
 use tercet::audit_log::Resumed;
 use tercet::client::{Client, Patience, Route};
 use tercet_api::audit_log::{AuditLogEntry, Cursor, MAX_PAGE};
@@ -53,15 +54,19 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
             "note: this is the log as {cloud} alone reports it; without --cloud, a second cloud confirms each page"
         );
     }
-    let mut end = None;
+    let mut end = 0;
     if command.cut {
         let patient = globals.interactive(&context, CUT_TIMEOUT)?;
-        end = Some(patient.make_cut(&route).await?.size);
+        let cut = |cloud: OneCloud| async move { Ok(cloud.make_cut().await?.map(|made| made.size)) };
+        match route {
+            Route::Only(_) => end = patient.quorum_unless_only(&route, "the cut", cut).await?,
+            _ => patient.list_confirmed_events(&tenant).await?,
+        }
     }
     let (mut from, mut table, mut is_empty, mut moved) = (command.from, Growing::default(), true, Instant::now());
     let (mut is_told, mut was_short) = (false, false);
     let mut listing = read(&client, &route, &tenant, from).await?;
-    let end = end.unwrap_or(0).max(listing.page.size);
+    let end = end.max(listing.page.size);
     if command.follow {
         client = globals.client(&context, Patience::through_outages(globals.timeout))?;
     }

@@ -3,7 +3,7 @@
 mod anchor;
 pub mod consistency;
 pub mod export;
-mod full;
+pub mod full;
 mod list;
 mod log;
 mod receipts;

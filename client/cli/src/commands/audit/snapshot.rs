@@ -8,6 +8,7 @@ use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use std::time::{Duration, Instant};
+use tercet::OneCloud;
 use tercet::client::{Patience, Route};
 use tercet_api::snapshots::{SnapshotList, SnapshotView};
 use tercet_core::audit::snapshot::{SINGLETON, SNAPSHOT_REQUEST};
@@ -61,7 +62,7 @@ pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<Snapsh
     spinner.enable_steady_tick(POLL);
     let patience = cluster.globals.timeout.unwrap_or(WAIT);
     let answers = |list: &SnapshotList| list.answered_request >= made.object.version;
-    let found = wait(cluster, None, patience, answers).await;
+    let found = wait(cluster, &Route::Any, patience, answers).await;
     spinner.finish_and_clear();
     let mut view = found?.ok_or_else(|| {
         let why = "the request is in force, but the clouds have not agreed on the snapshot yet. It completes automatically; \
@@ -73,35 +74,29 @@ pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<Snapsh
     let is_whole = made.told.done.len() == cluster.client.clouds().len();
     let number = view.number;
     let has_it = |list: &SnapshotList| list.latest >= number;
-    let follow = async |cloud: &_| wait(cluster, Some(Route::Only(Clone::clone(cloud))), FOLLOWS, has_it).await;
+    let follow = async |cloud: &_| wait(cluster, &Route::Only(Clone::clone(cloud)), FOLLOWS, has_it).await.is_ok();
     futures::future::join_all(made.told.done.iter().map(follow)).await;
     if is_whole && view.provisional {
         let is_final = |list: &SnapshotList| list.snapshots.iter().any(|it| it.number == number && !it.provisional);
-        view = wait(cluster, None, FOLLOWS, is_final).await.ok().flatten().unwrap_or(view);
+        view = wait(cluster, &Route::Any, FOLLOWS, is_final).await.ok().flatten().unwrap_or(view);
     }
     Ok(view)
 }
 
-/// The latest snapshot, once the list satisfies a condition; `None` if it does not in time. Without a route, two clouds must give it.
+/// The latest snapshot, once the list satisfies a condition; `None` if it does not in time. Unless the route names a cloud, two clouds must give it.
 async fn wait(
     cluster: &Cluster<'_>,
-    route: Option<Route>,
+    route: &Route,
     patience: Duration,
     is_done: impl Fn(&SnapshotList) -> bool,
 ) -> Result<Option<SnapshotView>, Failure> {
     let client = &cluster.globals.client(&cluster.context, Patience::interactive(patience.max(FOLLOWS)))?;
     let begun = Instant::now();
     while begun.elapsed() < patience {
-        let read = |route| async move { client.snapshots(&route, None, 1).await };
-        let latest = |list: &SnapshotList| {
-            Some(is_done(list).then(|| list.snapshots.last().map(|it| (it.number, it.digest, it.provisional))))
-        };
-        let mut list = match route.clone() {
-            Some(route) => read(route).await?,
-            None => client.agreed_by("the latest snapshot", read, latest).await?.1,
-        };
-        if is_done(&list) {
-            return Ok(list.snapshots.pop());
+        let latest = |mut list: SnapshotList| is_done(&list).then(|| list.snapshots.pop());
+        let read = |cloud: OneCloud| async move { Ok(cloud.snapshots(None, 1).await?.map(latest)) };
+        if let Some(view) = client.quorum_unless_only(route, "the latest snapshot", read).await? {
+            return Ok(view);
         }
         tokio::time::sleep(POLL).await;
     }

@@ -7,6 +7,7 @@ use crate::session::Globals;
 use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use tercet::OneCloud;
 use tercet_core::billing::rating::Unpriced;
 use tercet_core::billing::{BILL, BillSpec, Money, Month};
 
@@ -60,7 +61,8 @@ struct Total {
 pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let mut costs = Costs::default();
-    let bills = cluster.client.objects(&globals.reading(), Some(BILL), false).await?.objects;
+    let read = |cloud: OneCloud| async move { Ok(cloud.objects(Some(BILL), false).await?.map(|it| it.objects)) };
+    let bills = cluster.client.quorum_unless_only(&globals.reading(), "the bills", read).await?;
     costs.bills = bills.iter().map(crate::declared::accounts::read::<BillSpec>).collect::<Result<_, _>>()?;
     costs.bills.retain(|bill| command.month.is_none_or(|month| month == bill.month));
     costs.bills.sort_by_key(|bill| bill.month);
@@ -91,32 +93,27 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
 
 /// The cost of all customers' usage, by provider.
 async fn usage(cluster: &Cluster<'_>, month: Option<Month>) -> Result<Vec<UsageCost>, Failure> {
-    let (mut providers, mut after) = (BTreeMap::<Option<String>, (Money, bool)>::new(), None::<String>);
-    loop {
-        let page = cluster.client.usage_reports(&cluster.globals.reading(), month, after.as_deref()).await?;
-        for report in &page.reports {
-            for line in report.lines.iter().filter(|line| line.cost.is_some() || line.is_cost_missing) {
-                let (cost, is_incomplete) = providers.entry(line.provider.clone()).or_default();
-                add(cost, line.cost.unwrap_or_default());
-                *is_incomplete |= line.is_cost_missing;
-            }
-            if report.unpriced.iter().any(Unpriced::is_outstanding) {
-                providers.entry(None).or_default().1 = true;
-            }
+    let read = |cloud: OneCloud| async move { cloud.all_usage_reports(month).await };
+    let all = cluster.client.quorum_unless_only(&cluster.globals.reading(), "the usage", read).await?;
+    let mut providers = BTreeMap::<Option<String>, (Money, bool)>::new();
+    for report in &all.reports {
+        for line in report.lines.iter().filter(|line| line.cost.is_some() || line.is_cost_missing) {
+            let (cost, is_incomplete) = providers.entry(line.provider.clone()).or_default();
+            add(cost, line.cost.unwrap_or_default());
+            *is_incomplete |= line.is_cost_missing;
         }
-        after = page.next;
-        if after.is_none() {
-            let (month, currency) = (page.month, page.currency);
-            let costs = providers.into_iter().map(|(provider, (cost, is_incomplete))| UsageCost {
-                month,
-                provider,
-                currency: currency.clone(),
-                cost,
-                is_incomplete,
-            });
-            return Ok(costs.collect());
+        if report.unpriced.iter().any(Unpriced::is_outstanding) {
+            providers.entry(None).or_default().1 = true;
         }
     }
+    let costs = providers.into_iter().map(|(provider, (cost, is_incomplete))| UsageCost {
+        month: all.month,
+        provider,
+        currency: all.currency.clone(),
+        cost,
+        is_incomplete,
+    });
+    Ok(costs.collect())
 }
 
 fn table(costs: &Costs, by_service: bool) -> String {

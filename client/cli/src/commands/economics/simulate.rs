@@ -8,10 +8,11 @@ use crate::session::{Globals, parse_duration};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use tercet::OneCloud;
 use tercet::what_if::{self, Objects};
 use tercet_core::billing::economics::{ALL, Change, Item, ScenarioSpec, Totals};
 use tercet_core::billing::{Money, Month, Quantity};
-use tercet_core::quote::{shown, word};
+use tercet_core::quote::{Command, shown};
 use tercet_economics::{Analysis, Assumptions, Books, MAX_DRAWS};
 
 #[derive(Debug, Args)]
@@ -110,7 +111,10 @@ pub async fn run(globals: &Globals, command: &Simulate) -> Result<(), Failure> {
         (books, command.scenario.over(&Objects::default())?)
     } else if command.files.is_empty() {
         let ((context, client), route) = (globals.asking()?, globals.reading());
-        if let Some((account, _)) = client.limited_account(&route, &context.token()?).await? {
+        let token = &context.token()?;
+        let limited =
+            |cloud: OneCloud| async move { Ok(cloud.limited_account(token).await?.map(|it| it.map(|(name, _)| name))) };
+        if let Some(account) = client.quorum_unless_only(&route, "your account", limited).await? {
             return Err(Failure::new(
                 REFUSED,
                 format!("only a cluster administrator may read costs, and {account} is none"),
@@ -141,7 +145,8 @@ pub async fn run(globals: &Globals, command: &Simulate) -> Result<(), Failure> {
     }
     match (&command.changes, &analysis.changes.file) {
         (Some(path), Some(_)) => {
-            tercet::tell!("wrote {}; review it with `tercet diff -f {}`", path.display(), word(path))
+            let diff = Command::new("tercet diff").path_option("-f", path);
+            tercet::tell!("wrote {}; review it with `{diff}`", path.display())
         }
         (Some(path), None) => tercet::tell!("no object needs to change, so {} has nothing to apply", path.display()),
         (None, Some(_)) if !globals.is_json() => {

@@ -5,6 +5,7 @@ use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
+use tercet::OneCloud;
 use tercet_api::billing::InvoiceStatus;
 use tercet_core::billing::{Day, Money, Month};
 use tercet_core::quote::escape;
@@ -25,10 +26,9 @@ pub struct Show {
 
 pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
-    let found = match globals.cloud {
-        Some(_) => client.invoice(&globals.reading(), &command.customer, command.month).await?,
-        None => client.confirmed_invoice(&command.customer, command.month).await?,
-    };
+    let (customer, month) = (&command.customer, command.month);
+    let read = |cloud: OneCloud| async move { cloud.invoice(customer, month).await };
+    let found = client.quorum_unless_only(&globals.reading(), &format!("the invoice of {customer}"), read).await?;
     if globals.is_json() {
         return output::json(&found);
     }

@@ -8,8 +8,9 @@ use crate::session::Globals;
 use clap::Args;
 use std::cmp::Reverse;
 use std::path::PathBuf;
-use tercet::Client;
+use tercet::client::Route;
 use tercet::exports::Proof;
+use tercet::{Client, OneCloud, Reply};
 use tercet_api::pricing::{AUTOMATIC, PricingEntry, PricingHistory};
 use tercet_core::quote::shown;
 use tercet_core::register::{CHANGES, LINKS, MOTIONS, SYSTEM, change};
@@ -36,18 +37,23 @@ pub struct History {
 
 pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
-    let history = read(globals, &client, command.customer.as_deref(), command.change.as_deref()).await?;
+    let (customer, change) = (command.customer.as_deref(), command.change.as_deref());
+    if change.is_none() && command.certificate.is_none() {
+        return globals.show(globals.one_cloud(&client).or_another(|cloud| read(cloud, customer)).await?, table);
+    }
+    let history = agreed(&client, &globals.reading(), customer, change).await?;
     if let Some(out) = &command.certificate {
         let entry = history.entries.first().ok_or_else(|| Failure::new(REFUSED, "there is no change to certify"))?;
         let (tenant, source) = if entry.verdict == AUTOMATIC { (LINKS, MOTIONS) } else { (SYSTEM, CHANGES) };
         let proof = Proof::Certificate(&tenant.parse()?, &change::key(source, &entry.id));
         output::binary(&fetch_proof(globals, &context, &client, &globals.reading(), proof).await?, Some(out))?;
     }
-    if globals.is_json() {
-        return output::json(&history);
-    }
+    if globals.is_json() { output::json(&history) } else { output::print(&table(&history)) }
+}
+
+fn table(history: &PricingHistory) -> String {
     if history.entries.is_empty() {
-        return output::print("no price changes or decisions");
+        return "no price changes or decisions".into();
     }
     let row = |entry: &PricingEntry| {
         vec![
@@ -61,34 +67,37 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
         ]
     };
     let header = ["id", "time", "customer", "verdict", "change", "by", "why"];
-    output::print(&output::table(&header, history.entries.iter().map(row)))
+    output::table(&header, history.entries.iter().map(row))
 }
 
-/// Reads all pages of the pricing history from one cloud.
-pub async fn read(
-    globals: &Globals,
+/// Reads the pricing history from one cloud, newest first.
+async fn read(cloud: OneCloud, customer: Option<&str>) -> Reply<PricingHistory> {
+    let scenario = customer.and_then(traffic::scenario_of);
+    let mut all = match scenario {
+        Some(_) => {
+            cloud.pricing_history(None, None).await?.map(|it| PricingHistory { entries: Vec::new(), next: None, ..it })
+        }
+        None => cloud.all_pricing_history(customer).await?,
+    };
+    if scenario.is_some() || customer.is_none() {
+        let shifts = traffic::history(&cloud.only(all.cloud()), scenario).await?;
+        all = all.zip(shifts).map(|(all, shifts)| PricingHistory { entries: [all.entries, shifts].concat(), ..all });
+    }
+    Ok(all.map(|mut all| {
+        all.entries.sort_by_key(|entry| Reverse(entry.time));
+        all
+    }))
+}
+
+/// The pricing history from a quorum, unless the route names a cloud; with `change`, only that one.
+pub async fn agreed(
     client: &Client,
+    route: &Route,
     customer: Option<&str>,
     change: Option<&str>,
 ) -> Result<PricingHistory, Failure> {
-    let scenario = customer.and_then(traffic::scenario_of);
-    let mut all = client.pricing_history(&globals.reading(), customer.filter(|_| scenario.is_none()), None).await?;
-    if let Some(scenario) = scenario {
-        (all.entries, all.next) = (traffic::history(client, scenario).await?, None);
-    } else if customer.is_none() {
-        all.entries.extend(traffic::all_history(client, &globals.reading()).await?);
-    }
-    while let Some(after) = all.next.take() {
-        let page = client.pricing_history(&globals.reading(), None, Some(&after)).await?;
-        all.entries.extend(page.entries);
-        all.next = page.next;
-    }
-    select(all, change)
-}
-
-/// The entries, newest first; with `change`, only that one.
-pub fn select(mut all: PricingHistory, change: Option<&str>) -> Result<PricingHistory, Failure> {
-    all.entries.sort_by_key(|entry| Reverse(entry.time));
+    let what = customer.map_or("the pricing history".into(), |customer| format!("the pricing history of {customer}"));
+    let mut all = client.quorum_unless_only(route, &what, |cloud| read(cloud, customer)).await?;
     let Some(change) = change else { return Ok(all) };
     all.entries.retain(|entry| entry.id.to_string().starts_with(&change.to_lowercase()));
     let count = match all.entries.chunk_by(|a, b| a.id == b.id).count() {

@@ -28,7 +28,7 @@ pub struct Proposals {
 
 pub async fn run(globals: &Globals, Proposals { customer }: &Proposals) -> Result<(), Failure> {
     let ((_, client), route) = (globals.asking()?, globals.reading());
-    let all = client.all_pricing_proposals(&route, customer.as_deref()).await?;
+    let all = traffic::assessed(&client, &route, customer.as_deref()).await?;
     let shifts = if customer.is_none() { traffic::proposals(&client, &route, &all).await? } else { Vec::new() };
     if !globals.is_json() {
         return output::print(&text(&all, &shifts));

@@ -9,6 +9,7 @@ use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use tercet::Agreed;
+use tercet::client::Route;
 use tercet::pricing::{Update, spec_or_default};
 use tercet_api::kinds::Spec;
 use tercet_api::objects::MAX_OBJECTS;
@@ -16,6 +17,7 @@ use tercet_api::pricing::PricingEntry;
 use tercet_core::billing::CUSTOMER;
 use tercet_core::billing::pricing::{ADJUSTMENT, Action, AdjustmentSpec, Verdict};
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -41,14 +43,10 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     let cluster = Cluster::of(globals)?;
     let after = cluster.height().await?;
     let client = &cluster.client;
-    let read = |route| async move { client.pricing_history(&route, Some(customer), None).await };
     let is_traffic = traffic::scenario_of(customer).is_some();
-    let history = match is_traffic {
-        true => history::read(globals, client, Some(customer), None).await?,
-        false => client.agreed(&format!("the pricing history of {customer}"), read).await?.into_inner(),
-    };
-    let history = history::select(history, id.as_deref())?;
-    let refuse = |why: &str| Failure::new(REFUSED, format!("{why}; see `tercet pricing history {customer}`"));
+    let history = history::agreed(client, &Route::Any, Some(customer), id.as_deref()).await?;
+    let see = Command::new("tercet pricing history").arg(customer);
+    let refuse = |why: &str| Failure::new(REFUSED, format!("{why}; see `{see}`"));
     let entry = history.entries.iter().find(|entry| entry.verdict != Verdict::Rejected.as_str());
     let entry = entry.ok_or_else(|| refuse("there is no change to take back"))?;
     // Refuse to roll back a rollback implicitly, or a repeated command would restore the change.

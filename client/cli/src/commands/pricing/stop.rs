@@ -7,8 +7,10 @@ use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
+use tercet::client::Route;
 use tercet_api::pricing::AUTOMATIC;
 use tercet_core::billing::pricing::PolicySpec;
+use tercet_core::quote::Command;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -25,12 +27,13 @@ pub async fn run(globals: &Globals, Stop { change }: &Stop) -> Result<(), Failur
     let cluster = Cluster::of(globals)?;
     cluster.put(change, [(PolicySpec::id(), json!({ "autoPricing": false }))]).await?;
     // Pricing has stopped already, so a failure to read the history is not an error.
-    let Ok(history) = history::read(globals, &cluster.client, None, None).await else { return Ok(()) };
+    let Ok(history) = history::agreed(&cluster.client, &Route::Any, None, None).await else { return Ok(()) };
     let mut seen = BTreeSet::new();
     let latest = history.entries.iter().filter(|entry| entry.from.is_some() && seen.insert(&entry.customer));
     for entry in latest.filter(|entry| entry.verdict == AUTOMATIC && entry.from >= Some(history.tomorrow)) {
         let (customer, change) = (&entry.customer, &entry.change);
-        tercet::tell!("{customer}: {change} is still to start; `tercet pricing rollback {customer}` takes it back");
+        let rollback = Command::new("tercet pricing rollback").arg(customer);
+        tercet::tell!("{customer}: {change} is still to start; `{rollback}` takes it back");
     }
     Ok(())
 }

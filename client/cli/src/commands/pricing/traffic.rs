@@ -8,7 +8,7 @@ use serde_json::json;
 use tercet::client::Route;
 use tercet::pricing::Update;
 use tercet::what_if::{self, Objects};
-use tercet::{Agreed, Client, Error};
+use tercet::{Agreed, Client, OneCloud, Reply};
 use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_api::pricing::{PricingEntry, PricingProposals};
 use tercet_core::billing::Day;
@@ -41,18 +41,29 @@ fn decision(scenario: &str) -> ObjectId {
     ObjectId::new(DECISION, format!("{scenario}.{}", topic::TRAFFIC))
 }
 
+/// The optimizer's proposals for one customer or for all.
+pub async fn assessed(client: &Client, route: &Route, customer: Option<&str>) -> Result<PricingProposals, Failure> {
+    let read = |cloud: OneCloud| async move { cloud.all_pricing_proposals(customer).await };
+    Ok(client.quorum_unless_only(route, "the proposals", read).await?)
+}
+
 /// Returns the traffic shifts that the declared scenarios suggest, based on the latest month in which an assessed
 /// customer has usage.
 pub async fn proposals(client: &Client, route: &Route, assessed: &PricingProposals) -> Result<Vec<Proposal>, Failure> {
     let month = assessed.customers.iter().filter_map(|it| Some(it.usage.as_ref()?.to.month())).max();
-    if month.is_none() || client.objects(route, Some(SCENARIO), false).await?.objects.is_empty() {
+    let has_none = |cloud: OneCloud| async move {
+        Ok(cloud.objects(Some(SCENARIO), false).await?.map(|it| it.objects.is_empty()))
+    };
+    if month.is_none() || client.quorum_unless_only(route, "the scenarios", has_none).await? {
         return Ok(Vec::new());
     }
     let (objects, mut found) = (Objects::of_cluster(client, route).await?, Vec::new());
     let mut assumptions = Assumptions::new(assessed.tomorrow);
     assumptions.sampling.draws = 0;
     for (scenario, spec) in objects.of::<ScenarioSpec>(SCENARIO)? {
-        let latest = client.object(route, &decision(&scenario)).await?.and_then(entry);
+        let id = &decision(&scenario);
+        let read = |cloud: OneCloud| async move { cloud.object(id).await };
+        let latest = client.quorum_unless_only(route, &id.to_string(), read).await?.and_then(entry);
         let is_recent = |it: &PricingEntry| i64::from(Day::of(it.time).0) + WINDOW_DAYS >= assessed.tomorrow.0.into();
         // An approved shift is not proposed again either, or each approval would halve the weight once more.
         if latest.as_ref().is_some_and(is_recent) {
@@ -63,25 +74,21 @@ pub async fn proposals(client: &Client, route: &Route, assessed: &PricingProposa
         let Ok(analysis) = tercet_economics::analyse(&books, &spec, &assumptions, &mut |_| {}) else { continue };
         let (change, shifts) = (analysis.changes.routing.join(" "), analysis.changes.shifts);
         let hash = hex::encode(&sha256(json!(shifts).to_string().as_bytes()).0[..3]);
-        let id = format!("{}.{hash}", decision(&scenario).name);
+        let id = format!("{}.{hash}", id.name);
         found.extend((!shifts.is_empty()).then_some(Proposal { id, scenario, change, shifts }));
     }
     Ok(found)
 }
 
-/// The objects to write for a verdict. Two clouds must suggest the same shift.
+/// The objects to write for a verdict. The shift is worked out from what two clouds agree on.
 pub async fn decide(cluster: &Cluster<'_>, id: &str, scenario: &str, verdict: Verdict) -> Result<Vec<Update>, Failure> {
     let (client, name) = (&cluster.client, decision(scenario).name);
-    let read = |route| async move {
-        let assessed = client.all_pricing_proposals(&route, None).await?;
-        let all = proposals(client, &route, &assessed).await.map_err(|failure| Error::Invalid(failure.message))?;
-        Ok(all.into_iter().find(|it| it.scenario == scenario))
-    };
-    let part = |found: &Option<Proposal>| Some(found.as_ref().map(|it| (it.id.clone(), it.shifts.clone())));
+    let all = proposals(client, &Route::Any, &assessed(client, &Route::Any, None).await?).await?;
     let refuse = |why: String| Failure::new(REFUSED, why);
-    let proposal = client.agreed_by(&format!("the proposal {name}"), read, part).await?.1;
-    let proposal =
-        proposal.ok_or_else(|| refuse(format!("there is no proposal {name}; see `tercet pricing proposals`")))?;
+    let proposal = all
+        .into_iter()
+        .find(|it| it.scenario == scenario)
+        .ok_or_else(|| refuse(format!("there is no proposal {name}; see `tercet pricing proposals`")))?;
     if id != proposal.id && id != name {
         return Err(refuse(format!("the proposal has changed; it is now {}: {}", proposal.id, proposal.change)));
     }
@@ -102,23 +109,25 @@ pub async fn decide(cluster: &Cluster<'_>, id: &str, scenario: &str, verdict: Ve
     Ok(updates)
 }
 
-/// The decisions on one scenario's shift. A rollback acts on them, so two clouds must agree.
-pub async fn history(client: &Client, scenario: &str) -> Result<Vec<PricingEntry>, Failure> {
-    let id = decision(scenario);
-    if !client.agreed_objects(DECISION, false).await?.iter().any(|object| object.name == id.name) {
-        return Ok(Vec::new());
-    }
-    Ok(client.agreed_history(&id, MAX_OBJECTS).await?.into_inner().into_iter().filter_map(entry).collect())
-}
-
-/// The decisions on all shifts, as one cloud shows them.
-pub async fn all_history(client: &Client, route: &Route) -> Result<Vec<PricingEntry>, Failure> {
-    let (decisions, mut entries) = (client.objects(route, Some(DECISION), false).await?.objects, Vec::new());
-    for scenario in decisions.iter().filter_map(|object| scenario_of(&object.name)) {
-        let versions = client.object_history(route, &decision(scenario), MAX_OBJECTS).await?;
-        entries.extend(versions.into_iter().filter_map(entry));
-    }
-    Ok(entries)
+/// The decisions on the shift of one scenario, or of all.
+pub async fn history(cloud: &OneCloud, only: Option<&str>) -> Reply<Vec<PricingEntry>> {
+    let scenarios = cloud.objects(Some(DECISION), false).await?.map(|found| {
+        let all = found.objects.iter().filter_map(|object| scenario_of(&object.name));
+        Vec::from_iter(all.filter(|it| only.is_none_or(|only| only == *it)).map(decision))
+    });
+    // Each decision's versions are a page, so that the number of requests is bounded. The first page is empty.
+    let ids = &scenarios.clone().believe("the names go back to the same cloud, whose answers stay unverified");
+    let none = &scenarios.map(|_| Vec::new());
+    let fetch = |cloud: OneCloud, at: Option<usize>| async move {
+        let versions = match at {
+            Some(at) => cloud.object_history(&ids[at], MAX_OBJECTS).await?,
+            None => none.clone(),
+        };
+        Ok(versions.map(|versions| (versions, at.map_or(0, |at| at + 1))))
+    };
+    let next = |page: &(Vec<Object>, usize)| (page.1 < ids.len()).then_some(page.1);
+    let pages = cloud.only(none.cloud()).pages(fetch, next).await?;
+    Ok(pages.map(|pages| pages.into_iter().flat_map(|page| page.0).filter_map(entry).collect()))
 }
 
 /// The endpoints and routes that may be part of a decision.

@@ -4,6 +4,7 @@ use crate::commands::invoice::lines::money;
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
+use tercet::OneCloud;
 use tercet_api::metering::Allowance;
 use tercet_core::billing::customer_name;
 
@@ -12,7 +13,7 @@ use tercet_core::billing::customer_name;
   tercet usage check acme
   tercet usage check acme --running 3 -o json
 
-The exit code is 3 if a limit is reached. Usage is counted about once a minute, so a customer can exceed a limit by \
+The exit code is 3 if a limit is reached. Two clouds must agree on that, unless --cloud names one. Usage is counted about once a minute, so a customer can exceed a limit by \
 what it uses in that time.")]
 pub struct Args {
     /// The customer's name
@@ -25,16 +26,24 @@ pub struct Args {
 
 pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
-    let allowance = client.allowance(&globals.reading(), &args.customer, args.running).await?;
-    match globals.is_json() {
-        true => output::json(&allowance)?,
-        false => output::print(&text(&allowance, args.running))?,
-    }
-    match allowance.allowed {
-        true => Ok(()),
-        false => {
-            Err(Failure::new(REFUSED, format!("{} may not go on: {}", args.customer, allowance.reasons.join("; "))))
+    let (customer, running) = (&args.customer, args.running);
+    let read = |cloud: OneCloud| async move { cloud.allowance(customer, running).await };
+    let verdict = |allowance: &Allowance| (allowance.allowed, allowance.reasons.clone());
+    let ((is_allowed, reasons), allowance) = match &globals.cloud {
+        Some(cloud) => {
+            let allowance = read(client.only(cloud)).await?;
+            (allowance.as_ref().map(verdict).believe("the user asked for the verdict of this cloud"), allowance)
         }
+        None => {
+            let what = format!("the allowance of {customer}");
+            let (agreed, allowance) = client.quorum_by(&what, read, |it| Some(verdict(it))).await?;
+            (agreed.into_inner(), allowance)
+        }
+    };
+    globals.show(allowance, |allowance| text(allowance, running))?;
+    match is_allowed {
+        true => Ok(()),
+        false => Err(Failure::new(REFUSED, format!("{customer} may not go on: {}", reasons.join("; ")))),
     }
 }
 

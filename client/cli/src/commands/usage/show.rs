@@ -5,6 +5,7 @@ use crate::exit::Failure;
 use crate::output::{self, Colour, grouped, paint};
 use crate::session::Globals;
 use clap::Args;
+use tercet::OneCloud;
 use tercet_api::billing::{UsageReport, UsageReports};
 use tercet_core::billing::rating::Unpriced;
 use tercet_core::billing::{Malformed, Money, Month};
@@ -27,15 +28,12 @@ pub struct Show {
 pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let ((_, client), route) = (globals.asking()?, globals.reading());
     if let Some(customer) = &command.customer {
-        let report = client.usage_report(&route, customer, command.month).await?;
+        let read = |cloud: OneCloud| async move { cloud.usage_report(customer, command.month).await };
+        let report = client.quorum_unless_only(&route, "the usage", read).await?;
         return if globals.is_json() { output::json(&report) } else { output::print(&one(&report)) };
     }
-    let mut all = client.usage_reports(&route, command.month, None).await?;
-    while let Some(after) = all.next.take() {
-        let page = client.usage_reports(&route, Some(all.month), Some(&after)).await?;
-        all.reports.extend(page.reports);
-        all.next = page.next;
-    }
+    let read = |cloud: OneCloud| async move { cloud.all_usage_reports(command.month).await };
+    let all = client.quorum_unless_only(&route, "the usage", read).await?;
     if globals.is_json() { output::json(&all) } else { output::print(&overview(&all)) }
 }
 

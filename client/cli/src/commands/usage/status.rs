@@ -3,8 +3,9 @@
 use crate::exit::Failure;
 use crate::output::{self, grouped};
 use crate::session::Globals;
-use serde_json::json;
-use tercet_api::metering::{MalformedEvent, Metering, UsageLag};
+use serde::Serialize;
+use tercet::OneCloud;
+use tercet_api::metering::{MalformedEvent, MalformedEvents, Metering, UsageLag};
 use tercet_core::quote::escape;
 
 #[derive(Debug, clap::Args)]
@@ -21,33 +22,46 @@ pub struct Args {
     limit: usize,
 }
 
-pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
-    let ((_, client), route) = (globals.asking()?, globals.reading());
-    let metering = if args.wait { client.wait_until_metered(&route).await? } else { client.metering(&route).await? };
-    let mut page = client.malformed_usage(&route, None).await?;
-    let mut malformed = page.events;
-    while let Some(after) = page.next.filter(|_| malformed.len() <= args.limit) {
-        page = client.malformed_usage(&route, Some(&after)).await?;
-        malformed.append(&mut page.events);
-    }
-    let has_more = malformed.len() > args.limit;
-    malformed.truncate(args.limit);
-    if globals.is_json() {
-        let mut answer = json!(metering);
-        (answer["malformed"], answer["hasMoreMalformed"]) = (json!(malformed), json!(has_more));
-        return output::json(&answer);
-    }
-    if metering.meters.is_empty() {
-        return output::print("no meters; `tercet explain meter` shows how to declare one");
-    }
-    output::print(&text(&metering, &malformed))?;
-    if has_more {
-        tercet::tell!("more events are malformed; raise --limit to list them");
-    }
-    Ok(())
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Status {
+    #[serde(flatten)]
+    metering: Metering,
+    malformed: Vec<MalformedEvent>,
+    has_more_malformed: bool,
 }
 
-fn text(metering: &Metering, malformed: &[MalformedEvent]) -> String {
+pub async fn run(globals: &Globals, Args { wait, limit }: Args) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    match &globals.cloud {
+        Some(cloud) if wait => _ = client.only(cloud).wait_until_metered().await?,
+        None if wait => _ = client.count_usage().await?,
+        _ => {}
+    }
+    // The cursor also counts the events so far, so that the list ends at the limit.
+    let fetch = |cloud: OneCloud, after: Option<(usize, String)>| async move {
+        let (count, after) = after.unzip();
+        let page = cloud.malformed_usage(after.as_deref()).await?;
+        Ok(page.map(|page| (count.unwrap_or(0) + page.events.len(), page)))
+    };
+    let next =
+        |(count, page): &(usize, MalformedEvents)| Some((*count, page.next.clone()?)).filter(|_| *count <= limit);
+    let read = |cloud: OneCloud| async move {
+        let metering = cloud.metering().await?;
+        let pages = cloud.only(metering.cloud()).pages(fetch, next).await?;
+        Ok(metering.zip(pages).map(|(metering, pages)| {
+            let mut events = pages.into_iter().flat_map(|(_, page)| page.events);
+            let malformed = events.by_ref().take(limit).collect();
+            Status { metering, malformed, has_more_malformed: events.next().is_some() }
+        }))
+    };
+    globals.show(globals.one_cloud(&client).or_another(read).await?, text)
+}
+
+fn text(Status { metering, malformed, has_more_malformed }: &Status) -> String {
+    if metering.meters.is_empty() {
+        return "no meters; `tercet explain meter` shows how to declare one".into();
+    }
     let state = match metering.paused_at {
         Some(position) => format!("paused: this cloud lacks the event at position {position} of the audit log"),
         None if metering.cut < metering.listed_cut => format!("counting up to cut {}", metering.listed_cut),
@@ -67,6 +81,7 @@ fn text(metering: &Metering, malformed: &[MalformedEvent]) -> String {
         });
         parts.push(output::table(&["source", "malformed event", "meter", "customer", "reason"], rows));
     }
+    parts.extend(has_more_malformed.then(|| "more events are malformed; raise --limit to list them".into()));
     parts.join("\n\n")
 }
 

@@ -5,23 +5,25 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
-use crate::commands::audit::export::stock_files;
+use crate::commands::audit::export::{bundle, stock_files, verify_command};
+use crate::commands::audit::full::current_trust;
 use crate::commands::event::import::bar;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::{Args, ValueEnum};
+use futures::TryStreamExt;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use tercet::client::Route;
+use tercet::OneCloud;
 use tercet::exports::Proof;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
-use tercet_core::audit::bundle::Bundle;
 use tercet_core::billing::invoices::Invoice;
 use tercet_core::billing::rating::{Line, LineKind, Unpriced};
 use tercet_core::billing::{Dimensions, Money, Month, Party, customer_name};
-use tercet_core::quote::word;
+use tercet_core::certificate::TrustBundle;
+use tercet_core::quote::Command;
 
 const MILLION: i128 = 1_000_000;
 
@@ -35,7 +37,7 @@ const MILLION: i128 = 1_000_000;
   tercet invoice export --all --month 2026-11 --out november.csv
 
 No export contains costs or margins. A month that is not closed yet is exported as a draft, and has no bundle.
-A closed invoice is exported only if two clouds give the same one.
+An invoice is exported only if two clouds give the same one. With --cloud, a draft comes from that cloud.
 Receipts that stock tools read (.tsr, .ots) are written beside a bundle.")]
 pub struct Export {
     /// The customer
@@ -101,18 +103,23 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
         progress.inc(1);
     }
     progress.finish_and_clear();
-    let mut written = Vec::new();
+    let trust = match format {
+        Format::Bundle => Some(current_trust(&cluster, cluster.context.trust_bundle()?).await),
+        _ => None,
+    };
+    let (mut written, trust) = (Vec::new(), trust.as_ref());
     if command.all && matches!(format, Format::Html | Format::Bundle) {
         let folder = out.ok_or_else(|| Failure::usage("each customer gets a file; name a folder with --out"))?;
         std::fs::create_dir_all(folder)
             .map_err(|error| Failure::usage(format!("cannot create {}: {error}", folder.display())))?;
         let extension = if format == Format::Html { "html" } else { "bundle" };
-        for view in &views {
-            let path = folder.join(format!("{}-{}.{extension}", view.invoice.customer, view.invoice.month));
-            written.extend(write(&cluster, command, format, std::slice::from_ref(view), Some(&path)).await?);
+        let month = month.expect("--all has a month");
+        for (customer, view) in customers.iter().zip(&views) {
+            let path = folder.join(format!("{customer}-{month}.{extension}"));
+            written.extend(write(&cluster, command, format, trust, std::slice::from_ref(view), Some(&path)).await?);
         }
     } else {
-        written = write(&cluster, command, format, &views, out).await?;
+        written = write(&cluster, command, format, trust, &views, out).await?;
     }
     match &written[..] {
         _ if !globals.is_json() || out.is_none() => Ok(()),
@@ -122,49 +129,47 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
 }
 
 async fn open_month(cluster: &Cluster<'_>) -> Result<Month, Failure> {
-    let read = |route| async move { Ok(cluster.client.metering(&route).await?.open_month) };
-    let open = cluster.client.agreed("the open month", read).await?.into_inner();
+    let read = |cloud: OneCloud| async move { Ok(cloud.metering().await?.map(|it| it.open_month)) };
+    let open = cluster.client.quorum("the open month", read).await?.into_inner();
     open.ok_or_else(|| Failure::new(REFUSED, "there is no invoice yet; invoicing starts with the first meter"))
 }
 
 /// Returns the customers that have an invoice for the month. Two clouds must agree, so that one cannot leave any out.
 async fn all_customers(cluster: &Cluster<'_>, month: Month) -> Result<Vec<String>, Failure> {
-    let (mut customers, mut after) = (Vec::new(), None);
-    loop {
-        let start = after.as_deref();
-        let read = |route| async move {
-            let page = cluster.client.invoices(&route, None, Some(month), start).await?;
-            Ok((Vec::from_iter(page.invoices.into_iter().map(|it| it.customer)), page.next))
-        };
-        let (page, next) = cluster.client.agreed(&format!("the invoices of {month}"), read).await?.into_inner();
-        customers.extend(page);
-        after = next;
-        if after.is_none() {
-            break;
-        }
-    }
+    let fetch = |cloud: OneCloud, after: Option<String>| async move {
+        let page = cloud.invoices(None, Some(month), after.as_deref()).await?;
+        Ok(page.map(|page| (Vec::from_iter(page.invoices.into_iter().map(|it| it.customer)), page.next)))
+    };
+    let what = format!("the invoices of {month}");
+    let pages = cluster.client.agreed_pages(&what, None, fetch, |page: &(Vec<String>, Option<String>)| page.1.clone());
+    let customers = pages.map_ok(|page| page.into_inner().0).try_concat().await?;
     if customers.is_empty() {
         return Err(Failure::new(REFUSED, format!("there is no invoice for {month}; see `tercet invoice list`")));
     }
     Ok(customers)
 }
 
-/// Reads an invoice. A draft may come from one cloud, but a closed invoice needs two clouds to agree.
-async fn read(cluster: &Cluster<'_>, customer: &str, month: Option<Month>) -> Result<InvoiceView, Failure> {
-    if let route @ Route::Only(_) = cluster.globals.reading() {
-        let named = cluster.client.invoice(&route, customer, month).await?;
-        if named.status == InvoiceStatus::Draft {
-            return Ok(named);
-        }
+/// Reads an invoice from a quorum. A draft may come from the cloud in `--cloud`.
+async fn read(
+    Cluster { globals, client, .. }: &Cluster<'_>,
+    customer: &str,
+    month: Option<Month>,
+) -> Result<InvoiceView, Failure> {
+    let (what, read) =
+        (format!("the invoice of {customer}"), |cloud: OneCloud| async move { cloud.invoice(customer, month).await });
+    let view = client.quorum_unless_only(&globals.reading(), &what, read).await?;
+    if globals.cloud.is_none() || (view.status == InvoiceStatus::Draft && view.invoice.customer == customer) {
+        return Ok(view);
     }
-    Ok(cluster.client.confirmed_invoice(customer, month).await?)
+    Ok(client.quorum(&what, read).await?.into_inner())
 }
 
 /// Writes one file, and returns the `-o json` summary of each invoice in it. A page or a bundle holds one invoice.
 async fn write(
-    Cluster { globals, context, client }: &Cluster<'_>,
+    cluster @ Cluster { globals, .. }: &Cluster<'_>,
     command: &Export,
     format: Format,
+    trust: Option<&TrustBundle>,
     views: &[InvoiceView],
     out: Option<&Path>,
 ) -> Result<Vec<Value>, Failure> {
@@ -175,12 +180,12 @@ async fn write(
         Format::Focus => tables::focus(views, &command.letterhead),
         Format::Bundle => {
             output::check_binary("a bundle", out)?;
-            let (trust, invoice) = (context.trust_bundle()?, &views[0].invoice);
-            let checked =
-                client.proof(&globals.reading(), &trust, Proof::Invoice(&invoice.customer, invoice.month)).await?;
-            let bundle = Bundle::verify(&checked.bytes, checked.newer_trust.as_ref().unwrap_or(&trust));
-            verified = Some(bundle.map_err(|why| Failure::new(REFUSED, why.to_string()))?);
-            checked.bytes.to_vec()
+            let (trust, invoice) = (trust.expect("it is read for a bundle"), &views[0].invoice);
+            let fetch = async |cloud: &OneCloud| cloud.invoice_bundle(&invoice.customer, invoice.month).await;
+            let (bytes, proven) =
+                bundle(cluster, trust, Proof::Invoice(&invoice.customer, invoice.month), &fetch).await?;
+            verified = Some(proven);
+            bytes
         }
     };
     match out {
@@ -230,7 +235,7 @@ fn format_of(out: Option<&Path>) -> Result<Format, Failure> {
 fn tell(view: &InvoiceView, letterhead: &Letterhead, format: Format, out: Option<&Path>) {
     let invoice = &view.invoice;
     if let Some(path) = out {
-        let check = format!("; check it with `tercet audit verify {}`", word(path));
+        let check = format!("; check it with `{}`", verify_command(path));
         let check = if format == Format::Bundle { check.as_str() } else { "" };
         tercet::tell!("wrote {}: invoice {}, {} {}{check}", path.display(), view.number, total(view), invoice.currency);
     }
@@ -238,11 +243,8 @@ fn tell(view: &InvoiceView, letterhead: &Letterhead, format: Format, out: Option
         tercet::tell!("note: the invoice's status is {}, so it may still change", view.status.as_str());
     }
     if invoice.unpriced.iter().any(Unpriced::is_outstanding) {
-        tercet::tell!(
-            "warning: some usage has no price and is not charged; see `tercet invoice show {} --month {}`",
-            invoice.customer,
-            invoice.month
-        );
+        let show = Command::new("tercet invoice show").arg(&invoice.customer).option("--month", invoice.month);
+        tercet::tell!("warning: some usage has no price and is not charged; see `{show}`");
     }
     let overridden = [(&invoice.seller, &letterhead.issuer), (&invoice.buyer, &letterhead.bill_to)];
     if overridden.iter().any(|(stored, given)| stored.is_some() && !given.is_empty()) {

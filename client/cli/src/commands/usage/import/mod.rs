@@ -29,7 +29,8 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tercet::client::{Patience, Route};
+use tercet::OneCloud;
+use tercet::client::Patience;
 use tercet::events::{MAX_LEVELS, Wait};
 use tercet::import::{
     BadLine, DEFAULT_BATCH, IdConflict, Lines, Options, Progress, Reuse, SeenIds, import_events_with_conflicts,
@@ -169,8 +170,10 @@ async fn meters(cluster: &Cluster<'_>, tenant: &TenantId) -> Result<Option<Vec<(
     let meters = cluster.specs::<MeterSpec>(METER).await?;
     let meters: Vec<_> = meters.into_iter().filter(|(_, meter)| meter.tenant == *tenant).collect();
     if meters.is_empty() {
-        let counting = cluster.client.metering(&cluster.globals.reading()).await?.meters;
-        return Ok(counting.iter().all(|meter| meter.tenant != tenant.as_str()).then_some(meters));
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.metering().await?.map(|it| it.meters.iter().all(|meter| meter.tenant != tenant.as_str())))
+        };
+        return Ok(cluster.client.quorum("the meters", read).await?.then_some(meters));
     }
     Ok(Some(meters))
 }
@@ -209,7 +212,7 @@ async fn overlap(
 ) -> Result<Overlap, Failure> {
     let bar = bar(None).with_message("comparing the rows with the usage that is counted");
     bar.enable_steady_tick(REDRAW);
-    let found = match count_all(cluster).await {
+    let found = match cluster.client.count_usage().await {
         Ok(_) => overlap::find(cluster, tenant, open).await,
         Err(error) => Err(error.into()),
     };
@@ -288,7 +291,7 @@ async fn rehearse(
     progress: &Progress,
     report: impl Fn(&BadLine),
 ) -> Result<(), Failure> {
-    let (tenant, mut met) = (events.tenant.clone(), BTreeSet::new());
+    let (tenant, mut met) = (&events.tenant.clone(), BTreeSet::new());
     let fail = |bad: &BadLine| {
         progress.failed.fetch_add(1, Relaxed);
         report(bad);
@@ -301,11 +304,17 @@ async fn rehearse(
         }
         progress.total.fetch_add(read.len() as u64, Relaxed);
         let good: Vec<_> = read.iter().filter_map(|event| event.as_ref().inspect_err(|bad| fail(bad)).ok()).collect();
-        let asked: Vec<_> = good.iter().map(|event| (&event.key, &event.item.content)).collect();
+        let asked = &Vec::from_iter(good.iter().map(|event| (&event.key, &event.item.content)));
         let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
-        let levels = cluster.client.levels_with_erased(&cluster.globals.reading(), &tenant, &asked, patience).await?;
-        for ((event, level), is_taken) in good.into_iter().zip(&levels.known.levels).zip(levels.taken()) {
-            if is_taken && matches!(level, None | Some(Level::Quarantined)) && reuse == Reuse::Fails {
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.levels_with_erased(tenant, asked, patience).await?.map(|levels| {
+                let differs = levels.known.levels.iter().map(|level| matches!(level, None | Some(Level::Quarantined)));
+                Vec::from_iter(levels.taken().zip(differs))
+            }))
+        };
+        let known = cluster.client.quorum("the ids that are in use", read).await?.into_inner();
+        for (event, (is_taken, differs)) in good.into_iter().zip(known) {
+            if is_taken && differs && reuse == Reuse::Fails {
                 fail(&BadLine { line: event.line, why: ID_REUSED.into() });
                 continue;
             }
@@ -320,18 +329,10 @@ async fn rehearse(
 async fn count(cluster: &Cluster<'_>) -> Result<u64, Failure> {
     let bar = bar(None).with_message("waiting until the rows are counted");
     bar.enable_steady_tick(REDRAW);
-    let cut = count_all(cluster).await;
+    let cut = cluster.client.count_usage().await.map(|cut| *cut);
     bar.finish_and_clear();
     let stored = "the rows are stored, and will be counted without another import";
     cut.map_err(|error| Failure::new(WAITING, format!("{error}\n{stored}")))
-}
-
-/// Makes a cut, and returns its number once two clouds have counted it.
-async fn count_all(Cluster { globals, client, .. }: &Cluster<'_>) -> Result<u64, tercet::Error> {
-    let cut = client.wait_until_metered(&globals.cloud.clone().map_or(Route::Any, Route::Prefer)).await?.cut;
-    let read = |route| async move { client.metering(&route).await };
-    client.agreed_by("the counted usage", read, |it| (it.cut >= cut).then_some(())).await?;
-    Ok(cut)
 }
 
 async fn warnings(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, total: u64) -> Vec<String> {

@@ -9,8 +9,8 @@ use crate::exit::Failure;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use tercet::Error;
-use tercet_api::metering::UsageEvent;
+use tercet::{Error, OneCloud};
+use tercet_api::metering::{UsageEvent, UsageEvents};
 use tercet_core::billing::{Day, MeterSpec, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::cloudevents;
@@ -99,8 +99,8 @@ pub async fn find(
 ) -> Result<Overlap, Failure> {
     let (client, survey) = (&cluster.client, Survey::of(open()?, tenant)?);
     let asked = iter(&survey.days).map(|(customer, days)| {
-        let read = move |route| async move { client.usage_positions(&route, tenant, customer, *days).await };
-        client.agreed("the usage that is counted", read)
+        let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
+        client.quorum("the usage that is counted", read)
     });
     let mut parts: Vec<_> = match asked.buffered(AT_ONCE).try_collect().await {
         Err(Error::Refused(problem)) if problem.code == "not_found" => {
@@ -113,9 +113,15 @@ pub async fn find(
     for part in parts {
         let to = part.to;
         from = part.from.max(from);
-        while from < to {
-            let read = |route| async move { client.usage_events(&route, tenant, from, to).await };
-            let page = client.agreed("the usage that is counted", read).await?.into_inner();
+        if from >= to {
+            continue;
+        }
+        let fetch =
+            |cloud: OneCloud, from: Option<u64>| async move { cloud.usage_events(tenant, from.unwrap_or(0), to).await };
+        let next = |page: &UsageEvents| (page.next < to).then_some(page.next);
+        let mut pages = client.agreed_pages("the usage that is counted", Some(from), fetch, next);
+        while let Some(page) = pages.try_next().await? {
+            let page = page.into_inner();
             erased_usage.add(&survey.days, &page);
             if counted.meters.is_empty() {
                 counted.meters = page.meters;
