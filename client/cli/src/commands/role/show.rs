@@ -41,7 +41,7 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let transitions = reached(&first.scope, views.views.iter(), |view| Some(view.lease_transitions)).unwrap_or(0);
     let time = |of: fn(&LeaseView) -> Option<&str>| {
         let time = |view: &LeaseView| WallMillis::from_rfc3339(of(view)?);
-        reached(&first.scope, views.views.iter().filter(of_holder), time).map(|time| time.to_rfc3339())
+        reached(&first.scope, views.views.iter().filter(of_holder), time).map(WallMillis::to_rfc3339)
     };
     let (acquired, renewed) = (time(|view| view.acquire_time.as_deref()), time(|view| view.renew_time.as_deref()));
     let unknown = views.unknown(client.clouds().len()).map(Failure::from);
