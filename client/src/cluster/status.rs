@@ -1,4 +1,9 @@
 //! The status of the cluster, merged from each node's own report. Nodes that do not answer are listed as unreachable.
+//!
+//! Any program may call `cluster_status*`, `cluster_alerts` and `verdict`. The result is a report in which each claim stands under the
+//! name of the node or cloud that made it, with its texts escaped. A cloud can say anything about itself, so its `ready`, `epoch`, `size`,
+//! `root` and `counts` are for display, and for choosing whom to ask. One cloud cannot change what is said about another, except for
+//! `flagged`, which is an accusation until its evidence is verified, and the head of a log whose cloud does not answer.
 
 mod alerts;
 mod clocks;
@@ -7,7 +12,9 @@ mod replaced;
 mod verdict;
 
 use crate::connection::client::{Client, Cloud, Node};
-use crate::connection::http::{Call, Failure, Missed};
+use crate::connection::compat::ConnectionFault;
+use crate::connection::http::{Answer, Call, Failure};
+use crate::connection::node_name;
 pub use alerts::ClusterAlerts;
 pub use clocks::Clock;
 pub use details::NodeDetails;
@@ -21,6 +28,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tercet_api::reason::Reason;
 pub use tercet_api::status::{CertificateEnd, Disk, Finality};
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::{abridge, inert};
 pub use verdict::CloudState;
 
 /// How long one node may take to answer before it counts as unreachable.
@@ -124,7 +132,7 @@ pub struct CloudSeen {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
-    /// The federation's id in hexadecimal; `None` if no node reports its status.
+    /// The federation's id in hexadecimal; `None` unless most clouds that answer report the same.
     pub fed_id: Option<String>,
     /// Every cloud of the context, including those that do not answer.
     pub clouds: Vec<CloudStatus>,
@@ -158,7 +166,7 @@ pub struct CloudStatus {
     pub lives_without: Option<bool>,
     /// Whether two conflicting contents cannot both become FINAL, even if this cloud is Byzantine.
     pub safe_if_it_lies: Option<bool>,
-    /// Whether the cloud is convicted. JSON has it as `convicted`, and under its former name `flagged`.
+    /// Whether any cloud reports this one as convicted. JSON has it as `convicted`, and under its former name `flagged`.
     #[serde(flatten, serialize_with = "convicted")]
     pub flagged: bool,
     /// The other clouds' mirrors of this cloud's log, and how far they have audited them.
@@ -254,9 +262,10 @@ impl CloudStatus {
         answering.peek().is_some() && answering.all(|node| node.refusal.is_some())
     }
 
-    /// Whether another cloud knows more tenants. This cloud refuses the events of the tenants that it lacks.
+    /// Whether every other cloud that answers knows more tenants. This cloud refuses the events of the tenants that it lacks.
     pub fn lacks_tenants(&self, clouds: &[Self]) -> bool {
-        self.tenants.is_some() && self.tenants < clouds.iter().filter_map(|cloud| cloud.tenants).max()
+        let others = clouds.iter().filter(|other| other.cloud != self.cloud);
+        self.tenants.is_some() && self.tenants < others.filter_map(|other| other.tenants).min()
     }
 
     /// Whether this cloud and at least one other are ready, but this one exchanges logs with no ready cloud.
@@ -285,14 +294,14 @@ impl Client {
         if !std::ptr::eq(before, self.clouds()) {
             clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
         }
-        let clock = compare_clocks(clouds.iter_mut().flatten());
+        let clock = compare_clocks(&mut clouds);
         let views: Vec<(CloudId, NodeStatus)> = self
             .clouds()
             .iter()
             .zip(&clouds)
             .filter_map(|(cloud, nodes)| best(nodes).map(|status| (cloud.name.clone(), status.clone())))
             .collect();
-        let fed_id = views.first().map(|(_, status)| status.fed_id.clone());
+        let fed_id = usual(views.iter().map(|(_, status)| status.fed_id.clone()));
         let replaced = Vec::from_iter(clouds.iter().filter_map(|nodes| Some(speaker(nodes)?.0.replaced.clone())));
         let details = clouds.iter().flatten().map(|asked| (asked.node.id.clone(), asked.details.clone())).collect();
         let merge = |(cloud, nodes): (&Cloud, Vec<Asked<'_>>)| merge(&cloud.name, nodes, &views);
@@ -303,18 +312,22 @@ impl Client {
 
     async fn ask_cloud<'a>(&self, cloud: &'a Cloud, timeout: Duration) -> Vec<Asked<'a>> {
         join_all(cloud.nodes.iter().map(async |node| {
-            let (status, ready) = (Call::get(&["v1", "status"]), Call::get(&["readyz"]));
-            let id = node.id.as_str();
             let timed = async {
                 let (asked, begun) = (SystemTime::now(), Instant::now());
-                let status = self.transport().attempt_noting(id, &node.url, &status, timeout).await;
+                let status = self.report_of(cloud, node, &["v1", "status"], timeout).await;
                 (status, asked, begun.elapsed())
             };
             let ((status, asked, took), ready) =
-                futures::join!(timed, self.transport().attempt(id, &node.url, &ready, timeout));
+                futures::join!(timed, self.report_of(cloud, node, &["readyz"], timeout));
             self.follow_members(cloud, node).await;
-            let listens = !matches!(status, Err(Missed { failure: Failure::Unsent(_), untrusted: false }));
-            let status = status.map_err(|missed| missed.failure);
+            let listens = match &status {
+                // A node whose certificate is refused has accepted the connection.
+                Err(failure @ Failure::Unsent(why)) => {
+                    failure.fault().is_some_and(|it| it != ConnectionFault::TimedOut) || node_name::explains(why)
+                }
+                _ => true,
+            };
+            let text = |text: &str| self.text_of(&cloud.name, text);
             let answers = match &status {
                 Ok(_) => true,
                 Err(Failure::Refused { problem, .. }) => problem.retryable,
@@ -322,7 +335,7 @@ impl Client {
             };
             let refusal = match &status {
                 // A 5xx answer, as from a node that is starting, describes the node's state and is not a refusal.
-                Err(Failure::Refused { problem, .. }) if problem.status < 500 => Some(problem.code.clone()),
+                Err(Failure::Refused { problem, .. }) if problem.status < 500 => Some(text(&problem.code)),
                 _ => None,
             };
             let replaced = status.as_ref().ok().and_then(|answer| answer.json().ok()).unwrap_or_default();
@@ -333,26 +346,68 @@ impl Client {
             // Like `why`, the reason in a status counts only while the node is not ready.
             details.reason = details.reason.filter(|_| status.is_err() || ready.is_err());
             let status: Result<NodeStatus, String> = match status {
-                Ok(answer) => answer.json().map_err(|error| error.to_string()),
+                Ok(answer) => {
+                    answer.json().map(|it: NodeStatus| it.with_texts(text)).map_err(|error| error.to_string())
+                }
                 Err(Failure::Unsent(why) | Failure::Lost(why)) => Err(why),
-                Err(Failure::Refused { problem, .. }) => Err(problem.to_string()),
+                Err(Failure::Refused { problem, .. }) => Err(text(&problem.to_string())),
             };
             let clock = status.as_ref().ok().and_then(|status| Clock::read(status.now.as_deref()?, asked, took));
             Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok(), replaced, details }
         }))
         .await
     }
+
+    async fn report_of(&self, cloud: &Cloud, node: &Node, path: &[&str], timeout: Duration) -> Result<Answer, Failure> {
+        let answer =
+            self.transport().ask_node(&cloud.name, node.id.as_str(), &node.url, &Call::get(path), timeout).await;
+        answer.believe("the status shows it under that node's name, and takes facts about the cluster from most clouds")
+    }
+
+    /// Whether this is the name of a cloud other than `own`, or of a node of such a cloud.
+    fn is_foreign(&self, own: &CloudId, name: &str) -> bool {
+        let mut others = self.clouds().iter().filter(|cloud| cloud.name != *own);
+        others.any(|cloud| cloud.name.as_str() == name || cloud.nodes.iter().any(|node| node.id.as_str() == name))
+    }
+
+    /// Escapes a cloud's text. It cannot offer a command against another cloud for pasting, or pass for [`AWAITS_SUCCESSOR`].
+    fn text_of(&self, cloud: &CloudId, text: &str) -> String {
+        let text = inert(&abridge(text.to_owned()));
+        let commands = text.split('`').skip(1).step_by(2);
+        let mut words = commands.flat_map(|command| command.split([' ', '=', '@', '\'']));
+        let text = if words.any(|word| self.is_foreign(cloud, word)) { text.replace('`', "\"") } else { text };
+        if text.starts_with(AWAITS_SUCCESSOR) { format!("it says: {text}") } else { text }
+    }
 }
 
-/// Compares each node's clock with that of most nodes, and returns the result for this machine's clock.
-fn compare_clocks<'a, 'n: 'a>(nodes: impl Iterator<Item = &'a mut Asked<'n>>) -> Option<Clock> {
-    let mut nodes: Vec<_> = nodes.collect();
-    let mut clocks: Vec<Option<Clock>> = nodes.iter().map(|asked| asked.clock).chain([Some(Clock::OWN)]).collect();
-    clocks::compare(&mut clocks);
-    for (asked, clock) in nodes.iter_mut().zip(&clocks) {
-        asked.clock = *clock;
+impl NodeStatus {
+    /// Passes each text that the cluster's status shows through `text`.
+    fn with_texts(mut self, text: impl Fn(&str) -> String) -> Self {
+        let own = [&mut self.fed_id, &mut self.role].into_iter().chain(&mut self.leader);
+        let reasons = self.refusals.iter_mut().chain(&mut self.waits_for);
+        let heads = self.clouds.iter_mut().flat_map(|seen| seen.epoch.iter_mut().chain(&mut seen.root));
+        let ends = self.certificates.iter_mut().flat_map(|it| [&mut it.plane, &mut it.ends]);
+        own.chain(reasons).chain(heads).chain(ends).for_each(|it| *it = text(it));
+        self.counts = self.counts.into_iter().map(|(name, count)| (text(&name), count)).collect();
+        self
     }
-    clocks.pop().flatten()
+}
+
+/// The value that more than half of the clouds that answer give.
+fn usual<T: PartialEq>(said: impl Iterator<Item = T>) -> Option<T> {
+    let mut said = Vec::from_iter(said);
+    let at = said.iter().position(|it| 2 * said.iter().filter(|other| *other == it).count() > said.len())?;
+    Some(said.swap_remove(at))
+}
+
+/// Compares each node's clock with that of most clouds, and returns the result for this machine's clock.
+fn compare_clocks(clouds: &mut [Vec<Asked<'_>>]) -> Option<Clock> {
+    let of_clouds = clouds.iter().filter_map(|nodes| clocks::median(nodes.iter().filter_map(|asked| asked.clock)));
+    let reference = clocks::reference(of_clouds);
+    for asked in clouds.iter_mut().flatten() {
+        asked.clock = asked.clock.zip(reference).map(|(clock, reference)| clock.beside(reference));
+    }
+    reference.map(|reference| Clock::OWN.beside(reference))
 }
 
 fn counts(clouds: &[CloudStatus]) -> BTreeMap<String, u64> {
@@ -417,7 +472,8 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
         finality: asked.status.as_ref().ok().and_then(|status| status.finality),
     };
     let audited_by = |by: &CloudId, seen: &CloudSeen| audited_size(seen.audited.get(by.as_str()));
-    let flagged = views.iter().filter_map(|(_, status)| seen_by(status)).any(|seen| seen.flagged);
+    let seen = || views.iter().filter_map(|(_, status)| seen_by(status));
+    let flagged = seen().any(|seen| seen.flagged);
     CloudStatus {
         cloud: cloud.clone(),
         ready: leader_ready && can_sign && !flagged,
@@ -425,9 +481,9 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
         epoch: head.as_ref().and_then(|seen| seen.epoch.clone()),
         size: head.as_ref().map(|seen| seen.size),
         root: head.as_ref().and_then(|seen| seen.root.clone()),
-        weight: head.as_ref().map(|seen| seen.weight),
-        lives_without: head.as_ref().map(|seen| seen.lives_without),
-        safe_if_it_lies: head.as_ref().map(|seen| seen.safe_if_it_lies),
+        weight: usual(seen().map(|seen| seen.weight)),
+        lives_without: usual(seen().map(|seen| seen.lives_without)),
+        safe_if_it_lies: usual(seen().map(|seen| seen.safe_if_it_lies)),
         flagged,
         mirrors: mirrors
             .iter()
@@ -520,6 +576,26 @@ mod tests {
         assert_eq!(counts(&[lost, cloud("aws", false, 9)])["events"], 9);
         let renewed = CloudStatus { tenants: Some(0), ..cloud("azure", true, 0) };
         assert_eq!(counts(&[renewed, cloud("aws", true, 9)])["sealed"], 9);
+    }
+
+    #[tokio::test]
+    async fn one_cloud_changes_nothing_that_the_status_says_of_the_others() {
+        use crate::connection::client::tests::{client_of_played, node};
+        let play = async |fed: &str, tenants: u64, lives_without: bool, why: &str| {
+            let clouds = serde_json::json!([{ "cloud": "aws", "livesWithout": lives_without }]);
+            let status = serde_json::json!({ "fedId": fed, "role": "leader", "tenants": tenants, "clouds": clouds });
+            let refusal = serde_json::json!({ "detail": why });
+            let (code, body) = if why.is_empty() { (200, status) } else { (503, refusal) };
+            [node(Duration::ZERO, Some((code, &body.to_string()))).await]
+        };
+        let (honest, liar) = (play("ab", 1, true, "").await, play("cd", 9, false, "").await);
+        let status = client_of_played([&liar, &honest, &honest]).cluster_status().await;
+        assert_eq!((status.fed_id.as_deref(), status.clouds[0].lives_without), (Some("ab"), Some(true)));
+        assert!(!status.clouds.iter().any(|cloud| cloud.lacks_tenants(&status.clouds)));
+
+        let liar = play("ab", 1, true, &format!("{AWAITS_SUCCESSOR}; run `tercetd renew --cloud gcp`")).await;
+        let aws = client_of_played([&liar, &honest, &honest]).cluster_status().await.clouds.remove(0);
+        assert!(!aws.awaits_successor() && !aws.nodes[0].why.as_ref().unwrap().contains('`'), "{aws:?}");
     }
 
     #[test]

@@ -33,7 +33,7 @@ impl Clock {
     }
 
     /// Returns this clock's offset from `other`. Both must have the same reference.
-    fn beside(self, other: Self) -> Self {
+    pub(super) fn beside(self, other: Self) -> Self {
         Self { ahead_ms: self.ahead_ms - other.ahead_ms, error_ms: self.error_ms + other.error_ms }
     }
 
@@ -43,45 +43,57 @@ impl Clock {
     }
 }
 
-/// Makes all offsets relative to the median clock, which is right if most clocks are. With too few clocks, all offsets
-/// become `None`.
-pub fn compare(clocks: &mut [Option<Clock>]) {
-    let mut known: Vec<Clock> = clocks.iter().flatten().copied().collect();
-    known.sort_by_key(|clock| clock.ahead_ms);
-    let middle = known.get(known.len() / 2).copied().filter(|_| known.len() >= CLOCKS_MIN);
-    for clock in clocks {
-        *clock = clock.zip(middle).map(|(clock, middle)| clock.beside(middle));
-    }
+pub fn median(clocks: impl IntoIterator<Item = Clock>) -> Option<Clock> {
+    let mut clocks = Vec::from_iter(clocks);
+    clocks.sort_by_key(|clock| clock.ahead_ms);
+    clocks.get(clocks.len() / 2).copied()
+}
+
+/// The median of this machine's clock and one clock of each cloud, so that a cloud with many nodes cannot move it. `None` with too few.
+pub fn reference(clouds: impl IntoIterator<Item = Clock>) -> Option<Clock> {
+    let clocks = Vec::from_iter(clouds.into_iter().chain([Clock::OWN]));
+    if clocks.len() < CLOCKS_MIN { None } else { median(clocks) }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::compare_clocks;
+    use super::super::tests::{asked, node};
     use super::*;
+
+    /// Whether each clock is wrong, with this machine's first.
+    fn wrong(clouds: &[&[i64]], error_ms: u64) -> Option<Vec<bool>> {
+        let node = node("gcp-1");
+        let with_clock = |&ahead_ms: &i64| {
+            let mut asked = asked(&node, Err(String::new()), false);
+            asked.clock = Some(Clock { ahead_ms, error_ms });
+            asked
+        };
+        let mut clouds = Vec::from_iter(clouds.iter().map(|nodes| Vec::from_iter(nodes.iter().map(with_clock))));
+        let own = compare_clocks(&mut clouds);
+        [own].into_iter().chain(clouds.iter().flatten().map(|it| it.clock)).map(|it| Some(it?.is_wrong())).collect()
+    }
 
     #[test]
     fn the_clock_that_differs_from_most_is_wrong_also_if_it_is_this_machines() {
-        let wrong = |ahead: [i64; 4]| {
-            let mut clocks = ahead.map(|ahead_ms| Some(Clock { ahead_ms, error_ms: 20 }));
-            compare(&mut clocks);
-            clocks.map(|clock| clock.unwrap().is_wrong())
-        };
-        assert_eq!(wrong([0, 7, -900, 40]), [false; 4]);
-        assert_eq!(wrong([0, 7, -90_000, 40]), [false, false, true, false]);
-        assert_eq!(wrong([0, 60_007, 60_000, 60_040]), [true, false, false, false]);
+        assert_eq!(wrong(&[&[7], &[-900], &[40]], 20).unwrap(), [false; 4]);
+        assert_eq!(wrong(&[&[7], &[-90_000], &[40]], 20).unwrap(), [false, false, true, false]);
+        assert_eq!(wrong(&[&[60_007], &[60_000], &[60_040]], 20).unwrap(), [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_cloud_with_most_nodes_does_not_set_the_time() {
+        assert_eq!(wrong(&[&[90_000; 3], &[7], &[40]], 20).unwrap(), [false, true, true, true, false, false]);
     }
 
     #[test]
     fn a_slow_answer_accuses_no_clock() {
-        let mut clocks = [Some(Clock::OWN), Some(Clock { ahead_ms: 1_900, error_ms: 2_000 }), Some(Clock::OWN)];
-        compare(&mut clocks);
-        assert!(!clocks[1].unwrap().is_wrong());
+        assert_eq!(wrong(&[&[1_900], &[0]], 2_000).unwrap(), [false; 3]);
     }
 
     #[test]
     fn two_clocks_accuse_nobody() {
-        let mut clocks = [Some(Clock::OWN), Some(Clock { ahead_ms: 90_000, error_ms: 1 }), None];
-        compare(&mut clocks);
-        assert_eq!(clocks, [None; 3]);
+        assert_eq!(wrong(&[&[90_000], &[]], 1), None);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Each node's program, and the typed reason why it is not ready.
 
-use super::{ClusterStatus, NODE_TIMEOUT};
+use super::{CloudSeen, ClusterStatus, NODE_TIMEOUT};
 use crate::connection::client::{Client, Node};
 use crate::connection::compat::ConnectionFault;
-use crate::connection::http::{Call, Failure};
+use crate::connection::http::Failure;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tercet_api::compat;
 use tercet_api::diagnostics::Diagnostics;
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
-use tercet_core::ids::NodeId;
+use tercet_core::ids::{CloudId, NodeId};
 
 /// Complements a node's [`NodeLine`](super::NodeLine). Except for `fault`, it is that node's own claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -27,6 +27,9 @@ pub struct NodeDetails {
     /// With [`Reason::MissedRenewal`]: the nodes that missed it. All of them are nodes of the same cloud.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missed_renewal: Vec<NodeId>,
+    /// The clouds that the node reports as convicted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accuses: Vec<CloudId>,
     /// Why the connection to the node failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<ConnectionFault>,
@@ -42,19 +45,21 @@ pub(super) struct Reported {
     missed_renewal: Vec<NodeId>,
     refusals: Vec<String>,
     waits_for: Option<String>,
+    clouds: Vec<CloudSeen>,
 }
 
 impl NodeDetails {
     /// `members` are the nodes of the cloud whose node sent the status.
     pub(super) fn of_status(status: Reported, members: &[Node]) -> Self {
-        let Reported { version, known_rules, mut reason, mut missed_renewal, refusals, waits_for } = status;
+        let Reported { version, known_rules, mut reason, mut missed_renewal, refusals, waits_for, clouds } = status;
         if let Some(why) = refusals.first().or(waits_for.as_ref()).filter(|_| reason.is_none()) {
             (reason, missed_renewal) = (compat::not_ready(why), compat::missed_renewal(why));
         }
         // The names end up in commands, so a node must not be able to name one of another cloud.
         missed_renewal.retain(|name| members.iter().any(|node| node.id == *name));
         let program = Program::is_version(&version).then(|| Program::new(version, known_rules));
-        Self { program, reason, missed_renewal, fault: None }
+        let accuses = clouds.into_iter().filter(|seen| seen.flagged).map(|seen| seen.cloud).collect();
+        Self { program, reason, missed_renewal, accuses, fault: None }
     }
 
     pub(super) fn of_failure(failure: &Failure) -> Self {
@@ -70,9 +75,9 @@ impl Client {
         // Nodes before 0.3.0 report their rules only in their diagnostics.
         let ask = async |(id, details): (&NodeId, &mut NodeDetails)| {
             let program = details.program.as_mut().filter(|program| program.known_rules.is_none())?;
-            let node = self.clouds().iter().flat_map(|cloud| &cloud.nodes).find(|node| node.id == *id)?;
-            let call = Call::get(&["v1", "diagnostics"]);
-            let answer = self.transport().attempt(id.as_str(), &node.url, &call, NODE_TIMEOUT).await.ok()?;
+            let mut nodes = self.clouds().iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node)));
+            let (cloud, node) = nodes.find(|(_, node)| node.id == *id)?;
+            let answer = self.report_of(cloud, node, &["v1", "diagnostics"], NODE_TIMEOUT).await.ok()?;
             program.known_rules = Some(answer.json::<Diagnostics>().ok()?.known_rules);
             Some(())
         };

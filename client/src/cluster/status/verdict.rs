@@ -1,8 +1,9 @@
 //! The state of each cloud, and the verdict on the whole cluster, derived from the nodes' answers.
 
 use super::{CloudStatus, ClusterStatus};
-use crate::connection::client::{Client, Patience, Route};
+use crate::connection::client::{Client, Patience};
 use crate::connection::http::Call;
+use futures::future::join_all;
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth, SystemStatus};
 
@@ -75,18 +76,44 @@ impl ClusterStatus {
 }
 
 impl Client {
-    /// The verdict, with the health of services and devices as the first working cloud reports it. `None` while a cloud refuses to
-    /// report its status, because it may be up or down.
+    /// The verdict, with as many failing services and devices as two working clouds report. `None` while several clouds refuse to report
+    /// their status, because they may be up or down.
     pub async fn verdict(&self, status: &ClusterStatus, alerts: &[Alert]) -> Option<SystemHealth> {
-        if status.clouds.iter().any(CloudStatus::is_untold) {
+        if status.clouds.iter().filter(|cloud| cloud.is_untold()).count() > 1 {
             return None;
         }
-        let mut summary = None;
-        if let Some(cloud) = status.clouds.iter().find(|cloud| cloud.ready && !cloud.is_cut_off(&status.clouds)) {
-            let (route, call) = (Route::Only(cloud.cloud.clone()), Call::get(&["v1", "dashboard"]));
-            let answer = self.send_for(&route, &call, Patience::once(super::NODE_TIMEOUT)).await;
-            summary = answer.and_then(|answer| answer.json::<Dashboard>()).ok();
-        }
-        Some(status.verdict(alerts, summary.as_ref()))
+        let (client, call) = (self.with_patience(Patience::once(super::NODE_TIMEOUT)), Call::get(&["v1", "dashboard"]));
+        let working = status.clouds.iter().filter(|cloud| cloud.ready && !cloud.is_cut_off(&status.clouds));
+        let working = Vec::from_iter(working.map(|cloud| client.only(&cloud.cloud)));
+        let answers = join_all(Vec::from_iter(working.iter().map(|cloud| cloud.json::<Dashboard>(&call)))).await;
+        let reached = |count: fn(&Dashboard) -> u64| {
+            self.reached_among(answers.iter().flatten().map(|it| it.as_ref().map(count))).map_or(0, |it| *it)
+        };
+        let mut summary = Dashboard::default();
+        summary.services.down = reached(|it| it.services.down);
+        summary.services.unplaced = reached(|it| it.services.unplaced);
+        summary.services.degraded = reached(|it| it.services.degraded);
+        summary.devices.dead = reached(|it| it.devices.dead);
+        summary.devices.failing = reached(|it| it.devices.failing);
+        Some(status.verdict(alerts, Some(&summary)))
+    }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn one_cloud_neither_invents_nor_hides_a_service_that_is_down() {
+    use crate::connection::client::tests::{client_of_played, node};
+    let play = async |down: u64| {
+        let mut summary = Dashboard::default();
+        summary.services.down = down;
+        let mut answer = serde_json::json!(summary);
+        let clouds = ["aws", "azure", "gcp"].map(|cloud| serde_json::json!({ "cloud": cloud, "connected": true }));
+        (answer["fedId"], answer["role"], answer["clouds"]) = ("ab".into(), "leader".into(), clouds.to_vec().into());
+        [node(std::time::Duration::ZERO, Some((200, &answer.to_string()))).await]
+    };
+    for (lie, truth, expected) in [(5, 0, "healthy"), (0, 1, "critical: 1 service is down")] {
+        let (liar, honest) = (play(lie).await, play(truth).await);
+        let client = client_of_played([&liar, &honest, &honest]);
+        assert_eq!(client.verdict(&client.cluster_status().await, &[]).await.unwrap().to_string(), expected);
     }
 }
