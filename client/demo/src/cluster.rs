@@ -12,7 +12,7 @@ use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet::http::Call;
 use tercet::sign::Signer;
-use tercet::{Client, Context, lock};
+use tercet::{Client, Context, Reply, lock};
 use tercet_core::ids::CloudId;
 use tokio::time::{Instant, sleep};
 
@@ -53,9 +53,7 @@ impl Cluster {
         let context = self.context()?;
         let client = connect(&context)?;
         for cloud in CLOUDS {
-            let (route, call) = (only(cloud), Call::get(&["readyz"]));
-            self.wait_for(&format!("cloud {cloud}"), || async { client.send(&route, &call).await.map_err(text) })
-                .await?;
+            self.wait_for(&format!("cloud {cloud}"), || ready(&client, cloud)).await?;
         }
         let recover = ["account", "recover", "admin", "--root-key", "roots/aws.key", "--root-key", "roots/gcp.key"];
         self.programs.run_client(&recover).await?;
@@ -168,6 +166,15 @@ pub fn known(cloud: &str) -> Result<&'static str, String> {
 /// A client that tries each call once, for [`Cluster::wait_for`].
 pub(crate) fn connect(context: &Context) -> Result<Client, String> {
     Client::new(context, None, Patience::once(CALL_TIMEOUT)).map_err(text)
+}
+
+/// The answer of a cloud of the demo.
+pub(crate) fn own<T>(reply: Reply<T>) -> Result<T, String> {
+    Ok(reply.map_err(text)?.believe("the demo started these nodes itself, and they hold only sample data"))
+}
+
+pub(crate) async fn ready(client: &Client, cloud: &'static str) -> Result<(), String> {
+    own(client.one_cloud(&only(cloud)).send(&Call::get(&["readyz"])).await).map(drop)
 }
 
 pub(crate) fn signer(context: &Context) -> Result<Signer, String> {

@@ -4,7 +4,7 @@
 //! for one content of an event. The original then signs a vote for another content, which the peers audit. At last the copy takes over the
 //! original's address, and the peers see its checkpoint. The other two clouds are never restarted.
 
-use crate::cluster::{Cluster, connect, only, signer};
+use crate::cluster::{Cluster, connect, only, own, signer};
 use crate::rehearsal::{draft, status};
 use crate::text;
 use std::io;
@@ -36,7 +36,7 @@ impl Cluster {
         }
         let (client, signer) = (connect(&context)?, signer(&context)?);
         let (route, draft) = (only(cloud), draft(event, "sent to the copy"));
-        self.wait_for("the copy", || async { client.submit(&route, &signer, &draft).await.map_err(text) }).await?;
+        self.wait_for("the copy", || async { own(client.one_cloud(&route).submit(&signer, &draft).await) }).await?;
         let (size, _) = self.wait_for("the copy's status", || sizes(&client, cloud)).await?;
         let has_signed = || async {
             let (_, signed) = sizes(&client, cloud).await?;

@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet::client::Patience;
+use tercet::client::{Patience, Route};
 use tercet::sign::Signer;
 use tercet::{Client, Context, lock};
 use tercet_core::ids::CloudId;
@@ -186,7 +186,7 @@ impl Demo {
         }
         let role = ROLE.parse().map_err(text)?;
         let has_leader = || async {
-            let view = shop.client.leader(shop.signer.tenant(), &role).await.map_err(text)?;
+            let view = cluster::own(shop.client.one_cloud(&Route::Any).leader(shop.signer.tenant(), &role).await)?;
             view.leader.map(drop).ok_or_else(|| format!("{ROLE} has no holder"))
         };
         self.cluster.wait_for("the leader election", has_leader).await

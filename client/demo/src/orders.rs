@@ -37,7 +37,7 @@ pub async fn place(shop: Shop, emails: Queue) {
             supersedes: None,
         };
         let route = Route::Prefer(clouds[number % clouds.len()].name.clone());
-        if shop.client.submit(&route, &shop.signer, &draft).await.is_ok() {
+        if shop.client.one_cloud(&route).submit(&shop.signer, &draft).await.is_ok() {
             let _ = emails.send(&json!({ "order": id, "to": format!("buyer-{number}@example.com") })).await;
         }
     }

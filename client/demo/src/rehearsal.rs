@@ -1,7 +1,7 @@
 //! The recovery from a compromised cloud, in two halves: fork it until it is convicted, and replace it. `tercet drill cloud-fork` runs one
 //! after the other, and the demo has a button for each. A step is recorded only once its result was observed.
 
-use crate::cluster::{CONFIG, Cluster, connect, known, only, signer};
+use crate::cluster::{CONFIG, Cluster, connect, known, only, own, ready, signer};
 use crate::layout::CLOUDS;
 use crate::text;
 use serde::{Deserialize, Serialize};
@@ -142,8 +142,8 @@ impl Cluster {
         let node = format!("{prefix}{}", numbers.max().ok_or("it wrote no directory for the successor")?);
         lock(&self.nodes).insert(cloud, node.clone());
         self.start_node(cloud)?;
-        let (client, route, ready) = (connect(&self.context()?)?, only(cloud), Call::get(&["readyz"]));
-        self.wait_for("the successor", || async { client.send(&route, &ready).await.map_err(text) }).await?;
+        let client = connect(&self.context()?)?;
+        self.wait_for("the successor", || ready(&client, cloud)).await?;
         self.wait_for("the end of the conviction", || expect_verdict(&client, &CLOUDS, cloud, false)).await?;
         Ok(format!("{node} runs under a new root key, and {cloud} is no longer convicted"))
     }
@@ -160,8 +160,8 @@ impl Cluster {
         let (context, trust) = (self.context()?, self.trust()?);
         let (client, signer, route, draft) = (connect(&context)?, signer(&context)?, only(cloud), draft(id, payload));
         let attempt = || async {
-            client.submit_and_wait(&route, &signer, &draft, (Wait::Sealed, SEALED_WAIT)).await.map_err(text)?;
-            let certificate = client.certificate(&route, signer.tenant(), &draft.key).await.map_err(text)?;
+            own(client.one_cloud(&route).submit_and_wait(&signer, &draft, (Wait::Sealed, SEALED_WAIT)).await)?;
+            let certificate = own(client.one_cloud(&route).certificate(signer.tenant(), &draft.key).await)?;
             expect_sealed(&certificate, &trust).map(|()| certificate.to_vec())
         };
         self.wait_for(&format!("event {id}"), attempt).await
@@ -183,7 +183,7 @@ pub(crate) fn draft(id: &str, payload: &str) -> Draft {
 }
 
 pub(crate) async fn status(client: &Client, cloud: &'static str) -> Result<NodeStatus, String> {
-    client.send(&only(cloud), &Call::get(&["v1", "status"])).await.and_then(|answer| answer.json()).map_err(text)
+    own(client.one_cloud(&only(cloud)).json(&Call::get(&["v1", "status"])).await)
 }
 
 /// Each rehearsal in one cluster needs ids of its own.
@@ -217,8 +217,8 @@ async fn expect_verdict(client: &Client, judges: &[&'static str], cloud: &str, c
 
 /// Evidence of earlier rehearsals stays listed, and is skipped.
 async fn evidence_against(client: &Client, route: &Route, cloud: &str, trust: &TrustBundle) -> Result<Vec<u8>, String> {
-    for listed in client.evidence_list(route).await.map_err(text)? {
-        let bytes = client.evidence(route, &listed.id).await.map_err(text)?;
+    for listed in own(client.one_cloud(route).evidence_list().await)? {
+        let bytes = own(client.one_cloud(route).evidence(&listed.id).await)?;
         if listed.cloud == cloud && !is_against_predecessor(&bytes, trust) {
             return Ok(bytes.to_vec());
         }

@@ -1,7 +1,8 @@
 //! Usage events: an invented history with the source `/demo/history`, and the visitors' measured requests with `/demo/visitors`.
 
+use crate::cluster::own;
 use crate::layout::{CUSTOMERS, Host, SEARCH, WEB};
-use crate::{STEP_TIMEOUT, Shop, text};
+use crate::{STEP_TIMEOUT, Shop};
 use serde_json::json;
 use tercet::client::Route;
 use tercet::events::{BatchItem, Wait};
@@ -37,7 +38,7 @@ pub async fn import_history(shop: &Shop) -> Result<(), String> {
 
 pub async fn submit(shop: &Shop, items: &[BatchItem], wait: Option<Wait>) -> Result<(), String> {
     let (client, wait) = (&shop.client, wait.map(|level| (level, STEP_TIMEOUT / 4)));
-    let results = client.submit_batch(&Route::Any, &shop.signer, items, wait, client.patience()).await.map_err(text)?;
+    let results = own(client.one_cloud(&Route::Any).submit_batch(&shop.signer, items, wait, client.patience()).await)?;
     let refusal = results.into_iter().find_map(Result::err);
     refusal.map_or(Ok(()), |problem| Err(tercet::Error::Refused(problem).to_string()))
 }

@@ -75,7 +75,7 @@ async fn report(shop: &Shop, counts: &Mutex<Counts>) {
         let mut sent = Vec::new();
         for ((host, _), report) in &requests {
             sent.extend(shop.client.clouds().iter().map(move |cloud| async move {
-                shop.client.report_requests(&cloud.name, &format!("{TENANT}/{}", host.service), report).await
+                shop.client.only(&cloud.name).report_requests(&format!("{TENANT}/{}", host.service), report).await
             }));
         }
         // A cloud that is down misses them, as it would a real service's.

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tercet::loopback::parse_listen;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::word;
+use tercet_core::quote::{Command, word};
 use tercet_demo::Steps;
 use tercet_ui::{Control, Controls, Options, Server};
 
@@ -115,8 +115,9 @@ impl Controls for Switches {
             Control::new(START, "Start this cloud", plan)
         }];
         if self.0.is_forked(cloud) {
+            let renew = Command::new("tercetd renew").option("--cloud", cloud).words("--replace");
             let plan = format!(
-                "The demo stops the node of {cloud}, and runs `tercetd renew --cloud {cloud} --replace` with the root keys of the \
+                "The demo stops the node of {cloud}, and runs `{renew}` with the root keys of the \
                  other two clouds. It starts the successor, runs `tercet secret reshare`, and waits until an event is SEALED. This \
                  takes a few seconds."
             );

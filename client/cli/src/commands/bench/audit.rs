@@ -85,7 +85,7 @@ pub async fn run(globals: &Globals, command: &Audit) -> Result<(), Failure> {
     }
     let cluster = Cluster::of(globals)?;
     let tenant = command.sign.tenant.tenant(&cluster.context)?;
-    match cluster.client.audit_log_with_erased(&Route::Any, &tenant, 0, 1).await.map_err(Failure::from) {
+    match cluster.client.one_cloud(&Route::Any).audit_log_with_erased(&tenant, 0, 1).await.map_err(Failure::from) {
         Ok(_) => {
             return Err(Failure::usage("auditing is already on in this cluster; start a new one with `tercetd up`"));
         }
@@ -128,7 +128,7 @@ impl Bench<'_> {
 
     async fn send(&self, what: &'static str, count: u64, is_audited: bool) -> Result<Throughput, Failure> {
         let (globals, progress, cpu) = (self.cluster.globals, Arc::new(Progress::default()), self.cpu_ms());
-        let client = globals.client(&self.cluster.context, Patience::interactive(CUT_TIMEOUT))?;
+        let cloud = globals.client(&self.cluster.context, Patience::interactive(CUT_TIMEOUT))?.one_cloud(&Route::Any);
         let bar = bar(Some(count)).with_message(what);
         let draw = async {
             loop {
@@ -138,7 +138,7 @@ impl Bench<'_> {
         };
         let cut = async {
             loop {
-                if let Err(error) = client.make_cut(&Route::Any).await {
+                if let Err(error) = cloud.make_cut().await {
                     return Failure::from(error);
                 }
                 sleep(CUT_PAUSE).await;
@@ -152,7 +152,7 @@ impl Bench<'_> {
         bar.finish_and_clear();
         let measured = measured?;
         if is_audited {
-            client.make_cut(&Route::Any).await?;
+            drop(cloud.make_cut().await?);
         }
         sleep(SETTLE).await;
         let cpu_us_per_event = self.cpu_ms_since(cpu).map(|ms| rounded(ms as f64 * 1e3 / measured.done as f64));

@@ -122,9 +122,8 @@ async fn connect(globals: &Globals, command: &Events) -> Result<Arc<Shared>, Fai
     let connect = |_| globals.client(&context, Patience::once(limit));
     let connections = (0..count).map(connect).collect::<Result<Vec<_>, Failure>>()?;
     // This request does retry, so that nodes that are still starting do not fail the run.
-    connections[0]
-        .send_for(&Route::Any, &tercet::http::Call::get(&["v1", "status"]), Patience::interactive(limit))
-        .await?;
+    let cloud = connections[0].one_cloud(&Route::Any).with_patience(Patience::interactive(limit));
+    drop(cloud.send(&tercet::http::Call::get(&["v1", "status"])).await?);
     Ok(Arc::new(Shared {
         connections,
         signer,
@@ -260,14 +259,15 @@ impl Shared {
 
     async fn send(&self, route: &Route, number: u32, made: &Made) -> Result<Vec<Result<Level, String>>, tercet::Error> {
         let client = &self.connections[number as usize % self.connections.len()];
-        let wait = (self.wait, self.limit);
+        let (cloud, wait) = (client.one_cloud(route), (self.wait, self.limit));
         match made {
             Made::One(draft) => {
-                let receipt = client.submit_and_wait(route, &self.signer, draft, wait).await?;
+                let receipt = super::measured(cloud.submit_and_wait(&self.signer, draft, wait).await)?;
                 Ok(vec![Ok(receipt.level)])
             }
             Made::Batch(items) => {
-                let results = client.submit_batch(route, &self.signer, items, Some(wait), client.patience()).await?;
+                let results =
+                    super::measured(cloud.submit_batch(&self.signer, items, Some(wait), client.patience()).await)?;
                 let level = |result: ItemResult| result.map(|receipt| receipt.level).map_err(|why| why.to_string());
                 Ok(results.into_iter().map(level).collect())
             }

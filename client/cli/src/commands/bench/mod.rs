@@ -17,6 +17,7 @@ use crate::output;
 use crate::session::Globals;
 use clap::Subcommand;
 use std::path::Path;
+use tercet::Reply;
 
 /// Run benchmarks
 #[derive(Debug, Subcommand)]
@@ -41,6 +42,11 @@ pub enum Command {
     Ui(ui::Ui),
     /// Measure how fast usage is metered, beside the rate of plain events
     Usage(usage::Args),
+}
+
+/// One cloud's answer to a benchmark.
+fn measured<T>(reply: Reply<T>) -> Result<T, tercet::Error> {
+    Ok(reply?.believe("a benchmark runs on a test cluster, and a lie only spoils its figures"))
 }
 
 /// Returns a random name that makes one run's ids unique.

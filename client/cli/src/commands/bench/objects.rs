@@ -46,7 +46,7 @@ pub async fn run(globals: &Globals, command: Objects) -> Result<(), Failure> {
     let context = globals.context()?;
     let author = command.account.author(&context)?;
     let client = globals.interactive(&context, CHANGE)?;
-    let height = client.page_of_objects(&Route::Any, None, false, None, 1).await?.height;
+    let height = *client.agreed_height().await?;
     let shared = Arc::new(Shared { client, author, run: super::run_name()?, height, batch: command.batch });
     let load = Load { clients: command.clients, weight: command.batch, duration: command.duration, rate: None };
     let request = move |client, round| {

@@ -1,6 +1,7 @@
 //! `tercet bench ui`: how fast the dashboard's pages load on a large cluster, and what open tabs cost the nodes.
 
 use super::events::send_count;
+use super::measured;
 use super::rounded;
 use crate::commands::event::import::bar;
 use crate::declared::{AccountArgs, Cluster};
@@ -100,7 +101,11 @@ pub async fn run(globals: &Globals, command: &Ui) -> Result<(), Failure> {
     let tenant = command.sign.tenant.tenant(&cluster.context)?;
     let services = fill_services(&cluster, command, tenant.as_str()).await?;
     let events = fill_events(&cluster, command).await?;
-    let service = cluster.client.service_rows(&Route::Any, "", 0..1).await?.services.pop().unwrap_or_default().name;
+    let service = measured(cluster.client.one_cloud(&Route::Any).service_rows("", 0..1).await)?
+        .services
+        .pop()
+        .unwrap_or_default()
+        .name;
     let lists = ["", "alerts", "events", "changes", "leaders", "services", "traffic", "queues", "billing", "audit"];
     let details = [
         "services?tab=devices".to_owned(),
@@ -129,7 +134,7 @@ pub async fn run(globals: &Globals, command: &Ui) -> Result<(), Failure> {
 
 /// Creates services up to the requested number, and returns their count once all are placed.
 async fn fill_services(cluster: &Cluster<'_>, command: &Ui, tenant: &str) -> Result<u64, Failure> {
-    let existing = cluster.client.dashboard(&Route::Any).await?.diversity_metrics.placed_services;
+    let existing = measured(cluster.client.one_cloud(&Route::Any).dashboard().await)?.diversity_metrics.placed_services;
     let (missing, run, clouds) =
         (command.services.saturating_sub(existing), super::run_name()?, cluster.client.clouds());
     let devices = (0..missing.div_ceil(SERVICES_PER_DEVICE) as usize).map(|at| {
@@ -157,8 +162,8 @@ async fn fill_services(cluster: &Cluster<'_>, command: &Ui, tenant: &str) -> Res
     }
     let (mut best, mut since) = (0, Instant::now());
     loop {
-        let counts = client.dashboard(&Route::Any).await?.services;
-        let placed = counts.total - counts.unplaced;
+        let counts = measured(client.one_cloud(&Route::Any).dashboard().await)?.services;
+        let placed = counts.total.saturating_sub(counts.unplaced);
         progress.set_position(placed);
         if placed >= command.services {
             progress.finish_and_clear();
@@ -183,7 +188,7 @@ fn operation(kind: &str, name: String, spec: &Value) -> Operation {
 /// Submits events up to the requested number, and returns their count.
 async fn fill_events(cluster: &Cluster<'_>, command: &Ui) -> Result<u64, Failure> {
     let status: tercet_api::status::Status =
-        cluster.client.send(&Route::Any, &Call::get(&["v1", "status"])).await?.json()?;
+        measured(cluster.client.one_cloud(&Route::Any).json(&Call::get(&["v1", "status"])).await)?;
     let (existing, progress) = (status.counts.events, Arc::new(Progress::default()));
     let Some(missing) = command.events.checked_sub(existing).filter(|missing| *missing > 0) else {
         return Ok(existing);
@@ -195,12 +200,12 @@ async fn fill_events(cluster: &Cluster<'_>, command: &Ui) -> Result<u64, Failure
             sleep(PROGRESS_EVERY).await;
         }
     };
-    let measured = tokio::select! {
-        measured = send_count(cluster.globals, &command.sign, missing, &progress) => measured,
+    let sent = tokio::select! {
+        sent = send_count(cluster.globals, &command.sign, missing, &progress) => sent,
         never = draw => never,
     };
     bar.finish_and_clear();
-    Ok(existing + measured?.done)
+    Ok(existing + sent?.done)
 }
 
 /// Runs `visit` on a new dashboard, whose cache is empty.
@@ -218,9 +223,10 @@ async fn with_dashboard<T>(
 /// All requests that the nodes have answered, without those for this count.
 async fn node_requests(cluster: &Cluster<'_>) -> Result<u64, Failure> {
     let (call, mut sum) = (Call::get(&["metrics"]), 0);
-    for node in cluster.client.clouds().iter().flat_map(|cloud| &cloud.nodes) {
-        let answer = cluster.client.transport().attempt(node.id.as_str(), &node.url, &call, STALLED).await;
-        let answer = answer
+    for (cloud, node) in cluster.client.clouds().iter().flat_map(|cloud| cloud.nodes.iter().map(|it| (&cloud.name, it)))
+    {
+        let answer = cluster.client.transport().ask_node(cloud, node.id.as_str(), &node.url, &call, STALLED).await;
+        let answer = measured(Ok(answer))?
             .map_err(|_| Failure::new(NO_QUORUM, format!("node {} does not answer; see `tercet status`", node.id)))?;
         let text = String::from_utf8_lossy(&answer.body);
         let series = text

@@ -85,11 +85,12 @@ pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
 
     tercet::tell!("declaring {} customers, and adding the plain events to the audit log", grouped(customers));
     bench.declare(&author).await?;
-    bench.client.wait_until_metered(&Route::Any).await?;
+    let cloud = bench.client.one_cloud(&Route::Any);
+    drop(cloud.wait_until_metered().await?);
 
     let begun = Instant::now();
     let mut memory = bench.send("usage", args.events).await?;
-    let metering = bench.client.wait_until_metered(&Route::Any).await?;
+    let metering = super::measured(cloud.wait_until_metered().await)?;
     let rate = args.events as f64 / begun.elapsed().as_secs_f64();
     memory.extend(bench.memory());
     let counted = metering.meters.iter().find(|meter| meter.name == bench.name).map_or(0, |meter| meter.events);
@@ -143,7 +144,9 @@ impl Bench {
         let clouds = self.client.clouds();
         let route = Route::Prefer(clouds[(first / BATCH) as usize % clouds.len()].name.clone());
         let wait = Some((Wait::Final, REQUEST));
-        for result in self.client.submit_batch(&route, &self.signer, &events, wait, self.client.patience()).await? {
+        let results =
+            self.client.one_cloud(&route).submit_batch(&self.signer, &events, wait, self.client.patience()).await;
+        for result in super::measured(results)? {
             let level = result.map_err(tercet::Error::Refused)?.level;
             if !Wait::Final.is_met_by(level) {
                 return Err(Failure::new(OTHER, format!("an event is still {level:?}; see `tercet status`")));
@@ -181,7 +184,7 @@ impl Bench {
         let customer = json!({ "budget": "1000", "caps": { name: "1000000000" } });
         let mut operations = vec![put(METER, name, &meter), put(PRICE, name, &price)];
         operations.extend((0..self.customers).map(|number| put(CUSTOMER, &self.customer(number), &customer)));
-        let after = self.client.page_of_objects(&Route::Any, None, false, None, 1).await?.height;
+        let after = *self.client.agreed_height().await?;
         for operations in operations.chunks(BATCH as usize) {
             let draft = Draft { after, operations: operations.to_vec(), secrets: Vec::new(), why: "bench".into() };
             if self.client.change(&Route::Any, author, draft).await?.standing != Standing::InForce {
@@ -196,7 +199,7 @@ impl Bench {
         let mut times = Vec::new();
         for number in 0..TOTALS {
             let (customer, begun) = (self.customer(number * self.customers / TOTALS), Instant::now());
-            self.client.allowance(&Route::Any, &customer, None).await?;
+            drop(self.client.one_cloud(&Route::Any).allowance(&customer, None).await?);
             times.push(begun.elapsed());
         }
         times.sort_unstable();

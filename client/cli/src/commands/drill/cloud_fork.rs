@@ -9,6 +9,7 @@ use crate::session::Globals;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
+use tercet_core::quote::Command;
 use tercet_demo::{Cluster, Step, Steps};
 use tercet_drill::history;
 use tercet_drill::report::Verdict;
@@ -51,7 +52,8 @@ pub async fn run(globals: &Globals, command: &CloudFork) -> Result<(), Failure> 
         return Err(Failure::usage("this drill creates its own cluster, so it takes no --context"));
     }
     if let Some(cloud) = &globals.cloud {
-        return Err(Failure::usage(format!("this drill takes no --cloud; run `tercet drill cloud-fork {cloud}`")));
+        let command = Command::new("tercet drill cloud-fork").arg(cloud);
+        return Err(Failure::usage(format!("this drill takes no --cloud; run `{command}`")));
     }
     let (folder, (id, started_at), cloud) = (command.history.folder()?, new_run()?, command.forked);
     let program =

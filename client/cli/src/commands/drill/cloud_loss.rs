@@ -6,20 +6,21 @@ use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
 use clap::Args;
+use futures::future::join_all;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use tercet::Client;
-use tercet::client::{Patience, Route};
+use tercet::client::Patience;
 use tercet::events::{Draft, Payload, Wait};
 use tercet::sign::Signer;
 use tercet::status::NodeLine;
+use tercet::{Client, OneCloud};
 use tercet_core::ids::{CloudId, EventKey};
 use tercet_drill::history;
 use tercet_drill::report::Verdict;
@@ -40,7 +41,7 @@ const CHECKS: [(&str, &str); 4] = [("events", "events"), ("roles", "roles"), ("s
   tercet drill cloud-loss azure --for 30s --yes -o json
 
 All three clouds must be ready, and all nodes of CLOUD must run on this machine, on loopback and under this user. They resume even if \
-this command is killed. The drill checks another cloud every 50 ms; a gap is the longest time between two successful checks. It ends with a \
+this command is killed. The drill checks the other clouds every 50 ms; a gap is the longest time between two successful checks. It ends with a \
 verdict: PASS (exit code 0) or FAIL (exit code 1).")]
 pub struct CloudLoss {
     /// The cloud to pause
@@ -78,11 +79,13 @@ struct Gap {
     ended: bool,
 }
 
-/// A surviving cloud, from which the drill observes the cluster.
+/// Observes the cluster at the surviving clouds. A check passes only if both say so.
 struct Lookout {
     client: Client,
+    /// The cloud that gets the events.
     cloud: CloudId,
-    address: Option<IpAddr>,
+    /// With the address of a node.
+    survivors: Vec<(CloudId, Option<IpAddr>)>,
     signer: Signer,
     run: String,
 }
@@ -97,10 +100,11 @@ pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> 
     };
     let nodes = status.clouds.iter().filter(|it| it.cloud == *lost).flat_map(|cloud| &cloud.nodes);
     let pids = nodes.map(own_process).collect::<Result<Vec<Pid>, _>>()?;
+    let survivors = status.clouds.iter().filter(|it| it.cloud != *lost);
     let lookout = Lookout {
         client: Client::new(&context, Some(&stays.cloud), Patience::interactive(DEFAULT_TIMEOUT))?,
         cloud: stays.cloud.clone(),
-        address: stays.nodes.iter().find_map(address),
+        survivors: survivors.map(|it| (it.cloud.clone(), it.nodes.iter().find_map(address))).collect(),
         signer: command.sign.signer(&context)?,
         run: id.clone(),
     };
@@ -178,9 +182,13 @@ pub fn table(reports: &[Report]) -> String {
 impl Lookout {
     async fn watch(&self, lost: &CloudId, pids: &[Pid], time: Duration) -> Result<BTreeMap<String, Gap>, Failure> {
         let (roles, services) = (self.held().await?, self.running().await?);
-        let hosts = self.client.routes(&self.route(), None, None).await?.hosts;
-        let has_all = |before: &[String], now: Result<Vec<String>, Failure>| {
-            now.is_ok_and(|now| before.iter().all(|it| now.contains(it)))
+        let has_hosts =
+            |cloud: OneCloud| async move { Ok(cloud.routes(None, None).await?.map(|it| !it.hosts.is_empty())) };
+        let has_hosts = *self.client.quorum("the hosts", has_hosts).await?;
+        let has_all = |before: &BTreeSet<String>, now: Result<_, Failure>| now.is_ok_and(|now| before.is_subset(&now));
+        let is_avoided = async || {
+            let each = self.survivors.iter().map(|(cloud, address)| self.avoids(cloud, *address, lost));
+            join_all(each).await.into_iter().all(|avoids| avoids == Some(true))
         };
         let _stopped = Stopped::new(pids)?;
         tercet::tell!("{lost} is cut off");
@@ -188,7 +196,7 @@ impl Lookout {
             gap(true, time, async || self.reaches(Wait::Final).await),
             gap(!roles.is_empty(), time, async || has_all(&roles, self.held().await)),
             gap(!services.is_empty(), time, async || has_all(&services, self.running().await)),
-            gap(!hosts.is_empty(), time, async || self.avoids(lost).await == Some(true)),
+            gap(has_hosts, time, is_avoided),
         );
         let all = [("events", events), ("roles", roles), ("services", services), ("dns", dns)];
         Ok(all.into_iter().filter_map(|(of, gap)| Some((of.to_owned(), gap?))).collect())
@@ -210,32 +218,45 @@ impl Lookout {
             return false;
         };
         let draft = Draft { key, content_type: "application/json".into(), payload: Payload::None, supersedes: None };
-        let receipt = self.client.submit_and_wait(&self.route(), &self.signer, &draft, (level, LOOK)).await;
-        receipt.is_ok_and(|receipt| level.is_met_by(receipt.level))
+        let confirming = self.client.with_patience(Patience::interactive(LOOK));
+        self.client.only(&self.cloud).submit_and_wait(&self.signer, &draft, (level, LOOK)).await.is_ok()
+            && confirming.confirm_level(self.signer.tenant(), &draft.key, None, level).await.is_ok()
     }
 
     /// The tenant's roles that have a holder.
-    async fn held(&self) -> Result<Vec<String>, Failure> {
-        let leases = self.client.leases(&self.cloud, self.signer.tenant()).await?;
-        Ok(leases
-            .into_iter()
-            .filter(|lease| lease.holder_identity.is_some())
-            .map(|lease| lease.name.to_string())
-            .collect())
+    async fn held(&self) -> Result<BTreeSet<String>, Failure> {
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.leases(self.signer.tenant()).await?.map(|leases| {
+                leases
+                    .iter()
+                    .filter(|it| it.holder_identity.is_some())
+                    .map(|it| it.name.to_string())
+                    .collect::<BTreeSet<_>>()
+            }))
+        };
+        Ok(self.client.quorum("the roles that are held", read).await?.into_inner())
     }
 
     /// Services of which a quorum runs.
-    async fn running(&self) -> Result<Vec<String>, Failure> {
-        let services = self.client.services(&self.route()).await?;
-        Ok(services.into_iter().filter(|service| service.has_quorum).map(|service| service.name).collect())
+    async fn running(&self) -> Result<BTreeSet<String>, Failure> {
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud
+                .services()
+                .await?
+                .map(|all| all.into_iter().filter(|it| it.has_quorum).map(|it| it.name).collect::<BTreeSet<_>>()))
+        };
+        Ok(self.client.quorum("the services that run", read).await?.into_inner())
     }
 
-    /// Whether every host's route, and the DNS answers for it, avoid the lost cloud.
-    async fn avoids(&self, lost: &CloudId) -> Option<bool> {
-        for host in self.client.routes(&self.route(), None, None).await.ok()?.hosts {
+    /// Whether every host's route at this cloud, and the DNS answers for it, avoid the lost cloud.
+    async fn avoids(&self, cloud: &CloudId, address: Option<IpAddr>, lost: &CloudId) -> Option<bool> {
+        let routes = self.client.only(cloud).routes(None, None).await.ok()?;
+        for host in
+            routes.believe("the other surviving cloud must pass too, and the query goes to this cloud's own host").hosts
+        {
             let answered = || host.shares.iter().filter(|share| share.permille > 0);
             let mut told = Vec::new();
-            if let Some(address) = self.address.filter(|_| host.port > 0) {
+            if let Some(address) = address.filter(|_| host.port > 0) {
                 told = tercet_dns::ask(SocketAddr::new(address, host.port), &host.host, LOOK).await.ok()?;
             }
             if answered().any(|it| it.cloud == *lost)
@@ -245,10 +266,6 @@ impl Lookout {
             }
         }
         Some(true)
-    }
-
-    fn route(&self) -> Route {
-        Route::Only(self.cloud.clone())
     }
 }
 

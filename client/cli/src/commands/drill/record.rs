@@ -45,7 +45,7 @@ impl RecordArgs {
         let (context, client) = globals.asking()?;
         let signer = self.sign.signer(&context)?;
         // Fail at once if the cluster is not running at all. That is likely a mistake, not an outage to wait out.
-        client.send(&Route::Any, &tercet::http::Call::get(&["v1", "status"])).await?;
+        drop(client.one_cloud(&Route::Any).send(&tercet::http::Call::get(&["v1", "status"])).await?);
         let why = |error| Failure::new(OTHER, format!("cannot open a pipe: {error}"));
         let (input, lines) = std::io::pipe().map_err(why)?;
         let lines = pipe::Sender::from_owned_fd(OwnedFd::from(lines)).map_err(why)?;
