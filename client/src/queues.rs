@@ -3,8 +3,11 @@
 
 mod counted;
 mod publish;
+mod receive;
+mod verify;
 
 pub use publish::{Accepted, Outgoing, Publishing};
+pub use receive::Received;
 pub use tercet_api::queues::{Guarantee, Message, NewMessage, QueueStats, Stage};
 pub use tercet_core::queues::{MAX_BATCH, QueueName};
 
@@ -12,25 +15,35 @@ use crate::base::batcher::{Batcher, Limits};
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::context::Context;
 use crate::connection::error::{Error, Problem};
-use crate::connection::http::{ATTEMPT_TIMEOUT, Call};
+use crate::connection::http::{Answer, Call};
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed, released};
 use crate::finality::sign::Signer;
+use crate::lock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::Method;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet_api::queues::{Messages, Moved, Purge, Queues, Receive, Redrive, Settle, Settled};
+use tercet_api::queues::{Messages, Moved, Purge, Queues, Redrive, Settle, Settled};
+use tercet_api::unverified::Unverified;
 use tercet_core::cloudevents::is_json;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::MAX_HELD;
 
 const BATCHES: Limits = Limits { items: MAX_BATCH, bytes: usize::MAX, wait: Duration::MAX };
+/// How long the clouds have for their first answer about a queue. Each waits up to 2 s for the counts of a home that is down.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most requests of one redrive or purge.
+const MAX_MOVES: u64 = 2 * MAX_HELD / MAX_BATCH as u64;
 
 type Batched<Item, Done> = Arc<Batcher<Item, Result<Done, Error>>>;
 
 /// A handle to one queue. It is cheap to clone. Concurrent publishes, receives and acknowledgements of its clones are
 /// batched.
 #[derive(Debug, Clone)]
-pub struct Queue(Arc<Opened>);
+pub struct Queue(Arc<Opened>, Arc<Checks>);
 
 #[derive(Debug)]
 struct Opened {
@@ -38,9 +51,9 @@ struct Opened {
     name: QueueName,
     guarantee: Guarantee,
     lease: Duration,
-    /// The route for consumer calls. Each target cloud delivers its own copy, so consumers of a queue with targets do
-    /// not fail over.
-    consuming: Route,
+    fans_out: bool,
+    /// The highest fencing token that a quorum has confirmed.
+    fencing: AtomicU64,
     /// The tenant's signer. An error here is reported only on publishing, because consumers need no key.
     signer: Result<Signer, Error>,
     publishing: Batched<Outgoing, Accepted>,
@@ -48,12 +61,46 @@ struct Opened {
     acknowledging: Batched<String, ()>,
 }
 
-impl Client {
+/// How a handle guards against a cloud that lies.
+#[derive(Debug, Default)]
+struct Checks {
+    needs_certificates: bool,
+    /// The cloud that last answered as the second one. It is asked again, because the third may hang.
+    witness: Mutex<Option<CloudId>>,
+    turns: Mutex<receive::Turns>,
+}
+
+impl OneCloud {
     /// Lists all queues, each with its home cloud.
-    pub async fn queues(&self, route: &Route) -> Result<Vec<QueueStats>, Error> {
-        self.pages(route, &["v1", "queues"], |page: Queues| (page.queues, page.next)).await
+    pub async fn queues(&self) -> Reply<Vec<QueueStats>> {
+        self.list_all(&Call::get(&["v1", "queues"]), |page: Queues| (page.queues, page.next)).await
     }
 
+    /// Reads a queue's settings and message counts.
+    pub async fn queue_stats(&self, name: &QueueName) -> Reply<QueueStats> {
+        self.json(&call(Method::GET, name, &[])).await
+    }
+
+    /// Lists messages whose `seq` is above `after`, without receiving them: those of one stage, or all but the dead
+    /// letters. An empty page is the end of the list.
+    pub async fn peek(&self, name: &QueueName, stage: Option<Stage>, after: u64, limit: usize) -> Reply<Vec<Message>> {
+        let call = call(Method::GET, name, &["messages"]).query("after", after).query("limit", limit);
+        let call = call.query_unless_empty("stage", stage.map_or("", Stage::as_str));
+        Ok(self.json(&call).await?.map(|page: Messages| page.messages))
+    }
+
+    /// Reads a message and its current stage by id.
+    pub async fn message(&self, name: &QueueName, id: &str) -> Reply<Message> {
+        self.json(&call(Method::GET, name, &["messages", id])).await
+    }
+}
+
+released! {
+    fn queues() -> Vec<QueueStats>;
+    fn queue_stats(name: &QueueName) -> QueueStats;
+}
+
+impl Client {
     /// Opens `TENANT/QUEUE`, with the tenant's key if the context has it. A queue with targets is consumed at this client's preferred cloud.
     pub async fn queue(&self, context: &Context, name: &str) -> Result<Queue, Error> {
         let name: QueueName = name.parse().map_err(Error::Invalid)?;
@@ -66,27 +113,39 @@ impl Client {
 
     /// Like `queue`, with a signer from the caller. Only publishing to a global-quorum queue needs one.
     pub async fn queue_with(&self, name: QueueName, signer: Result<Signer, Error>) -> Result<Queue, Error> {
-        let QueueStats { guarantee, lease_ms, behind, .. } = self.queue_stats(&Route::Any, &name).await?;
-        let consuming = if behind.is_empty() { Route::Any } else { Route::Only(self.preferred().clone()) };
-        let (client, lease) = (self.clone(), Duration::from_millis(lease_ms));
-        let (publishing, receiving, acknowledging) =
-            (Batcher::new(BATCHES), Batcher::new(BATCHES), Batcher::new(BATCHES));
-        Ok(Queue(Arc::new(Opened {
-            client,
+        let (guarantee, lease_ms, fans_out, fencing) = Box::pin(self.queue_terms(&name)).await?;
+        let opened = Opened {
+            client: self.clone(),
             name,
             guarantee,
-            lease,
-            consuming,
+            lease: Duration::from_millis(lease_ms),
+            fans_out,
+            fencing: fencing.into(),
             signer,
-            publishing,
-            receiving,
-            acknowledging,
-        })))
+            publishing: Batcher::new(BATCHES),
+            receiving: Batcher::new(BATCHES),
+            acknowledging: Batcher::new(BATCHES),
+        };
+        Ok(Queue(Arc::new(opened), Arc::default()))
     }
 
-    /// Reads a queue's settings and message counts.
-    pub async fn queue_stats(&self, route: &Route, name: &QueueName) -> Result<QueueStats, Error> {
-        self.send(route, &call(Method::GET, name, &[])).await?.json()
+    /// A queue's guarantee, its lease, whether it has targets, and its fencing token, from a quorum.
+    async fn queue_terms(&self, name: &QueueName) -> Result<(Guarantee, u64, bool, u64), Error> {
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.queue_stats(name).await?.map(|it| (it.guarantee, it.lease_ms, !it.behind.is_empty(), it.fencing)))
+        };
+        let briefly = Patience::once(self.patience().total.map_or(OPEN_TIMEOUT, |total| total.min(OPEN_TIMEOUT)));
+        let mut answers = match self.poll_clouds(briefly, read, |terms| Some(*terms)).await {
+            Ok(decided) => return Ok(decided?.0.into_inner()),
+            Err(undecided) => Vec::from_iter(undecided.0.into_iter().filter_map(|(_, reply)| reply?.ok())),
+        };
+        if let (Some(only), []) = (answers.pop(), &answers[..])
+            && let (Guarantee::GlobalQuorum, lease_ms, fans_out, _) = only
+                .believe("it counts only if no other cloud answers, and only if it makes every message need a proof")
+        {
+            return Ok((Guarantee::GlobalQuorum, lease_ms, fans_out, 0));
+        }
+        Ok(self.quorum(&format!("the guarantee of queue {name}"), read).await?.into_inner())
     }
 }
 
@@ -121,7 +180,7 @@ impl Queue {
 
     /// Whether each target cloud delivers every message, as the queue was declared when it was opened.
     pub fn fans_out(&self) -> bool {
-        matches!(self.0.consuming, Route::Only(_))
+        self.0.fans_out
     }
 
     /// The visibility timeout of a delivery, as the queue was declared when it was opened.
@@ -129,30 +188,26 @@ impl Queue {
         self.0.lease
     }
 
-    /// Receives up to `max` messages. Returns none if none arrives within `wait`, which is capped at a minute.
-    pub async fn receive(&self, max: usize, wait: Duration) -> Result<Vec<Message>, Error> {
-        // One shared request fetches the ready messages for all concurrent callers. A caller that gets none then
-        // long-polls alone.
-        let queue = self.clone();
-        let fetch = |shares: Vec<usize>| async move {
-            let all = MAX_BATCH.min(shares.iter().sum());
-            let mut messages = queue.receive_for(all, Duration::ZERO, queue.lease()).await?.into_iter();
-            Ok(shares.into_iter().map(|share| Ok(messages.by_ref().take(share).collect())).collect())
-        };
-        match self.0.receiving.call(max.min(MAX_BATCH), fetch).await? {
-            none if none.is_empty() => self.receive_for(max, wait, self.lease()).await,
-            messages => Ok(messages),
-        }
+    /// This handle, with each global-quorum message verified by its certificate. That costs one request per message.
+    #[must_use]
+    pub fn with_certificates(self) -> Self {
+        Self(self.0, Arc::new(Checks { needs_certificates: true, ..Checks::default() }))
     }
 
-    /// Like `receive`, with the given lease (visibility timeout) and without batching.
-    pub async fn receive_for(&self, max: usize, wait: Duration, lease: Duration) -> Result<Vec<Message>, Error> {
-        let (client, wait) = (&self.0.client, wait.min(Duration::from_secs(60)));
-        let asked = Receive { max: Some(max), lease_ms: Some(millis(lease)), wait_ms: Some(millis(wait)) };
-        let call = self.post("messages:receive", &asked).attempt_timeout(ATTEMPT_TIMEOUT + wait);
-        // Add twice the wait to the timeout, because one attempt gets only half of the remaining time.
-        let patience = Patience { total: client.patience().total.map(|total| total + 2 * wait), ..client.patience() };
-        Ok(client.send_for(&self.0.consuming, &call, patience).await?.json::<Messages>()?.messages)
+    /// This handle as the successor of `earlier`: it verifies messages in the same way, and avoids the same cloud.
+    #[must_use]
+    pub fn succeeding(self, earlier: &Self) -> Self {
+        Self(self.0, earlier.1.clone())
+    }
+
+    /// The clouds that settle this handle's deliveries, starting with the one that it receives from.
+    pub fn settling(&self) -> OneCloud {
+        self.0.client.one_cloud(&lock(&self.1.turns).instead().cloned().map_or(Route::Any, Route::Prefer))
+    }
+
+    /// The clouds that deliver. Each target cloud delivers its own copy, so consumers of a queue with targets do not fail over.
+    fn consuming(&self) -> OneCloud {
+        if self.fans_out() { self.0.client.only(self.0.client.preferred()) } else { self.settling() }
     }
 
     /// Acknowledges a message. Fails with `stale_receipt` if the delivery has ended, so that the message is or was
@@ -185,41 +240,57 @@ impl Queue {
         taken(self.settle("messages:extend", asked).await?.values().next())
     }
 
-    /// Lists messages whose `seq` is above `after`, without receiving them: those of one stage, or all but the dead
-    /// letters. An empty page is the end of the list.
+    /// Like [`OneCloud::peek`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn peek(&self, stage: Option<Stage>, after: u64, limit: usize) -> Result<Vec<Message>, Error> {
-        let call = call(Method::GET, self.name(), &["messages"]).query("after", after).query("limit", limit);
-        let call = call.query_unless_empty("stage", stage.map_or("", Stage::as_str));
-        Ok(self.0.client.send(&self.0.consuming, &call).await?.json::<Messages>()?.messages)
+        believed(self.consuming().peek(self.name(), stage, after, limit).await)
     }
 
-    /// Reads a message and its current stage by id.
+    /// Like [`OneCloud::message`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
     pub async fn message(&self, id: &str) -> Result<Message, Error> {
-        self.0.client.send(&Route::Any, &call(Method::GET, self.name(), &["messages", id])).await?.json()
+        believed(self.settling().message(self.name(), id).await)
+    }
+
+    /// Like [`Queue::requeue`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn redrive(&self, ids: Option<Vec<String>>) -> Result<u64, Error> {
+        believed(self.requeue(ids).await)
+    }
+
+    /// Like [`Queue::discard`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn purge(&self, dead: bool) -> Result<u64, Error> {
+        believed(self.discard(dead).await)
     }
 
     /// Requeues the dead letters with these ids, or all of them. Returns how many were requeued.
-    pub async fn redrive(&self, ids: Option<Vec<String>>) -> Result<u64, Error> {
-        self.move_all(ids.is_none(), &self.post("messages:redrive", &Redrive { ids })).await
+    pub async fn requeue(&self, ids: Option<Vec<String>>) -> Reply<u64> {
+        self.move_checked(true, ids.is_none(), &self.post("messages:redrive", &Redrive { ids })).await
     }
 
     /// Purges all dead letters if `dead` is set, and otherwise all other messages. Returns how many were purged.
-    pub async fn purge(&self, dead: bool) -> Result<u64, Error> {
-        self.move_all(true, &self.post("messages:purge", &Purge { dead })).await
+    pub async fn discard(&self, dead: bool) -> Reply<u64> {
+        self.move_checked(dead, true, &self.post("messages:purge", &Purge { dead })).await
     }
 
-    /// Sends a redrive or purge, repeatedly if asked, and returns the number of messages moved. It stops at the
-    /// smallest total that the node reported, so it ends even if new messages keep arriving.
-    async fn move_all(&self, goes_on: bool, call: &Call) -> Result<u64, Error> {
-        let (mut moved, mut all) = (0, u64::MAX);
-        loop {
-            let Moved { count, left } = self.0.client.send(&self.0.consuming, call).await?.json()?;
-            moved += count;
-            all = all.min(moved + left);
-            if !goes_on || moved >= all {
-                return Ok(moved);
-            }
+    /// Sends a redrive or purge of dead letters or of other messages. The first cloud could drop it, so a second one that still counts
+    /// such messages gets it too. Returns the higher count.
+    async fn move_checked(&self, dead: bool, goes_on: bool, call: &Call) -> Reply<u64> {
+        let is_meant = |stage: &Stage| Stage::HELD.contains(stage) && (*stage == Stage::Dead) == dead;
+        let has_some = |stats: QueueStats| stats.messages.iter().any(|(stage, count)| *count > 0 && is_meant(stage));
+        let (first, mut count) = self.consuming().or_another(|cloud| move_all(cloud, goes_on, call)).await?;
+        if let Some(second) = self.second_cloud(count.cloud())
+            && let Ok(stats) = second.queue_stats(self.name()).await
+            && stats
+                .map(has_some)
+                .believe("it only decides whether this cloud is asked, which could drop the request anyway")
+            && let Ok((second, other)) = move_all(second, goes_on, call).await
+            && second > first
+        {
+            count = other;
         }
+        Ok(count)
     }
 
     fn post(&self, end: &str, body: &impl Serialize) -> Call {
@@ -227,13 +298,54 @@ impl Queue {
     }
 
     async fn settle(&self, end: &str, mut asked: Settle) -> Result<BTreeMap<String, Problem>, Error> {
-        match self.0.client.send(&Route::Any, &self.post(end, &asked)).await {
-            Err(Error::Refused(problem)) if problem.code == "stale_receipt" => {
-                Ok(BTreeMap::from_iter(asked.receipts.pop().zip(Some(*problem))))
-            }
-            answer => Ok(answer?.json::<Settled>()?.refused),
+        let is_single = asked.receipts.len() == 1;
+        let parse = move |answer: Answer| match answer.json::<Settled>()?.refused {
+            refused if is_single && !refused.is_empty() => Err(Error::protocol(answer.node, "it hides a refusal")),
+            refused => Ok(refused),
+        };
+        let refused = match self.settling().parsed(&self.post(end, &asked), parse).await {
+            Ok(refused) => refused,
+            Err(error) => match error.certain() {
+                Some(Error::Refused(problem)) if problem.code == "stale_receipt" => {
+                    return Ok(BTreeMap::from_iter(asked.receipts.pop().zip(Some(*problem.clone()))));
+                }
+                _ => return Err(error.into()),
+            },
+        };
+        let cloud = refused.cloud().clone();
+        let mut refused =
+            refused.believe("whether a cloud drops or denies an acknowledgement, the message only returns");
+        let named = |receipt: String| match refusal_of(&cloud, Box::new(refused.remove(&receipt)?)) {
+            Error::Refused(problem) => Some((receipt, *problem)),
+            _ => None,
+        };
+        Ok(asked.receipts.into_iter().filter_map(named).collect())
+    }
+}
+
+/// Sends a redrive or purge, repeatedly if asked, and returns the number of messages moved, for comparing and for showing. It stops at
+/// the smallest total that the cloud reported, so it ends even if new messages keep arriving.
+async fn move_all(mut cloud: OneCloud, goes_on: bool, call: &Call) -> Result<(u64, Unverified<u64>), ReplyError> {
+    let (mut moved, mut all) = (0_u64, u64::MAX);
+    for _ in 0..MAX_MOVES {
+        let answer = cloud.json::<Moved>(call).await?;
+        cloud = cloud.only(answer.cloud());
+        let Moved { count, left } = answer.believe("it only causes a bounded number of requests to the same cloud");
+        moved = moved.saturating_add(count);
+        all = all.min(moved.saturating_add(left));
+        if !goes_on || moved >= all {
+            return Ok((moved, Unverified::new(cloud.first(), moved)));
+        }
+        if count == 0 || left > MAX_HELD {
+            break;
         }
     }
+    Err(Unverified::new(cloud.first(), Error::protocol(cloud.first(), "it does not finish moving the messages")).into())
+}
+
+/// One cloud's refusal of an item of a batch, with the name of that cloud.
+fn refusal_of(cloud: &CloudId, problem: Box<Problem>) -> Error {
+    ReplyError::from(Unverified::new(cloud, Error::Refused(problem))).into()
 }
 
 fn receipts<'a>(messages: impl IntoIterator<Item = &'a Message>) -> Settle {

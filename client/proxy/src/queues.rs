@@ -1,7 +1,7 @@
-//! Publishes, receives and settles messages. A message of a global-quorum queue is an event, so it is verified by its certificate in both
-//! directions. The other queues carry no signatures.
+//! Publishes, receives and settles messages. A message of a global-quorum queue is an event, so the library verifies its certificate in
+//! both directions. The other queues carry no signatures.
 
-use crate::cluster::{AT_ONCE, Cluster, Proof};
+use crate::cluster::{Cluster, Proof, answered};
 use crate::error::Failure;
 use crate::events::{has_member, respond};
 use crate::lock;
@@ -11,23 +11,19 @@ use axum::extract::{MatchedPath, State};
 use axum::http::Method;
 use axum::response::Response;
 use axum::routing::post;
-use futures::stream::{StreamExt, iter};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet::Error;
+use tercet::Unverified;
 use tercet::client::Route;
 use tercet::http::Call;
-use tercet::queues::{self, Accepted, Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName};
+use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName};
 use tercet_api::queues::{Receive, Settle};
 use tercet_core::canonical;
-use tercet_core::content::Content;
-use tercet_core::ids::EventKey;
-use tercet_core::rejection::Code;
 use tokio::time::Instant;
 
-/// How long an opened queue is reused. Opening asks the queue's home, which may be another cloud.
+/// How long an opened queue is reused. Opening asks all clouds.
 const REOPEN_AFTER: Duration = Duration::from_secs(10);
 /// The most queues that are kept open.
 const MAX_OPEN: usize = 1024;
@@ -50,12 +46,19 @@ pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
 impl Queues {
     async fn open(&self, name: &QueueName) -> Result<Queue, Failure> {
         let known = lock(&self.open).get(name).cloned();
-        if let Some((_, queue)) = known.filter(|(since, _)| since.elapsed() < REOPEN_AFTER) {
-            return Ok(queue);
+        if let Some((_, queue)) = known.as_ref().filter(|(since, _)| since.elapsed() < REOPEN_AFTER) {
+            return Ok(queue.clone());
         }
-        let queue = self.cluster.client.queue(&self.cluster.context, &name.to_string()).await?;
+        let queue = match (self.cluster.client.queue(&self.cluster.context, &name.to_string()).await, known) {
+            (Ok(queue), Some((_, known))) => queue.succeeding(&known),
+            // A guarantee cannot be changed, so the one that a quorum gave earlier serves while only one cloud answers.
+            (Err(error), Some((_, known))) if error.is_retryable() => known,
+            (opened, _) => opened?.with_certificates(),
+        };
         let mut open = lock(&self.open);
-        open.retain(|_, (since, _)| since.elapsed() < REOPEN_AFTER);
+        if open.len() >= MAX_OPEN {
+            open.retain(|_, (since, _)| since.elapsed() < REOPEN_AFTER);
+        }
         if open.len() < MAX_OPEN {
             open.insert(name.clone(), (Instant::now(), queue.clone()));
         }
@@ -86,50 +89,31 @@ async fn publish(
     for text in batch.unwrap_or_else(|| vec![&body.0]) {
         invalid.push(parse(&queue, text).map(|message| valid.push(message)).err());
     }
-    let (messages, contents): (Vec<Outgoing>, Vec<Content>) = valid.into_iter().unzip();
-    let results = queue.publish_all(&messages, Publishing { copied, ..Publishing::default() }).await?;
-    let mut checked = Vec::new();
-    for (content, result) in contents.iter().zip(results) {
-        checked.push(check_published(&queues.cluster, proof(&queue), content, result));
-    }
-    respond(proof(&queue), is_batch, invalid, iter(checked).buffered(AT_ONCE).collect().await)
+    let results = queue.publish_each(&valid, Publishing { copied, ..Publishing::default() }).await?;
+    let cloud = results.iter().flatten().next().map(|accepted| accepted.cloud().clone());
+    let plain = |it: Unverified<_>| it.believe("the response names the cloud, and the library has verified any quorum");
+    let results = results.into_iter().map(|result| Ok(result.map(plain)?));
+    let response = respond(proof(&queue), is_batch, invalid, results.collect())?;
+    Ok(match cloud {
+        Some(cloud) => answered(Unverified::new(&cloud, response)),
+        None => response,
+    })
 }
 
-fn parse(queue: &Queue, text: &str) -> Result<(Outgoing, Content), Failure> {
+fn parse(queue: &Queue, text: &str) -> Result<Outgoing, Failure> {
     let json = canonical::parse(text.as_bytes()).map_err(Failure::invalid)?;
     if !has_member(&json, "id") {
         let detail =
             "a message must be a JSON object with an \"id\", such as a UUID, so that a retry does not publish it twice";
         return Err(Failure::invalid(detail));
     }
-    Ok((queue.read(text)?, queue.name().read(json, String::new).map_err(Failure::invalid)?))
+    Ok(queue.read(text)?)
 }
 
-async fn check_published(
-    cluster: &Cluster,
-    proof: Proof,
-    sent: &Content,
-    result: Result<Accepted, Error>,
-) -> Result<Accepted, Failure> {
-    let accepted = result?;
-    if proof == Proof::No {
-        return Ok(accepted);
-    }
-    match cluster.certificate(&sent.tenant, &sent.key).await {
-        Ok((proven, _)) if proven.content.settled_hash() == sent.settled_hash() => Ok(accepted),
-        Ok(_) => Err(Failure::new(Code::IdReuse, "the clouds confirmed another message with this id")),
-        Err(failure) => {
-            let detail =
-                format!("the message was accepted, but its quorum is not proven: {}; send it again", failure.0);
-            Err(Failure::new(Code::OutcomeUnknown, detail))
-        }
-    }
-}
-
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Serialize)]
 struct Received {
     messages: Vec<Message>,
-    /// Messages that could not be verified, by id. They return after their visibility timeout, and end as dead letters.
+    /// Messages that could not be verified, by id. Those that the queue really holds are delivered again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     withheld: BTreeMap<String, Failure>,
 }
@@ -144,33 +128,10 @@ async fn receive(
     let queue = queues.open(&name).await?;
     let (wait, lease) =
         (Duration::from_millis(wait_ms.unwrap_or(0)), lease_ms.map_or(queue.lease(), Duration::from_millis));
-    let messages = queue.receive_for(max.unwrap_or(1), wait, lease).await?;
-    if proof(&queue) == Proof::No {
-        return Ok(Proof::No.json(Received { messages, ..Received::default() }));
-    }
-    let (mut checked, mut received) = (Vec::new(), Received::default());
-    for message in &messages {
-        checked.push(check_received(&queues.cluster, &name, message));
-    }
-    let results: Vec<Result<(), Failure>> = iter(checked).buffered(AT_ONCE).collect().await;
-    for (message, result) in messages.iter().zip(results) {
-        match result {
-            Ok(()) => received.messages.push(message.clone()),
-            Err(failure) => drop(received.withheld.insert(message.id.clone(), failure)),
-        }
-    }
-    Ok(Proof::Certificate.json(received))
-}
-
-async fn check_received(cluster: &Cluster, name: &QueueName, message: &Message) -> Result<(), Failure> {
-    let (proven, _) = cluster.certificate(&name.tenant, &EventKey::new(name.source(), message.id.as_str())?).await?;
-    let Content { payload, content_type, attributes, .. } = proven.content;
-    let has_its_attributes =
-        message.attributes.iter().all(|(name, value)| attributes.contains(&(name.clone(), value.clone())));
-    if payload == queues::payload(message)? && content_type == message.content_type && has_its_attributes {
-        return Ok(());
-    }
-    Err(Failure::new(Code::BadSignature, "the delivered message differs from the one that the clouds confirmed"))
+    let tercet::queues::Received { messages, cloud, withheld, .. } = queue.fetch(max.unwrap_or(1), wait, lease).await?;
+    let id = |message: Unverified<Message>| message.believe("it only labels an error that names the cloud").id;
+    let withheld = withheld.into_iter().map(|(message, why)| (id(message), why.into())).collect();
+    Ok(answered(Unverified::new(&cloud, proof(&queue).json(Received { messages, withheld }))))
 }
 
 async fn settle(
@@ -183,5 +144,7 @@ async fn settle(
     let verb = route.as_str().rsplit('/').next().unwrap_or_default();
     let call = Call::new(Method::POST, &["v1", "queues", name.tenant.as_str(), name.queue.as_str(), verb]);
     let call = call.json(&body.parse::<Settle>()?).avoiding_cut_off();
-    Ok(Proof::No.relay(queues.cluster.client.send(&Route::Any, &call).await?))
+    let cloud = lock(&queues.open).get(&name).map(|(_, queue)| queue.settling());
+    let cloud = cloud.unwrap_or_else(|| queues.cluster.client.one_cloud(&Route::Any));
+    Ok(Proof::No.relay(cloud.send(&call).await.map_err(tercet::Error::from)?))
 }

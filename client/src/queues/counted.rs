@@ -2,21 +2,35 @@
 
 use super::QueueStats;
 use crate::connection::client::{Client, Patience, Route};
-use crate::connection::error::Error;
+use crate::connection::one_cloud::{OneCloud, believed};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tercet_api::unverified::Unverified;
 use tercet_core::ids::CloudId;
 
 /// How long a home may take for one page of its list.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long all homes together may take.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Up to this many queues of one home are asked for one by one, which is cheaper than a list of all queues.
 const FEW: usize = 32;
 
 impl Client {
-    /// Replaces the counts in a list from [`Client::queues`] by those of each queue's home. A queue whose home does not answer keeps
-    /// its counts, and `counted_at` tells which cloud they come from.
-    pub async fn count_at_homes(&self, route: &Route, mut queues: Vec<QueueStats>) -> Vec<QueueStats> {
+    /// Like [`OneCloud::count_at_homes`], but **believes one cloud**.
+    #[allow(clippy::disallowed_methods)]
+    pub async fn count_at_homes(&self, route: &Route, queues: Vec<QueueStats>) -> Vec<QueueStats> {
+        let cloud = self.one_cloud(route);
+        believed(Ok(cloud.count_at_homes(Unverified::new(cloud.first(), queues)).await)).unwrap_or_default()
+    }
+}
+
+impl OneCloud {
+    /// Replaces the counts in a list from [`OneCloud::queues`] by those of each queue's home. A queue whose home does not answer keeps
+    /// its counts, and `counted_at` tells which cloud they come from. Call it at the cloud that gave the list.
+    pub async fn count_at_homes(&self, queues: Unverified<Vec<QueueStats>>) -> Unverified<Vec<QueueStats>> {
+        let cloud = queues.cloud().clone();
+        let mut queues = queues.believe("it chooses which counts are read, and the list is unverified again");
         let mut by_home = BTreeMap::<CloudId, Vec<&mut QueueStats>>::new();
         // Skip queues with targets: each target of a broadcast counts its own deliveries.
         for queue in queues.iter_mut().filter(|queue| queue.counted_at != queue.home && queue.behind.is_empty()) {
@@ -24,29 +38,32 @@ impl Client {
         }
         let mut counting = Vec::new();
         for (home, queues) in by_home {
-            counting.push(self.count_at(route, home, queues));
+            counting.push(self.count_at(home, queues));
         }
-        join_all(counting).await;
-        queues
+        let _ = tokio::time::timeout(COUNT_TIMEOUT, join_all(counting)).await;
+        Unverified::new(&cloud, queues)
     }
 
-    async fn count_at(&self, route: &Route, home: CloudId, mut queues: Vec<&mut QueueStats>) {
+    async fn count_at(&self, home: CloudId, mut queues: Vec<&mut QueueStats>) {
         if queues.len() > FEW
-            && let Ok(mut listed) = self.listed_by(&home).await
+            && let Ok(listed) = self.only(&home).with_patience(Patience::once(PAGE_TIMEOUT)).queues().await
         {
+            let listed = listed.believe("only its counts are taken, and `counted_at` names their cloud");
+            let mut listed = BTreeMap::from_iter(listed.into_iter().map(|queue| (queue.name.clone(), queue)));
             for queue in queues {
-                if let Some(counted) = listed.remove(&queue.name) {
-                    *queue = counted;
+                if let Some(QueueStats { messages, bytes, oldest_ms, timeout_ms, .. }) = listed.remove(&queue.name) {
+                    let counted_at = home.clone();
+                    *queue = QueueStats { counted_at, messages, bytes, oldest_ms, timeout_ms, ..queue.clone() };
                 }
             }
             return;
         }
-        // Ask for each queue through any cloud, which may reach a home that this client cannot. Stop after a batch in
+        // Ask for each queue through this cloud, which may reach a home that this client cannot. Stop after a batch in
         // which the home never answered, because each further batch would cost seconds.
         for batch in queues.chunks_mut(FEW) {
             let mut asking = Vec::new();
             for queue in batch.iter_mut() {
-                asking.push(self.count_one(route, queue));
+                asking.push(self.count_one(queue));
             }
             if !join_all(asking).await.contains(&true) {
                 return;
@@ -55,17 +72,12 @@ impl Client {
     }
 
     /// Refreshes one queue's counts, and returns whether they come from its home.
-    async fn count_one(&self, route: &Route, queue: &mut QueueStats) -> bool {
+    async fn count_one(&self, queue: &mut QueueStats) -> bool {
         if let Ok(name) = queue.name.parse()
-            && let Ok(counted) = self.queue_stats(route, &name).await
+            && let Ok(counted) = self.queue_stats(&name).await
         {
-            *queue = counted;
+            *queue = counted.believe("it replaces an entry of the same cloud's list");
         }
         queue.counted_at == queue.home
-    }
-
-    async fn listed_by(&self, cloud: &CloudId) -> Result<BTreeMap<String, QueueStats>, Error> {
-        let queues = self.with_patience(Patience::once(PAGE_TIMEOUT)).queues(&Route::Only(cloud.clone())).await?;
-        Ok(queues.into_iter().map(|queue| (queue.name.clone(), queue)).collect())
     }
 }

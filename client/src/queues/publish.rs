@@ -1,14 +1,17 @@
 //! Publishing. Every message gets its id before it is sent, so a retry at any cloud is idempotent.
 
-use super::{Guarantee, MAX_BATCH, NewMessage, Queue, millis};
-use crate::connection::client::Route;
+use super::verify::Event;
+use super::{Guarantee, MAX_BATCH, NewMessage, Queue, millis, refusal_of};
+use crate::connection::client::{Patience, Route};
 use crate::connection::error::Error;
-use crate::connection::http::ATTEMPT_TIMEOUT;
+use crate::connection::http::{ATTEMPT_TIMEOUT, Answer};
+use crate::connection::one_cloud::OneCloud;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::time::Duration;
 use tercet_api::queues::{NewMessages, Published};
+use tercet_api::unverified::Unverified;
 use tercet_core::canonical::{self, Json};
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::queues::{MAX_BATCH_BYTES, QueueSpec};
@@ -23,8 +26,11 @@ pub struct Outgoing {
     /// The id by which the queue deduplicates the message. It is random if the message had none.
     pub id: String,
     json: Box<RawValue>,
-    content: Hash,
+    event: Event,
 }
+
+/// What became of one message. The details of its receipt are the word of the cloud that accepted it.
+type Outcome = Result<Unverified<Accepted>, Error>;
 
 /// The options for publishing messages.
 #[derive(Debug, Clone, Copy, Default)]
@@ -87,16 +93,23 @@ impl Queue {
         }
         let text = serde_json::from_slice(&json.canonical()).map_err(invalid)?;
         let content = self.name().read(json, String::new).map_err(Error::Invalid)?;
-        Ok(Outgoing { id: content.key.id().to_owned(), json: text, content: content.hash() })
+        Ok(Outgoing { id: content.key.id().to_owned(), json: text, event: (content.key.clone(), content.hash()) })
     }
 
     /// Publishes any number of messages in order, and returns one result for each. While the queue is full, it retries
-    /// until the client's timeout.
+    /// until the client's timeout. A global-quorum message counts as accepted only once its quorum is verified.
     pub async fn publish_all(
         &self,
         messages: &[Outgoing],
         how: Publishing,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
+        let plain =
+            |it: Unverified<Accepted>| it.believe("the id is the publisher's own, and the rest is for information");
+        Ok(self.publish_each(messages, how).await?.into_iter().map(|outcome| outcome.map(plain)).collect())
+    }
+
+    /// Like `publish_all`, and each receipt names the cloud that gave it.
+    pub async fn publish_each(&self, messages: &[Outgoing], how: Publishing) -> Result<Vec<Outcome>, Error> {
         let mut outcomes = Vec::with_capacity(messages.len());
         while outcomes.len() < messages.len() {
             let mut bytes = 0;
@@ -106,7 +119,7 @@ impl Queue {
                 has_room
             });
             let batch = &messages[outcomes.len()..][..fitting.count()];
-            match self.publish_batch(batch, how).await {
+            match Box::pin(self.publish_batch(batch, how)).await {
                 Ok(results) => outcomes.extend(results),
                 Err(error) if outcomes.is_empty() => return Err(error),
                 Err(error) => outcomes.resize(messages.len(), Err(error)),
@@ -115,7 +128,7 @@ impl Queue {
         Ok(outcomes)
     }
 
-    async fn publish_batch(&self, batch: &[Outgoing], how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
+    async fn publish_batch(&self, batch: &[Outgoing], how: Publishing) -> Result<Vec<Outcome>, Error> {
         let (begun, patience) = (Instant::now(), self.0.client.patience());
         let signer = self.0.signer.as_ref().ok().map(|signer| (signer, signer.public()));
         let mut outcomes = match self.ask(batch.iter().collect(), how).await {
@@ -137,10 +150,51 @@ impl Queue {
         Ok(outcomes)
     }
 
-    async fn ask(&self, batch: Vec<&Outgoing>, how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
+    /// Sends the batch through one cloud, and through the others what that cloud refuses or cannot prove. They all pass it on to the
+    /// queue's home, so it takes two clouds to refuse a message, and two to contradict a refusal.
+    async fn ask(&self, batch: Vec<&Outgoing>, how: Publishing) -> Result<Vec<Outcome>, Error> {
+        let client = &self.0.client;
+        let (first, mut outcomes) = self.ask_at(&client.one_cloud(&Route::Any), &batch, how).await?;
+        // The messages that are not decided, each with the answers so far.
+        let mut open = Vec::new();
+        for (at, outcome) in outcomes.iter().enumerate().filter(|(_, outcome)| outcome.is_err()) {
+            open.push((at, vec![outcome.clone()]));
+        }
+        for other in client.order(&Route::Any)? {
+            if open.is_empty() || other.name == first {
+                continue;
+            }
+            let cloud = client.only(&other.name).with_patience(Patience::once(ATTEMPT_TIMEOUT));
+            let messages = Vec::from_iter(open.iter().map(|(at, _)| batch[*at]));
+            let Ok((_, again)) = self.ask_at(&cloud, &messages, how).await else { continue };
+            for ((at, mut earlier), next) in std::mem::take(&mut open).into_iter().zip(again) {
+                let is_alike =
+                    |it: &&Outcome| it.as_ref().err().map(Error::code) == next.as_ref().err().map(Error::code);
+                match earlier.iter().find(is_alike) {
+                    Some(alike) => outcomes[at] = alike.clone(),
+                    None if next.is_ok() && self.guarantee() == Guarantee::GlobalQuorum => outcomes[at] = next,
+                    None => {
+                        outcomes[at] = next.clone();
+                        earlier.push(next);
+                        open.push((at, earlier));
+                    }
+                }
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Returns the cloud that answered, and one outcome for each message.
+    async fn ask_at(
+        &self,
+        cloud: &OneCloud,
+        batch: &[&Outgoing],
+        how: Publishing,
+    ) -> Result<(CloudId, Vec<Outcome>), Error> {
         let (mut batch_signature, mut limit) = (None, ATTEMPT_TIMEOUT);
-        if self.guarantee() == Guarantee::GlobalQuorum {
-            let contents: Vec<Hash> = batch.iter().map(|message| message.content).collect();
+        let needs_quorum = self.guarantee() == Guarantee::GlobalQuorum;
+        if needs_quorum {
+            let contents: Vec<Hash> = batch.iter().map(|message| message.event.1).collect();
             batch_signature = self.0.signer.as_ref().map_err(Clone::clone)?.sign_batch(&contents);
             limit += Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS);
         }
@@ -148,22 +202,27 @@ impl Queue {
         let call = self.post("messages", &NewMessages { messages, batch_signature }).attempt_timeout(limit);
         let call = call.query_if("copied", how.copied.then_some(true)).query_if("hops", how.hops);
         let call = call.query_if("timeoutMs", how.quorum_timeout.map(millis));
-        let answer = self.0.client.send(&Route::Any, &call).await?;
-        let Published { results, path, held_by, missing } = answer.json()?;
-        if results.len() != batch.len() {
-            return Err(Error::protocol(answer.node, "the response does not have one result per message"));
-        }
-        let outcomes = results.into_iter().map(|it| match it.error {
-            Some(problem) => Err(Error::Refused(problem)),
-            None => Ok(Accepted {
-                id: it.id,
-                new: it.new,
-                path: path.clone(),
-                held_by: held_by.clone(),
-                missing: missing.clone(),
+        let count = batch.len();
+        let parse = move |answer: Answer| match answer.json::<Published>()? {
+            published if published.results.len() == count => Ok(published),
+            _ => Err(Error::protocol(answer.node, "the response does not have one result per message")),
+        };
+        let published = cloud.parsed(&call, parse).await?;
+        let cloud = published.cloud().clone();
+        let Published { results, path, held_by, missing } =
+            published.believe("other clouds check each refusal and each quorum, and the receipts are unverified again");
+        let claimed = batch.iter().zip(&results).filter(|(_, result)| needs_quorum && result.error.is_none());
+        let claimed = Vec::from_iter(claimed.map(|(message, _)| message.event.clone()));
+        let mut verified = self.verify(&cloud, &claimed, true).await.into_iter();
+        let outcomes = batch.iter().zip(results).map(|(message, result)| match result.error {
+            Some(problem) => Err(refusal_of(&cloud, problem)),
+            None => verified.next().unwrap_or(Ok(())).map(|()| {
+                let (path, held_by, missing) = (path.clone(), held_by.clone(), missing.clone());
+                Unverified::new(&cloud, Accepted { id: message.id.clone(), new: result.new, path, held_by, missing })
             }),
         });
-        Ok(outcomes.collect())
+        let outcomes = outcomes.collect();
+        Ok((cloud, outcomes))
     }
 }
 

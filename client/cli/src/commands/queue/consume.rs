@@ -8,14 +8,17 @@ use crate::session::{Globals, parse_duration};
 use clap::Args;
 use futures::future::try_join_all;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use serde::Serialize;
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::time::Duration;
 use tercet::leases::boottime;
-use tercet::queues::{Message, Queue, Stage, payload};
+use tercet::queues::{Guarantee, Message, Queue, Received, Stage, payload};
 use tercet::supervised::Kept;
-use tercet::{Error, tell};
+use tercet::{Error, Unverified, tell};
+use tercet_core::ids::CloudId;
+use tercet_core::quote::{escape, inert};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -126,6 +129,15 @@ fn go_on(about: &str, error: Error) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Like [`go_on`], after an error about a delivery. The receipt may be one that a cloud made up.
+fn unsettled(about: &str, error: Error) -> Result<(), Failure> {
+    if error.code() != Some("invalid_request") {
+        return go_on(&inert(about), error);
+    }
+    tell!("{}: {error}", inert(about));
+    Ok(())
+}
+
 impl Consumer<'_> {
     async fn work(&self) -> Result<(), Failure> {
         let (idle, mut since) = (self.asked.idle.unwrap_or(Duration::MAX), Instant::now());
@@ -134,11 +146,16 @@ impl Consumer<'_> {
             self.left.update(|left| left - max);
             let wait = POLL.min(idle.saturating_sub(since.elapsed()));
             let asked_at = boottime();
-            let received = self.queue.receive_for(max as usize, wait, self.lease).await;
-            self.left.update(|left| left + (max - received.as_ref().map_or(0, Vec::len) as u64));
+            let received = self.queue.fetch(max as usize, wait, self.lease).await;
+            self.left.update(|left| left + (max - received.as_ref().map_or(0, |it| it.messages.len()) as u64));
+            if let Ok(Received { withheld, .. }) = &received
+                && let Some((_, why)) = withheld.first()
+            {
+                tell!("{} messages were withheld: {why}", withheld.len());
+            }
             match received {
-                Ok(messages) if !messages.is_empty() => {
-                    self.handle(&messages, asked_at).await?;
+                Ok(received) if !received.messages.is_empty() => {
+                    self.handle(&received, asked_at).await?;
                     since = Instant::now();
                 }
                 nothing if since.elapsed() >= idle => return Ok(nothing.map(drop)?),
@@ -148,9 +165,12 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    async fn handle(&self, messages: &[Message], asked_at: Duration) -> Result<(), Failure> {
+    async fn handle(&self, Received { messages, cloud, .. }: &Received, asked_at: Duration) -> Result<(), Failure> {
+        if self.queue.guarantee() != Guarantee::GlobalQuorum {
+            self.globals.showing(Unverified::new(cloud, String::new()));
+        }
         let handled = if self.asked.command.is_empty() {
-            self.print(messages).await
+            self.print(messages, cloud).await
         } else {
             self.run(&messages[0], asked_at).await
         };
@@ -161,17 +181,24 @@ impl Consumer<'_> {
         handled
     }
 
-    async fn print(&self, messages: &[Message]) -> Result<(), Failure> {
+    async fn print(&self, messages: &[Message], cloud: &CloudId) -> Result<(), Failure> {
+        #[derive(Serialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Line<'a> {
+            #[serde(flatten)]
+            message: &'a Message,
+            answered_by: &'a CloudId,
+        }
         let line = |message: &Message| match self.globals.is_json() {
-            true => serde_json::to_string(message).expect("it has string keys") + "\n",
-            false => format!("{}\t{}\n", message.id, payload_line(message)),
+            true => serde_json::to_string(&Line { message, answered_by: cloud }).expect("it has string keys") + "\n",
+            false => format!("{}\t{}\n", escape(&message.id), payload_line(message)),
         };
         output::print(&messages.iter().map(line).collect::<String>())?;
         match self.queue.acknowledge_all(messages).await {
             Ok(refused) => refused.values().take(1).for_each(|why| {
                 tell!("{} messages were not acknowledged and may be delivered again: {why}", refused.len())
             }),
-            Err(error) => go_on("the acknowledgement failed, so these messages may be delivered again", error)?,
+            Err(error) => unsettled("the acknowledgement failed, so these messages may be delivered again", error)?,
         }
         Ok(())
     }
@@ -182,7 +209,7 @@ impl Consumer<'_> {
         if self.until_renewal(leased_at).is_zero() {
             leased_at = boottime();
             if let Err(error) = self.queue.extend(message, self.lease).await {
-                return go_on(&message.id, error);
+                return unsettled(&message.id, error);
             }
         }
         let mut job = self.start(message, self.time_left(leased_at)).await?;
@@ -199,7 +226,7 @@ impl Consumer<'_> {
                 }
                 Err(error) => {
                     job.end(self.time_left(leased_at).min(STOP_GRACE)).await;
-                    tell!("{}: the lease was lost, so its command was stopped: {error}", message.id);
+                    tell!("{}: the lease was lost, so its command was stopped: {error}", inert(&message.id));
                     return Ok(());
                 }
             }
@@ -207,12 +234,12 @@ impl Consumer<'_> {
         let settled = match code {
             0 => self.queue.acknowledge(message).await,
             _ if self.time_left(leased_at).is_zero() => {
-                tell!("{}: the lease could not be extended in time, so its command was killed", message.id);
+                tell!("{}: the lease could not be extended in time, so its command was killed", inert(&message.id));
                 Ok(())
             }
             code => self.give_back(message, code).await,
         };
-        settled.or_else(|error| go_on(&message.id, error))
+        settled.or_else(|error| unsettled(&message.id, error))
     }
 
     /// Starts the command under a keeper, which kills it with all its descendants when the lease expires or this process dies.
@@ -226,7 +253,7 @@ impl Consumer<'_> {
             ("TERCET_GROUP", message.attributes.get("group").cloned().unwrap_or_default()),
         ];
         let started = Kept::job(&self.asked.command, &environment, &payload(message)?, left).await;
-        started.map_err(|error| failed(format!("cannot start the command for message {}: {error}", message.id)))
+        started.map_err(|error| failed(format!("cannot start the command for message {}: {error}", inert(&message.id))))
     }
 
     /// Extends the lease once a third of it has passed, and returns when the new one began. Only `stale_receipt` is final: after
@@ -238,7 +265,7 @@ impl Consumer<'_> {
             match self.queue.extend(message, self.lease).await {
                 Ok(()) => return Ok(asked_at),
                 Err(error) if error.code() == Some("stale_receipt") => return Err(error),
-                Err(error) => tell!("{}: cannot extend the lease, retrying: {error}", message.id),
+                Err(error) => tell!("{}: cannot extend the lease, retrying: {error}", inert(&message.id)),
             }
             sleep(self.lease / 6).await;
         }
@@ -248,9 +275,13 @@ impl Consumer<'_> {
         let doubled = Duration::from_secs(1 << message.deliveries.saturating_sub(1).min(16));
         let delay = self.asked.retry_after.unwrap_or(doubled.min(MAX_RETRY));
         let given = self.queue.give_back(message, delay).await;
-        let is_dead = self.queue.message(&message.id).await.is_ok_and(|now| now.stage == Stage::Dead);
-        let next = if is_dead { "it is now a dead letter".into() } else { format!("it is retried in {delay:?}") };
-        tell!("{}: delivery {} failed with exit code {code}; {next}", message.id, message.deliveries);
+        let next = |now: Message| match now.stage {
+            Stage::Dead => "it is now a dead letter".into(),
+            _ => format!("it is retried in {delay:?}"),
+        };
+        let now = self.queue.settling().message(self.queue.name(), &message.id).await;
+        let next = now.map_or_else(|_| "it was given back".into(), |now| now.map(next).to_string());
+        tell!("{}: delivery {} failed with exit code {code}; {next}", inert(&message.id), message.deliveries);
         given
     }
 

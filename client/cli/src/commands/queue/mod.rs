@@ -9,8 +9,8 @@ mod tidy;
 use crate::exit::Failure;
 use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand};
-use tercet::Context;
 use tercet::queues::{Queue, QueueName};
+use tercet::{Context, OneCloud};
 
 /// Publish and consume messages across clouds
 #[derive(Debug, Subcommand)]
@@ -71,6 +71,13 @@ impl Named {
         let context = globals.context()?;
         let name = name(&self.queue, &self.tenant, &context)?;
         Ok(globals.interactive(&context, PATIENCE)?.queue(&context, &name.to_string()).await?)
+    }
+
+    /// The cloud that a command which only reads asks, and the queue's name.
+    fn reader(&self, globals: &Globals) -> Result<(OneCloud, QueueName), Failure> {
+        let context = globals.context()?;
+        let client = globals.interactive(&context, PATIENCE)?;
+        Ok((globals.one_cloud(&client), name(&self.queue, &self.tenant, &context)?))
     }
 
     /// Requires `--cloud` if the queue has targets, because each of them has its own deliveries and dead letters.

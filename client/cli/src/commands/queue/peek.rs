@@ -6,7 +6,8 @@ use crate::output::{self, listed};
 use crate::session::Globals;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use tercet::queues::{Message, Queue, Stage};
+use tercet::OneCloud;
+use tercet::queues::{Message, QueueName, Stage};
 use tercet_api::queues::Messages;
 
 /// How many characters of a payload a table shows.
@@ -52,56 +53,55 @@ fn stages() -> impl TypedValueParser<Value = Stage> {
 
 pub async fn peek(globals: &Globals, command: &Peek) -> Result<(), Failure> {
     let Some(id) = &command.id else {
-        return list(globals, &command.named.open_at_cloud(globals).await?, command.stage, command.limit as usize)
-            .await;
+        return list(globals, &command.named, command.stage, command.limit as usize).await;
     };
-    let message = command.named.open(globals).await?.message(id).await?;
-    if globals.is_json() {
-        return output::json(&message);
-    }
+    let (cloud, name) = command.named.reader(globals)?;
+    globals.show(cloud.message(&name, id).await?, fields)
+}
+
+fn fields(message: &Message) -> String {
     let [reached, missing] =
         if message.stage == Stage::TimeoutExceeded { ["voted", "did not vote"] } else { ["done at", "not at"] };
     let attributes: Vec<String> = message.attributes.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
-    output::print(&output::fields(&[
+    output::fields(&[
         ("id", message.id.clone()),
-        ("stage", stage_of(&message)),
+        ("stage", stage_of(message)),
         ("deliveries", message.deliveries.to_string()),
         ("waits for", listed(&message.waits_for, ", ")),
         (reached, listed(&message.reached, ", ")),
         (missing, listed(&message.missing, ", ")),
         ("attributes", listed(&attributes, " ")),
         ("content type", message.content_type.clone()),
-        ("payload", payload_line(&message)),
-    ]))
+        ("payload", payload_line(message)),
+    ])
 }
 
 pub async fn dead(globals: &Globals, command: &Dead) -> Result<(), Failure> {
-    list(globals, &command.named.open_at_cloud(globals).await?, Some(Stage::Dead), command.limit as usize).await
+    list(globals, &command.named, Some(Stage::Dead), command.limit as usize).await
 }
 
-async fn list(globals: &Globals, queue: &Queue, stage: Option<Stage>, limit: usize) -> Result<(), Failure> {
-    let mut messages: Vec<Message> = Vec::new();
-    while messages.len() <= limit {
-        let after = messages.last().and_then(|last| last.seq).unwrap_or(0);
-        let page = queue.peek(stage, after, limit + 1 - messages.len()).await?;
-        if page.is_empty() {
-            break;
-        }
-        messages.extend(page);
+async fn list(globals: &Globals, named: &Named, stage: Option<Stage>, limit: usize) -> Result<(), Failure> {
+    if globals.cloud.is_none() {
+        named.open_at_cloud(globals).await?;
     }
-    if messages.len() > limit {
-        messages.truncate(limit);
+    let (cloud, name) = &named.reader(globals)?;
+    // A cursor is the last `seq`, and the number of messages so far. One more than the limit shows whether there are more.
+    let fetch = |cloud: OneCloud, after: Option<(u64, usize)>| async move {
+        let (seq, count) = after.unwrap_or_default();
+        Ok(cloud.peek(name, stage, seq, limit + 1 - count).await?.map(|page| (count + page.len(), page)))
+    };
+    let next = |(count, page): &(usize, Vec<Message>)| Some((page.last()?.seq?, *count)).filter(|_| *count <= limit);
+    let all = cloud.pages(fetch, next).await?.map(|pages| Vec::from_iter(pages.into_iter().flat_map(|page| page.1)));
+    if all.as_ref().map(|all| all.len() > limit).believe("it only adds a note to this cloud's list") {
         tercet::tell!("showing the first {limit} messages; raise --limit to see more");
     }
-    if globals.is_json() {
-        return output::json(&Messages { messages });
-    }
+    let shown = all.map(|all| Messages { messages: all.into_iter().take(limit).collect() });
+    globals.show(shown, |shown| table(name, stage, &shown.messages))
+}
+
+fn table(name: &QueueName, stage: Option<Stage>, messages: &[Message]) -> String {
     if messages.is_empty() {
-        return output::print(&format!(
-            "queue {} has no {} messages",
-            queue.name(),
-            stage.map_or("pending", Stage::as_str)
-        ));
+        return format!("queue {name} has no {} messages", stage.map_or("pending", Stage::as_str));
     }
     let row = |it: &Message| {
         let mut payload = payload_line(it);
@@ -113,10 +113,7 @@ async fn list(globals: &Globals, queue: &Queue, stage: Option<Stage>, limit: usi
         let group = it.attributes.get("group").cloned().unwrap_or_default();
         vec![it.id.clone(), stage_of(it), it.deliveries.to_string(), group, waits_for, payload]
     };
-    output::print(&output::table(
-        &["id", "stage", "deliveries", "group", "waits for", "payload"],
-        messages.iter().map(row),
-    ))
+    output::table(&["id", "stage", "deliveries", "group", "waits for", "payload"], messages.iter().map(row))
 }
 
 /// Returns a message's stage. For a dead letter it adds the reason, if that can still be inferred.

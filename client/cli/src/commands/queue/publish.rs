@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tercet::Unverified;
 use tercet::import::{BadLine, Lines};
 use tercet::queues::{MAX_BATCH, NewMessage, Outgoing, Publishing, Queue};
 use tercet_core::cloudevents::is_json;
@@ -138,8 +139,8 @@ impl Publish {
 }
 
 async fn one(globals: &Globals, queue: &Queue, message: Outgoing, how: Publishing) -> Result<(), Failure> {
-    let again = option("--id", &message.id);
-    let accepted = super::slowly(queue.publish_all(&[message], how))
+    let (id, again) = (message.id.clone(), option("--id", &message.id));
+    let accepted = super::slowly(queue.publish_each(&[message], how))
         .await
         .and_then(|mut told| told.remove(0))
         .map_err(|error| {
@@ -150,18 +151,25 @@ async fn one(globals: &Globals, queue: &Queue, message: Outgoing, how: Publishin
             failure
         })?;
     if globals.is_json() {
-        return output::json(&accepted);
+        return globals.show(accepted, |_| String::new());
     }
+    let mut stage = Unverified::new(accepted.cloud(), "");
     // A duplicate may refer to a message that was settled long ago, so look up its stage.
-    let known = if accepted.new { None } else { queue.message(&accepted.id).await.ok() };
-    output::print(&output::fields(&[
-        ("id", accepted.id),
-        ("new", if accepted.new { "yes" } else { "no, it is a duplicate" }.into()),
-        ("stage", known.map_or("", |known| known.stage.as_str()).into()),
-        ("path", listed(&accepted.path, " > ")),
-        ("held by", listed(&accepted.held_by, ", ")),
-        ("not yet at", listed(&accepted.missing, ", ")),
-    ]))
+    if !accepted.as_ref().map(|it| it.new).believe("it only causes a read at the same cloud")
+        && let Ok(known) = queue.settling().only(accepted.cloud()).message(queue.name(), &id).await
+    {
+        stage = known.map(|known| known.stage.as_str());
+    }
+    output::print(&globals.showing(accepted.zip(stage).map(|(accepted, stage)| {
+        output::fields(&[
+            ("id", accepted.id),
+            ("new", if accepted.new { "yes" } else { "no, it is a duplicate" }.into()),
+            ("stage", stage.into()),
+            ("path", listed(&accepted.path, " > ")),
+            ("held by", listed(&accepted.held_by, ", ")),
+            ("not yet at", listed(&accepted.missing, ", ")),
+        ])
+    })))
 }
 
 #[derive(Default, Serialize)]
@@ -171,6 +179,13 @@ struct Summary {
     failed: u64,
     /// The target clouds of a broadcast that still lack some messages.
     missing: BTreeSet<CloudId>,
+    /// The clouds on whose word `new`, `existing` and `missing` rest.
+    #[serde(rename = "answeredBy", serialize_with = "names", skip_serializing_if = "BTreeSet::is_empty")]
+    clouds: BTreeSet<CloudId>,
+}
+
+fn names<S: serde::Serializer>(clouds: &BTreeSet<CloudId>, out: S) -> Result<S::Ok, S::Error> {
+    out.serialize_str(&listed(clouds, ", "))
 }
 
 /// Publishes a file's messages one batch at a time, which keeps their order. It does not wait for a slow pipe to fill a
@@ -201,11 +216,14 @@ async fn many(globals: &Globals, queue: &Queue, file: &Path, how: Publishing) ->
         let sound =
             batch.drain(..).filter_map(|it| it.map_err(|bad| fail(&mut summary, bad.line, &bad.why, None)).ok());
         let (numbers, messages): (Vec<u64>, Vec<Outgoing>) = sound.unzip();
-        let told =
-            super::slowly(queue.publish_all(&messages, how)).await.map_err(|error| stopped = Some((numbers[0], error)));
+        let told = super::slowly(queue.publish_each(&messages, how))
+            .await
+            .map_err(|error| stopped = Some((numbers[0], error)));
         for (line, result) in numbers.into_iter().zip(told.unwrap_or_default()) {
             match result {
                 Ok(accepted) => {
+                    summary.clouds.insert(accepted.cloud().clone());
+                    let accepted = accepted.believe("it only goes into the summary, which names the cloud");
                     *(if accepted.new { &mut summary.new } else { &mut summary.existing }) += 1;
                     summary.missing.extend(accepted.missing);
                 }
@@ -244,6 +262,7 @@ impl Summary {
             ("existing", grouped(self.existing)),
             ("failed", grouped(self.failed)),
             ("not yet at", listed(&self.missing, ", ")),
+            ("answered by", listed(&self.clouds, ", ")),
         ]))
     }
 }

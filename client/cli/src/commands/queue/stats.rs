@@ -4,9 +4,10 @@ use crate::exit::Failure;
 use crate::output::{self, Colour, grouped, listed, paint};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
-use serde_json::json;
+use serde::Serialize;
 use std::time::Duration;
 use tercet::queues::{QueueStats, Stage};
+use tercet_core::quote::inert;
 
 const COLUMNS: [Stage; 6] =
     [Stage::Ready, Stage::InFlight, Stage::Waiting, Stage::Delayed, Stage::Dead, Stage::Acknowledged];
@@ -23,22 +24,26 @@ pub struct Stats {
     tenant: TenantArgs,
 }
 
+#[derive(Serialize)]
+struct All {
+    queues: Vec<QueueStats>,
+}
+
 pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
-    let ((context, client), route) = (globals.asking()?, globals.reading());
+    let (context, client) = globals.asking()?;
+    let cloud = globals.one_cloud(&client);
     if let Some(queue) = &command.queue {
-        let stats = client.queue_stats(&route, &super::name(queue, &command.tenant, &context)?).await?;
-        return if globals.is_json() { output::json(&stats) } else { output::print(&one(&stats)) };
+        return globals.show(cloud.queue_stats(&super::name(queue, &command.tenant, &context)?).await?, one);
     }
-    let mut all = client.queues(&route).await?;
-    all.retain(|it| command.tenant.tenant.as_ref().is_none_or(|tenant| it.name.starts_with(&format!("{tenant}/"))));
-    let all = client.count_at_homes(&route, all).await;
-    if globals.is_json() {
-        return output::json(&json!({ "queues": all }));
-    }
+    let prefix = command.tenant.tenant.as_ref().map(|tenant| format!("{tenant}/")).unwrap_or_default();
+    let all = cloud.queues().await?.map(|all| all.into_iter().filter(|it| it.name.starts_with(&prefix)).collect());
+    let all = cloud.only(all.cloud()).count_at_homes(all).await;
+    globals.show(all.map(|queues| All { queues }), table)
+}
+
+fn table(All { queues: all }: &All) -> String {
     if all.is_empty() {
-        return output::print(
-            "no queues are declared that you may see; add a [[queue]] to a file and run `tercet apply`",
-        );
+        return "no queues are declared that you may see; add a [[queue]] to a file and run `tercet apply`".into();
     }
     let row = |it: &QueueStats| {
         let counts = COLUMNS.map(|stage| grouped(it.messages.get(&stage).copied().unwrap_or(0)));
@@ -48,8 +53,8 @@ pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
         &[&["queue", "guarantee", "home"][..], &COLUMNS.map(Stage::as_str), &["yet to deliver"]].concat(),
         all.iter().map(row),
     );
-    let notes = all.iter().filter_map(|it| Some(format!("\n{}: {}", it.name, warning(it)?)));
-    output::print(&(table.trim_end().to_owned() + &notes.collect::<String>()))
+    let notes = all.iter().filter_map(|it| Some(format!("\n{}: {}", inert(&it.name), warning(it)?)));
+    table.trim_end().to_owned() + &notes.collect::<String>()
 }
 
 fn home(QueueStats { home, declared_home, .. }: &QueueStats) -> String {

@@ -2,10 +2,16 @@
 
 use super::Named;
 use crate::exit::{Failure, REFUSED};
-use crate::output::{self, grouped};
+use crate::output::grouped;
 use crate::session::Globals;
 use clap::Args;
-use serde_json::json;
+use futures::stream::{StreamExt, TryStreamExt, iter};
+use serde::Serialize;
+use tercet::queues::{Queue, Stage};
+use tercet::{OneCloud, Unverified};
+
+/// How many messages are looked up at a time.
+const AT_ONCE: usize = 16;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -40,15 +46,33 @@ pub struct Purge {
 
 pub async fn redrive(globals: &Globals, command: &Redrive) -> Result<(), Failure> {
     let ids = (!command.ids.is_empty()).then(|| command.ids.clone());
-    let count = command.named.open_at_cloud(globals).await?.redrive(ids).await?;
+    let queue = command.named.open_at_cloud(globals).await?;
+    let dead = if queue.fans_out() { None } else { Some(count_dead(&queue, &command.ids).await?) };
+    let count = queue.requeue(ids).await?;
+    let dead = dead
+        .unwrap_or_else(|| count.clone().believe("each target has its own dead letters, and the user named this one"));
     tell(globals, count, "redriven")?;
-    match (command.ids.len() as u64).saturating_sub(count) {
+    match (command.ids.len() as u64).saturating_sub(dead) {
         0 => Ok(()),
         others => Err(Failure::new(
             REFUSED,
             format!("{others} of these ids are not dead letters; `tercet queue peek QUEUE ID` shows the state of each"),
         )),
     }
+}
+
+/// How many of these messages a quorum of clouds calls dead letters.
+async fn count_dead(queue: &Queue, ids: &[String]) -> Result<u64, Failure> {
+    let cloud = &queue.settling();
+    let is_dead = |id| async move {
+        let read = |cloud: OneCloud| async move {
+            let is_dead = cloud.message(queue.name(), id).await.map(|it| it.map(|it| it.stage == Stage::Dead));
+            is_dead.or_else(|error| error.recover(|problem| (problem.code == "not_found").then_some(false)))
+        };
+        cloud.client().quorum("the dead letters", read).await
+    };
+    let all = iter(ids).map(String::as_str).map(is_dead).buffered(AT_ONCE);
+    Ok(all.try_fold(0, |count, is_dead| async move { Ok(count + u64::from(*is_dead)) }).await?)
 }
 
 pub async fn purge(globals: &Globals, Purge { named, dead, yes }: &Purge) -> Result<(), Failure> {
@@ -60,13 +84,13 @@ pub async fn purge(globals: &Globals, Purge { named, dead, yes }: &Purge) -> Res
             queue.name()
         )));
     }
-    tell(globals, queue.purge(*dead).await?, "purged")
+    tell(globals, queue.discard(*dead).await?, "purged")
 }
 
-fn tell(globals: &Globals, count: u64, what: &str) -> Result<(), Failure> {
-    if globals.is_json() {
-        output::json(&json!({ "count": count }))
-    } else {
-        output::print(&format!("{} {what}", grouped(count)))
+fn tell(globals: &Globals, count: Unverified<u64>, what: &str) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Moved {
+        count: u64,
     }
+    globals.show(count.map(|count| Moved { count }), |it| format!("{} {what}", grouped(it.count)))
 }
