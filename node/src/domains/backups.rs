@@ -1,5 +1,5 @@
-//! Reads the backup policies, and raises `backup.overdue` when no cloud has a backup under one of them as recent as it asks. Each cloud records
-//! only its own backups, so the leader asks the others. Nothing runs while there is no policy.
+//! Reads the backup policies, and raises `backup.overdue` unless two clouds have a backup under each of them as recent as it asks: a cloud
+//! that lies can spoil its own. Each cloud records only its own backups, so the leader asks the others. Nothing runs while there is no policy.
 
 use crate::federation::Shared;
 use crate::federation::requests::CloudRequest;
@@ -8,10 +8,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_api::unverified::is_quorum;
 use tercet_core::alerts::Severity;
 use tercet_core::backups::{self, BACKUP_POLICY, MAX_POLICIES, PolicySpec};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
+use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::time::WallMillis;
@@ -67,8 +69,8 @@ fn own_latest(shared: &Shared) -> Option<Latest> {
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
     let (mut agreed, alerts) = (shared.replica.agreed(), shared.replica.local_alerts().while_leading());
-    // It is remembered, so that the loss of the cloud that was backed up raises no alert.
-    let mut latest = Latest::new();
+    // It is remembered, so that the loss of a cloud that was backed up raises no alert.
+    let mut latest = BTreeMap::<CloudId, Latest>::new();
     while let Ok(policies) = shared.replica.read(|view| policies(view.records)) {
         if policies.is_empty() {
             alerts.clear("backup", "overdue");
@@ -82,18 +84,24 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
         others.retain(|cloud| shared.replica.read(|view| Ok(!view.state.is_flagged(cloud))).unwrap_or(false));
         let answers = join_all(others.iter().map(|cloud| shared.request(cloud, AskLatest, ASK_TIMEOUT))).await;
         let now = shared.env.wall.now();
-        let reports =
-            Vec::from_iter(answers.into_iter().flatten().chain([own_latest(&shared), Some(latest)]).flatten());
-        // A time in the future would hide the alert until then.
-        let newest =
-            |name: &String| reports.iter().filter_map(|it| it.get(name).copied()).filter(|time| *time <= now).max();
-        latest = policies.iter().filter_map(|it| Some((it.name.clone(), newest(&it.name)?))).collect();
-        let is_overdue =
-            |it: &&Policy| now.0.saturating_sub(latest.get(&it.name).unwrap_or(&it.since).0) > it.spec.max_age_ms;
+        let reports = others.iter().zip(answers).map(|(cloud, answer)| (cloud, answer.into_iter().flatten().next()));
+        let reports = reports.chain([(&shared.me, own_latest(&shared))]).map(|(cloud, report)| {
+            // A time in the future would hide the alert until then.
+            let times = |name| report.iter().chain(latest.get(cloud)).filter_map(move |it| it.get(name).copied());
+            let newest = |name| times(name).filter(|time| *time <= now).max();
+            (cloud.clone(), policies.iter().filter_map(|it| Some((it.name.clone(), newest(&it.name)?))).collect())
+        });
+        latest = reports.collect();
+        let is_overdue = |policy: &&Policy| {
+            let age = |times: &Latest| now.0.saturating_sub(times.get(&policy.name).unwrap_or(&policy.since).0);
+            let fresh = latest.iter().filter(|(_, times)| age(times) <= policy.spec.max_age_ms).map(|(cloud, _)| cloud);
+            !is_quorum(Some(&shared.directory.genesis), fresh)
+        };
         let overdue = Vec::from_iter(policies.iter().filter(is_overdue).map(|policy| policy.name.as_str()));
         let message = overdue.first().map(|first| {
             let names = overdue.join(" or ");
-            format!("no backup is as recent as backup-policy {names} asks; read the log of its timer, and run `tercet backup create FILE --policy {first}`")
+            let create = Command::new("tercet backup create FILE --every-cloud").option("--policy", first);
+            format!("fewer than two clouds have a backup as recent as backup-policy {names} asks; read the log of its timer, and run `{create}`")
         });
         alerts.set("backup", "overdue", Severity::High, message);
         tokio::time::sleep(CHECK_EVERY).await;

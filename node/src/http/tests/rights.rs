@@ -275,7 +275,15 @@ async fn a_policy_gives_one_account_only_encrypted_and_current_backups_and_is_to
     assert_eq!(clouds.alerts("aws-1").await, ["backup.overdue"], "other backups do not count for this policy");
     recorded("a-0-0", "?policy=nightly").await.expect(200);
     tokio::time::sleep(Duration::from_secs(25)).await;
-    assert_eq!(clouds.alerts("aws-1").await, [""; 0], "a backup of any cloud counts");
+    assert_eq!(clouds.alerts("aws-1").await, ["backup.overdue"], "one cloud could have spoilt its backup");
+    for node in ["azure-1", "gcp-1"] {
+        let record = json!({ "takenAt": clouds.now(), "bytes": 6, "events": 7 });
+        let mut call = json_request("PUT", "/v1/backups/latest?policy=nightly", &record);
+        call.headers_mut().insert("authorization", "Bearer a-0-0".parse().unwrap());
+        clouds.call(node, call).await.expect(200);
+    }
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert_eq!(clouds.alerts("aws-1").await, [""; 0], "backups of any two clouds count");
 
     clouds.isolate("gcp");
     tokio::time::sleep(Duration::from_secs(10)).await;

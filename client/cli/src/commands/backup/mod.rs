@@ -10,9 +10,12 @@ use crate::output::{self, grouped};
 use crate::session::Globals;
 use clap::Subcommand;
 use indicatif::{HumanBytes, HumanDuration};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
+use tercet::Client;
+use tercet::client::Patience;
+use tercet::status::NODE_TIMEOUT;
 use tercet_api::backups::Backups;
 use tercet_backup::envelope::Receipt;
 use tercet_backup::{Passphrase, Summary};
@@ -34,6 +37,14 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Verify(command) => verify::run(globals, &command),
         Command::NotACopy(_) => not_a_copy::run(globals).await,
     }
+}
+
+/// Each cloud's record of its latest backup. Clouds that fail the first attempt are left out.
+pub async fn records(client: &Client) -> Vec<Backups> {
+    let client = client.with_patience(Patience::once(NODE_TIMEOUT));
+    let replies = client.each_cloud(|cloud| async move { cloud.backups().await }).await;
+    let answers = replies.into_iter().filter_map(|(_, reply)| reply.ok());
+    answers.map(|it| it.believe("it is only shown, and its `cloud` is the one that was asked")).collect()
 }
 
 /// The line of `tercet status` about backups, given the answers of `clouds` clouds or fewer. It is empty if none answered.
@@ -58,17 +69,27 @@ fn passphrase(file: Option<&Path>) -> Result<Option<Passphrase>, Failure> {
     file.map(Passphrase::read).transpose().map_err(Failure::usage)
 }
 
-fn show(globals: &Globals, file: &Path, summary: &Summary) -> Result<(), Failure> {
-    let Summary { header, fed_id, epoch, events, register_height, bytes, is_encrypted, note, .. } = summary;
-    if globals.is_json() {
-        return output::json(&json!({
-            "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "epoch": epoch,
-            "takenAt": header.taken_at, "events": events, "registerHeight": register_height, "logSize": note.body.size,
-            "logRoot": note.body.root, "bytes": bytes, "encrypted": is_encrypted, "kind": "backup",
-        }));
+/// What is printed about a backup.
+struct Described {
+    json: Value,
+    text: String,
+}
+
+impl Described {
+    fn print(&self, globals: &Globals) -> Result<(), Failure> {
+        if globals.is_json() { output::json(&self.json) } else { output::print(&self.text) }
     }
+}
+
+fn describe(file: &Path, summary: &Summary) -> Described {
+    let Summary { header, fed_id, epoch, events, register_height, bytes, is_encrypted, note, .. } = summary;
+    let json = json!({
+        "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "epoch": epoch,
+        "takenAt": header.taken_at, "events": events, "registerHeight": register_height, "logSize": note.body.size,
+        "logRoot": note.body.root, "bytes": bytes, "encrypted": is_encrypted, "kind": "backup",
+    });
     let signers: Vec<&str> = note.signatures.iter().map(|signature| signature.node.as_str()).collect();
-    output::print(&output::fields(&[
+    let text = output::fields(&[
         ("file", file.display().to_string()),
         ("size", format!("{}, {}", HumanBytes(*bytes), if *is_encrypted { "encrypted" } else { "not encrypted" })),
         ("taken", header.taken_at.to_rfc3339()),
@@ -76,25 +97,25 @@ fn show(globals: &Globals, file: &Path, summary: &Summary) -> Result<(), Failure
         ("federation", fed_id.to_string()),
         ("events", grouped(*events)),
         ("log", format!("{} entries, signed by {}", grouped(note.body.size), signers.join(", "))),
-    ]))
+    ]);
+    Described { json, text }
 }
 
-fn show_encrypted(globals: &Globals, file: &Path, receipt: &Receipt, bytes: u64) -> Result<(), Failure> {
+fn describe_encrypted(file: &Path, receipt: &Receipt, bytes: u64) -> Described {
     let Receipt { header, fed_id, events, .. } = receipt;
-    if globals.is_json() {
-        return output::json(&json!({
-            "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "takenAt": header.taken_at, "events": events,
-            "bytes": bytes, "encrypted": true,
-        }));
-    }
-    output::print(&output::fields(&[
+    let json = json!({
+        "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "takenAt": header.taken_at, "events": events,
+        "bytes": bytes, "encrypted": true,
+    });
+    let text = output::fields(&[
         ("file", file.display().to_string()),
         ("size", format!("{}, encrypted with age", HumanBytes(bytes))),
         ("taken", header.taken_at.to_rfc3339()),
         ("cloud", header.cloud.to_string()),
         ("federation", fed_id.to_string()),
         ("events", grouped(*events)),
-    ]))
+    ]);
+    Described { json, text }
 }
 
 #[cfg(test)]

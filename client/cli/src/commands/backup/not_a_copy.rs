@@ -1,7 +1,6 @@
 //! `tercet backup not-a-copy`: lets a cloud sign after a long stop although another cloud is away.
 
 use crate::exit::Failure;
-use crate::output;
 use crate::session::Globals;
 use clap::Args;
 
@@ -19,11 +18,7 @@ pub struct NotACopy {}
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let cloud = globals.required_cloud("this statement is about one cloud")?;
     let (_, client) = globals.asking()?;
-    let answer = client.declare_not_a_copy(cloud).await?;
-    if globals.is_json() {
-        return output::json(&answer);
-    }
-    output::print(&match answer.was_waiting {
+    globals.show(client.only(cloud).declare_not_a_copy().await?, |answer| match answer.was_waiting {
         true => format!("{cloud} no longer waits for both other clouds; it signs once one of them has answered"),
         false => format!("{cloud} was not waiting after a long stop, so nothing changed"),
     })

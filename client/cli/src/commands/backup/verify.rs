@@ -69,7 +69,7 @@ pub fn check(
             globals.warn(format!("this is a backup of a predecessor of {cloud}, which has been replaced since"));
         }
     }
-    super::show(globals, file, &summary)?;
+    super::describe(file, &summary).print(globals)?;
     if !globals.is_json() {
         crate::output::print("\nThe backup is complete and intact.")?;
     }
