@@ -17,7 +17,7 @@ use std::sync::LazyLock;
 use tercet::files::{self, Readers};
 pub use tercet::terminal::grouped;
 use tercet_core::events::Level;
-use tercet_core::quote::{escape, escape_lines, word};
+use tercet_core::quote::{Command, escape, escape_lines};
 use tercet_core::time::WallMillis;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -111,8 +111,8 @@ pub fn check_binary(what: &str, out: Option<&Path>) -> Result<(), Failure> {
 pub fn binary(bytes: &[u8], out: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = out else { return self::bytes(bytes) };
     file(path, bytes)?;
-    let (name, path) = (path.display(), word(path));
-    tercet::tell!("wrote {name} ({} bytes); check it with `tercet verify {path}`", bytes.len());
+    let (name, verify) = (path.display(), Command::new("tercet verify").path(path));
+    tercet::tell!("wrote {name} ({} bytes); check it with `{verify}`", bytes.len());
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! `tercet status`: the state of each cloud, one sentence on what that means for events, then warnings, nodes and alerts.
 
+use crate::doctor::named;
 use crate::exit::{Failure, NO_QUORUM, REFUSED};
 use crate::output::{self, Colour, grouped, paint};
 use crate::session::Globals;
@@ -33,14 +34,25 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         client.cluster_status_with_details(),
         client.down(),
         client.cluster_alerts(),
-        client.cluster_backups()
+        super::backup::records(&client)
     );
     let unproven = confirm_convictions(&client, &context, &mut status).await;
     let alerts = alerts.alerts;
     let verdict = client.verdict(&status, &alerts).await;
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
-        output::json(&Shown { context: asked, verdict, down, alerts, backups, node_details, status: &status })?;
+        let counts_answered_by = counted_by(&status);
+        let status = &status;
+        output::json(&Shown {
+            context: asked,
+            verdict,
+            down,
+            alerts,
+            backups,
+            node_details,
+            counts_answered_by,
+            status,
+        })?;
     } else {
         let mut heading = output::fields(&[
             ("cluster", asked),
@@ -55,7 +67,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
             heading += &format!("\n\n{}", paint(Colour::Red, &text));
         }
         for cloud in unproven {
-            heading += &format!("\n\n{}", paint(Colour::Yellow, &unproven_text(&cloud)));
+            heading += &format!("\n\n{}", paint(Colour::Yellow, &unproven_text(&cloud, &node_details)));
         }
         let details = draw(&status, &node_details, down.as_ref(), &context.token_file) + &alert_lines(&alerts);
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
@@ -69,8 +81,8 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     }
     Err(Failure::new(
         NO_QUORUM,
-        match nodes.find_map(|node| node.why.as_ref()) {
-            Some(why) => format!("no node reports its status: {why}"),
+        match nodes.find_map(|node| Some((&node.id, node.why.as_ref()?))) {
+            Some((node, why)) => format!("no node reports its status: {why} (node {node})"),
             None => "no node answers; is the cluster running? Start it with `tercetd up`".into(),
         },
     ))
@@ -85,17 +97,51 @@ pub async fn confirm_convictions(client: &Client, context: &Context, status: &mu
     withdrawn.map(|(cloud, _)| cloud.cloud.clone()).collect()
 }
 
-pub fn unproven_text(cloud: &CloudId) -> String {
+pub fn unproven_text(cloud: &CloudId, details: &BTreeMap<NodeId, NodeDetails>) -> String {
+    let by = details.iter().find(|(_, it)| it.accuses.contains(cloud));
+    let by = by.map(|(node, _)| format!(" (answered by {node})")).unwrap_or_default();
     format!(
-        "one cloud reports {cloud} as convicted, but has shown no evidence against the present {cloud} that verifies"
+        "one cloud reports {cloud} as convicted, but has shown no evidence against the present {cloud} that verifies{by}"
     )
 }
 
-/// Describes each node whose program is behind the newest one, and returns them with that program.
-pub fn behind(programs: &[(&NodeId, Program)]) -> Option<(Program, Vec<String>)> {
-    let newest = Program::newest(programs.iter().map(|(_, program)| program))?;
-    let older = programs.iter().filter(|(_, program)| program.is_behind(newest));
-    Some((newest.clone(), older.map(|(node, program)| format!("{node} at {program}")).collect()))
+/// The nodes' programs, compared with the newest that two clouds run. One cloud therefore cannot make the others look outdated.
+pub struct Versions {
+    pub common: Program,
+    older: Vec<String>,
+    newer: Vec<String>,
+}
+
+impl Versions {
+    pub fn of(status: &ClusterStatus, programs: &[(&NodeId, Program)]) -> Option<Self> {
+        let newest_of = |cloud: &CloudStatus| {
+            let own = programs.iter().filter(|(id, _)| cloud.nodes.iter().any(|node| node.id == **id));
+            Program::newest(own.map(|(_, program)| program))
+        };
+        let mut newest = Vec::from_iter(status.clouds.iter().filter_map(newest_of));
+        let top = Program::newest(newest.iter().copied())?;
+        newest.remove(newest.iter().position(|it| *it == top)?);
+        let common = Program::newest(newest).unwrap_or(top).clone();
+        let (mut older, mut newer) = (Vec::new(), Vec::new());
+        for (node, program) in programs {
+            if common.is_behind(program) {
+                newer.push(format!("{node} at {program}"));
+            } else if program.is_behind(&common) {
+                older.push(format!("{node} at {program}"));
+            }
+        }
+        Some(Self { common, older, newer })
+    }
+
+    pub fn behind(&self) -> Option<String> {
+        (!self.older.is_empty())
+            .then(|| format!("the upgrade to {} has not reached {}", self.common, named(&self.older)))
+    }
+
+    pub fn ahead(&self) -> Option<String> {
+        let text = || format!("one cloud reports a newer program, which no other cloud runs: {}", named(&self.newer));
+        (!self.newer.is_empty()).then(text)
+    }
 }
 
 /// The JSON output. It names the context file, which identifies the cluster even if no node answers.
@@ -110,6 +156,8 @@ struct Shown<'a> {
     backups: Vec<tercet_api::backups::Backups>,
     #[serde(rename = "nodeDetails")]
     node_details: BTreeMap<NodeId, NodeDetails>,
+    #[serde(rename = "countsAnsweredBy", skip_serializing_if = "Option::is_none")]
+    counts_answered_by: Option<&'a CloudId>,
     #[serde(flatten)]
     status: &'a ClusterStatus,
 }
@@ -139,6 +187,12 @@ fn token_refused(by: &str, file: &Path) -> String {
         "{by} refuses the token in {}: it is unknown, revoked or expired. Replace it with a valid token of this cluster; an administrator can create one with `tercet token create NAME`",
         word(file)
     )
+}
+
+/// The cloud from which the cluster's counts come, unless another has the same.
+fn counted_by(status: &ClusterStatus) -> Option<&CloudId> {
+    let mut alike = status.clouds.iter().filter(|cloud| !cloud.counts.is_empty() && cloud.counts == status.counts);
+    alike.next().filter(|_| alike.next().is_none()).map(|cloud| &cloud.cloud)
 }
 
 /// How far the clouds' event counts normally differ under load.
@@ -173,12 +227,20 @@ fn draw(
         );
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
+    let has_more = |cloud: &&CloudStatus| {
+        status.clouds.iter().filter(|other| other.tenants.is_some() && other.tenants < cloud.tenants).count() > 1
+    };
+    if let Some(CloudStatus { cloud, .. }) = status.clouds.iter().find(has_more) {
+        let text = format!(
+            "{cloud} reports more tenants than the other clouds; if that lasts, run `tercet tenant create NAME` again"
+        );
+        out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
+    }
     for text in warnings(status, token_file) {
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
     let programs = Vec::from_iter(details.iter().filter_map(|(node, it)| Some((node, it.program.clone()?))));
-    if let Some((newest, older)) = behind(&programs).filter(|(_, older)| !older.is_empty()) {
-        let text = format!("the upgrade to {newest} has not reached {}", older.join(", "));
+    for text in Versions::of(status, &programs).iter().flat_map(|it| [it.behind(), it.ahead()]).flatten() {
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
     if !status.counts.is_empty() {
@@ -186,8 +248,9 @@ fn draw(
         out.push_str(&counts.collect::<Vec<_>>().join("   "));
         let events = |counts: &BTreeMap<String, u64>| counts.get("events").copied().unwrap_or_default();
         // A cloud is reported as catching up only if the gap exceeds the events that are normally in flight.
-        let usual = events(&status.counts) + events(&status.counts) / 100 + UNDER_WAY;
-        if status.clouds.iter().any(|cloud| events(&cloud.counts) > usual) {
+        let usual = events(&status.counts).saturating_add(events(&status.counts) / 100 + UNDER_WAY);
+        out.extend(counted_by(status).map(|cloud| format!("   (answered by {cloud})")));
+        if status.clouds.iter().filter(|cloud| events(&cloud.counts) > usual).count() > 1 {
             out.push_str("   (counts of the cloud that is furthest behind; it is catching up)");
         }
         out.push('\n');
@@ -301,9 +364,10 @@ fn overload(status: &ClusterStatus) -> Option<String> {
     let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);
     let waits = || nodes.clone().filter_map(|node| Some((&node.id, node.finality?)));
     let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1000.0);
-    if let Some(oldest) = waits().map(|(_, wait)| wait.oldest_ms).max().filter(|oldest| *oldest > STALLED_MS) {
+    let oldest = waits().map(|(node, wait)| (wait.oldest_ms, node)).max();
+    if let Some((oldest, node)) = oldest.filter(|(oldest, _)| *oldest > STALLED_MS) {
         return Some(format!(
-            "All clouds are up, but events are waiting for FINAL, the oldest for {}.",
+            "All clouds are up, but events are waiting for FINAL, the oldest for {} at {node}.",
             seconds(oldest)
         ));
     }
@@ -343,9 +407,11 @@ fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>) -> String {
         return paint(Colour::Red, &text);
     }
     let untold: Vec<&CloudStatus> = status.clouds.iter().filter(|cloud| cloud.is_untold()).collect();
-    if let Some(why) = untold.iter().flat_map(|cloud| &cloud.nodes).find_map(|node| node.why.as_deref()) {
+    if let Some((node, why)) =
+        untold.iter().flat_map(|cloud| &cloud.nodes).find_map(|it| Some((&it.id, it.why.as_ref()?)))
+    {
         let names = untold.iter().map(|cloud| cloud.cloud.as_str()).collect::<Vec<_>>().join(" and ");
-        return paint(Colour::Yellow, &format!("{names}: up, but not reporting a status ({why})."));
+        return paint(Colour::Yellow, &format!("{names}: up, but not reporting a status ({node}: {why})."));
     }
     let down: Vec<&CloudStatus> = status.clouds.iter().filter(|cloud| !cloud.ready).collect();
     let names = down.iter().map(|cloud| cloud.cloud.as_str()).collect::<Vec<_>>().join(" and ");
@@ -483,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_the_same_version_with_older_rules_is_named() {
+    fn a_node_is_behind_only_if_two_clouds_run_a_newer_program() {
         let drawn = |rules: [u32; 3]| {
             let status = cluster(changed(|_| {}));
             let details = status.clouds.iter().zip(rules).map(|(cloud, rules)| {
@@ -496,6 +562,11 @@ mod tests {
         let (mixed, uniform) = (drawn([9, 9, 8]), drawn([9, 9, 9]));
         assert!(mixed.contains("the upgrade to 0.2.3 (rules 9) has not reached gcp-1 at 0.2.3 (rules 8)"), "{mixed}");
         assert!(uniform.matches("0.2.3 (rules 9)").count() == 3 && !uniform.contains("upgrade"), "{uniform}");
+        let alone = drawn([99, 9, 9]);
+        assert!(
+            alone.contains("no other cloud runs: aws-1 at 0.2.3 (rules 99)") && !alone.contains("not reached"),
+            "{alone}"
+        );
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use tercet::{Client, Context};
+use tercet_core::quote::Command;
 use tercet_core::wire::sha256;
 
 /// How much of the end of each log is included.
@@ -22,7 +23,8 @@ pub async fn bundle(context: &Context, client: &Client, seen: &Observed, report:
         let status = status.and_then(|answer| Ok(answer.json::<Value>()?));
         let metrics = metrics.map(|answer| lines(&answer.body, |line| !line.starts_with('#')));
         let log = tail(&context.folder().join("nodes").join(node.id.as_str()).join("log.txt"));
-        let log = log.map_err(|_| format!("not on this machine; on the node, see `journalctl -u tercetd@{}`", node.id));
+        let journal = Command::new("journalctl").option("-u", format_args!("tercetd@{}", node.id));
+        let log = log.map_err(|_| format!("not on this machine; on the node, see `{journal}`"));
         (node.id.to_string(), json!({ "status": status, "metrics": metrics, "log": log }))
     }));
     let mut bundle = json!({

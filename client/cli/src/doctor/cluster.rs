@@ -5,9 +5,10 @@ use super::nodes::{answered, bring_back};
 use super::{Check, Finding, Fix, Observed, Status, count, named, span};
 use std::collections::BTreeSet;
 use tercet_api::alerts::Alert;
+use tercet_api::unverified::{Unverified, reached};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
 
 /// A backup older than this causes a warning.
 const MAX_BACKUP_AGE_MS: u64 = 7 * 24 * 60 * 60 * 1000;
@@ -16,28 +17,30 @@ const MAX_ALERTS: usize = 10;
 
 pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("backups");
-    // One backup of any cloud restores the cluster, so a recent one passes whatever the other clouds have. A
-    // convicted cloud's does not count.
+    // A cloud that lies can spoil its own backup, so two clouds need a recent one. A convicted cloud's does not count.
     let is_credible = |cloud: &CloudId| !seen.status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
     let credible = seen.backups.iter().filter(|(cloud, _)| is_credible(cloud));
-    let ages = credible.filter_map(|(cloud, answer)| Some((answer.as_ref().ok()?.age_ms?, cloud)));
-    let latest =
-        ages.min().map(|(age, cloud)| (age, format!("the latest backup is of {cloud}, and {} old", span(age))));
-    if latest.as_ref().is_none_or(|(age, _)| *age > MAX_BACKUP_AGE_MS) {
+    let ages = Vec::from_iter(credible.filter_map(|(cloud, answer)| Some((cloud, answer.as_ref().ok()?.age_ms?))));
+    let latest = Vec::from_iter(ages.iter().map(|(cloud, age)| format!("{cloud} {} old", span(*age)))).join(", ");
+    if ages.iter().filter(|(_, age)| *age <= MAX_BACKUP_AGE_MS).count() < 2 {
         let asked: Vec<_> = answered(&mut check, seen, &seen.backups)
             .into_iter()
             .map(|(cloud, _)| cloud)
             .filter(|cloud| is_credible(cloud))
             .collect();
-        let none = || {
-            format!("no backup was taken of {}; nothing can be restored if all clouds lose their disks", named(&asked))
+        let summary = match ages.is_empty() {
+            true => format!(
+                "no backup was taken of {}; nothing can be restored if all clouds lose their disks",
+                named(&asked)
+            ),
+            false => format!("fewer than two clouds have a recent backup, and one can spoil its own: {latest}"),
         };
         if !asked.is_empty() {
-            let fix = Fix::new("now, and then from a timer", seen.tercet("backup create tercet.backup"));
-            check.add(Status::Warning, latest.clone().map_or_else(none, |(_, summary)| summary), fix);
+            let fix = Fix::new("now, and then from a timer", seen.tercet("backup create tercet.backup --every-cloud"));
+            check.add(Status::Warning, summary, fix);
         }
     }
-    check.or_passed(latest.map(|(_, summary)| summary).unwrap_or_default())
+    check.or_passed(format!("the latest backups: {latest}"))
 }
 
 pub(super) fn dns(seen: &Observed) -> Vec<Finding> {
@@ -64,23 +67,27 @@ pub(super) fn anchors(seen: &Observed) -> Vec<Finding> {
             check.add(Status::Problem, format!("anchors.toml of {cloud}: {error}"), fix);
         }
         for anchor in &anchors.anchors {
-            let (method, send) = (anchor.method.as_str(), format!("audit anchor --to {}", anchor.method.as_str()));
+            let method = anchor.method.as_str();
+            let send = seen.with_context(Command::new("tercet audit anchor").option("--to", method));
             if let Some(problem) = anchor.attempts.iter().find_map(|attempt| attempt.problem.as_ref()) {
-                let fix = Fix::new("remove the cause, then", seen.tercet(&send));
+                let fix = Fix::new("remove the cause, then", &send);
                 check.add(Status::Warning, format!("{cloud} cannot anchor with {method}: {problem}"), fix);
             }
-            // Clouds may differ for a moment, so the latest receipt counts.
-            let same = clouds.iter().flat_map(|(_, all)| &all.anchors).filter(|it| it.method == anchor.method);
-            let latest = same.filter_map(|it| it.receipt.as_ref().map(|receipt| receipt.snapshot)).max();
+            // Clouds may differ for a moment, so the latest receipt that a quorum has counts.
+            let receipts = clouds.iter().map(|(cloud, all)| {
+                let same = all.anchors.iter().find(|it| it.method == anchor.method);
+                Unverified::new(cloud, same.and_then(|it| it.receipt.as_ref()).map(|receipt| receipt.snapshot))
+            });
+            let Some(latest) = reached(seen.genesis.as_ref().ok(), receipts) else { continue };
             let is_new = states.insert(
                 latest.map_or(format!("{method} has no receipt"), |it| format!("{method} covers snapshot {it}")),
             );
             if is_new && latest.is_none() {
-                let command = if anchors.snapshot.is_none() { "audit snapshot" } else { &send };
+                let command = if anchors.snapshot.is_none() { seen.tercet("audit snapshot") } else { send };
                 check.add(
                     Status::Warning,
-                    format!("nothing is anchored with {method} yet"),
-                    Fix::new("to begin", seen.tercet(command)),
+                    format!("nothing is anchored with {method} yet, although {cloud} lists it"),
+                    Fix::new("to begin", command),
                 );
             }
         }
@@ -127,11 +134,11 @@ fn is_of_anchors(alert: &Alert) -> bool {
     alert.name.starts_with("anchor.") || alert.name.starts_with("anchors.toml.")
 }
 
-/// Each alert once, the most severe first. Silencing one stops notifications, and does not make it pass.
+/// Each alert once for each cloud that it rests on, the most severe first. Silencing one stops notifications, and does not make it pass.
 fn active(seen: &Observed) -> Vec<&Alert> {
     let mut all: Vec<&Alert> = seen.alerts.values().flatten().flatten().collect();
-    all.sort_by_key(|alert| (std::cmp::Reverse(alert.severity), &alert.name));
-    all.dedup_by_key(|alert| &alert.name);
+    all.sort_by_key(|alert| (std::cmp::Reverse(alert.severity), &alert.name, &alert.cloud));
+    all.dedup_by_key(|alert| (&alert.name, &alert.cloud));
     all
 }
 
@@ -145,50 +152,56 @@ fn add_alerts(check: &mut Check, seen: &Observed, is_wanted: impl Fn(&Alert) -> 
     }
 }
 
-fn role_words(subject: &str) -> String {
-    let (tenant, role) = subject.split_once('/').unwrap_or_default();
-    format!("{} --tenant {}", word(role), word(tenant))
-}
-
 /// Adds an alert as a finding. The suggested command is derived from the alert's name, never from its text, which may
-/// quote a container's output.
+/// quote a container's output. It has a part of that name only if a quorum lists the alert.
 fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
     let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
-    let of_service = |verb: &str| format!("service {verb} {}", word(subject));
-    let (how, words) = match what {
-        _ if is_of_anchors(alert) => ("remove the cause, then", "audit anchor".to_owned()),
-        "records" => ("correct the zone's records, then", "apply -f FILE".into()),
-        "unpublished" | "invalid" | "unbound" => {
-            ("remove the cause on that node, which retries by itself; then", "doctor".into())
-        }
-        "silent" => ("start its agent, or", format!("device drain {}", word(subject))),
-        "rollout" => ("to return to the version before", format!("rollback service {}", word(subject))),
-        "replicas" | "failing" if subject.contains('/') => ("to find the cause", of_service("logs")),
-        "diversity" | "no-place" => ("add suitable devices, then", of_service("place")),
+    let (tenant, role) = subject.split_once('/').unwrap_or_default();
+    let fixed = |words| Command::new("tercet").words(words);
+    let of_subject = |words| fixed(words).arg(subject);
+    let with_subject = match what {
+        _ if alert.cloud.is_some() || is_of_anchors(alert) => None,
+        "silent" => Some(("start its agent, or", of_subject("device drain"))),
+        "rollout" => Some(("to return to the version before", of_subject("rollback service"))),
+        "replicas" | "failing" if subject.contains('/') => Some(("to find the cause", of_subject("service logs"))),
+        "diversity" | "no-place" => Some(("add suitable devices, then", of_subject("service place"))),
+        "vacant" => Some(("to see its candidates", fixed("role show").arg(role).option("--tenant", tenant))),
+        "dead-letters" => Some(("to read them", of_subject("queue peek").words("--stage dead"))),
         "latency" | "uptime" | "errors" | "request-latency" | "request-errors" => {
-            ("to find the cause", of_service("compliance"))
+            Some(("to find the cause", of_subject("service compliance")))
         }
-        "malformed" | "paused" | "snapshot-late" => ("to find the cause", "usage status".into()),
-        "unpriced" => ("declare the missing price or customer; this names them", "invoice list".into()),
-        "exposed" => ("replace that token; this lists the tokens", "token list".into()),
-        "missing" if subject == "node.sealing-key" => ("with two root keys", "secret reshare".into()),
-        "vacant" => ("to see its candidates", format!("role show {}", role_words(subject))),
-        "quarantined" => ("to list them", "event list --level quarantined --tenant TENANT".into()),
-        "dead-letters" => ("to read them", format!("queue peek {} --stage dead", word(subject))),
-        "overdue" if subject == "backup" => {
-            ("repair its timer, and take one now", "backup create tercet.backup".into())
-        }
-        "replaced" => ("start its successor's nodes, and watch", "status".into()),
-        "missing-log" => ("start both other clouds, and watch", "status".into()),
-        "held-twice" | "convicted" => ("to read the proof", "evidence list".into()),
-        _ => ("do what the alert says, then", "doctor".into()),
+        _ => None,
     };
+    let (how, command) = with_subject.unwrap_or_else(|| match what {
+        _ if is_of_anchors(alert) => ("remove the cause, then", fixed("audit anchor")),
+        "records" => ("correct the zone's records, then", fixed("apply -f FILE")),
+        "unpublished" | "invalid" | "unbound" => {
+            ("remove the cause on that node, which retries by itself; then", fixed("doctor"))
+        }
+        "malformed" | "paused" | "snapshot-late" => ("to find the cause", fixed("usage status")),
+        "unpriced" => ("declare the missing price or customer; this names them", fixed("invoice list")),
+        "exposed" => ("replace that token; this lists the tokens", fixed("token list")),
+        "missing" if subject == "node.sealing-key" => ("with two root keys", fixed("secret reshare")),
+        "quarantined" => ("to list them", fixed("event list --level quarantined --tenant TENANT")),
+        "overdue" if subject == "backup" => {
+            ("repair its timer, and take one now", fixed("backup create tercet.backup --every-cloud"))
+        }
+        "replaced" => ("start its successor's nodes, and watch", fixed("status")),
+        "missing-log" => ("start both other clouds, and watch", fixed("status")),
+        "held-twice" | "convicted" => ("to read the proof", fixed("evidence list")),
+        _ => ("do what the alert says, then", fixed("doctor")),
+    });
     let status = if alert.severity >= Severity::High { Status::Problem } else { Status::Warning };
-    let at = alert.node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
+    let at = match (&alert.cloud, &alert.node) {
+        (Some(cloud), Some(node)) if !node.as_str().starts_with(cloud.as_str()) => format!(" at {node} of {cloud}"),
+        (_, Some(node)) => format!(" at {node}"),
+        (Some(cloud), None) => format!(", according to {cloud}"),
+        (None, None) => String::new(),
+    };
     let fix = match (subject, what) {
         (_, "away") => bring_back(seen),
         ("token.cluster", "exposed") => rotate_cluster_token(seen),
-        _ => Fix::new(how, seen.tercet(&words)),
+        _ => Fix::new(how, seen.with_context(command)),
     };
     check.add(status, format!("{}{at}: {}", alert.name, alert.says), fix);
 }

@@ -8,7 +8,7 @@ use tercet::Client;
 use tercet_core::accounts::{ACCOUNT, Account, Token};
 use tercet_core::agents::{AGENT, AgentDefinition};
 use tercet_core::ids::NodeId;
-use tercet_core::quote::{shown, word};
+use tercet_core::quote::{Command, shown};
 use tercet_core::secrets::{SECRET, SecretSpec};
 use tercet_core::time::WallMillis;
 
@@ -115,7 +115,7 @@ pub(super) fn rotate_cluster_token(seen: &Observed) -> Fix {
         (false, false) => "begin",
     };
     let how = "where the cluster was created, run this and do what it prints";
-    Fix::new(how, seen.tercetd(&format!("rotate token {step}")))
+    Fix::new(how, seen.with_config(Command::new("tercetd rotate token").words(step)))
 }
 
 fn tokens(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
@@ -130,17 +130,19 @@ fn tokens(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
                 name.chars().map(|char| if char.is_ascii_alphanumeric() { char } else { '-' }).collect();
             let successor =
                 format!("{}{SUCCESSOR}", if plain.starts_with('-') { format!("token{plain}") } else { plain });
-            let (file, of) = (format!("{id}-{successor}.token"), format!("--account {}", word(id)));
+            let of_account = |words, token: &str| Command::new(words).arg(token).option("--account", id);
             let fix = if account.tokens.contains_key(&successor) {
-                let revoke = format!("{} -- {}", seen.tercet(&format!("token revoke {of}")), word(name));
+                let revoke = seen.with_context(of_account("tercet token revoke", name));
                 Fix::new(format!("once its users have the token {successor}"), revoke)
             } else {
                 let days = token.expires.0.saturating_sub(declared.now.0).div_ceil(DAY_MS);
-                let expires = if days == 0 { String::new() } else { format!(" --expires {days}d") };
-                let create = seen.tercet(&format!("token create {successor} {of}{expires}"));
+                let expires = (days > 0).then(|| format!("{days}d"));
+                let create =
+                    seen.with_context(of_account("tercet token create", &successor).options("--expires", expires));
+                let to_file = Command::new(">").arg(format_args!("{id}-{successor}.token"));
                 Fix::new(
                     "create its successor, and give that file to its users",
-                    format!("(umask 077; {create} > {})", word(&file)),
+                    format!("(umask 077; {create} {to_file})"),
                 )
             };
             old.push((summary, fix));
@@ -154,7 +156,8 @@ fn tokens(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
 fn keys_and_secrets(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
     let agents = declared.keyless_agents.iter().filter_map(|agent| {
         let (tenant, name) = agent.split_once('/')?;
-        let add = seen.tercet(&format!("agent create {} --tenant {} --add-key", word(name), word(tenant)));
+        let add = seen
+            .with_context(Command::new("tercet agent create").arg(name).option("--tenant", tenant).words("--add-key"));
         let fix = Fix::new("upgrade its machine, run this, and copy the new key file there at once", add);
         Some((format!("agent {agent} has no signing key, so any cloud can speak for it"), fix))
     });
@@ -170,6 +173,6 @@ fn keys_and_secrets(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> 
 }
 
 pub(super) fn new_value(seen: &Observed, secret: &str) -> Fix {
-    let set = seen.tercet(&format!("secret set {} --file FILE", word(secret)));
+    let set = seen.with_context(Command::new("tercet secret set").arg(secret).words("--file FILE"));
     Fix::new("after the steps above, give it a new value", set)
 }

@@ -3,17 +3,13 @@
 use super::nodes::bring_back;
 use super::observe::{Missing, Workloads, silence};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named};
-use crate::output::grouped;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use tercet::status::{CloudStatus, NodeLine};
-use tercet_api::services::Service;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
 use tercet_core::leases::Scope;
-use tercet_core::queues::Stage;
-use tercet_core::quote::word;
-use tercet_core::traffic::Health;
+use tercet_core::quote::Command;
 
 #[derive(Debug, Serialize)]
 pub struct Failure {
@@ -71,9 +67,10 @@ fn of_cloud(seen: &Observed, genesis: &Genesis, cloud: &CloudStatus) -> Vec<Stri
         true => "events become FINAL, but not SEALED".to_owned(),
         false => "events stay PENDING, changes wait, and nothing fails over".to_owned(),
     }];
-    let copied = cloud.mirrors.iter().map(|mirror| mirror.size).max().unwrap_or(0);
+    let longest = cloud.mirrors.iter().map(|mirror| (mirror.size, mirror.by.as_str())).max();
+    let (copied, by) = longest.unwrap_or((0, "another cloud"));
     effects.push(match cloud.size.unwrap_or(0).saturating_sub(copied) {
-        0 => "with its disks, no vote is lost: another cloud holds its whole log".to_owned(),
+        0 => format!("with its disks, no vote is lost: {by} holds its whole log"),
         alone => format!(
             "with its disks, the end of its log is lost: no cloud that answers holds its last {}",
             count(alone, "record")
@@ -102,46 +99,31 @@ fn of_workloads(
         workloads.roles.iter().filter(|(_, scope)| scope.is_met(genesis, before) && !scope.is_met(genesis, &after));
     add("roles lose their holder", roles.map(|(name, _)| name).collect());
 
-    let queues: Vec<_> = workloads.queues.iter().filter(|queue| queue.home == *lost).collect();
-    let held: u64 =
-        queues.iter().flat_map(|queue| Stage::HELD.iter().filter_map(|stage| queue.messages.get(stage))).sum();
-    let moves = format!(
-        "queues move to another home, and those of their {} messages that are not copied yet wait",
-        grouped(held)
-    );
-    add(
-        if !has_quorum {
-            "queues stop"
-        } else if held == 0 {
-            "queues move to another home"
-        } else {
-            &moves
-        },
-        queues.iter().map(|it| &it.name).collect(),
-    );
+    let effect = if has_quorum {
+        "messages that are not copied yet wait, and queues move to another home"
+    } else {
+        "queues stop"
+    };
+    add(effect, workloads.queues.iter().filter(|(_, home)| home == lost).map(|(name, _)| name).collect());
 
-    let hit = workloads.services.iter().filter(|service| alive(service, before) > alive(service, &after));
-    let (stopped, hit): (Vec<&Service>, Vec<&Service>) = hit.partition(|service| alive(service, &after) == 0);
-    let (minority, hit): (Vec<&Service>, Vec<&Service>) =
-        hit.into_iter().partition(|it| 2 * alive(it, &after) <= it.devices.len());
+    let hit = workloads.services.iter().filter(|(_, replicas)| alive(replicas, before) > alive(replicas, &after));
+    let (stopped, hit): (Vec<_>, Vec<_>) = hit.partition(|(_, replicas)| alive(replicas, &after) == 0);
+    let (minority, hit): (Vec<_>, Vec<_>) =
+        hit.into_iter().partition(|(_, replicas)| 2 * alive(replicas, &after) <= replicas.len());
     for (effect, services) in
         [("lose every replica", stopped), ("lose their majority", minority), ("lose a minority of their replicas", hit)]
     {
-        add(&format!("services {effect}"), services.into_iter().map(|service| &service.name).collect());
+        add(&format!("services {effect}"), services.into_iter().map(|(name, _)| name).collect());
     }
 
-    let hosts = workloads.hosts.iter().filter(|host| {
-        let mut up = host.shares.iter().filter(|share| share.health != Health::Down).peekable();
-        up.peek().is_some() && up.all(|share| share.cloud == *lost)
-    });
-    add("DNS names lose every endpoint", hosts.map(|host| &host.host).collect());
+    let hosts = workloads.hosts.iter().filter(|(_, up)| up.iter().eq([lost]));
+    add("DNS names lose every endpoint", hosts.map(|(name, _)| name).collect());
     effects
 }
 
 /// The replicas in these clouds that are not known to be down.
-fn alive(service: &Service, clouds: &Clouds<'_>) -> usize {
-    let replicas = service.devices.iter().filter(|replica| clouds.contains(&replica.facts.cloud));
-    replicas.filter(|replica| replica.state != "dead" && !replica.state.starts_with("does not run")).count()
+fn alive(replicas: &[(CloudId, bool)], clouds: &Clouds<'_>) -> usize {
+    replicas.iter().filter(|(cloud, may_run)| *may_run && clouds.contains(cloud)).count()
 }
 
 /// The failures that the cluster should survive and does not.
@@ -177,21 +159,20 @@ pub(super) fn redundancy(seen: &Observed) -> Vec<Finding> {
     if !small.is_empty() {
         let fix = Fix::new(
             "for three nodes in each, prepare new ones (`tercetd join`), and run",
-            seen.tercet(&format!("member add NEW_NODE {NEW_ADDRESSES}")),
+            seen.with_context(Command::new("tercet member add NEW_NODE").words(NEW_ADDRESSES)),
         );
         check.add(Status::Warning, format!("these clouds fail with a single node: {}", named(&small)), fix);
     }
     match &seen.workloads {
         Ok(workloads) => {
-            let is_in_one_cloud = |it: &&Service| {
-                it.devices.len() > 1
-                    && it.devices.iter().all(|replica| replica.facts.cloud == it.devices[0].facts.cloud)
-            };
-            let services: Vec<&String> = workloads.services.iter().filter(is_in_one_cloud).map(|it| &it.name).collect();
+            let is_in_one_cloud =
+                |replicas: &[(CloudId, bool)]| replicas.len() > 1 && replicas.iter().all(|it| it.0 == replicas[0].0);
+            let services = workloads.services.iter().filter(|(_, replicas)| is_in_one_cloud(replicas));
+            let services = Vec::from_iter(services.map(|(name, _)| name));
             if let Some(first) = services.first() {
-                let words =
-                    if services.len() == 1 { format!("service place {}", word(first)) } else { "service place".into() };
-                let fix = Fix::new("add devices in other clouds, then", seen.tercet(&words));
+                let place = Command::new("tercet service place");
+                let place = if services.len() == 1 { place.arg(first) } else { place };
+                let fix = Fix::new("add devices in other clouds, then", seen.with_context(place));
                 check.add(
                     Status::Warning,
                     format!("these services have all replicas in one cloud: {}", named(&services)),

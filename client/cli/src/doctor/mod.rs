@@ -18,6 +18,7 @@ pub use observe::Observed;
 use crate::output::grouped;
 use serde::Serialize;
 pub use tercet::terminal::plural as count;
+use tercet_core::quote::inert;
 
 /// How many names a sentence lists before it is cut short.
 const MAX_NAMED: usize = 5;
@@ -98,8 +99,8 @@ impl Report {
 }
 
 impl Fix {
-    fn new(how: impl Into<String>, command: impl Into<String>) -> Self {
-        Self { how: how.into(), command: command.into() }
+    fn new(how: impl Into<String>, command: impl ToString) -> Self {
+        Self { how: how.into(), command: command.to_string() }
     }
 }
 
@@ -108,8 +109,9 @@ impl Check {
         Self { name, findings: Vec::new() }
     }
 
+    /// `summary` may quote a node, and must then name it. `fix` must contain nothing that one cloud chose.
     fn add(&mut self, status: Status, summary: impl Into<String>, fix: Fix) {
-        self.findings.push(Finding { check: self.name, status, summary: summary.into(), fix: Some(fix) });
+        self.findings.push(Finding { check: self.name, status, summary: inert(&summary.into()), fix: Some(fix) });
     }
 
     /// Records what could not be checked: each subject with the reason. Subjects with the same reason share a finding.
@@ -132,7 +134,7 @@ impl Check {
     }
 }
 
-fn named(names: &[impl ToString]) -> String {
+pub fn named(names: &[impl ToString]) -> String {
     let shown: Vec<String> = names.iter().take(MAX_NAMED).map(ToString::to_string).collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),

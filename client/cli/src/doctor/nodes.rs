@@ -2,6 +2,7 @@
 
 use super::observe::{Missing, Seen, silence, upgrade};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named, size, span};
+use crate::commands::status::{Versions, unproven_text};
 use crate::output::grouped;
 use crate::signers::OLDER_CLIENTS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use tercet_api::diagnostics::Growth;
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
 use tercet_core::ids::NodeId;
+use tercet_core::quote::Command;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// The days until a certificate expires or a disk fills up at which a warning begins, and then a problem.
@@ -57,10 +59,14 @@ pub(super) fn is_local(seen: &Observed, node: &NodeLine) -> bool {
     seen.config.is_some() && node.address.starts_with("https://127.")
 }
 
+fn systemctl(verb: &'static str, node: &NodeLine) -> Command {
+    Command::new("sudo systemctl").words(verb).arg(format_args!("tercetd@{}", node.id))
+}
+
 fn start(seen: &Observed, node: &NodeLine) -> Fix {
     match is_local(seen, node) {
-        true => Fix::new("start it", seen.tercetd(&format!("run --node {}", node.id))),
-        false => Fix::new(format!("on {}", node.id), format!("sudo systemctl start tercetd@{}", node.id)),
+        true => Fix::new("start it", seen.with_config(Command::new("tercetd run").option("--node", &node.id))),
+        false => Fix::new(format!("on {}", node.id), systemctl("start", node)),
     }
 }
 
@@ -68,14 +74,12 @@ fn restart(seen: &Observed, node: &NodeLine) -> Fix {
     let first = "check its network and its log";
     match is_local(seen, node) {
         true => Fix::new(format!("{first}, stop it, and run"), start(seen, node).command),
-        false => {
-            Fix::new(format!("{first}, and run on {}", node.id), format!("sudo systemctl restart tercetd@{}", node.id))
-        }
+        false => Fix::new(format!("{first}, and run on {}", node.id), systemctl("restart", node)),
     }
 }
 
 fn renew_certificates(seen: &Observed) -> Fix {
-    Fix::new("in the cluster folder", seen.tercetd("certificates renew"))
+    Fix::new("in the cluster folder", seen.with_config(Command::new("tercetd certificates renew")))
 }
 
 /// The remedy for a cloud that is convicted, or waits for its successor.
@@ -83,7 +87,10 @@ fn replace(seen: &Observed, cloud: &CloudStatus) -> Fix {
     let name = &cloud.cloud;
     if !cloud.awaits_successor() {
         let how = "read the proof (`tercet evidence list`), stop its nodes, and follow docs/replacing.md";
-        return Fix::new(how, seen.tercetd(&format!("renew --cloud {name} --replace")));
+        return Fix::new(
+            how,
+            seen.with_config(Command::new("tercetd renew").option("--cloud", name).words("--replace")),
+        );
     }
     match cloud.nodes.iter().find(|node| !node.listens) {
         Some(node) => start(seen, node),
@@ -95,33 +102,35 @@ fn replace(seen: &Observed, cloud: &CloudStatus) -> Fix {
 fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
     let details = seen.node_details.get(&node.id).cloned().unwrap_or_default();
     let cloud = seen.status.clouds.iter().find(|cloud| cloud.nodes.iter().any(|it| it.id == node.id));
-    let of_cloud = |words: &str| format!("{words} --cloud {}", cloud.map_or("NAME", |cloud| cloud.cloud.as_str()));
+    let of_cloud = |words| Command::new(words).option("--cloud", cloud.map_or("NAME", |cloud| cloud.cloud.as_str()));
+    let export = |node: &str| seen.with_config(Command::new("tercetd join export").option("--node", node));
     if let Some(cloud) = cloud.filter(|cloud| cloud.flagged || cloud.awaits_successor()) {
         return ("is not ready", replace(seen, cloud));
     }
     match (details.fault, details.reason) {
         (Some(ConnectionFault::OtherAuthority), _) => {
             let how = "copy the current ca/client.pem here; to see what the nodes have, run in the cluster folder";
-            ("cannot be trusted", Fix::new(how, seen.tercetd("rotate tls")))
+            ("cannot be trusted", Fix::new(how, seen.with_config(Command::new("tercetd rotate tls"))))
         }
         (Some(ConnectionFault::OtherHost | ConnectionFault::BadCertificate), _) => {
             ("cannot be trusted", renew_certificates(seen))
         }
         (_, Some(Reason::Joining)) => {
             let how = "repeat the `tercet member add` or `replace` that began this, or cancel it";
-            ("is not ready", Fix::new(how, seen.tercet(&format!("member remove {}", node.id))))
+            ("is not ready", Fix::new(how, seen.with_context(Command::new("tercet member remove").arg(&node.id))))
         }
-        (_, Some(Reason::NoSigningKey)) => {
-            ("cannot sign", Fix::new("with all nodes of its cloud running", seen.tercet(&of_cloud("rotate node-keys"))))
-        }
+        (_, Some(Reason::NoSigningKey)) => (
+            "cannot sign",
+            Fix::new("with all nodes of its cloud running", seen.with_context(of_cloud("tercet rotate node-keys"))),
+        ),
         (_, Some(Reason::MissedRenewal)) => {
             let how = "stop the node that the reason names, and pipe this into `tercetd join accept --replace-state` on its machine";
             let named = details.missed_renewal.first().map_or("NAME", NodeId::as_str);
-            ("is not ready", Fix::new(how, seen.tercetd(&format!("join export --node {named}"))))
+            ("is not ready", Fix::new(how, export(named)))
         }
         (_, Some(Reason::MayBeCopy)) => {
             let how = "start the other clouds; or, if these are its original disks";
-            ("is not ready", Fix::new(how, seen.tercet(&of_cloud("backup not-a-copy"))))
+            ("is not ready", Fix::new(how, seen.with_context(of_cloud("tercet backup not-a-copy"))))
         }
         (_, Some(Reason::Recovering | Reason::EmptyLog)) => {
             ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
@@ -129,12 +138,12 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
         (_, Some(Reason::Superseded)) => {
             let how =
                 "stop it; if it is still a member, pipe this into `tercetd join accept --replace-state` on its machine";
-            ("is not ready", Fix::new(how, seen.tercetd(&format!("join export --node {}", node.id))))
+            ("is not ready", Fix::new(how, export(node.id.as_str())))
         }
         // No restart brings back a lost or forked log.
         (_, Some(Reason::NeedsRenewal)) if node.reachable => {
             let how = "do as the reason says; to renew its cloud, stop all of its nodes and run in the cluster folder";
-            ("is not ready", Fix::new(how, seen.tercetd(&of_cloud("renew"))))
+            ("is not ready", Fix::new(how, seen.with_config(of_cloud("tercetd renew"))))
         }
         // A timeout does not mean that the node is down, because a hung node does not finish the TLS handshake either.
         (fault, _) if !node.listens && fault != Some(ConnectionFault::TimedOut) => ("is down", start(seen, node)),
@@ -168,7 +177,7 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
         }
         if seen.unproven.contains(name) {
             let fix = Fix::new("if it lasts, compare the clouds' lists", seen.tercet("evidence list --cloud CLOUD"));
-            check.add(Status::Warning, crate::commands::status::unproven_text(name), fix);
+            check.add(Status::Warning, unproven_text(name, &seen.node_details), fix);
         }
         let status = if cloud.ready { Status::Warning } else { Status::Problem };
         let failing = cloud
@@ -223,7 +232,10 @@ pub(super) fn clocks(seen: &Observed) -> Vec<Finding> {
 
 fn more_space(seen: &Observed, node: &NodeId) -> Fix {
     let how = "free space or enlarge the disk; or prepare a node with a larger one (`tercetd join`), and run";
-    Fix::new(how, seen.tercet(&format!("member replace {node} NEW_NODE {NEW_ADDRESSES}")))
+    Fix::new(
+        how,
+        seen.with_context(Command::new("tercet member replace").arg(node).words("NEW_NODE").words(NEW_ADDRESSES)),
+    )
 }
 
 pub(super) fn disks(seen: &Observed) -> Vec<Finding> {
@@ -234,7 +246,7 @@ pub(super) fn disks(seen: &Observed) -> Vec<Finding> {
         let state = seen.diagnostics.get(&node.id).and_then(|it| it.as_ref().ok()).map_or(0, |it| it.state_bytes);
         // The only node of a cloud may write a checkpoint and a new store at once.
         let is_alone = seen.status.clouds.iter().any(|cloud| matches!(&cloud.nodes[..], [only] if only.id == node.id));
-        let needed = (state + SLACK_BYTES) * if is_alone { 2 } else { 1 };
+        let needed = state.saturating_add(SLACK_BYTES).saturating_mul(if is_alone { 2 } else { 1 });
         if disk.is_nearly_full() {
             check.add(Status::Problem, format!("{has}, and stops when it is full"), more_space(seen, &node.id));
         } else if disk.free_bytes < needed {
@@ -301,23 +313,25 @@ pub(super) fn versions(seen: &Observed) -> Vec<Finding> {
     let rules = |node: &NodeId| seen.node_details.get(node)?.program.as_ref()?.known_rules;
     let versions = answered(&mut check, seen, &seen.versions).into_iter();
     let programs = Vec::from_iter(versions.map(|(node, version)| (node, Program::new(version, rules(node)))));
-    let (newest, older) = crate::commands::status::behind(&programs).unwrap_or((Program::new("", None), Vec::new()));
+    let Some(versions) = Versions::of(&seen.status, &programs) else { return check.findings };
+    let newest = &versions.common;
     // Without its rules, a node of the newest version may still be behind.
-    let unsure = programs.iter().filter(|(_, program)| program.known_rules.is_none() && !program.is_behind(&newest));
+    let unsure = programs.iter().filter(|(_, program)| program.known_rules.is_none() && !program.is_behind(newest));
     let why = |node: &NodeId| seen.diagnostics.get(node).and_then(|it| it.as_ref().err()).cloned();
     check.unknown(seen, unsure.map(|(node, _)| (node.to_string(), why(node).unwrap_or(Missing::NoAnswer))));
-    if !older.is_empty() {
-        check.add(
-            Status::Warning,
-            format!("the upgrade to {newest} has not reached {}", named(&older)),
-            upgrade("each of them"),
-        );
+    if let Some(summary) = versions.behind() {
+        check.add(Status::Warning, summary, upgrade("each of them"));
     }
-    let clients = seen.diagnostics.values().flatten().flat_map(|it| &it.older_clients).map(ToString::to_string);
-    let clients = Vec::from_iter(clients.collect::<BTreeSet<_>>());
+    if let Some(summary) = versions.ahead() {
+        let how = "if you began an upgrade, go on with the other clouds; otherwise check that cloud. Then";
+        check.add(Status::Warning, summary, Fix::new(how, seen.tercet("doctor")));
+    }
+    let older = seen.diagnostics.iter().filter_map(|(node, it)| Some((node, &it.as_ref().ok()?.older_clients)));
+    let (by, clients): (Vec<_>, Vec<_>) = older.filter(|(_, clients)| !clients.is_empty()).unzip();
+    let clients = Vec::from_iter(clients.into_iter().flatten().collect::<BTreeSet<_>>());
     if !clients.is_empty() {
         let fix = Fix::new("on their machines, and restart them", "sudo apt install ./tercet_*.deb");
-        check.add(Status::Warning, format!("{OLDER_CLIENTS}: {}", named(&clients)), fix);
+        check.add(Status::Warning, format!("{OLDER_CLIENTS}: {}, according to {}", named(&clients), named(&by)), fix);
     }
     check.or_passed(format!("all nodes run {newest}"))
 }
@@ -368,7 +382,12 @@ fn mirror_lag(check: &mut Check, seen: &Observed, cloud: &CloudStatus) -> u64 {
         if behind > MAX_LAG {
             check.add(
                 Status::Warning,
-                format!("{} is {} entries behind the log of {}", mirror.by, grouped(behind), cloud.cloud),
+                format!(
+                    "{} is {} entries behind the size that {} reports for its log",
+                    mirror.by,
+                    grouped(behind),
+                    cloud.cloud
+                ),
                 fix,
             );
         } else if is_up && !mirror.connected {

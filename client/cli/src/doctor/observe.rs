@@ -5,31 +5,32 @@ use super::credentials::Declared;
 use super::replacement::Replacements;
 use super::undecided::{self, Searches};
 use crate::commands::status::confirm_convictions;
-use crate::session::{Globals, TenantArgs};
+use crate::session::Globals;
 use futures::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use tercet::client::Route;
+use tercet::client::Patience;
 use tercet::http::{self, Answer, Call};
 use tercet::status::{CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeDetails, NodeLine};
-use tercet::{Client, Context, Error};
+use tercet::{Client, Context, Error, OneCloud, Reply, ReplyError};
 use tercet_api::alerts::Alert;
 use tercet_api::anchors::Anchors;
 use tercet_api::backups::Backups;
 use tercet_api::credentials::TokenStatus;
 use tercet_api::diagnostics::Diagnostics;
+use tercet_api::objects::Object;
 use tercet_api::program::Program;
-use tercet_api::queues::QueueStats;
 use tercet_api::services::Service;
 use tercet_api::status::Version;
 use tercet_api::traffic::HostRoute;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::leases::Scope;
-use tercet_core::quote::option;
+use tercet_core::quote::Command;
+use tercet_core::traffic::{Health, ZONE};
 
 pub type Seen<T> = Result<T, Missing>;
 
@@ -66,33 +67,37 @@ pub struct Observed {
     pub undecided: Option<Seen<Searches>>,
     pub backups: BTreeMap<CloudId, Seen<Backups>>,
     pub anchors: BTreeMap<CloudId, Seen<Anchors>>,
+    /// The agreed alerts, and those that rest on this cloud.
     pub alerts: BTreeMap<CloudId, Seen<Vec<Alert>>>,
-    /// The workloads are not serialized, because a service's definition contains its environment variables.
     #[serde(skip)]
     pub workloads: Seen<Workloads>,
     #[serde(skip)]
     pub genesis: Seen<Genesis>,
-    /// The `--context` option that commands need to reach this cluster.
+    /// The value of `--context` that commands need to reach this cluster.
     #[serde(skip)]
-    pub context_option: String,
+    pub context: Option<PathBuf>,
     /// The cluster's configuration, if it is on this machine.
     #[serde(skip)]
     pub config: Option<PathBuf>,
 }
 
-/// The services, queues, roles and zones of the cluster.
-#[derive(Debug, Default)]
+/// The services, queues, roles and zones of the cluster, as two clouds report them.
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Workloads {
-    pub services: Vec<Service>,
-    pub queues: Vec<QueueStats>,
+    /// For each replica: its cloud, and whether it may be running.
+    pub services: Vec<(String, Vec<(CloudId, bool)>)>,
+    /// With their homes.
+    pub queues: Vec<(String, CloudId)>,
     pub roles: Vec<(String, Scope)>,
     pub zones: Vec<String>,
-    pub hosts: Vec<HostRoute>,
+    /// With the clouds in which they have an endpoint that is not down.
+    pub hosts: Vec<(String, BTreeSet<CloudId>)>,
 }
 
 impl Observed {
     pub async fn of(globals: &Globals, context: &Context, client: &Client) -> Self {
-        let (mut status, node_details) = client.cluster_status_with_details().await;
+        let ((mut status, node_details), listed) =
+            tokio::join!(client.cluster_status_with_details(), client.cluster_alerts());
         let unproven = confirm_convictions(client, context, &mut status).await;
         let of_nodes = join_all(status.clouds.iter().flat_map(|cloud| &cloud.nodes).map(async |node| {
             let (version, diagnostics) = tokio::join!(
@@ -129,20 +134,27 @@ impl Observed {
                 .trust_bundle()
                 .map(|trust| trust.genesis)
                 .map_err(|error| Missing::Other(error.to_string())),
-            context_option: globals.command(&TenantArgs { tenant: None }, "").trim_start_matches("tercet ").to_owned(),
+            context: globals.context.clone(),
             config: Some(context.folder().join("cluster.toml")).filter(|path| path.exists()),
             status: status.clone(),
         };
-        for (cloud, (backups, anchors, alerts)) in status.clouds.iter().zip(of_clouds) {
+        for (cloud, (backups, anchors)) in status.clouds.iter().zip(of_clouds) {
             // Lists omit the objects that an account may not see, so an empty list proves nothing unless the caller is
             // an administrator.
             let is_partial = anchors.as_ref().err() == Some(&Missing::Forbidden);
-            if is_partial {
-                (seen.workloads, seen.credentials) = (Err(Missing::Forbidden), Err(Missing::Forbidden));
-            }
-            seen.alerts.insert(cloud.cloud.clone(), if is_partial { Err(Missing::Forbidden) } else { alerts });
+            let is_its_own = |alert: &&Alert| alert.cloud.as_ref().is_none_or(|it| *it == cloud.cloud);
+            let alerts = match listed.unanswered.contains(&cloud.cloud) {
+                _ if is_partial => Err(Missing::Forbidden),
+                true => Err(cloud.nodes.iter().map(silence).max().unwrap_or(Missing::NoAnswer)),
+                false => Ok(listed.alerts.iter().filter(is_its_own).cloned().collect()),
+            };
+            seen.alerts.insert(cloud.cloud.clone(), alerts);
             seen.backups.insert(cloud.cloud.clone(), backups);
             seen.anchors.insert(cloud.cloud.clone(), anchors);
+        }
+        let is_refused = seen.anchors.values().any(|it| it.as_ref().err() == Some(&Missing::Forbidden));
+        if is_refused && !seen.is_quorum(seen.anchors.iter().filter(|(_, it)| it.is_ok()).map(|(cloud, _)| cloud)) {
+            (seen.workloads, seen.credentials) = (Err(Missing::Forbidden), Err(Missing::Forbidden));
         }
         seen.read_what_is_left(context, client).await;
         seen
@@ -183,32 +195,29 @@ impl Observed {
         self.status.clouds.iter().flat_map(|cloud| &cloud.nodes)
     }
 
+    /// A command of the CLI without arguments, ready for pasting.
+    pub fn tercet(&self, words: &'static str) -> Command {
+        self.with_context(Command::new("tercet").words(words))
+    }
+
     /// Completes a command of the CLI, so that it can be pasted.
-    pub fn tercet(&self, words: &str) -> String {
-        format!("tercet {words}{}", self.context_option)
+    pub fn with_context(&self, command: Command) -> Command {
+        self.context.iter().fold(command, |command, path| command.path_option("--context", path))
     }
 
     /// Completes a `tercetd` command with its `--config` option, so that it can be pasted.
-    pub fn tercetd(&self, words: &str) -> String {
-        let config = self.config.clone().unwrap_or_else(|| "cluster.toml".into());
-        format!("tercetd {words} {}", option("--config", config))
+    pub fn with_config(&self, command: Command) -> Command {
+        command.path_option("--config", self.config.clone().unwrap_or_else(|| "cluster.toml".into()))
     }
 }
 
-async fn of_cloud(client: &Client, cloud: &CloudStatus) -> (Seen<Backups>, Seen<Anchors>, Seen<Vec<Alert>>) {
-    // Ask the cloud's best node: only the leader has the alerts of leader tasks, and a hung node must not be waited for
-    // again.
+async fn of_cloud(client: &Client, cloud: &CloudStatus) -> (Seen<Backups>, Seen<Anchors>) {
+    // Ask the cloud's best node, because a hung node must not be waited for again.
     let Some(node) = best_node(cloud) else {
         let why = cloud.nodes.iter().map(silence).max().unwrap_or(Missing::NoAnswer);
-        return (Err(why.clone()), Err(why.clone()), Err(why));
+        return (Err(why.clone()), Err(why));
     };
-    let route = Route::Only(cloud.cloud.clone());
-    let (backups, anchors, alerts) = tokio::join!(
-        from_node(client, node, &["v1", "backups"]),
-        from_node(client, node, &["v1", "audit", "anchors"]),
-        client.alerts(&route)
-    );
-    (backups, anchors, alerts.map_err(Missing::from))
+    tokio::join!(from_node(client, node, &["v1", "backups"]), from_node(client, node, &["v1", "audit", "anchors"]))
 }
 
 pub(super) fn best_node(cloud: &CloudStatus) -> Option<&NodeLine> {
@@ -219,30 +228,47 @@ pub(super) fn best_node(cloud: &CloudStatus) -> Option<&NodeLine> {
         .max_by_key(|node| (node.role.as_deref() == Some("leader"), node.applied))
 }
 
-async fn workloads(client: &Client, status: &ClusterStatus) -> Seen<Workloads> {
+/// Fails at once if too few clouds have reported their status, because a cloud that hangs must not be waited for again.
+fn expect_quorum(client: &Client, status: &ClusterStatus) -> Seen<()> {
     let answering = status.clouds.iter().filter(|cloud| best_node(cloud).is_some());
-    let best = answering.max_by_key(|cloud| (cloud.ready, !cloud.is_cut_off(&status.clouds)));
-    let route = Route::Only(best.ok_or(Missing::NoAnswer)?.cloud.clone());
+    client.is_quorum(answering.map(|cloud| &cloud.cloud)).then_some(()).ok_or(Missing::NoAnswer)
+}
+
+async fn workloads(client: &Client, status: &ClusterStatus) -> Seen<Workloads> {
+    expect_quorum(client, status)?;
+    // The clouds are asked again if a change has reached only one of them.
+    let client = client.with_patience(Patience::interactive(client.patience().total.unwrap_or(NODE_TIMEOUT)));
+    Ok(client.quorum("the workloads", workloads_at).await?.into_inner())
+}
+
+async fn workloads_at(cloud: OneCloud) -> Reply<Workloads> {
     let (services, queues, roles, zones, routes) = tokio::try_join!(
-        client.services(&route),
-        client.queues(&route),
-        client.objects(&route, Some("role"), false),
-        client.objects(&route, Some(tercet_core::traffic::ZONE), false),
-        client.routes(&route, None, None)
+        cloud.services(),
+        cloud.queues(),
+        cloud.objects(Some("role"), false),
+        cloud.objects(Some(ZONE), false),
+        cloud.routes(None, None)
     )?;
-    let roles = roles
-        .objects
-        .into_iter()
-        .filter_map(|role| Some((role.name, serde_json::from_value(role.spec?["scope"].take()).ok()?)));
-    let zones = zones.objects.into_iter().map(|zone| zone.name).collect();
-    Ok(Workloads { services, queues, roles: roles.collect(), zones, hosts: routes.hosts })
+    let service = |service: Service| {
+        let may_run = |state: &str| state != "dead" && !state.starts_with("does not run");
+        (service.name, service.devices.into_iter().map(|it| (it.facts.cloud, may_run(&it.state))).collect())
+    };
+    let host = |host: HostRoute| {
+        (host.host, host.shares.into_iter().filter(|it| it.health != Health::Down).map(|it| it.cloud).collect())
+    };
+    let role = |role: Object| Some((role.name, serde_json::from_value(role.spec?.get("scope")?.clone()).ok()?));
+    let all = services.zip(queues).zip(roles.zip(zones)).zip(routes);
+    Ok(all.map(|(((services, queues), (roles, zones)), routes)| Workloads {
+        services: services.into_iter().map(service).collect(),
+        queues: queues.into_iter().map(|queue| (queue.name, queue.home)).collect(),
+        roles: roles.objects.into_iter().filter_map(role).collect(),
+        zones: zones.objects.into_iter().map(|zone| zone.name).collect(),
+        hosts: routes.hosts.into_iter().map(host).collect(),
+    }))
 }
 
 async fn credentials(client: &Client, status: &ClusterStatus) -> Seen<Declared> {
-    // A cloud that hangs must not be waited for again.
-    if !client.is_quorum(status.clouds.iter().filter(|cloud| best_node(cloud).is_some()).map(|cloud| &cloud.cloud)) {
-        return Err(Missing::NoAnswer);
-    }
+    expect_quorum(client, status)?;
     Ok(Declared::read(client).await?)
 }
 
@@ -252,15 +278,17 @@ async fn from_node<T: DeserializeOwned>(client: &Client, node: &NodeLine, path: 
 
 /// Asks one node, unless it has just failed to report its status.
 pub async fn ask(client: &Client, node: &NodeLine, path: &[&str]) -> Seen<Answer> {
-    let known = client.clouds().iter().flat_map(|cloud| &cloud.nodes).find(|it| it.id == node.id);
-    let known = known.filter(|_| node.role.is_some()).ok_or_else(|| silence(node))?;
+    let mut all = client.clouds().iter().flat_map(|cloud| cloud.nodes.iter().map(|it| (&cloud.name, it)));
+    let (cloud, known) =
+        all.find(|(_, it)| it.id == node.id).filter(|_| node.role.is_some()).ok_or_else(|| silence(node))?;
     let timeout = client.patience().total.unwrap_or(NODE_TIMEOUT);
-    client.transport().attempt(node.id.as_str(), &known.url, &Call::get(path), timeout).await.map_err(|failure| {
-        match failure {
+    let answer = client.transport().ask_node(cloud, node.id.as_str(), &known.url, &Call::get(path), timeout).await;
+    answer
+        .believe("a finding names the node or cloud that it rests on, and its command takes nothing from there")
+        .map_err(|failure| match failure {
             http::Failure::Refused { problem, .. } => Error::Refused(problem).into(),
             http::Failure::Unsent(_) | http::Failure::Lost(_) => Missing::NoAnswer,
-        }
-    })
+        })
 }
 
 /// Why a node did not report its status.
@@ -269,6 +297,12 @@ pub fn silence(node: &NodeLine) -> Missing {
         Missing::Forbidden
     } else {
         Missing::NoAnswer
+    }
+}
+
+impl From<ReplyError> for Missing {
+    fn from(error: ReplyError) -> Self {
+        Error::from(error).into()
     }
 }
 

@@ -12,7 +12,7 @@ use tercet_api::objects::Object;
 use tercet_core::agents::{AGENT, AgentDefinition, SIGNING, SigningSpec};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
-use tercet_core::quote::word;
+use tercet_core::quote::Command;
 use tercet_core::register::roots::ROOT_UPDATE;
 use tercet_core::roots::Roots;
 use tercet_core::secrets::{RESHARE, ReshareSpec, SECRET, SealingKey, SecretSpec};
@@ -212,5 +212,5 @@ fn of_devices(seen: &Observed, known: &Replacements) -> Vec<Old> {
 fn new_keys(seen: &Observed, agent: &str, first: &str) -> Fix {
     let (tenant, name) = agent.split_once('/').unwrap_or_default();
     let how = format!("{first}delete its .json file in agents/, run this, and copy the new files to its machine");
-    Fix::new(how, seen.tercet(&format!("agent create {} --tenant {}", word(name), word(tenant))))
+    Fix::new(how, seen.with_context(Command::new("tercet agent create").arg(name).option("--tenant", tenant)))
 }

@@ -99,12 +99,12 @@ fn healthy() -> Observed {
         unproven: Vec::new(),
         replacements: None,
         undecided: None,
-        backups: CLOUDS.map(|name| (cloud(name), Ok(from(backup((name == "aws").then_some(HOUR_MS)))))).into(),
+        backups: CLOUDS.map(|name| (cloud(name), Ok(from(backup((name != "azure").then_some(HOUR_MS)))))).into(),
         anchors: CLOUDS.map(|name| (cloud(name), Ok(Default::default()))).into(),
         alerts: CLOUDS.map(|name| (cloud(name), Ok(Vec::new()))).into(),
         workloads: Ok(Workloads { zones: vec!["shop.example".into()], ..Workloads::default() }),
         genesis: Ok(genesis),
-        context_option: String::new(),
+        context: None,
         config: None,
     }
 }
@@ -188,7 +188,7 @@ const FAULTS: &[Fault] = &[
     (|seen| raise(seen, "backup.overdue"), "alerts", Status::Problem, "backup create"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "evidence list"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "tercetd renew --cloud aws --replace"),
-    (|seen| seen.status.clouds[0].flagged = true, "backups", Status::Warning, "no backup was taken of azure, gcp"),
+    (|seen| seen.status.clouds[0].flagged = true, "backups", Status::Warning, "fewer than two clouds"),
     (|seen| seen.unproven = vec![cloud("aws")], "nodes", Status::Warning, "no evidence against the present aws"),
     (await_successor, "nodes", Status::Problem, "cloud aws was replaced, and waits for its successor"),
     (await_successor, "nodes", Status::Problem, "systemctl start tercetd@aws-1"),
@@ -226,6 +226,7 @@ const FAULTS: &[Fault] = &[
         "0.2.10 (rules 9) has not reached aws-2",
     ),
     (|seen| *details(seen) = knowing(Some(8)), "versions", Status::Warning, "not reached aws-2 at 0.2.10 (rules 8)"),
+    (|seen| *details(seen) = knowing(Some(99)), "versions", Status::Warning, "no other cloud runs: aws-2 at"),
     (hide_rules, "versions", Status::Unknown, "aws-2: it needs an administrator"),
     (|seen| second(seen).applied = Some(1), "lag", Status::Warning, "49,999 Raft entries"),
     (|seen| seen.status.clouds[0].mirrors[0].size = 1, "lag", Status::Warning, "azure is 49,999 entries behind"),
@@ -295,7 +296,7 @@ fn a_healthy_cluster_passes_every_check() {
 fn every_fault_is_found_and_comes_with_a_command_that_parses() {
     for (plant, check, status, text) in FAULTS {
         let mut seen = healthy();
-        seen.context_option = " --context other.toml".into();
+        seen.context = Some("other.toml".into());
         plant(&mut seen);
         let report = Report::of(&seen);
         let is_it = |it: &Finding| (it.check, it.status) == (*check, *status) && json!(it).to_string().contains(text);
@@ -311,6 +312,37 @@ fn every_fault_is_found_and_comes_with_a_command_that_parses() {
                 program => assert!(["tercetd", "sudo"].contains(&program), "{command}"),
             }
         }
+    }
+}
+
+#[test]
+fn no_command_has_a_name_that_one_cloud_chose() {
+    let mut seen = healthy();
+    let alert = |name| {
+        from(
+            json!({ "name": name, "severity": "high", "says": "`$(forged)`", "version": 1, "since": 1, "cloud": "aws" }),
+        )
+    };
+    seen.alerts.insert(cloud("aws"), Ok(["forged.silent", "shop/forged.rollout"].map(alert).into()));
+    replacement::find(&mut seen, [&["forged"], &[], &[]]);
+    seen.undecided.as_mut().unwrap().as_mut().unwrap().remove(&cloud("gcp"));
+    let found = Vec::from_iter(Report::of(&seen).findings.into_iter().filter(|it| it.status != Status::Ok));
+    assert_eq!(found.len(), 3, "{found:#?}");
+    for Finding { summary, fix, .. } in found {
+        assert!(summary.contains("according to aws") && !summary.contains('`'), "{summary}");
+        assert!(!fix.unwrap().command.contains("forged"));
+    }
+}
+
+#[test]
+fn one_clouds_receipt_does_not_pass_for_an_anchor() {
+    let mut seen = healthy();
+    let receipt = json!({ "method": "rfc3161", "snapshot": 7, "digest": "00".repeat(32), "time": 1 });
+    let anchors = json!([{ "method": "rfc3161", "sends": true, "receipt": receipt, "attempts": [] }]);
+    let status = |seen: &Observed| Report::of(seen).findings.iter().find(|it| it.check == "anchors").unwrap().status;
+    for (at, expected) in [("aws", Status::Warning), ("gcp", Status::Ok)] {
+        seen.anchors.insert(cloud(at), Ok(from(json!({ "snapshot": 7, "errors": [], "anchors": anchors }))));
+        assert_eq!(status(&seen), expected);
     }
 }
 

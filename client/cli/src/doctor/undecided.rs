@@ -6,12 +6,12 @@ use super::{Check, Finding, Fix, Observed, Status, count, named};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tercet::Client;
-use tercet::client::Route;
+use tercet::client::Patience;
 use tercet::status::{CloudStatus, ClusterStatus};
+use tercet::{Client, OneCloud};
 use tercet_api::events::EventSummary;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
-use tercet_core::quote::{option, shown, word};
+use tercet_core::quote::{Command, shown};
 use tokio::time::timeout;
 
 /// The most events that are read from one cloud, and the most that are listed.
@@ -46,21 +46,26 @@ pub(super) async fn search(client: &Client, status: &ClusterStatus) -> Searches 
 
 impl Search {
     async fn run(&mut self, client: &Client, cloud: &CloudId) -> Seen<()> {
-        let (route, malformed) = (Route::Only(cloud.clone()), || Missing::Other("its answer is malformed".into()));
-        for tenant in client.tenants(cloud).await? {
-            let tenant: TenantId = tenant["id"].as_str().and_then(|id| id.parse().ok()).ok_or_else(malformed)?;
-            let mut next = Some(0);
-            while let Some(after) = next {
-                let (_, page) = client.list_undecided(&route, &tenant, Some(after), MAX_READ as u32).await?;
-                for event in page.events {
-                    if self.found.len() == MAX_READ {
-                        return Err(Missing::Unfinished);
-                    }
-                    let event: EventSummary = serde_json::from_value(event).map_err(|_| malformed())?;
-                    let key = EventKey::new(event.source, event.id).map_err(|_| malformed())?;
-                    self.found.insert((tenant.clone(), key), event.marks.conflict);
+        let cloud = client.only(cloud).with_patience(Patience::once(SEARCH_FOR));
+        let malformed = || Missing::Other("its answer is malformed".into());
+        for tenant in cloud.tenants().await?.believe("a tenant only chooses what this cloud is asked next") {
+            let tenant: &TenantId = &tenant["id"].as_str().and_then(|id| id.parse().ok()).ok_or_else(malformed)?;
+            let fetch = |cloud: OneCloud, after: Option<u64>| async move {
+                cloud.list_undecided(tenant, Some(after.unwrap_or(0)), MAX_READ as u32).await
+            };
+            let pages = cloud.pages(fetch, |(_, page)| page.next.filter(|_| page.events.len() < MAX_READ)).await?;
+            let pages = pages.believe("the clouds' events are compared, and one that no quorum lists names its cloud");
+            let has_more = pages.last().is_some_and(|(_, page)| page.next.is_some());
+            for event in pages.into_iter().flat_map(|(_, page)| page.events) {
+                if self.found.len() == MAX_READ {
+                    return Err(Missing::Unfinished);
                 }
-                next = page.next;
+                let event: EventSummary = serde_json::from_value(event).map_err(|_| malformed())?;
+                let key = EventKey::new(event.source, event.id).map_err(|_| malformed())?;
+                self.found.insert((tenant.clone(), key), event.marks.conflict);
+            }
+            if has_more {
+                return Err(Missing::Unfinished);
             }
         }
         Ok(())
@@ -86,19 +91,21 @@ pub(super) fn events(seen: &Observed) -> Vec<Finding> {
             let marked = || searches.iter().filter_map(|(cloud, search)| Some((cloud, *search.found.get(event)?)));
             let is_conflict = marked().any(|(_, is_conflict)| is_conflict);
             let by = marked().filter(|(_, it)| *it == is_conflict).map(|(cloud, _)| cloud);
-            open.push((is_conflict, event, Vec::from_iter(by)));
+            open.push((is_conflict, event, Vec::from_iter(by), seen.is_quorum(marked().map(|(cloud, _)| cloud))));
         }
     }
-    open.sort_by_key(|(is_conflict, _, by)| (!is_conflict, by.len() < 2));
-    for (is_conflict, event, by) in open.iter().take(MAX_LISTED) {
-        add(&mut check, seen, *is_conflict, event, by);
+    open.sort_by_key(|(is_conflict, _, by, _)| (!is_conflict, by.len() < 2));
+    for (is_conflict, event, by, is_agreed) in open.iter().take(MAX_LISTED) {
+        add(&mut check, seen, *is_conflict, event, by, *is_agreed);
     }
-    let mut more = BTreeMap::<&TenantId, u64>::new();
-    open.iter().skip(MAX_LISTED).for_each(|(_, (tenant, _), _)| *more.entry(tenant).or_default() += 1);
-    for (tenant, events) in more.into_iter().take(MAX_LISTED) {
-        let list = seen.tercet(&format!("event list --undecided --all {}", option("--tenant", tenant.as_str())));
-        let summary = format!("tenant {tenant} has at least {} in CONFLICT or REVIEW", count(events, "more event"));
-        check.add(Status::Warning, summary, Fix::new("to list them", list));
+    let mut more = BTreeMap::<_, u64>::new();
+    for (_, (tenant, _), by, is_agreed) in open.iter().skip(MAX_LISTED) {
+        *more.entry(((!is_agreed).then_some(by[0]), tenant)).or_default() += 1;
+    }
+    for ((only, tenant), events) in more.into_iter().take(MAX_LISTED) {
+        let (events, by) = (count(events, "more event"), only.map(|cloud| format!(", according to {cloud}")));
+        let summary = format!("tenant {tenant} has at least {events} in CONFLICT or REVIEW{}", by.unwrap_or_default());
+        check.add(Status::Warning, summary, list(seen, tenant, only));
     }
     if !seen.is_quorum(finished().map(|(cloud, _)| cloud)) {
         let mut missing = Vec::from_iter(
@@ -112,7 +119,14 @@ pub(super) fn events(seen: &Observed) -> Vec<Finding> {
     check.or_passed("no event in CONFLICT or REVIEW lacks a decision")
 }
 
-fn add(check: &mut Check, seen: &Observed, is_conflict: bool, (tenant, key): &(TenantId, EventKey), by: &[&CloudId]) {
+fn add(
+    check: &mut Check,
+    seen: &Observed,
+    is_conflict: bool,
+    (tenant, key): &(TenantId, EventKey),
+    by: &[&CloudId],
+    is_agreed: bool,
+) {
     let (status, state, how) = match is_conflict {
         true => (Status::Problem, "is in CONFLICT: two contents are FINAL", "choose one; this shows them, and how"),
         false => (
@@ -122,9 +136,17 @@ fn add(check: &mut Check, seen: &Observed, is_conflict: bool, (tenant, key): &(T
         ),
     };
     let only = if seen.is_quorum(by.iter().copied()) { String::new() } else { format!(", according to {}", named(by)) };
-    let source = if key.source().is_empty() { String::new() } else { format!(" {}", option("--source", key.source())) };
     // A cloud that does not have the mark would not offer the decision.
-    let at = format!("{} --cloud {}{source}", option("--tenant", tenant.as_str()), by[0]);
-    let command = format!("{} -- {}", seen.tercet(&format!("event contents {at}")), word(key.id()));
-    check.add(status, format!("event {} of tenant {tenant} {state}{only}", shown(key.id())), Fix::new(how, command));
+    let contents =
+        Command::new("tercet event contents").arg(key.id()).option("--tenant", tenant).option("--cloud", by[0]);
+    let contents = contents.options("--source", Some(key.source()).filter(|source| !source.is_empty()));
+    let fix = if is_agreed { Fix::new(how, seen.with_context(contents)) } else { list(seen, tenant, Some(by[0])) };
+    check.add(status, format!("event {} of tenant {tenant} {state}{only}", shown(key.id())), fix);
+}
+
+/// Lists a tenant's events. A name that `only` one cloud gave does not get into the command.
+fn list(seen: &Observed, tenant: &TenantId, only: Option<&CloudId>) -> Fix {
+    let tenant = if only.is_some() { "TENANT" } else { tenant.as_str() };
+    let list = Command::new("tercet event list --undecided --all").option("--tenant", tenant).options("--cloud", only);
+    Fix::new("to list them", seen.with_context(list))
 }

@@ -1,6 +1,5 @@
 //! `tercet alert acknowledge` and `silence`.
 
-use super::list;
 use crate::declared::{ChangeArgs, Cluster};
 use crate::exit::{Failure, REFUSED};
 use crate::session::{Globals, parse_duration};
@@ -9,9 +8,6 @@ use serde_json::json;
 use std::time::Duration;
 use tercet_core::alerts::{ACKNOWLEDGEMENT, ALERT, SILENCE, subject};
 use tercet_core::declared::ObjectId;
-
-/// How far a node's clock may be ahead of this machine's.
-const CLOCK_SKEW_MS: u64 = 300_000;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -47,13 +43,21 @@ pub struct Silence {
 
 pub async fn acknowledge(globals: &Globals, Acknowledge { alert, change }: &Acknowledge) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let (active, _) = list::active(globals, &cluster.client).await?;
-    // Several nodes may observe a local alert, whose version is the time when it began. The latest covers them all, but one in the
-    // future would cover every recurrence.
-    let local = active.iter().filter(|active| active.name == *alert && active.cloud.is_some());
-    let local = local.map(|active| active.version.min(tercet::clock::now().0 + CLOCK_SKEW_MS)).max();
     let raised = cluster.object(&ObjectId::new(ALERT, alert)).await?.filter(|object| object.spec.is_some());
-    let version = raised.map(|object| object.version).or(local);
+    let mut version = raised.map(|object| object.version);
+    if version.is_none() {
+        // The version of a local alert is the time when it began. This machine's time is signed, because a cloud could name one in
+        // the future, which would cover recurrences.
+        let (active, now) = (cluster.client.cluster_alerts().await.alerts, tercet::clock::now().0);
+        for local in active.iter().filter(|active| active.name == *alert) {
+            version = Some(now);
+            if let Some(cloud) = local.cloud.as_ref().filter(|_| local.version > now) {
+                globals.warn(format!(
+                    "the alert of {cloud} begins in the future, so it is not covered; check the clocks, and repeat this"
+                ));
+            }
+        }
+    }
     let version = version
         .ok_or_else(|| Failure::new(REFUSED, format!("alert {alert} is not active; see `tercet alert list`")))?;
     cluster.put(change, [(ObjectId::new(ACKNOWLEDGEMENT, alert), json!({ "alertVersion": version }))]).await
@@ -70,7 +74,7 @@ pub async fn silence(globals: &Globals, Silence { name, duration, change }: &Sil
         is_known = is_known || cluster.object(&id).await?.is_some();
     }
     if !is_known {
-        let (active, _) = list::active(globals, &cluster.client).await?;
+        let active = cluster.client.cluster_alerts().await.alerts;
         let is_named = |alert: &str| {
             alert == name || subject(alert) == name || alert.rsplit_once('.').is_some_and(|(about, _)| about == name)
         };

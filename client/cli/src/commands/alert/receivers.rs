@@ -10,6 +10,10 @@ use serde_json::json;
 use tercet::client::{Client, Node};
 use tercet_api::notifications as api;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::inert;
+
+/// The most receivers of one node that are shown and tested.
+const MAX_RECEIVERS: usize = 100;
 
 pub const NONE: &str = "no node has a receiver; put notifications.toml beside each node's cluster.toml, as \
                         `tercet alert receivers --help` shows";
@@ -64,20 +68,29 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
 pub async fn read<'a>(globals: &Globals, client: &'a Client) -> Result<(Vec<File<'a>>, Vec<&'a NodeId>), Failure> {
     let clouds = client.clouds().iter().filter(|cloud| globals.cloud.as_ref().is_none_or(|only| *only == cloud.name));
     let nodes: Vec<_> = clouds.flat_map(|cloud| cloud.nodes.iter().map(|node| (&cloud.name, node))).collect();
-    let answers = join_all(nodes.iter().map(|(_, node)| client.receivers(node))).await;
+    let answers = join_all(nodes.iter().map(async |(cloud, node)| client.only(cloud).receivers(node).await)).await;
     let (mut files, mut failed) = (Vec::new(), Vec::new());
     for ((cloud, address), answer) in nodes.into_iter().zip(answers) {
         match answer {
-            Ok(content) => files.push(File { cloud, node: &address.id, address, content }),
+            Ok(content) => {
+                let mut content = content.believe("it describes this node's own file, and is shown under its name");
+                content.receivers.truncate(MAX_RECEIVERS);
+                let names = content.receivers.iter_mut().map(|it| &mut it.name);
+                names.chain(&mut content.errors).for_each(|text| *text = inert(text));
+                files.push(File { cloud, node: &address.id, address, content });
+            }
             Err(error) => failed.push((&address.id, error)),
         }
     }
     // If no node answered, report a refusal in preference to a connection error, since it is more informative.
-    if let Some((_, error)) = failed.iter().min_by_key(|(_, error)| error.is_retryable()).filter(|_| files.is_empty()) {
-        return Err(error.clone().into());
+    let errors = failed.iter().map(|(_, error)| tercet::Error::from(error.clone()));
+    if let Some(error) = errors.min_by_key(tercet::Error::is_retryable).filter(|_| files.is_empty()) {
+        return Err(error.into());
     }
     if !globals.is_json() {
-        failed.iter().for_each(|(node, error)| tercet::tell!("warning: node {node} was not checked: {error}"));
+        failed
+            .iter()
+            .for_each(|(node, error)| tercet::tell!("warning: node {node} was not checked: {}", error.unnamed()));
         for other in files.iter().filter(|file| file.content.receivers != files[0].content.receivers) {
             tercet::tell!("warning: {} and {} have different receivers", files[0].node, other.node);
         }

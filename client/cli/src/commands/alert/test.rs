@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::inert;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -50,12 +51,18 @@ pub async fn run(globals: &Globals, command: &Test) -> Result<(), Failure> {
     }
     let client = &client;
     let outcomes = join_all(senders.into_iter().map(|((receiver, cloud), file)| async move {
-        let result = client.test_receiver(file.address, receiver).await;
+        let result = client.only(cloud).test_receiver(file.address, receiver).await;
         Outcome {
             receiver,
             cloud,
             node: file.node,
-            error: result.map_or_else(|it| Some(it.to_string()), |it| it.error),
+            error: match result {
+                Ok(result) => result
+                    .believe("it is this node's own result, and is shown under its name")
+                    .error
+                    .map(|it| inert(&it)),
+                Err(error) => Some(error.unnamed()),
+            },
         }
     }))
     .await;
