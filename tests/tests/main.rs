@@ -4,6 +4,7 @@
 mod advice;
 mod agents;
 mod audit;
+mod believed;
 mod billing;
 mod certificate;
 mod containers;

@@ -145,30 +145,22 @@ impl Globals {
     /// Returns one cloud's answer for printing, and for nothing else. Unless the user chose that cloud, it is named on stderr; with
     /// `-o json`, the caller names it in the document.
     pub fn showing(&self, text: Unverified<String>) -> String {
-        let cloud = text.cloud();
+        self.name_source(text.cloud());
+        text.believe("it is printed as escaped text, after the cloud's name")
+    }
+
+    /// Says on stderr which cloud the next output comes from, unless that is known already.
+    pub fn name_source(&self, cloud: &CloudId) {
         let is_new = tercet::lock(&self.shown).replace(cloud.clone()).as_ref() != Some(cloud);
         if is_new && self.cloud.as_ref() != Some(cloud) {
             self.tell(&format!("answered by {cloud}"));
         }
-        text.believe("it is printed as escaped text, after the cloud's name")
     }
 
     /// Adds this command's cluster and tenant to one that the user can paste.
     pub fn suggest(&self, tenant: &TenantArgs, command: Command) -> Command {
         let command = self.context.iter().fold(command, |command, path| command.path_option("--context", path));
         command.options("--tenant", &tenant.tenant)
-    }
-
-    // TEMPORARY: removed once no caller is left.
-    pub fn command(&self, tenant: &TenantArgs, words: &str) -> String {
-        let mut command = format!("tercet {words}");
-        if let Some(context) = &self.context {
-            command = format!("{command} {}", option("--context", context));
-        }
-        if let Some(tenant) = &tenant.tenant {
-            command = format!("{command} --tenant {tenant}");
-        }
-        command
     }
 
     /// Adds this command's context to the commands that a text suggests, such as those in an error of the library.

@@ -160,7 +160,7 @@ impl Assignments {
             // `merge` accepts only epoch certificates signed by their cloud's root key (PROTOCOL.md, "Epoch
             // certificates"). So one cloud cannot fake a renewal of all clouds, which would make the device forget the
             // register heights that protect it from outdated assignments.
-            let _ = served.verify(|served| Ok::<_, Infallible>(self.trust.merge(served.openings)));
+            let _ = served.verify_with(|served| Ok::<_, Infallible>(self.trust.merge(served.openings)));
         }
         if self.trust.genesis.is_quorum(self.trust.genesis.set(&answered)) {
             self.epochs_due = None;

@@ -3,15 +3,12 @@
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::one_cloud::{OneCloud, Reply, released};
 use crate::{connection::error::Error, connection::http::Call};
-use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use std::time::Duration;
 use tercet_api::signers::{KeysRequest, Signers};
-use tercet_api::unverified::Unverified;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::{Opening, SignerSet};
 use tercet_core::ids::{CloudId, NodeId};
-use tokio::time::{Instant, timeout_at};
 
 /// How long a cloud may take to give its trust bundle. One that is down is left out.
 const TRUST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,7 +55,7 @@ impl Client {
         // A cloud may withhold a root update that another has announced.
         let mut is_new = self.add_root_updates(trust);
         for served in served.into_iter().flatten() {
-            is_new |= served.verify(|it| trust.merge(it.openings).then_some(()).ok_or(())).is_ok();
+            is_new |= served.verify_with(|it| trust.merge(it.openings).then_some(()).ok_or(())).is_ok();
         }
         Ok(is_new)
     }
@@ -71,7 +68,7 @@ impl Client {
         self.add_root_updates(&mut trust);
         let roots = trust.roots();
         let is_valid = |it: &Opening| it.cloud == *cloud && !roots.is_retired(it) && it.check_under(&roots).is_ok();
-        let current = said.verify(|it| is_valid(&it.current.clone().into()).then_some(it.current).ok_or(()));
+        let current = said.verify_with(|it| is_valid(&it.current.clone().into()).then_some(it.current).ok_or(()));
         let current = current.map_err(|_| Error::protocol(cloud, "its root key has not signed its signer set"))?;
         let served = Vec::from_iter(served.into_iter().flatten().map(|it| it.map(|trust| trust.openings)));
         let latest = |keys: &Vec<Opening>| {
@@ -85,7 +82,7 @@ impl Client {
             keys.into_iter().find(|it| it.is_epoch() && it.number == current.epoch && is_valid(it)).ok_or(())
         };
         let epoch = find(vec![current.clone().into()]).ok();
-        let epoch = epoch.or_else(|| served.into_iter().find_map(|keys| keys.verify(find).ok()));
+        let epoch = epoch.or_else(|| served.into_iter().find_map(|keys| keys.verify_with(find).ok()));
         let epoch = epoch.or_else(|| find(trust.openings).ok());
         Ok((current, epoch.ok_or_else(|| Error::protocol(cloud, "its signer set is of an epoch that does not exist"))?))
     }
@@ -102,29 +99,6 @@ impl Client {
             ));
         }
         Ok(set)
-    }
-
-    /// Calls `read` once for each cloud, and leaves out a cloud that has not answered within `grace` after a quorum has.
-    pub async fn each_cloud_within<T, F>(&self, grace: Duration, read: impl Fn(OneCloud) -> F) -> Vec<Reply<T>>
-    where
-        F: Future<Output = Reply<T>>,
-    {
-        let mut asked = FuturesUnordered::new();
-        for cloud in self.clouds() {
-            asked.push(read(self.only(&cloud.name)));
-        }
-        let (mut replies, mut deadline) = (Vec::new(), None);
-        loop {
-            let next = match deadline {
-                Some(deadline) => timeout_at(deadline, asked.next()).await.ok().flatten(),
-                None => asked.next().await,
-            };
-            let Some(reply) = next else { return replies };
-            replies.push(reply);
-            if self.is_quorum(replies.iter().flatten().map(Unverified::cloud)) {
-                deadline.get_or_insert(Instant::now() + grace);
-            }
-        }
     }
 
     async fn trust_of_each_cloud(&self) -> Vec<Reply<TrustBundle>> {

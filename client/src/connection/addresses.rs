@@ -329,7 +329,7 @@ impl Client {
         let lacks_genesis = parse_root_updates(&versions) > 0 && lock(&addresses.known).roots.is_none();
         if lacks_genesis && let Some(fed) = transport.fed_of_token() {
             let served = fetch(Call::get(&["v1", "trust"])).await.map(|it| it.ok()?.json::<TrustBundle>().ok());
-            let Ok(trust) = served.verify(|it| it.filter(|trust| trust.genesis.fed_id() == fed).ok_or(())) else {
+            let Ok(trust) = served.verify_with(|it| it.filter(|trust| trust.genesis.fed_id() == fed).ok_or(())) else {
                 return;
             };
             addresses.trust(&trust);

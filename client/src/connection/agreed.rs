@@ -127,6 +127,29 @@ impl Client {
         clouds.into_iter().zip(replies).collect()
     }
 
+    /// Calls `read` once for each cloud, and leaves out a cloud that has not answered within `grace` after a quorum has.
+    pub async fn each_cloud_within<T, F>(&self, grace: Duration, read: impl Fn(OneCloud) -> F) -> Vec<Reply<T>>
+    where
+        F: Future<Output = Reply<T>>,
+    {
+        let mut asked = FuturesUnordered::new();
+        for cloud in self.clouds() {
+            asked.push(read(self.only(&cloud.name)));
+        }
+        let (mut replies, mut deadline) = (Vec::new(), None);
+        loop {
+            let next = match deadline {
+                Some(deadline) => timeout_at(deadline, asked.next()).await.ok().flatten(),
+                None => asked.next().await,
+            };
+            let Some(reply) = next else { return replies };
+            replies.push(reply);
+            if self.is_quorum(replies.iter().flatten().map(Unverified::cloud)) {
+                deadline.get_or_insert(Instant::now() + grace);
+            }
+        }
+    }
+
     /// The value that a quorum of clouds gave among these answers.
     pub fn agreed_among<T: PartialEq>(&self, answers: impl IntoIterator<Item = Unverified<T>>) -> Option<Agreed<T>> {
         unverified::agreed(self.addresses.genesis(), answers).map(Agreed)

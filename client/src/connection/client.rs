@@ -239,22 +239,6 @@ impl Client {
         believed(self.one_cloud(route).with_patience(patience).send_hedged(call, silence).await)
     }
 
-    // TEMPORARY: removed once no caller is left.
-    pub(crate) async fn find<T: serde::de::DeserializeOwned + Send>(
-        &self,
-        route: &Route,
-        call: &Call,
-    ) -> Result<Option<T>, Error> {
-        believed(self.one_cloud(route).find(call).await)
-    }
-
-    // TEMPORARY: removed once no caller is left.
-    pub(crate) async fn ask_each<T: serde::de::DeserializeOwned>(&self, call: &Call, limit: Duration) -> Vec<T> {
-        let ask = |route| async move { self.send_for(&route, call, Patience::once(limit)).await.ok()?.json().ok() };
-        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(Route::Only(cloud.name.clone()))).collect();
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
     /// Sends the call until it is answered, gets a refusal that is not retryable, or times out. With `needs_refusal`, it starts another
     /// round only after a node has refused, and so does not wait for a cloud that is down.
     ///
@@ -307,7 +291,9 @@ impl Client {
                         met_cut_off |= miss.problem.as_ref().is_some_and(|problem| problem.text("stale").is_some());
                         unknown |= miss.unknown;
                         ever_listened |= miss.listened;
-                        pause = pause.max(miss.retry_after);
+                        // The shortest pause counts, so that one cloud cannot keep the client from the others.
+                        let wanted = miss.retry_after.or(miss.listened.then_some(Duration::ZERO));
+                        pause = pause.into_iter().chain(wanted).min();
                         // Prefer a refusal as the reported error: it explains more than a cloud that does not answer.
                         let refused = last.as_ref().is_some_and(|(_, last): &(CloudId, Miss)| last.problem.is_some());
                         if !refused || miss.problem.is_some() {
@@ -510,13 +496,6 @@ fn position_of(clouds: &[Cloud], name: &CloudId) -> Result<usize, Error> {
     let known = || clouds.iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
     let found = clouds.iter().position(|cloud| cloud.name == *name);
     found.ok_or_else(|| Error::Invalid(format!("cloud {name} is not in the context; it names {}", known())))
-}
-
-/// Whether `cloud` refused the token before it did any work, and `earlier` is no such refusal by another cloud. A cloud
-/// that lies or lags may refuse a valid token, so a second cloud is then asked.
-pub(crate) fn needs_second_cloud(problem: &Problem, cloud: &Cloud, earlier: &Option<(CloudId, Box<Problem>)>) -> bool {
-    let denies_token = problem.code == "unauthenticated" && problem.outcome != Outcome::Unknown;
-    denies_token && earlier.as_ref().is_none_or(|(by, _)| *by == cloud.name)
 }
 
 fn give_up(

@@ -375,7 +375,7 @@ impl Transport {
 
     /// Like `ask_node`, but the error also says whether the node's certificate was rejected, for better advice to the
     /// user.
-    pub(crate) fn attempt_noting<'a>(
+    pub(super) fn attempt_noting<'a>(
         &'a self,
         node: &'a str,
         base: &'a Url,
@@ -410,7 +410,7 @@ impl Transport {
         self.open_at("", base, call, timeout).await
     }
 
-    pub(crate) async fn open_at(
+    async fn open_at(
         &self,
         node: &str,
         base: &Url,

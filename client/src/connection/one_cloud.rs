@@ -4,6 +4,7 @@
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, OperationError, Outcome, Problem};
 use crate::connection::http::{Answer, Call};
+pub use crate::connection::pages::Pager;
 use futures::future::{FutureExt, select_ok};
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;

@@ -4,7 +4,7 @@ use crate::connection::agreed::Agreed;
 use crate::connection::client::Client;
 use crate::connection::error::Error;
 use crate::connection::http::Call;
-use crate::connection::one_cloud::{OneCloud, Reply};
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
 use futures::stream::{Stream, try_unfold};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -13,12 +13,14 @@ use std::time::Duration;
 use tercet_api::unverified::Unverified;
 use tokio::time::Instant;
 
-/// The largest list that is read from one cloud, in MiB.
+/// The largest list that is read from one cloud into memory, in MiB.
 const MAX_LIST_MIB: u64 = 256;
-/// The most pages of one list.
+/// The most pages of such a list.
 const MAX_PAGES: usize = 10_000;
-/// How long a list may take if the client has no timeout. Each MiB that has arrived adds a second.
+/// How long a cloud may take for a list if the client has no timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+/// A list gets another second for each time that this many bytes have arrived.
+const BYTES_PER_SECOND: u64 = 256 << 10;
 
 impl OneCloud {
     /// Reads all pages of a list from one cloud, or from another if that fails. `fetch` reads the page after a cursor, and `next` gives
@@ -33,24 +35,24 @@ impl OneCloud {
         F: Future<Output = Reply<P>>,
     {
         let (fetch, next) = (&fetch, &next);
-        self.or_another(move |mut cloud: Self| async move {
-            let (received, begun) = (Arc::new(AtomicU64::new(0)), Instant::now());
-            cloud.received = Some(received.clone());
-            let (mut pages, mut after) = (Vec::new(), None);
-            loop {
-                let page = fetch(cloud.clone(), after.clone()).await?;
-                cloud = cloud.only(page.cloud());
-                let page = page.believe("its cursor goes back to the same cloud, and the list is unverified again");
-                let cursor = next(&page);
-                pages.push(page);
-                if cursor.is_none() {
-                    return Ok(Unverified::new(cloud.first(), pages));
+        self.or_another(move |cloud: Self| async move {
+            let (mut pager, mut pages) = (cloud.pager(), Vec::new());
+            while let Some(page) = pager.next(fetch, next).await {
+                pages.push(page?.believe("the list is unverified again"));
+                if pages.len() > MAX_PAGES || pager.received.load(Relaxed) > MAX_LIST_MIB << 20 {
+                    return Err(pager.endless(format!("has more than {MAX_PAGES} pages or {MAX_LIST_MIB} MiB")));
                 }
-                cloud.check_bounds(cursor == after, pages.len(), received.load(Relaxed) >> 20, begun)?;
-                after = cursor;
             }
+            Ok(Unverified::new(pager.cloud.first(), pages))
         })
         .await
+    }
+
+    /// Starts to read a list that may be larger than memory.
+    pub fn pager<C>(&self) -> Pager<C> {
+        let (mut cloud, received) = (self.clone(), Arc::default());
+        cloud.received = Some(Arc::clone(&received));
+        Pager { cloud, after: Some(None), is_stuck: false, received, waited: Duration::ZERO }
     }
 
     /// Reads all items of a list whose pages follow each other by the parameter `after`. `parts` splits a page into its items and cursor.
@@ -65,19 +67,49 @@ impl OneCloud {
         let pages = self.pages(fetch, |page: &(All, Option<String>)| page.1.clone()).await?;
         Ok(pages.map(|pages| pages.into_iter().flat_map(|page| page.0).collect()))
     }
+}
 
-    fn check_bounds(&self, is_stuck: bool, pages: usize, mib: u64, begun: Instant) -> Result<(), Unverified<Error>> {
-        let limit = self.client().patience().total.unwrap_or(LIST_TIMEOUT) + Duration::from_secs(mib);
-        let why = match () {
-            () if is_stuck => "a page of its list leads to itself".to_owned(),
-            () if pages >= MAX_PAGES => format!("its list has more than {MAX_PAGES} pages"),
-            () if mib >= MAX_LIST_MIB => format!("its list has more than {MAX_LIST_MIB} MiB"),
-            () if begun.elapsed() > limit => {
-                format!("its list did not end within the timeout of {} s", limit.as_secs())
-            }
-            () => return Ok(()),
-        };
-        Err(Unverified::new(self.first(), Error::protocol(self.first(), why)))
+/// Reads a list one page at a time, from the cloud that gives the first page.
+#[derive(Debug)]
+pub struct Pager<C> {
+    cloud: OneCloud,
+    /// The cursor of the next page, unless the list has ended.
+    after: Option<Option<C>>,
+    is_stuck: bool,
+    /// The bytes of all pages so far, and the time that they took.
+    received: Arc<AtomicU64>,
+    waited: Duration,
+}
+
+impl<C: Clone + PartialEq> Pager<C> {
+    /// The next page; `None` after the last one, and after an error. The arguments are those of [`OneCloud::pages`].
+    pub async fn next<P, F>(
+        &mut self,
+        fetch: impl Fn(OneCloud, Option<C>) -> F,
+        next: impl Fn(&P) -> Option<C>,
+    ) -> Option<Reply<P>>
+    where
+        F: Future<Output = Reply<P>>,
+    {
+        let (after, begun) = (self.after.take()?, Instant::now());
+        let earned = Duration::from_secs(self.received.load(Relaxed) / BYTES_PER_SECOND);
+        let limit = self.cloud.client().patience().total.unwrap_or(LIST_TIMEOUT) + earned;
+        if self.is_stuck {
+            return Some(Err(self.endless("has a page that leads to itself".into())));
+        } else if self.waited > limit {
+            return Some(Err(self.endless(format!("did not end within the timeout of {} s", limit.as_secs()))));
+        }
+        let page = fetch(self.cloud.clone(), after.clone()).await;
+        if let Ok(page) = &page {
+            let cursor = next(page.as_ref().believe("the cursor only goes back to the same cloud"));
+            (self.cloud, self.is_stuck) = (self.cloud.only(page.cloud()), cursor == after);
+            (self.after, self.waited) = (cursor.map(Some), self.waited + begun.elapsed());
+        }
+        Some(page)
+    }
+
+    fn endless(&self, why: String) -> ReplyError {
+        Unverified::new(self.cloud.first(), Error::protocol(self.cloud.first(), format!("its list {why}"))).into()
     }
 }
 

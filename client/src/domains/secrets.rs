@@ -170,7 +170,7 @@ impl Client {
             roots.genesis().clouds().all(has_key).then_some(()).ok_or(())
         };
         for (cloud, answer) in self.with_patience(Patience::once(OBJECTION)).each_cloud(sealing).await {
-            if answer.is_ok_and(|answer| answer.verify(is_signed).is_ok()) {
+            if answer.is_ok_and(|answer| answer.verify_with(is_signed).is_ok()) {
                 return Err(Error::NoQuorum(format!(
                     "the clouds disagree on the sealing keys: {cloud} has them, so another lags or lies; see `tercet status`"
                 )));

@@ -1,11 +1,10 @@
 //! Reads the status of services, devices and alerts. To change them, use the objects API.
 
-use crate::connection::client::{Client, Patience, Route};
+use crate::connection::client::Patience;
 use crate::connection::error::Error;
 use crate::connection::http::Call;
 use crate::connection::one_cloud::{OneCloud, Reply, released};
 use reqwest::Method;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::alerts::{Alert, Alerts};
@@ -116,28 +115,6 @@ released! {
     fn device(device: &DeviceId) -> DeviceView;
     fn device_details(device: &DeviceId) -> DeviceDetails;
     fn alerts() -> Vec<Alert>;
-}
-
-// TEMPORARY: removed once no caller is left.
-impl Client {
-    pub(crate) async fn pages<Page, All>(
-        &self,
-        route: &Route,
-        path: &[&str],
-        parts: fn(Page) -> (All, Option<String>),
-    ) -> Result<All, Error>
-    where
-        Page: DeserializeOwned,
-        All: IntoIterator + Extend<All::Item>,
-    {
-        let (mut all, mut next) = parts(self.send(route, &Call::get(path)).await?.json()?);
-        while let Some(after) = next {
-            let page = parts(self.send(route, &Call::get(path).query("after", after)).await?.json()?);
-            all.extend(page.0);
-            next = page.1;
-        }
-        Ok(all)
-    }
 }
 
 pub(crate) fn of_service(method: Method, service: &str, end: &[&str]) -> Result<Call, Error> {

@@ -126,7 +126,7 @@ impl OneCloud {
     async fn checked_proof(&self, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, ReplyError> {
         let bytes = self.unverified_proof(proof).await?;
         let check = |trust: &TrustBundle, is_newer: bool| {
-            bytes.clone().verify(|bytes| {
+            bytes.clone().verify_with(|bytes| {
                 let event = proof.open(&bytes, trust).map_err(|why| proof.refuse(&why))?;
                 Ok::<_, Error>(CheckedProof { bytes, event, newer_trust: is_newer.then(|| trust.clone()) })
             })

@@ -92,7 +92,7 @@ async fn proves(cloud: OneCloud, context: &Context, accused: &CloudId) -> bool {
     let listed = listed.believe("it only chooses which of that cloud's evidence is fetched and verified");
     for evidence in listed.iter().filter(|evidence| evidence.cloud == accused.as_str()).rev().take(MAX_TRIED) {
         let Ok(bytes) = cloud.evidence(&evidence.id).await else { continue };
-        if bytes.verify(|bytes| convicts(&bytes).then_some(()).ok_or(())).is_ok() {
+        if bytes.verify_with(|bytes| convicts(&bytes).then_some(()).ok_or(())).is_ok() {
             return true;
         }
     }

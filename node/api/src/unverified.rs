@@ -1,7 +1,7 @@
 //! What one cloud said. That cloud may lie, so the value cannot be read directly. There are three ways to use it:
 //!
 //! 1. A quorum of clouds agrees: [`agreed`], [`reached`].
-//! 2. A signature or a hash that the caller trusts proves it: [`Unverified::verify`].
+//! 2. A signature or a hash that the caller trusts proves it: [`Unverified::verify_with`].
 //! 3. It is shown as escaped text, with the name of its cloud: `Display`.
 //!
 //! Any other use goes through [`Unverified::believe`], which takes the reason why a lie is harmless there.
@@ -66,7 +66,7 @@ impl<T> Unverified<T> {
     }
 
     /// Returns what `check` proves. It must return only what a signature, or a hash that the caller trusts, covers.
-    pub fn verify<U, E>(self, check: impl FnOnce(T) -> Result<U, E>) -> Result<U, Unverified<E>> {
+    pub fn verify_with<U, E>(self, check: impl FnOnce(T) -> Result<U, E>) -> Result<U, Unverified<E>> {
         check(self.value).map_err(|value| Unverified { cloud: self.cloud, value })
     }
 

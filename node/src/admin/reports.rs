@@ -150,7 +150,7 @@ impl Reports {
     fn signed<T>(&self, part: fn(&Report) -> &[T], is_signed: impl Fn(&T) -> bool) -> Vec<(&CloudId, &T)> {
         let mut all = Vec::new();
         for (_, report) in &self.0 {
-            let signed = report.as_ref().verify(|it| Ok::<_, ()>(part(it).iter().filter(|it| is_signed(it))));
+            let signed = report.as_ref().verify_with(|it| Ok::<_, ()>(part(it).iter().filter(|it| is_signed(it))));
             all.extend(signed.into_iter().flatten().map(|it| (report.cloud(), it)));
         }
         all
@@ -161,7 +161,7 @@ impl Reports {
         let (mut roots, mut lists) = (file.roots()?, file.member_lists()?);
         let known_updates = roots.updates().len();
         for (_, report) in &self.0 {
-            let _ = report.as_ref().verify(|it| roots.follow(it.root_updates().to_vec()).then_some(()).ok_or(()));
+            let _ = report.as_ref().verify_with(|it| roots.follow(it.root_updates().to_vec()).then_some(()).ok_or(()));
         }
         // A client may have stored a root update in trust.json alone.
         roots.follow(former_openings(root).unwrap_or_default().iter().filter_map(Opening::root_update));

@@ -408,12 +408,17 @@ fn a_lying_cloud_gets_nothing_past_the_proxy(cluster: &Cluster) {
     let path = "objects/queue/default/jobs";
     assert_eq!(proxy.get(&format!("{path}?verify=false")).ok("no")["spec"]["maxDeliveries"], 1, "it does lie");
     assert_eq!(proxy.get(path).ok("quorum")["spec"]["maxDeliveries"], 20);
+    assert!(proxy.get(&format!("{path}?verify=false")).head.contains("tercet-answered-by: aws\r"));
+    let listed = proxy.get("objects?kind=queue").ok("quorum");
+    let jobs = listed["objects"].as_array().unwrap().iter().find(|it| it["name"] == "default/jobs").unwrap();
+    assert_eq!(jobs["spec"]["maxDeliveries"], 20);
     let changed = proxy.call("PUT", path, json!({ "lease": "40s" })).ok("quorum");
     assert_eq!(changed["changes"][0]["after"]["maxDeliveries"], 20, "the user does not sign its field");
 
     proxy.post("queues/default/pay/messages", json!({ "id": "m-2", "payload": "pay 5" })).ok("certificate");
     let received = proxy.post("queues/default/pay/messages:receive", json!({ "waitMs": 20_000 })).ok("certificate");
-    assert_eq!((&received["messages"], &received["withheld"]["m-2"]["code"]), (&json!([]), &json!("bad_signature")));
+    assert_eq!(received["withheld"]["m-2"]["code"], "bad_signature");
+    assert_eq!(received["messages"][0]["payload"], "pay 5", "another cloud delivers it");
 
     assert_ne!(proxy.post(EVENTS, json!({ "id": "dropped" })).ok("certificate")["originCloud"], "aws");
     cluster.wait_level("gcp", "dropped", "SEALED", LIMIT);

@@ -45,7 +45,7 @@ impl<'a> Kept<'a> {
         };
         let mut reported = Vec::new();
         for answer in answers.iter().filter(|it| !replace || it.cloud() != cloud) {
-            let signed = answer.as_ref().verify(|it| Ok::<_, ()>(it.accepted_keys.iter().filter(is_signed)));
+            let signed = answer.as_ref().verify_with(|it| Ok::<_, ()>(it.accepted_keys.iter().filter(is_signed)));
             reported.extend(signed.into_iter().flatten().map(|it| (answer.cloud(), it)));
         }
         let is_believed = |it: &Opening| {

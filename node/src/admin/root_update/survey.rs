@@ -130,7 +130,7 @@ impl<'a> Survey<'a> {
     /// Says what to do if a cloud has accepted another update than this folder. A quorum must have signed it, so no cloud can invent one.
     pub fn split(&self) -> Option<String> {
         let rivals = Vec::from_iter(self.answers.iter().filter_map(|answer| {
-            let serial = answer.as_ref().verify(|it| {
+            let serial = answer.as_ref().verify_with(|it| {
                 let mut theirs = Roots::new(self.roots.genesis());
                 theirs.follow(it.updates.iter().cloned());
                 self.roots.first_difference(&theirs).ok_or(())

@@ -150,7 +150,7 @@ pub async fn online(
     };
     let ask = async |cloud: &CloudId| {
         let proof = Proof::fetch(&cluster.client.only(cloud), trust, kept).await?;
-        proof.verify(judge).map_err(|why| Failure::new(REFUSED, format!("its proof is false: {why}")))
+        proof.verify_with(judge).map_err(|why| Failure::new(REFUSED, format!("its proof is false: {why}")))
     };
     let (mut proven, mut failed, mut codes) = (Vec::new(), Vec::new(), Vec::new());
     for (cloud, answer) in join_all(clouds.map(async |cloud| (cloud, ask(cloud).await))).await {

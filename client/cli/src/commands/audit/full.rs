@@ -162,7 +162,7 @@ impl<'a> Walk<'a> {
             Err(number) => Err(format!("snapshot {number} on {cloud} is not the one that the clouds agreed on")),
         };
         let chain = chain(&cluster.client.only(cloud), 0, snapshot.number).await?;
-        let (replay, chain) = chain.verify(check).map_err(|why| refuse(why.to_string()))?;
+        let (replay, chain) = chain.verify_with(check).map_err(|why| refuse(why.to_string()))?;
         let (cloud, snapshot) = (cloud.clone(), snapshot.clone());
         let bar = bar(Some(snapshot.log_size));
         Ok(Self { cluster, cloud, bar, snapshot, chain, replay, erased: Vec::new(), told: Instant::now() })

@@ -59,63 +59,91 @@ pub async fn run(globals: &Globals, command: List) -> Result<(), Failure> {
         LevelArg::Sealed => Level::Sealed,
     });
     let limit = if command.all { MAX_PAGE } else { command.limit };
-    let (tenant, command, is_json) = (&tenant, &command, globals.is_json());
+    let (tenant, command) = (&tenant, &command);
     let fetch = |cloud: OneCloud, after: Option<u64>| async move {
         let page = match command.undecided {
             true => cloud.list_undecided(tenant, after.or(command.after), limit).await?,
             false => cloud.list(tenant, after.or(command.after), limit, level).await?,
         };
-        Ok(page.map(|(_, page)| Rows::of(&page, is_json)))
+        Ok(page.map(|(_, page)| page))
     };
     // A page is empty if it covers only erased events, or none that is undecided.
-    let next = |page: &Rows| page.next.filter(|_| command.all || (page.rows.is_empty() && level.is_none()));
-    let pages = globals.one_cloud(&client).pages(fetch, next).await?;
-    let cloud = pages.cloud().clone();
-    let more = pages.as_ref().map(|pages| match pages.last().and_then(|page| page.next) {
-        Some(next) if !is_json => format!("more: add --cloud {cloud} --after {next}, or --all"),
-        _ => String::new(),
-    });
-    output::part(&globals.showing(pages.map(|pages| if is_json { as_json(&cloud, pages) } else { as_table(pages) })))?;
-    super::hint(globals, more);
+    let goes_on = |page: &Page| page.next.filter(|_| command.all || (page.events.is_empty() && level.is_none()));
+    // Each page is printed as it arrives: a tenant may have more events than memory holds.
+    let mut printer = if globals.is_json() { Printer::Json { any: false } } else { Printer::Table(Growing::default()) };
+    let (mut pager, mut last) = (globals.one_cloud(&client).pager(), None);
+    while let Some(page) = pager.next(fetch, goes_on).await {
+        let page = page?;
+        let cloud = page.cloud().clone();
+        if last.is_none() {
+            globals.name_source(&cloud);
+            output::part(&printer.begin(&cloud))?;
+        }
+        let page = page.believe("it is printed as escaped text, after the cloud's name");
+        output::part(&printer.events(&page.events))?;
+        last = Some((cloud, page.next));
+    }
+    let (cloud, next) = last.expect("a list has a page");
+    output::part(&printer.end(next))?;
+    if let Some(next) = next {
+        globals.tell(&format!("more: add --cloud {cloud} --after {next}, or --all"));
+    }
     Ok(())
 }
 
-const COLUMNS: [&str; 4] = ["seq", "id", "source", "level"];
-
-/// A page as it is printed, which takes far less memory than its parsed JSON.
-struct Rows {
-    /// The cells of each event in the table, or its JSON as a single cell.
-    rows: Vec<Vec<String>>,
-    next: Option<u64>,
+/// Prints a list whose end is not known yet.
+enum Printer {
+    /// Prints one JSON object in parts, with the same text as if it were printed at once.
+    Json {
+        any: bool,
+    },
+    Table(Growing),
 }
 
-impl Rows {
-    fn of(page: &Page, is_json: bool) -> Self {
-        let row = |event: &Value| {
-            if is_json {
-                // Indenting by replacing line breaks is safe, because JSON strings contain none.
-                return vec![format!("\n{event:#}").replace('\n', "\n    ")];
+impl Printer {
+    fn begin(&self, cloud: &CloudId) -> String {
+        match self {
+            Self::Json { .. } => {
+                format!("{{\n  \"{ANSWERED_BY}\": \"{cloud}\",\n  \"cloud\": \"{cloud}\",\n  \"events\": [")
             }
-            let mut row = COLUMNS.map(|name| event.get(name).map_or_else(|| "-".into(), output::text));
-            let marks = ["conflict", "review"].into_iter().filter(|mark| event["marks"][mark] == true);
-            row[3].extend(marks.map(|mark| format!(" {}", mark.to_uppercase())));
-            row.to_vec()
-        };
-        Self { rows: page.events.iter().map(row).collect(), next: page.next }
+            Self::Table(_) => String::new(),
+        }
     }
-}
 
-fn as_json(cloud: &CloudId, pages: Vec<Rows>) -> String {
-    let next = json!(pages.last().and_then(|page| page.next));
-    let events = Vec::from_iter(pages.into_iter().flat_map(|page| page.rows).flatten()).join(",");
-    let close = if events.is_empty() { "]" } else { "\n  ]" };
-    let head = format!("{{\n  \"{ANSWERED_BY}\": \"{cloud}\",\n  \"cloud\": \"{cloud}\",");
-    format!("{head}\n  \"events\": [{events}{close},\n  \"next\": {next}\n}}\n")
-}
+    fn events(&mut self, events: &[Value]) -> String {
+        match self {
+            Self::Json { any } => {
+                let mut out = String::new();
+                for event in events {
+                    out.push_str(if std::mem::replace(any, true) { ",\n    " } else { "\n    " });
+                    // Indenting by replacing line breaks is safe, because JSON strings contain none.
+                    out.push_str(&format!("{event:#}").replace('\n', "\n    "));
+                }
+                out
+            }
+            Self::Table(table) => {
+                let text = |event: &Value, name: &str| event.get(name).map_or_else(|| "-".into(), output::text);
+                let names = ["seq", "id", "source", "level"];
+                let row = |event: &Value| {
+                    let mut row = names.map(|name| text(event, name));
+                    let marks = ["conflict", "review"].into_iter().filter(|mark| event["marks"][mark] == true);
+                    row[3].extend(marks.map(|mark| format!(" {}", mark.to_uppercase())));
+                    row.to_vec()
+                };
+                table.rows(&names, events.iter().map(row))
+            }
+        }
+    }
 
-fn as_table(pages: Vec<Rows>) -> String {
-    let mut table = Growing::default();
-    pages.into_iter().map(|page| table.rows(&COLUMNS, page.rows.into_iter())).collect()
+    fn end(&self, next: Option<u64>) -> String {
+        match self {
+            Self::Json { any } => {
+                let close = if *any { "\n  ]" } else { "]" };
+                format!("{close},\n  \"next\": {}\n}}\n", json!(next))
+            }
+            Self::Table(_) => String::new(),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -126,23 +154,25 @@ mod tests {
         json!({ "seq": seq, "id": id, "source": "/s", "level": "FINAL", "marks": { "review": false }, "none": [] })
     }
 
-    fn rows(pages: &[Vec<Value>], next: Option<u64>, is_json: bool) -> Vec<Rows> {
-        pages.iter().map(|events| Rows::of(&Page { events: events.clone(), next }, is_json)).collect()
-    }
-
     #[test]
     fn json_in_pieces_is_the_json_of_the_whole() {
         let pages = [vec![event(1, "a\nb"), event(2, "b")], vec![], vec![event(3, "c")]];
         for (pages, next) in [(&pages[..], None), (&pages[..1], Some(2)), (&[][..], None)] {
+            let mut printer = Printer::Json { any: false };
+            let mut out = printer.begin(&CloudId::new("gcp").unwrap());
+            pages.iter().for_each(|page| out.push_str(&printer.events(page)));
+            out.push_str(&printer.end(next));
             let whole = json!({ "answeredBy": "gcp", "cloud": "gcp", "events": pages.concat(), "next": next });
-            assert_eq!(as_json(&CloudId::new("gcp").unwrap(), rows(pages, next, true)), format!("{whole:#}\n"));
+            assert_eq!(out, format!("{whole:#}\n"));
         }
     }
 
     #[test]
     fn a_table_keeps_its_columns_over_pages() {
+        let mut printer = Printer::Table(Growing::default());
+        let out = printer.events(&[event(1, "long-enough")]) + &printer.events(&[event(2, "b")]) + &printer.events(&[]);
         assert_eq!(
-            as_table(rows(&[vec![event(1, "long-enough")], vec![event(2, "b")], vec![]], None, false)),
+            out,
             "SEQ  ID           SOURCE  LEVEL\n1    long-enough  /s      FINAL\n2    b            /s      FINAL\n"
         );
     }
