@@ -17,7 +17,7 @@ use crate::connection::context::Context;
 use crate::connection::error::{Error, Problem};
 use crate::connection::http::{Answer, Call};
 use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed, released};
-use crate::finality::sign::Signer;
+use crate::finality::sign::{SaltRefusal, Signer};
 use crate::lock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::Method;
@@ -56,6 +56,8 @@ struct Opened {
     fencing: AtomicU64,
     /// The tenant's signer. An error here is reported only on publishing, because consumers need no key.
     signer: Result<Signer, Error>,
+    /// While it is recent, each signed message is published alone.
+    salt_refusal: SaltRefusal,
     publishing: Batched<Outgoing, Accepted>,
     receiving: Batched<usize, Vec<Message>>,
     acknowledging: Batched<String, ()>,
@@ -122,6 +124,7 @@ impl Client {
             fans_out,
             fencing: fencing.into(),
             signer,
+            salt_refusal: SaltRefusal::default(),
             publishing: Batcher::new(BATCHES),
             receiving: Batcher::new(BATCHES),
             acknowledging: Batcher::new(BATCHES),

@@ -114,6 +114,9 @@ fn opens_whole(example: &Path) {
             }
             assert_eq!(cli.json(&["queue", "consume", "shop/jobs", "--count", "1"])["payload"], 7);
         }
+        if said("objects.json").to_string().contains("default/salted") {
+            assert_eq!(cli.json(&["queue", "consume", "default/salted", "--count", "1"])["payload"], 1);
+        }
         if dir.join("example.backup").exists() {
             cli.run(&["backup", "verify", &dir.join("example.backup").display().to_string()]).ok();
             for cloud in CLOUDS {

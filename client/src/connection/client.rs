@@ -12,6 +12,7 @@ use crate::connection::one_cloud::OneCloud;
 use crate::connection::one_cloud::{Reply, ReplyError, believed};
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
+use crate::finality::sign::SaltRefusal;
 use futures::future::{BoxFuture, join_all};
 use reqwest::{Method, Url};
 use std::collections::VecDeque;
@@ -117,6 +118,8 @@ pub struct Client {
     pub(crate) addresses: Arc<Addresses>,
     /// The batchers that combine concurrent event submissions.
     pub(crate) lanes: Arc<Lanes>,
+    /// While it is recent, batches of events carry their paths in place of a salt.
+    pub(crate) salt_refusal: Arc<SaltRefusal>,
     patience: Patience,
     born: Instant,
     /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
@@ -175,7 +178,15 @@ impl Client {
         let clouds = addresses.clouds();
         let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
         let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
-        Ok(Self { transport, addresses, lanes: Arc::default(), patience, born: Instant::now(), start })
+        Ok(Self {
+            transport,
+            addresses,
+            lanes: Arc::default(),
+            salt_refusal: Arc::default(),
+            patience,
+            born: Instant::now(),
+            start,
+        })
     }
 
     /// The clouds with their current nodes. A later call may return other nodes.
@@ -587,6 +598,7 @@ pub(crate) mod tests {
             transport: Transport::new(b"", "token").unwrap(),
             addresses: Arc::new(Addresses::fixed(clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect())),
             lanes: Arc::default(),
+            salt_refusal: Arc::default(),
             patience: Patience::interactive(Duration::from_secs(5)),
             born: Instant::now(),
             start: 2,

@@ -96,16 +96,18 @@ impl OneCloud {
 
     /// Sends the call, and reads the answer with `parse`. An answer that it refuses counts as that cloud's refusal.
     pub async fn parsed<T>(&self, call: &Call, parse: impl Fn(Answer) -> Result<T, Error> + Copy) -> Reply<T> {
-        let ask = move |cloud: Self| async move {
-            let answer = cloud.client.send_boxed(&cloud.route, call, cloud.is_second).await?;
-            let count =
-                |answer: &Answer| cloud.received.as_ref().map(|it| it.fetch_add(answer.body.len() as u64, Relaxed));
-            Ok(answer.try_map(|answer| {
-                count(&answer);
-                parse(answer)
-            })?)
-        };
+        let ask = move |cloud: Self| async move { cloud.first_answer(call, parse).await };
         self.ask_until_answered(call.method != Method::GET, ask).await
+    }
+
+    /// Like [`OneCloud::parsed`], but the first refusal ends the call.
+    pub(crate) async fn first_answer<T>(&self, call: &Call, parse: impl Fn(Answer) -> Result<T, Error>) -> Reply<T> {
+        let answer = self.client.send_boxed(&self.route, call, self.is_second).await?;
+        let count = |answer: &Answer| self.received.as_ref().map(|it| it.fetch_add(answer.body.len() as u64, Relaxed));
+        Ok(answer.try_map(|answer| {
+            count(&answer);
+            parse(answer)
+        })?)
     }
 
     /// A hedged [`OneCloud::send`], for calls that cannot wait for a dead connection to time out. If no answer arrives within `silence`,
@@ -134,7 +136,11 @@ impl OneCloud {
         self.ask_until_answered(false, read).await
     }
 
-    async fn ask_until_answered<T, F>(&self, is_write: bool, ask: impl Fn(Self) -> F) -> Result<T, ReplyError>
+    pub(crate) async fn ask_until_answered<T, F>(
+        &self,
+        is_write: bool,
+        ask: impl Fn(Self) -> F,
+    ) -> Result<T, ReplyError>
     where
         F: Future<Output = Result<T, ReplyError>>,
     {
@@ -231,7 +237,7 @@ impl ReplyError {
         }
     }
 
-    fn final_code(&self) -> Option<&str> {
+    pub(crate) fn final_code(&self) -> Option<&str> {
         self.error.code().filter(|_| !self.error.is_retryable())
     }
 
@@ -242,6 +248,11 @@ impl ReplyError {
 
     pub(crate) fn after_a_lost_attempt(self) -> Self {
         if self.was_lost() { self } else { Self { error: self.error.after_a_lost_attempt(), ..self } }
+    }
+
+    /// This error of a request that replaces one that ended with `earlier`, which may have taken effect.
+    pub(crate) fn following(self, earlier: &Self) -> Self {
+        if earlier.was_lost() { self.after_a_lost_attempt() } else { self }
     }
 
     /// This refusal, whose code a quorum has given. Its text is still one cloud's, unless one of the `others` has the same.

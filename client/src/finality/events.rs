@@ -12,7 +12,7 @@ use crate::connection::error::{Error, Problem};
 use crate::connection::http::{self, Call};
 use crate::connection::one_cloud::{OneCloud, Reply, believed, released};
 use crate::finality::backpressure::LARGE_BYTES;
-use crate::finality::sign::Signer;
+use crate::finality::sign::{SALT_REFUSED, Signer};
 use base64::Engine;
 pub(crate) use batching::Lanes;
 use bytes::Bytes;
@@ -286,10 +286,13 @@ impl OneCloud {
             return Err(Unverified::new(cloud, Error::Refused(problem)).into());
         }
         let path = ["v1", "tenants", signer.tenant().as_str(), "events", "batch"];
-        // Retries are safe, because events are deduplicated by key.
-        let mut call = Call::new(Method::POST, &path).attempt_timeout(BATCH_TIMEOUT);
-        call.body = Some(("application/json", signed_batch(signer, items).into()));
-        let (call, count) = (wait.into_iter().fold(call, waiting), items.len());
+        let call = move |with_paths: bool| {
+            // Retries are safe, because events are deduplicated by key.
+            let mut call = Call::new(Method::POST, &path).attempt_timeout(BATCH_TIMEOUT);
+            call.body = Some(("application/json", signed_batch(signer, items, with_paths).into()));
+            wait.into_iter().fold(call, waiting)
+        };
+        let count = items.len();
         let parse = move |answer: http::Answer| {
             let results = answer.json::<BatchAnswer>()?.results;
             if results.len() != count {
@@ -301,7 +304,19 @@ impl OneCloud {
             };
             Ok(results.into_iter().map(split).collect())
         };
-        self.parsed(&call, parse).await
+        // The paths reveal no more than the salt does, so a cloud that falsely refuses it only makes the requests larger.
+        let ask = move |cloud: Self| async move {
+            let (begun, refusal) = (Instant::now(), &cloud.client().salt_refusal);
+            let with_paths = refusal.is_recent();
+            match cloud.first_answer(&call(with_paths), parse).await {
+                Err(error) if !with_paths && signer.public().is_some() && error.final_code() == Some(SALT_REFUSED) => {
+                    let again = Box::pin(cloud.since(begun).first_answer(&call(true), parse)).await;
+                    again.inspect(|_| refusal.note()).map_err(|again| again.following(&error))
+                }
+                reply => reply,
+            }
+        };
+        self.ask_until_answered(true, ask).await
     }
 
     /// Reads an event as one cloud sees it.
@@ -540,10 +555,13 @@ impl Client {
     }
 }
 
-/// The body of a batch. Each event carries its own path to the signed root, because a node that derives the paths from a
-/// `batchSignature` puts each event's hash into its neighbour's.
-fn signed_batch(signer: &Signer, items: &[&BatchItem]) -> Vec<u8> {
-    let mut signatures = signer.sign_each(items.iter().map(|item| &item.content)).into_iter();
+/// The body of a batch, with one salted signature, or else with each event's path to the signed root, which any node accepts.
+fn signed_batch(signer: &Signer, items: &[&BatchItem], with_paths: bool) -> Vec<u8> {
+    let contents = Vec::from_iter(items.iter().map(|item| item.content));
+    let (shared, mut signatures) = match with_paths {
+        true => (None, signer.sign_each(&contents).into_iter()),
+        false => (signer.sign_salted(&contents), Vec::new().into_iter()),
+    };
     let mut body = br#"{"events":["#.to_vec();
     for (at, item) in items.iter().enumerate() {
         body.extend((at > 0).then_some(b','));
@@ -560,7 +578,12 @@ fn signed_batch(signer: &Signer, items: &[&BatchItem]) -> Vec<u8> {
             None => body.extend_from_slice(json.as_bytes()),
         }
     }
-    body.extend_from_slice(b"]}");
+    body.push(b']');
+    if let Some(signature) = shared {
+        body.extend_from_slice(br#","batchSignature":"#);
+        serde_json::to_writer(&mut body, &signature).expect("a signature has no failing serialisers");
+    }
+    body.push(b'}');
     body
 }
 
@@ -626,7 +649,7 @@ mod tests {
             BatchItem { content: read_plain(&tenant, &json).unwrap().hash(), json }
         });
         let batch: tercet_api::events::Batch =
-            serde_json::from_slice(&signed_batch(&signer, &items.each_ref())).unwrap();
+            serde_json::from_slice(&signed_batch(&signer, &items.each_ref(), true)).unwrap();
         assert_eq!((batch.events.len(), batch.batch_signature), (3, None));
         for event in batch.events {
             let (content, signature) = cloudevents::from_plain(&tenant, event.get().as_bytes()).unwrap();

@@ -6,16 +6,31 @@ use crate::lock;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-pub use tercet_api::events::BatchSignature;
+pub use tercet_api::events::{BatchSignature, SaltedSignature};
 use tercet_core::ids::{FedId, Hash, TenantId};
 use tercet_core::signature::{PublicKey, SigningKey};
-use tercet_core::tenants::{TenantSignature, batch_message};
-use tercet_core::transparency::{Frontier, leaf_hash, node_hash};
+use tercet_core::tenants::{BatchTree, TenantSignature};
 
 /// How often a signer that is in use reads its key file.
 pub const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
-/// The random bytes that begin a random leaf's hash. The rest is zero, which tells it from the hash of a content.
-const RANDOM_BYTES: usize = 16;
+/// How long a client goes without salts after one was refused. It then tries again, because nodes get upgraded.
+const SALT_RETRY: Duration = Duration::from_secs(60);
+/// The code with which a node refuses a salt that it, or another node on the way, is too old for.
+pub(crate) const SALT_REFUSED: &str = "invalid_request";
+
+/// When a request last succeeded only in a form without a salt.
+#[derive(Debug, Default)]
+pub(crate) struct SaltRefusal(Mutex<Option<Instant>>);
+
+impl SaltRefusal {
+    pub fn note(&self) {
+        *lock(&self.0) = Some(Instant::now());
+    }
+
+    pub fn is_recent(&self) -> bool {
+        lock(&self.0).is_some_and(|at| at.elapsed() < SALT_RETRY)
+    }
+}
 
 /// Signs in the name of one tenant of one federation, or not at all for unsigned tenants.
 #[derive(Debug, Clone)]
@@ -106,55 +121,45 @@ impl Signer {
         self.key().map(|key| TenantSignature::sign(&self.fed, content, &key))
     }
 
-    /// One signature over the contents, with the path of each; none for an unsigned tenant. Every hash in a path covers a random leaf,
-    /// which only its own event's path has. So once an event is erased, no other can confirm a guess of its content.
-    pub(crate) fn sign_each<'a>(&self, contents: impl ExactSizeIterator<Item = &'a Hash>) -> Vec<TenantSignature> {
-        let Some(key) = self.key().filter(|_| contents.len() > 0) else { return Vec::new() };
-        let mut random = vec![0; contents.len() * RANDOM_BYTES];
-        getrandom::fill(&mut random).expect("the operating system has random bytes");
-        let pairs = contents.zip(random.chunks(RANDOM_BYTES)).flat_map(|(content, random)| {
-            let mut leaf = Hash([0; 32]);
-            leaf.0[..RANDOM_BYTES].copy_from_slice(random);
-            [leaf_hash(&content.0), leaf]
-        });
-        let (mut levels, mut top) = (Vec::new(), Vec::from_iter(pairs));
-        let size = top.len();
-        while top.len() > 1 {
-            let parents = top.chunks(2).map(|pair| pair.get(1).map_or(pair[0], |right| node_hash(&pair[0], right)));
-            let parents = parents.collect();
-            levels.push(std::mem::replace(&mut top, parents));
-        }
-        let (key, signature) = (key.public(), key.sign(&batch_message(&self.fed, size as u64, &top[0])));
-        let of_leaf = |index: usize| {
-            let path =
-                levels.iter().enumerate().filter_map(|(height, level)| level.get((index >> height) ^ 1).copied());
-            TenantSignature::Batch { key, signature, index: index as u64, size: size as u64, path: path.collect() }
-        };
-        (0..size).step_by(2).map(of_leaf).collect()
+    /// One signature over the contents in this order, under a new salt; `None` for an unsigned tenant. Once an event is erased, no
+    /// other can confirm a guess of its content. A single content has no others, and gets no salt.
+    pub fn sign_salted(&self, contents: &[Hash]) -> Option<SaltedSignature> {
+        self.sign_tree(contents, new_salt(contents)).map(|(_, signature)| signature)
     }
 
-    /// One signature over the contents in this order; `None` for an unsigned tenant. The server derives the paths from it, so each
-    /// event keeps the hashes of its neighbours: see [`exposes_content`].
-    pub fn sign_batch(&self, contents: &[Hash]) -> Option<BatchSignature> {
-        let key = self.key()?;
-        let mut tree = Frontier::default();
-        for content in contents {
-            tree.append(leaf_hash(&content.0));
-        }
-        let message = batch_message(&self.fed, tree.size(), &tree.root());
-        Some(BatchSignature { key: key.public(), signature: key.sign(&message) })
+    /// Like `sign_salted`, with the path of each content in place of the salt, for a node that refuses salts.
+    pub(crate) fn sign_each(&self, contents: &[Hash]) -> Vec<TenantSignature> {
+        let signed = self.sign_tree(contents, new_salt(contents));
+        signed.into_iter().flat_map(|(tree, it)| tree.signatures(it.key, it.signature)).collect()
     }
+
+    /// Like `sign_salted`, without a salt. Each event then keeps the hashes of its neighbours: see [`exposes_content`].
+    pub fn sign_batch(&self, contents: &[Hash]) -> Option<BatchSignature> {
+        self.sign_tree(contents, None).map(|(_, it)| BatchSignature { key: it.key, signature: it.signature })
+    }
+
+    fn sign_tree(&self, contents: &[Hash], salt: Option<Hash>) -> Option<(BatchTree, SaltedSignature)> {
+        let key = self.key()?;
+        let tree = BatchTree::new(contents, salt.as_ref());
+        let signature = key.sign(&tree.message(&self.fed));
+        Some((tree, SaltedSignature::new(key.public(), signature, salt)))
+    }
+}
+
+fn new_salt(contents: &[Hash]) -> Option<Hash> {
+    (contents.len() > 1).then(|| Hash(crate::random()))
 }
 
 /// Whether the other events under this signature can confirm a guess of the signed content, even after it is erased.
 pub fn exposes_content(signature: &TenantSignature) -> bool {
-    let is_random = |sibling: &Hash| sibling.0[RANDOM_BYTES..].iter().all(|byte| *byte == 0);
-    matches!(signature, TenantSignature::Batch { path, .. } if path.first().is_some_and(|sibling| !is_random(sibling)))
+    signature.exposes_content()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tercet_core::tenants::batch_message;
+    use tercet_core::transparency::{leaf_hash, node_hash};
 
     fn signer() -> Signer {
         Signer::new(FedId([3; 32]), TenantId::new("t").unwrap(), Some(SigningKey::from_seed(&[7; 32])))
@@ -204,7 +209,7 @@ mod tests {
         };
         for count in 1..=9 {
             let contents = Vec::from_iter((0..count).map(|byte| Hash([byte; 32])));
-            let [first, second] = [(); 2].map(|()| signer().sign_each(contents.iter()));
+            let [first, second] = [(); 2].map(|()| signer().sign_each(&contents));
             let others = Vec::from_iter(second.iter().flat_map(path));
             assert_eq!(first.len(), contents.len());
             for (signature, content) in first.iter().zip(&contents) {

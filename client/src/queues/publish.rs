@@ -6,11 +6,12 @@ use crate::connection::client::{Patience, Route};
 use crate::connection::error::Error;
 use crate::connection::http::{ATTEMPT_TIMEOUT, Answer};
 use crate::connection::one_cloud::OneCloud;
+use crate::finality::sign::{SALT_REFUSED, SaltedSignature};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::time::Duration;
-use tercet_api::queues::{NewMessages, Published};
+use tercet_api::queues::Published;
 use tercet_api::unverified::Unverified;
 use tercet_core::canonical::{self, Json};
 use tercet_core::ids::{CloudId, Hash};
@@ -27,6 +28,15 @@ pub struct Outgoing {
     pub id: String,
     json: Box<RawValue>,
     event: Event,
+}
+
+/// The body that publishes a batch: `NewMessages`, with a signature that may have a salt.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Body<'a> {
+    messages: Vec<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch_signature: Option<SaltedSignature>,
 }
 
 /// What became of one message. The details of its receipt are the word of the cloud that accepted it.
@@ -111,16 +121,34 @@ impl Queue {
     /// Like `publish_all`, and each receipt names the cloud that gave it.
     pub async fn publish_each(&self, messages: &[Outgoing], how: Publishing) -> Result<Vec<Outcome>, Error> {
         let mut outcomes = Vec::with_capacity(messages.len());
+        // Where salts are refused, each message goes alone. A batch without a salt would expose erased messages, and a lying home
+        // can make every cloud refuse.
+        let is_signed =
+            self.guarantee() == Guarantee::GlobalQuorum && self.0.signer.as_ref().is_ok_and(|it| it.public().is_some());
+        let (was_refused, mut is_refused) = (self.0.salt_refusal.is_recent(), false);
         while outcomes.len() < messages.len() {
-            let mut bytes = 0;
-            let fitting = messages[outcomes.len()..].iter().take(MAX_BATCH).take_while(|message| {
-                let has_room = bytes < MAX_BATCH_BYTES / 4;
-                bytes += message.json.get().len();
-                has_room
-            });
+            let (mut bytes, is_alone) = (0, was_refused || is_refused);
+            let fitting =
+                messages[outcomes.len()..].iter().take(if is_alone { 1 } else { MAX_BATCH }).take_while(|message| {
+                    let has_room = bytes < MAX_BATCH_BYTES / 4;
+                    bytes += message.json.get().len();
+                    has_room
+                });
             let batch = &messages[outcomes.len()..][..fitting.count()];
             match Box::pin(self.publish_batch(batch, how)).await {
-                Ok(results) => outcomes.extend(results),
+                Ok(results) => {
+                    if is_refused {
+                        self.0.salt_refusal.note();
+                    }
+                    match &results[..] {
+                        // The next message must not overtake one that found the queue full.
+                        [Err(error)] if is_alone && error.is_retryable() => {
+                            outcomes.resize(messages.len(), Err(error.clone()))
+                        }
+                        _ => outcomes.extend(results),
+                    }
+                }
+                Err(error) if is_signed && batch.len() > 1 && error.code() == Some(SALT_REFUSED) => is_refused = true,
                 Err(error) if outcomes.is_empty() => return Err(error),
                 Err(error) => outcomes.resize(messages.len(), Err(error)),
             }
@@ -195,11 +223,11 @@ impl Queue {
         let needs_quorum = self.guarantee() == Guarantee::GlobalQuorum;
         if needs_quorum {
             let contents: Vec<Hash> = batch.iter().map(|message| message.event.1).collect();
-            batch_signature = self.0.signer.as_ref().map_err(Clone::clone)?.sign_batch(&contents);
+            batch_signature = self.0.signer.as_ref().map_err(Clone::clone)?.sign_salted(&contents);
             limit += Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS);
         }
-        let messages = batch.iter().map(|message| message.json.clone()).collect();
-        let call = self.post("messages", &NewMessages { messages, batch_signature }).attempt_timeout(limit);
+        let messages = batch.iter().map(|message| &*message.json).collect();
+        let call = self.post("messages", &Body { messages, batch_signature }).attempt_timeout(limit);
         let call = call.query_if("copied", how.copied.then_some(true)).query_if("hops", how.hops);
         let call = call.query_if("timeoutMs", how.quorum_timeout.map(millis));
         let count = batch.len();

@@ -118,7 +118,7 @@ impl Receipt {
     }
 }
 
-/// A signature over the RFC 6962 root of a batch's content hashes, in order.
+/// A signature over the RFC 6962 root of a batch's content hashes, in order. [`SaltedSignature`] adds the optional salt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -127,6 +127,29 @@ pub struct BatchSignature {
     pub key: PublicKey,
     #[cfg_attr(feature = "schemas", schema(value_type = SignatureHex))]
     pub signature: Signature,
+}
+
+/// A signature over the RFC 6962 root of a batch's content hashes, in order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema), schema(as = BatchSignature))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SaltedSignature {
+    #[cfg_attr(feature = "schemas", schema(value_type = KeyHex))]
+    pub key: PublicKey,
+    #[cfg_attr(feature = "schemas", schema(value_type = SignatureHex))]
+    pub signature: Signature,
+    /// Random bytes that give a random leaf beside each content, so that an erased event cannot be guessed from the others.
+    /// Nodes before rules 10 refuse it with `invalid_request`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HashHex>))]
+    pub salt: Option<Hash>,
+}
+
+impl SaltedSignature {
+    pub fn new(key: PublicKey, signature: Signature, salt: Option<Hash>) -> Self {
+        Self { key, signature, salt }
+    }
 }
 
 /// A batch of events.
@@ -138,6 +161,7 @@ pub struct Batch {
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<PlainEvent>, max_items = 1024))]
     pub events: Vec<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<SaltedSignature>))]
     pub batch_signature: Option<BatchSignature>,
 }
 

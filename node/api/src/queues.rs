@@ -46,6 +46,7 @@ pub struct NewMessages {
     pub messages: Vec<Box<RawValue>>,
     /// Required for a global-quorum queue, unless its tenant is `unsigned`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<crate::events::SaltedSignature>))]
     pub batch_signature: Option<BatchSignature>,
 }
 

@@ -96,6 +96,11 @@ impl Shared {
         timeout(limit, self.peer_status.link(to)?.request(request, limit)).await.ok()?
     }
 
+    /// The highest rules that a cloud's leader knows. `None` if it is not connected, or does not say so within `limit`.
+    pub(crate) async fn rules_of(&self, cloud: &CloudId, limit: Duration) -> Option<u32> {
+        timeout(limit, self.peer_status.link(cloud)?.rules()).await.ok()?
+    }
+
     pub(crate) fn other_clouds(&self) -> Vec<CloudId> {
         self.peer_status.clouds()
     }

@@ -1,15 +1,15 @@
 //! A tenant's signature on an event's content. Clouds vote only on content that the tenant authorized.
 
 use crate::base::ids::{FedId, Hash};
-use crate::base::records::Broken;
 use crate::base::signature::{PublicKey, Signature, SignatureError, SigningKey};
-use crate::base::transparency::{Frontier, Nodes, Paths, inclusion_proof, leaf_hash};
-use crate::base::wire::{Writer, domain};
+use crate::base::transparency::{Frontier, Paths, leaf_hash, node_hash};
+use crate::base::wire::{Writer, domain, sha256_of};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The most events that one batch signature covers.
 pub const MAX_BATCH: u64 = 1 << 20;
+/// The random bytes that begin a random leaf's hash. The rest is zero, which tells it from the hash of a content.
+const RANDOM_BYTES: usize = 16;
 
 /// A tenant's authorization of an event's content: a signature of that content alone, or a signature of a batch's
 /// Merkle root with the content's inclusion path (PROTOCOL.md section 6).
@@ -42,17 +42,13 @@ impl TenantSignature {
     /// Expands a tenant's signature of a batch into one `TenantSignature` per event, each with its Merkle inclusion
     /// path.
     pub fn of_batch(contents: &[Hash], key: &PublicKey, signature: &Signature) -> impl Iterator<Item = Self> {
-        let (mut frontier, mut tree) = (Frontier::default(), Tree::default());
-        for content in contents {
-            frontier.append_to(leaf_hash(&content.0), |level, index, hash| {
-                tree.0.insert((level, index), hash);
-            });
-        }
-        let size = contents.len() as u64;
-        (0..size).map(move |index| {
-            let path = inclusion_proof(&tree, index, size).expect("the tree is whole");
-            Self::Batch { key: *key, signature: *signature, index, size, path }
-        })
+        BatchTree::new(contents, None).signatures(*key, *signature)
+    }
+
+    /// Whether the other events under this signature can confirm a guess of the signed content, even after it is erased.
+    pub fn exposes_content(&self) -> bool {
+        let is_random = |sibling: &Hash| sibling.0[RANDOM_BYTES..].iter().all(|byte| *byte == 0);
+        matches!(self, Self::Batch { path, .. } if path.first().is_some_and(|sibling| !is_random(sibling)))
     }
 
     /// The public key with which the tenant signed the event.
@@ -97,12 +93,52 @@ impl TenantSignature {
     }
 }
 
-/// The hashes of the complete Merkle subtrees over one batch of events, by level and index.
-#[derive(Default)]
-struct Tree(BTreeMap<(u8, u64), Hash>);
+/// The RFC 6962 tree over a batch's contents. With a salt, each content is paired with a random leaf, which only its own
+/// path holds. Every other hash in a path then covers a random leaf, so none can confirm a guess of an erased content.
+pub struct BatchTree {
+    /// The hashes of each level, from the leaves to the root. A node without a sibling is repeated in the next level.
+    levels: Vec<Vec<Hash>>,
+    leaves_per_content: usize,
+}
 
-impl Nodes for Tree {
-    fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
-        self.0.get(&(level, index)).copied().ok_or_else(|| Broken(format!("no node {index} of level {level}")))
+impl BatchTree {
+    /// Builds the tree. A salt must be random, be used for one batch, and never be stored: it gives all random leaves.
+    pub fn new(contents: &[Hash], salt: Option<&Hash>) -> Self {
+        let leaves = contents.iter().map(|content| leaf_hash(&content.0));
+        let mut levels = vec![match salt {
+            Some(salt) => Vec::from_iter(leaves.zip(random_leaves(salt)).flat_map(<[Hash; 2]>::from)),
+            None => leaves.collect(),
+        }];
+        while let Some(top) = levels.last().filter(|top| top.len() > 1) {
+            let parents = top.chunks(2).map(|pair| pair.get(1).map_or(pair[0], |right| node_hash(&pair[0], right)));
+            levels.push(parents.collect());
+        }
+        Self { levels, leaves_per_content: if salt.is_some() { 2 } else { 1 } }
     }
+
+    /// The bytes that the tenant signs for this batch.
+    pub fn message(&self, fed: &FedId) -> Vec<u8> {
+        let root = self.levels.last().and_then(|top| top.first()).copied();
+        batch_message(fed, self.levels[0].len() as u64, &root.unwrap_or_else(|| Frontier::default().root()))
+    }
+
+    /// Expands the signature of [`Self::message`] into one for each content, with its inclusion path.
+    pub fn signatures(self, key: PublicKey, signature: Signature) -> impl Iterator<Item = TenantSignature> {
+        let size = self.levels[0].len();
+        (0..size).step_by(self.leaves_per_content).map(move |index| {
+            let mut path = Vec::with_capacity(self.levels.len() - 1);
+            path.extend(self.levels.iter().enumerate().filter_map(|(height, level)| level.get((index >> height) ^ 1)));
+            TenantSignature::Batch { key, signature, index: index as u64, size: size as u64, path }
+        })
+    }
+}
+
+/// The random leaves of a batch, in the order of its contents. One of them reveals neither the salt nor another.
+fn random_leaves(salt: &Hash) -> impl Iterator<Item = Hash> {
+    let start = Writer::new(domain::BATCH_SALT).raw(&salt.0).finish();
+    (0_u64..).map(move |position| {
+        let mut leaf = sha256_of(&[&start, &position.to_be_bytes()]);
+        leaf.0[RANDOM_BYTES..].fill(0);
+        leaf
+    })
 }

@@ -8,7 +8,7 @@
 //! never changes. `register/rules.rs` decides when a cloud adopts a version.
 
 /// The highest version of the register rules that this program knows.
-pub const RULES: u32 = 9;
+pub const RULES: u32 = 10;
 
 /// The version of the register rules that added devices, tiers, services and placements.
 pub const SERVICES_SINCE: u32 = 2;
@@ -99,3 +99,6 @@ pub const AUDITED_QUARANTINE_SINCE: u32 = 9;
 /// From this version of the register rules, nodes scrub their files again after a queue message brought back the payload
 /// of an erased event.
 pub const ERASED_MESSAGES_SINCE: u32 = 9;
+
+/// The version of the register rules that added the request that publishes messages under a salted batch signature.
+pub const SALTED_BATCHES_SINCE: u32 = 10;

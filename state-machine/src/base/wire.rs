@@ -19,6 +19,7 @@ pub mod domain {
     pub const SALTED: &str = "tercet/v1/salted";
     pub const SUBMIT: &str = "tercet/v1/submit";
     pub const SUBMIT_BATCH: &str = "tercet/v1/submit-batch";
+    pub const BATCH_SALT: &str = "tercet/v1/batch-salt";
     pub const LEAF: &str = "tercet/v1/leaf";
     pub const CERTIFICATE: &str = "tercet/v1/certificate";
     pub const EVIDENCE: &str = "tercet/v1/evidence";

@@ -4,7 +4,6 @@
 
 use super::copies::Copied;
 use super::message::{Key, QueueName};
-use super::request::Request;
 use super::store::Queues;
 use super::{Command, Step};
 use crate::base::content::Content;
@@ -66,9 +65,7 @@ fn messages(step: &Step) -> Vec<(&QueueName, &Content)> {
     match step {
         Step::Requests { requests, .. } => {
             for (queue, request) in requests {
-                if let Request::Publish { messages, .. } = request {
-                    found.extend(messages.iter().map(|message| (queue, message)));
-                }
+                found.extend(request.messages().into_iter().flatten().map(|message| (queue, message)));
             }
         }
         Step::Copy { parcel, .. } => {

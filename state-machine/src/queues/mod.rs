@@ -33,7 +33,7 @@ pub use declared::{Declaration, Guarantee, HOME, HomeSpec, QUEUE, QueueSpec};
 pub use line::{Stage, Totals};
 pub use message::{QueueId, QueueName};
 pub use read::{Shown, Stats};
-pub use request::{Done, Receipt, Request, Settlement, lease_within_limits};
+pub use request::{Done, Receipt, Request, Settlement, Signed, lease_within_limits};
 pub use store::Queues;
 
 use crate::base::declared::ObjectId;

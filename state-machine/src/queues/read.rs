@@ -111,7 +111,7 @@ impl Queues {
         let (declared, me) = (self.declaration(name)?, ledger.me());
         match request {
             _ if !declared.spec.fans_out() => Ok(&declared.home),
-            Some(Request::Publish { .. }) => Ok(&declared.home),
+            Some(Request::Publish { .. } | Request::PublishSalted { .. }) => Ok(&declared.home),
             Some(Request::Settle { receipts, .. }) => {
                 Ok(receipts.first().and_then(|first| ledger.genesis().clouds().nth(first.cloud.into())).unwrap_or(me))
             }

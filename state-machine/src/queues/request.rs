@@ -3,6 +3,7 @@
 use super::message::Key;
 use super::{MAX_LEASE_MS, MIN_LEASE_MS};
 use crate::base::content::Content;
+use crate::base::ids::Hash;
 use crate::base::quote::shown;
 use crate::base::rejection::Rejection;
 use crate::base::signature::{PublicKey, Signature};
@@ -49,6 +50,50 @@ pub enum Request {
         /// Whether to delete dead letters instead of the other messages.
         dead: bool,
     },
+    /// Like `Publish`, under a salted batch signature. Only nodes that know
+    /// [`SALTED_BATCHES_SINCE`](crate::rules::SALTED_BATCHES_SINCE) can read it.
+    PublishSalted {
+        /// The messages to publish, at most `MAX_BATCH`. Each succeeds or fails on its own.
+        messages: Vec<Content>,
+        /// The tenant's public key, and its signature of this batch of messages.
+        signature: (PublicKey, Signature),
+        /// Gives the batch's random leaves. It must not reach the state, where it would outlive an erased message.
+        salt: Hash,
+        /// As in `Publish`.
+        timeout_ms: Option<u64>,
+    },
+}
+
+/// A tenant's public key, its signature of a batch of messages, and the batch's salt if it has one.
+pub type Signed = (PublicKey, Signature, Option<Hash>);
+
+impl Request {
+    /// The request that publishes these messages. Without a salt, it is one that every version can read.
+    pub fn publish(messages: Vec<Content>, signed: Option<Signed>, timeout_ms: Option<u64>) -> Self {
+        match signed {
+            Some((key, bytes, Some(salt))) => {
+                Self::PublishSalted { messages, signature: (key, bytes), salt, timeout_ms }
+            }
+            _ => Self::Publish { messages, signature: signed.map(|(key, bytes, _)| (key, bytes)), timeout_ms },
+        }
+    }
+
+    /// The messages, if this request publishes.
+    pub fn messages(&self) -> Option<&[Content]> {
+        match self {
+            Self::Publish { messages, .. } | Self::PublishSalted { messages, .. } => Some(messages),
+            Self::Receive { .. } | Self::Settle { .. } | Self::Redrive { .. } | Self::Purge { .. } => None,
+        }
+    }
+
+    /// The signature of the messages, if there is one.
+    pub fn signed(&self) -> Option<Signed> {
+        match *self {
+            Self::Publish { signature, .. } => signature.map(|(key, bytes)| (key, bytes, None)),
+            Self::PublishSalted { signature: (key, bytes), salt, .. } => Some((key, bytes, Some(salt))),
+            Self::Receive { .. } | Self::Settle { .. } | Self::Redrive { .. } | Self::Purge { .. } => None,
+        }
+    }
 }
 
 /// A consumer's response to a delivery.

@@ -4,10 +4,10 @@ use super::copies::LOCAL_BACKOFF_MS;
 use super::declared::{Declaration, Guarantee, QueueSpec};
 use super::line::{Held, Stage};
 use super::message::{GROUP, Key};
-use super::request::{Done, Receipt, Request, Settlement, lease_within_limits};
+use super::request::{Done, Receipt, Request, Settlement, Signed, lease_within_limits};
 use super::work::Work;
 use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_LEASE_MS, MAX_TIME_MS};
-use crate::base::consent::TenantSignature;
+use crate::base::consent::{BatchTree, TenantSignature};
 use crate::base::content::Content;
 use crate::base::ids::Hash;
 use crate::base::quote::shown;
@@ -27,12 +27,13 @@ impl Work<'_, '_> {
         let spec = &declared.spec;
         self.pass_time(MAX_BATCH)?;
         match request {
-            Request::Publish { messages, signature, timeout_ms } => {
+            Request::Publish { messages, timeout_ms, .. } | Request::PublishSalted { messages, timeout_ms, .. } => {
                 within("messages in a request", messages.len() as u64, MAX_BATCH as u64)?;
                 let timeout_ms = timeout_ms.unwrap_or_else(|| self.line.timeout_ms(spec));
                 within("milliseconds for a quorum", timeout_ms, QueueSpec::MAX_TIMEOUT_MS)?;
                 let hashes: Vec<Hash> = messages.iter().map(Content::hash).collect();
-                let signatures = signature.iter().flat_map(|(key, it)| TenantSignature::of_batch(&hashes, key, it));
+                let expand = |(key, bytes, salt): Signed| BatchTree::new(&hashes, salt.as_ref()).signatures(key, bytes);
+                let signatures = request.signed().into_iter().flat_map(expand);
                 let (mut signatures, mut full) = (signatures.fuse(), BTreeMap::new());
                 let each = messages.iter().zip(&hashes).map(|(message, hash)| {
                     let event = (signatures.next(), at, timeout_ms);

@@ -212,7 +212,7 @@ impl Queues {
         if *goal != tx.ledger.me {
             return refuse(Code::HomeUnreachable, format!("queue {name} has just moved to {goal}; try again"));
         }
-        if matches!(request, Request::Publish { .. }) || !self.lines.contains_key(name) {
+        if request.messages().is_some() || !self.lines.contains_key(name) {
             self.expect_room(name, 1)?;
         }
         self.work((tx, facts), name, None, |work| work.serve(work.declared.expect("it has a goal"), at, request))

@@ -224,12 +224,17 @@ mod tests {
             played.batches.subscribe().wait_for(|batches| *batches > 0).await.unwrap();
             return Json(receipt(&body)).into_response();
         };
-        assert!(events.iter().all(|event| event["signature"]["batch"].is_object()), "{body}");
+        let refusal = [("content-type", "application/problem+json")];
+        let refusal = (StatusCode::BAD_REQUEST, refusal, problem("invalid_request", false).to_string());
+        let is_salted = body["batchSignature"]["salt"].is_string();
+        if is_salted && played.refuses_batches {
+            return refusal.into_response();
+        }
+        assert!(is_salted || events.iter().all(|event| event["signature"]["batch"].is_object()), "{body}");
         lock(&played.requests).push(events.len());
         played.batches.send_modify(|batches| *batches += 1);
         if played.refuses_batches {
-            let refusal = [("content-type", "application/problem+json")];
-            return (StatusCode::BAD_REQUEST, refusal, problem("invalid_request", false).to_string()).into_response();
+            return refusal.into_response();
         }
         let result = |event: &Value| match event["id"].as_str() {
             Some("taken") => json!({ "error": problem("id_reuse", false) }),
@@ -256,6 +261,42 @@ mod tests {
         let answers = join_all(ids.iter().map(submit)).await;
         let requests = lock(&played.requests).clone();
         (answers, requests)
+    }
+
+    #[tokio::test]
+    async fn a_node_that_refuses_a_salt_gets_paths_that_expose_nothing_from_then_on() {
+        let salted = Arc::new(Mutex::new(Vec::new()));
+        let older = async |State(salted): State<Arc<Mutex<Vec<bool>>>>, Json(body): Json<Value>| {
+            let is_salted = body["batchSignature"]["salt"].is_string();
+            lock(&salted).push(is_salted);
+            if is_salted {
+                let refusal = [("content-type", "application/problem+json")];
+                return (StatusCode::BAD_REQUEST, refusal, problem("invalid_request", false).to_string())
+                    .into_response();
+            }
+            let result = |event: &Value| {
+                let signature = serde_json::from_value(event["signature"].clone()).unwrap();
+                assert!(!crate::finality::sign::exposes_content(&signature));
+                json!({ "ok": receipt(event) })
+            };
+            Json(json!({ "results": Vec::from_iter(body["events"].as_array().unwrap().iter().map(result)) }))
+                .into_response()
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(axum::serve(listener, Router::new().fallback(older).with_state(salted.clone())).into_future());
+        let (client, tenant) = (client_of_played([&[port]; 3]), TenantId::new("t").unwrap());
+        let signer = Signer::new(FedId([3; 32]), tenant.clone(), Some(SigningKey::from_seed(&[7; 32])));
+        let items = ["a", "b"].map(|id| {
+            let key = EventKey::new("", id).unwrap();
+            let draft = Draft { key, content_type: "text/plain".into(), payload: Payload::None, supersedes: None };
+            draft.item(&tenant).unwrap()
+        });
+        for _ in 0..2 {
+            let sent = client.one_cloud(&Route::Any).submit_batch(&signer, &items, None, client.patience()).await;
+            assert!(sent.is_ok(), "{sent:?}");
+        }
+        assert_eq!(*lock(&salted), [true, false, false]);
     }
 
     #[tokio::test]

@@ -100,13 +100,15 @@ impl QueueLeader {
     pub(super) async fn request(&self, queue: &QueueName, request: Request) -> Result<Done, Failed> {
         const LEAST: usize = FULL_BYTES / MAX_BATCH;
         let bytes = match &request {
-            Request::Publish { messages, .. } => messages.iter().map(|it| message::size(it).max(LEAST)).sum(),
+            Request::Publish { messages, .. } | Request::PublishSalted { messages, .. } => {
+                messages.iter().map(|it| message::size(it).max(LEAST)).sum()
+            }
             Request::Receive { max, .. } => MAX_BATCH.min(*max) * LEAST,
             Request::Settle { receipts, .. } => receipts.len() * LEAST,
             Request::Redrive { .. } | Request::Purge { .. } => FULL_BYTES,
         };
         // Only publishes count against the byte limit. Consumers drain the queue, so the limit never refuses them.
-        let takes = if matches!(request, Request::Publish { .. }) { bytes } else { 0 };
+        let takes = if request.messages().is_some() { bytes } else { 0 };
         let _room = self.room.try_acquire_many(takes as u32).map_err(|_| ProposeError::Overloaded)?;
         let (answer, answered) = oneshot::channel();
         let pending = Pending { request: (queue.clone(), request), bytes, answer };

@@ -19,7 +19,7 @@ pub(crate) use upkeep::{ReadClock, ask_others};
 use crate::federation::frames::{Answer, Question};
 use crate::federation::queues::{Failed, ForwardedRequest, Found, MAX_POLL, Published, Served, Task, Waiting};
 use crate::federation::requests::CloudRequest;
-use crate::federation::{Federation, Shared, Stats};
+use crate::federation::{Federation, Shared, Stats, all_know};
 use crate::peer::Method;
 use crate::raft::ProposeError;
 use crate::raft::leader::ForLeader;
@@ -30,6 +30,7 @@ use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{QueueSpec, Request};
 use tercet_core::rejection::{Code, Rejection};
+use tercet_core::rules::SALTED_BATCHES_SINCE;
 
 /// The timeout of a request, on top of the time that it may wait.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -38,14 +39,34 @@ fn refusal(code: Code, detail: impl Into<String>) -> Failed {
     Rejection::Refused { code, detail: detail.into() }.into()
 }
 
+/// Refuses a salted batch with the code that an older node gives, so that a client has one refusal to handle.
+fn cannot_take_salt(cloud: &CloudId) -> Failed {
+    let detail = format!(
+        "a node of cloud {cloud} is too old for a batch signature with a salt; upgrade it, or publish each message alone"
+    );
+    refusal(Code::InvalidRequest, detail)
+}
+
+/// Refuses a task that a node of this cloud could not read, as the leader or in the Raft log.
+async fn expect_readable(shared: &Shared, task: &Task) -> Result<(), Failed> {
+    let is_readable = !task.is_salted() || all_know(shared, SALTED_BATCHES_SINCE).await;
+    is_readable.then_some(()).ok_or_else(|| cannot_take_salt(&shared.me))
+}
+
 impl Task {
     fn request(&self) -> Option<&Request> {
         if let Self::Do(request, _) = self { Some(request) } else { None }
     }
 
+    fn is_salted(&self) -> bool {
+        matches!(self, Self::Do(Request::PublishSalted { .. }, _))
+    }
+
     fn limit(&self) -> Duration {
         match self {
-            Self::Do(Request::Publish { .. }, _) => LIMIT + Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS),
+            Self::Do(request, _) if request.messages().is_some() => {
+                LIMIT + Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS)
+            }
             Self::Do(_, waiting) => LIMIT + waiting.poll.min(MAX_POLL),
             _ => LIMIT,
         }
@@ -69,6 +90,7 @@ impl ForLeader for ToLeader {
 impl Federation {
     /// Serves a queue request. Any node may call it.
     pub async fn run(&self, request: ForwardedRequest) -> Result<Served, Failed> {
+        expect_readable(&self.shared, &request.task).await?;
         let limit = request.task.limit();
         self.shared.replica.ask(ToLeader(request), &self.shared, limit).await?
     }
@@ -132,6 +154,7 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         _ => refused.into(),
     })?;
     if goal == shared.me {
+        expect_readable(shared, &request.task).await?;
         let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
         return Ok(Served { path: request.route.path, found });
     }
@@ -143,6 +166,10 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
             &stats.errands_without_way
         });
     })?;
+    if request.task.is_salted() && shared.rules_of(next, LIMIT).await.is_some_and(|rules| rules < SALTED_BATCHES_SINCE)
+    {
+        return Err(cannot_take_salt(next));
+    }
     let (name, limit) = (request.queue.clone(), request.task.limit());
     let published = quorum::published(shared, &request)?;
     // Stop waiting for a home cloud that hangs once the queue has failed over to another.

@@ -32,8 +32,8 @@ fn needs_quorum(shared: &Shared, name: &QueueName) -> Result<bool, Failed> {
 
 /// The events of the messages that a request publishes, if they need a quorum.
 pub(crate) fn published(shared: &Shared, request: &ForwardedRequest) -> Result<Vec<Event>, Failed> {
-    Ok(match request.task.request() {
-        Some(Request::Publish { messages, .. }) if needs_quorum(shared, &request.queue)? => {
+    Ok(match request.task.request().and_then(Request::messages) {
+        Some(messages) if needs_quorum(shared, &request.queue)? => {
             messages.iter().map(|message| event_of(&request.queue, message)).collect()
         }
         _ => Vec::new(),

@@ -9,11 +9,10 @@ use tercet_core::content::Content;
 use tercet_core::genesis::{CLOUDS, CloudSet};
 use tercet_core::ids::Hash;
 use tercet_core::queues::message::Key;
-use tercet_core::queues::{Done, Guarantee, QueueName, Request, Stage};
+use tercet_core::queues::{Done, Guarantee, QueueName, Request, Signed, Stage};
 use tercet_core::records::Broken;
 use tercet_core::rejection::{Code, Rejection};
-use tercet_core::signature::{PublicKey, Signature};
-use tercet_core::tenants::TenantSignature;
+use tercet_core::tenants::BatchTree;
 use tokio::time::timeout;
 
 /// How long a publisher waits for other clouds to hold copies of its messages.
@@ -28,9 +27,13 @@ pub(super) async fn serve(
     task: Task,
 ) -> Result<Found, Failed> {
     let (replica, limit) = (&shared.replica, task.limit());
+    let signed = task.request().and_then(Request::signed);
     Ok(match task {
-        Task::Do(Request::Publish { messages, signature, timeout_ms }, waiting) => {
-            let published = publish(shared, leader, name, (messages, signature, timeout_ms), waiting.copied);
+        Task::Do(
+            Request::Publish { messages, timeout_ms, .. } | Request::PublishSalted { messages, timeout_ms, .. },
+            waiting,
+        ) => {
+            let published = publish(shared, leader, name, (messages, signed, timeout_ms), waiting.copied);
             timeout(limit, published).await.map_err(|_| ProposeError::OutcomeUnknown)??
         }
         Task::Do(Request::Receive { max, lease_ms }, waiting) => {
@@ -47,21 +50,18 @@ pub(super) async fn serve(
     })
 }
 
-type Signed = Option<(PublicKey, Signature)>;
-
 async fn publish(
     shared: &Shared,
     leader: &QueueLeader,
     name: &QueueName,
-    (messages, signature, timeout_ms): (Vec<Content>, Signed, Option<u64>),
+    (messages, signature, timeout_ms): (Vec<Content>, Option<Signed>, Option<u64>),
     wants_copy: bool,
 ) -> Result<Found, Failed> {
     let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
     let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
     let signature = if needs_quorum { verified(shared, name, &messages, signature)? } else { None };
     let keys: Vec<Key> = messages.iter().filter(|_| needs_quorum).map(|it| Key::of(it.key.id())).collect();
-    let Done::Published(taken) = leader.request(name, Request::Publish { messages, signature, timeout_ms }).await?
-    else {
+    let Done::Published(taken) = leader.request(name, Request::publish(messages, signature, timeout_ms)).await? else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
     let mut results: Vec<_> = taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
@@ -111,22 +111,23 @@ async fn publish(
 
 /// Verifies the tenant's signature of a batch (PROTOCOL.md, "Tenant signatures"). The other clouds do not vote for a
 /// message without a valid one, so its quorum would time out.
-fn verified(shared: &Shared, name: &QueueName, messages: &[Content], signature: Signed) -> Result<Signed, Failed> {
+fn verified(
+    shared: &Shared,
+    name: &QueueName,
+    messages: &[Content],
+    signature: Option<Signed>,
+) -> Result<Option<Signed>, Failed> {
     let tenant = shared.replica.read(|view| Ok(view.state.tenant(&name.tenant).cloned()))?;
     let tenant = tenant.ok_or_else(|| Rejection::UnknownTenant(name.tenant.clone()))?;
     if tenant.unsigned || messages.is_empty() {
         return Ok(None);
     }
     let hashes: Vec<Hash> = messages.iter().map(Content::hash).collect();
-    let covers = |key, signature| {
-        TenantSignature::of_batch(&hashes, key, signature)
-            .next()
-            .is_some_and(|it| it.verify(&shared.fed, &hashes[0]).is_ok())
-    };
+    let message = |salt: Option<&Hash>| BatchTree::new(&hashes, salt).message(&shared.fed);
     let why = match &signature {
         None => "the request has no signature".to_owned(),
-        Some((key, _)) if !tenant.keys.contains(key) => format!("{key} is not one of the tenant's keys"),
-        Some((key, bytes)) if covers(key, bytes) => return Ok(signature),
+        Some((key, ..)) if !tenant.keys.contains(key) => format!("{key} is not one of the tenant's keys"),
+        Some((key, bytes, salt)) if key.verify(&message(salt.as_ref()), bytes).is_ok() => return Ok(signature),
         Some(_) => format!("the signature does not cover them; the first one has content hash {}", hashes[0]),
     };
     Err(refusal(

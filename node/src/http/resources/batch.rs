@@ -15,7 +15,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use std::sync::Arc;
-use tercet_api::events::{Batch, BatchAnswer, BatchResult, BatchSignature, MAX_BATCH_BYTES};
+use tercet_api::events::{Batch, BatchAnswer, BatchResult, MAX_BATCH_BYTES, SaltedSignature};
 use tercet_api::schemas::{CloudEvent, IdempotencyKey, Name};
 use tercet_core::canonical::{self, Json as Value};
 use tercet_core::cloudevents;
@@ -23,7 +23,7 @@ use tercet_core::content::Content;
 use tercet_core::events::{MAX_SUBMIT, Receipt, Submission};
 use tercet_core::ids::{Hash, TenantId};
 use tercet_core::rejection::Rejection;
-use tercet_core::tenants::TenantSignature;
+use tercet_core::tenants::{BatchTree, TenantSignature};
 
 /// One signature for a whole batch of CloudEvents, as JSON.
 pub const BATCH_SIGNATURE: &str = "tercet-batch-signature";
@@ -41,7 +41,7 @@ type Hashed = Result<(Hash, Content, Option<TenantSignature>), Problem>;
     post, path = "/v1/tenants/{tenant}/events/batch", tag = "events",
     params(
         ("tenant" = Name, Path), WaitSearch,
-        ("Tercet-Batch-Signature" = Option<String>, Header, description = "{\"key\",\"signature\"} for cloudevents-batch+json"),
+        ("Tercet-Batch-Signature" = Option<String>, Header, description = "{\"key\",\"signature\",\"salt\"} for cloudevents-batch+json"),
         ("Idempotency-Key" = Option<IdempotencyKey>, Header),
     ),
     request_body(content((Batch = "application/json"), (Vec<CloudEvent> = "application/cloudevents-batch+json"))),
@@ -129,7 +129,7 @@ fn read_batch(
     tenant: &TenantId,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<(Vec<Parsed>, Option<BatchSignature>), Problem> {
+) -> Result<(Vec<Parsed>, Option<SaltedSignature>), Problem> {
     let media_type = media_type(headers);
     let (events, signature) = match media_type.as_str() {
         JSON => read_plain_batch(tenant, body)?,
@@ -147,7 +147,7 @@ fn read_batch(
     Ok((events, signature))
 }
 
-fn read_plain_batch(tenant: &TenantId, body: &[u8]) -> Result<(Vec<Parsed>, Option<BatchSignature>), Problem> {
+fn read_plain_batch(tenant: &TenantId, body: &[u8]) -> Result<(Vec<Parsed>, Option<SaltedSignature>), Problem> {
     let Value::Object(members) = canonical::parse(body)? else {
         return Err(Problem::invalid("a batch must be a JSON object: {\"events\": [...]}"));
     };
@@ -197,7 +197,7 @@ fn read_item(tenant: &TenantId, item: Value<'_>) -> Parsed {
 }
 
 /// Derives each event's own signature (its path to the root) from the batch's.
-fn sign_each(events: impl Iterator<Item = Hashed>, signature: &BatchSignature) -> Result<Vec<Hashed>, Problem> {
+fn sign_each(events: impl Iterator<Item = Hashed>, signature: &SaltedSignature) -> Result<Vec<Hashed>, Problem> {
     let (mut hashes, mut contents) = (Vec::new(), Vec::new());
     for (at, event) in events.enumerate() {
         let (hash, content, own) = event.map_err(|mut problem| {
@@ -213,7 +213,7 @@ fn sign_each(events: impl Iterator<Item = Hashed>, signature: &BatchSignature) -
         hashes.push(hash);
         contents.push(content);
     }
-    let signatures = TenantSignature::of_batch(&hashes, &signature.key, &signature.signature);
+    let signatures = BatchTree::new(&hashes, signature.salt.as_ref()).signatures(signature.key, signature.signature);
     let signed = hashes.iter().zip(contents).zip(signatures);
     Ok(signed.map(|((hash, content), signature)| Ok((*hash, content, Some(signature)))).collect())
 }

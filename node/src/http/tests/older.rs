@@ -131,3 +131,18 @@ async fn queue_requests_copies_and_clocks_pass_between_older_and_newer_clouds() 
         assert!(matches!(clock, Some(Ok((_, height))) if height > 0), "{clock:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_salted_batch_is_refused_for_good_if_its_home_is_older() {
+    let clouds = Clouds::with_older_gcp().await;
+    let secret = secret_content(&[7; 32]).key.id().to_owned();
+    let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 100, "unsigned": true, "secret": secret });
+    clouds.declare_with("tenant", "post", tenant, &[[7; 32]]).await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "guarantee": "global-quorum" })).await;
+    sleep(Duration::from_secs(1)).await;
+    let key = super::fixture::tenant_key();
+    let signature = json!({ "key": key.public(), "signature": key.sign(b"unchecked"), "salt": "05".repeat(32) });
+    let batch = json!({ "messages": [{ "id": "a" }, { "id": "b" }], "batchSignature": signature });
+    let refused = clouds.post("aws-1", "/v1/queues/post/jobs/messages", &batch).await.expect(400).json();
+    assert_eq!((&refused["code"], &refused["retryable"]), (&"invalid_request".into(), &false.into()));
+}

@@ -1,6 +1,6 @@
 //! Queues across clouds, over HTTP.
 
-use super::fixture::{Answer, Clouds, json_request, request};
+use super::fixture::{Answer, Clouds, json_request, request, tenant_key};
 use crate::domains::queues::quorum::{check_accepted, keep_confirmed, published};
 use crate::federation::queues::{ForwardedRequest, Found, Published, Task, Waiting};
 use axum::body::Body;
@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tercet_core::canonical;
 use tercet_core::content::Content;
-use tercet_core::ids::EventKey;
+use tercet_core::ids::{EventKey, Hash};
 use tercet_core::queues::route::{HOPS, Route};
 use tercet_core::queues::{QueueName, Request};
 use tercet_core::register::change::secret_content;
+use tercet_core::tenants::{BatchTree, TenantSignature};
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
 
@@ -371,4 +372,33 @@ async fn dead_letters_raise_an_alert() {
     clouds.messages("gcp-1", ":receive", json!({ "leaseMs": 1_000, "waitMs": 5_000 })).await.expect(200);
     sleep(Duration::from_secs(150)).await;
     assert_eq!(clouds.alerts("aws-1").await, ["post/jobs.dead-letters"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_salted_batch_reaches_its_home_and_leaves_signatures_that_expose_no_message() {
+    let (clouds, key) = (Clouds::administered().await, tenant_key());
+    let secret = secret_content(&[7; 32]).key.id().to_owned();
+    let tenant =
+        json!({ "confirm": "auto", "keys": [key.public()], "maxPending": 100, "unsigned": false, "secret": secret });
+    clouds.declare_with("tenant", "post", tenant, &[[7; 32]]).await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "guarantee": "global-quorum" })).await;
+    sleep(Duration::from_secs(1)).await;
+    let (jobs, ids, salt) = ("post/jobs".parse::<QueueName>().unwrap(), ["a", "b", "c"], Hash([5; 32]));
+    let messages = ids.map(|id| json!({ "id": id }));
+    let read =
+        |it: &Value| jobs.read(canonical::parse(it.to_string().as_bytes()).unwrap(), String::new).unwrap().hash();
+    let tree = BatchTree::new(&messages.each_ref().map(read), Some(&salt));
+    let signature = key.sign(&tree.message(&clouds.directory.genesis.fed_id()));
+    let batch = |salt: Hash| json!({ "messages": messages, "batchSignature": { "key": key.public(), "signature": signature, "salt": salt } });
+    assert_eq!(clouds.messages("aws-1", "", batch(Hash([6; 32]))).await.json()["code"], "bad_signature");
+    clouds.messages("aws-1", "", batch(salt)).await.expect(200);
+    assert_eq!(clouds.consume("azure-1").await, json!(ids));
+    sleep(Duration::from_secs(1)).await;
+    for (id, expected) in ids.into_iter().zip(tree.signatures(key.public(), signature)) {
+        let path = format!("/v1/tenants/post/events/{id}/contents?source={}", jobs.source());
+        let shown = clouds.get("azure-1", &path).await.expect(200).json();
+        let stored: TenantSignature =
+            serde_json::from_value(shown["contents"][0]["envelope"]["signature"].clone()).unwrap();
+        assert!(stored == expected && !stored.exposes_content(), "{shown}");
+    }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tercet_core::cloudevents;
 use tercet_core::events::Submission;
 use tercet_core::rejection::Code;
-use tercet_core::tenants::batch_message;
+use tercet_core::tenants::{BatchTree, batch_message};
 use tercet_core::transparency::{Frontier, leaf_hash};
 
 const EVENTS: &str = "/v1/tenants/default/events";
@@ -143,6 +143,19 @@ async fn a_signed_batch_costs_one_signature_and_one_command() {
     batch["events"][7]["payload"] = json!("changed");
     let refused = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
     assert_eq!(refused["results"][0]["error"]["code"], "bad_signature");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_derives_the_paths_of_a_salted_batch() {
+    let (clouds, key, salt) = (Clouds::one().await, tenant_key(), tercet_core::ids::Hash([5; 32]));
+    let events = ["a", "b", "c"].map(|id| json!({"id": id}));
+    let hash = |event: &Value| cloudevents::from_plain(&tenant_id(), event.to_string().as_bytes()).unwrap().0.hash();
+    let tree = BatchTree::new(&events.each_ref().map(hash), Some(&salt));
+    let signature = key.sign(&tree.message(&clouds.directory.genesis.fed_id()));
+    let batch =
+        json!({"events": events, "batchSignature": {"key": key.public(), "signature": signature, "salt": salt}});
+    let answer = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
+    assert!((0..3).all(|at| answer["results"][at]["ok"]["new"] == true), "{answer}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 mod declared;
 
-pub use crate::base::consent::{MAX_BATCH, TenantSignature, batch_message, single_message};
+pub use crate::base::consent::{BatchTree, MAX_BATCH, TenantSignature, batch_message, single_message};
 pub use crate::base::limits::{MAX_KEYS, MAX_TENANTS};
 
 pub use declared::TenantSpec;

@@ -16,14 +16,14 @@ use axum::http::HeaderMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::sync::Arc;
-use tercet_api::events::BatchSignature;
+use tercet_api::events::SaltedSignature;
 use tercet_api::queues::{NewMessages, PublishResult, Published};
 use tercet_api::schemas::{CloudEvent, IdempotencyKey, Name};
 use tercet_core::canonical::{self, Json as Value};
 use tercet_core::content::Content;
 use tercet_core::genesis::CloudSet;
 use tercet_core::queues::route::HOPS;
-use tercet_core::queues::{MAX_BATCH, MAX_BATCH_BYTES, QueueName, Request};
+use tercet_core::queues::{Guarantee, MAX_BATCH, MAX_BATCH_BYTES, QueueName, Request};
 use tercet_core::quote::{abridge, shown};
 use tercet_core::rejection::Code;
 use tercet_core::wire::sha256;
@@ -52,7 +52,7 @@ type Item = Result<Content, (String, Problem)>;
 
 struct Read {
     messages: Vec<Item>,
-    signature: Option<BatchSignature>,
+    signature: Option<SaltedSignature>,
     is_batch: bool,
 }
 
@@ -90,9 +90,10 @@ pub async fn publish(
             Err((_, problem)) => return Err(problem),
         }
     }
-    let signature = signature.map(|it| (it.key, it.signature));
+    let signed =
+        signature.filter(|_| spec.guarantee == Guarantee::GlobalQuorum).map(|it| (it.key, it.signature, it.salt));
     let waiting = Waiting { copied: search.copied.unwrap_or(false), ..Waiting::default() };
-    let task = Task::Do(Request::Publish { messages: valid, signature, timeout_ms: search.timeout_ms }, waiting);
+    let task = Task::Do(Request::publish(valid, signed, search.timeout_ms), waiting);
     let served = context.forward(&name, search.hops.unwrap_or(HOPS), task).await?;
     let Served { path, found: Found::Published { results, held_by } } = served else { return Err(misfit()) };
     let (mut told, mut results) = (Vec::with_capacity(ids.len()), results.into_iter());
@@ -170,13 +171,13 @@ enum Part<'a> {
 }
 
 /// Returns the messages of a body, and whether it is a batch.
-fn split<'a>(body: &'a [u8], signature: &mut Option<BatchSignature>) -> Result<(Vec<Part<'a>>, bool), Problem> {
+fn split<'a>(body: &'a [u8], signature: &mut Option<SaltedSignature>) -> Result<(Vec<Part<'a>>, bool), Problem> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
     struct Batch<'a> {
         #[serde(borrow)]
         messages: Vec<&'a RawValue>,
-        batch_signature: Option<BatchSignature>,
+        batch_signature: Option<SaltedSignature>,
     }
 
     let (items, is_batch) = match canonical::parse(body) {
