@@ -33,6 +33,12 @@ pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Begins a batch of rows.
 const ROWS: &str = "tercet backup rows";
+/// Programs up to rules 9 neither store nor restore a backup whose header names later rules than theirs. So the header of a later
+/// backup names the rules of the first program with backups, and the true ones follow in a batch of one row, under `RULES_KEY`.
+/// An older `tercet` copies that row, and an older `tercetd` refuses it, because no key of a state begins with that byte.
+const HEADER_RULES: u32 = 8;
+const RULES_ROW_SINCE: u32 = 10;
+const RULES_KEY: &[u8] = b"\xffrules";
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -128,14 +134,38 @@ impl Summary {
     }
 }
 
+/// A header as it is stored.
+struct Start {
+    json: Vec<u8>,
+    rules_row: Option<u32>,
+}
+
 pub struct Writer<W>(FrameWriter<W>);
 
 impl<W: Write> Writer<W> {
     /// Begins a backup. To encrypt it, pass a passphrase and a fresh random salt.
     pub fn new(out: W, header: &Header, encryption: Option<(&Passphrase, [u8; SALT_BYTES])>) -> io::Result<Self> {
-        let mut frames = FrameWriter::new(out, encryption)?;
-        frames.write(Kind::Header, &serde_json::to_vec(header)?)?;
-        Ok(Self(frames))
+        let row = (header.rules >= RULES_ROW_SINCE).then_some(header.rules);
+        let json = serde_json::to_vec(&Header { rules: row.map_or(header.rules, |_| HEADER_RULES), ..header.clone() })?;
+        Self::begin(out, &Start { json, rules_row: row }, encryption)
+    }
+
+    /// Begins a copy of the backup that `reader` reads, with any fields that only a newer program knows.
+    pub fn copying<R>(
+        out: W,
+        reader: &Reader<R>,
+        encryption: Option<(&Passphrase, [u8; SALT_BYTES])>,
+    ) -> io::Result<Self> {
+        Self::begin(out, &reader.start, encryption)
+    }
+
+    fn begin(out: W, start: &Start, encryption: Option<(&Passphrase, [u8; SALT_BYTES])>) -> io::Result<Self> {
+        let mut this = Self(FrameWriter::new(out, encryption)?);
+        this.0.write(Kind::Header, &start.json)?;
+        if let Some(rules) = start.rules_row {
+            this.rows(&[(RULES_KEY, &rules.to_be_bytes())])?;
+        }
+        Ok(this)
     }
 
     pub fn rows(&mut self, rows: &[Row<'_>]) -> io::Result<()> {
@@ -147,6 +177,11 @@ impl<W: Write> Writer<W> {
     /// Ends the backup.
     pub fn finish(&mut self, trailer: &Trailer) -> io::Result<()> {
         self.0.write(Kind::Trailer, &serde_json::to_vec(trailer)?)
+    }
+
+    /// Ends a copy with the trailer that [`Reader::finish_copy`] returned.
+    pub fn finish_copy(&mut self, trailer: &[u8]) -> io::Result<()> {
+        self.0.write(Kind::Trailer, trailer)
     }
 
     /// Tells the reader why no trailer will come.
@@ -167,25 +202,44 @@ impl<W: Write> Writer<W> {
 pub struct Reader<R> {
     frames: FrameReader<R>,
     header: Header,
+    start: Start,
+    /// A frame that was read in search of the row with the rules.
+    ahead: Option<(Kind, Vec<u8>)>,
     /// The latest batch, decompressed.
     batch: Vec<u8>,
     /// The few rows from which the state's heads and counts can be loaded.
     summary_rows: MemoryRecords,
-    trailer: Option<Trailer>,
+    /// As JSON.
+    trailer: Option<Vec<u8>>,
 }
 
 impl<R: Read> Reader<R> {
     /// Reads the header. With a passphrase, the backup must be encrypted, or anybody could replace it with a forged one.
     pub fn new(input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
+        let reader = Self::of_any_rules(input, passphrase)?;
+        if reader.header.rules > RULES { Err(Error::Newer) } else { Ok(reader) }
+    }
+
+    /// Like `new`, but also reads a backup of newer rules, which can be copied and must not be restored.
+    pub fn of_any_rules(input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
         let mut frames = FrameReader::new(input, passphrase)?;
-        let header: Header = match frames.read()? {
-            (Kind::Header, json) => parse(&json, "header")?,
-            _ => return Err(Error::Invalid("it does not begin with a header".into())),
+        let (Kind::Header, json) = frames.read()? else {
+            return Err(Error::Invalid("it does not begin with a header".into()));
         };
-        if header.rules > RULES {
-            return Err(Error::Newer);
-        }
-        Ok(Self { frames, header, batch: Vec::new(), summary_rows: MemoryRecords::default(), trailer: None })
+        let mut header: Header = parse(&json, "header")?;
+        let next = (header.rules == HEADER_RULES).then(|| frames.read()).transpose()?;
+        let rules_row = next.as_ref().and_then(rules_in);
+        header.rules = rules_row.unwrap_or(header.rules);
+        let (start, ahead) = (Start { json, rules_row }, next.filter(|_| rules_row.is_none()));
+        Ok(Self {
+            frames,
+            header,
+            start,
+            ahead,
+            batch: Vec::new(),
+            summary_rows: MemoryRecords::default(),
+            trailer: None,
+        })
     }
 
     pub fn header(&self) -> &Header {
@@ -202,10 +256,10 @@ impl<R: Read> Reader<R> {
         if self.trailer.is_some() {
             return Ok(None);
         }
-        match self.frames.read()? {
+        match self.ahead.take().map_or_else(|| self.frames.read(), Ok)? {
             (Kind::Rows, packed) => self.batch = decompress(&packed)?,
             (Kind::Trailer, json) => {
-                self.trailer = Some(parse(&json, "trailer")?);
+                self.trailer = Some(json);
                 return Ok(None);
             }
             (Kind::Abort, why) => return Err(Error::Aborted(String::from_utf8_lossy(&why).into_owned())),
@@ -220,10 +274,29 @@ impl<R: Read> Reader<R> {
 
     /// Reads the rest, and checks that the cloud's nodes signed exactly the logs that the state holds.
     pub fn finish(mut self) -> Result<Summary, Error> {
+        let trailer = self.read_to_end()?;
+        self.verify(&trailer)
+    }
+
+    /// Like `finish`, and also returns the trailer as it is stored. A backup of newer rules whose frames are intact is no error:
+    /// it has no summary if this program cannot verify it.
+    pub fn finish_copy(mut self) -> Result<(Option<Summary>, Vec<u8>), Error> {
+        let (trailer, is_newer) = (self.read_to_end()?, self.header.rules > RULES);
+        match self.verify(&trailer) {
+            Err(_) if is_newer => Ok((None, trailer)),
+            summary => Ok((Some(summary?), trailer)),
+        }
+    }
+
+    fn read_to_end(&mut self) -> Result<Vec<u8>, Error> {
         while self.next_rows()?.is_some() {}
         self.frames.expect_end()?;
-        let Self { frames, header, summary_rows, trailer, .. } = self;
-        let trailer = trailer.expect("the rows end with the trailer");
+        Ok(self.trailer.clone().expect("the rows end with the trailer"))
+    }
+
+    fn verify(self, trailer: &[u8]) -> Result<Summary, Error> {
+        let Self { frames, header, summary_rows, .. } = self;
+        let trailer: Trailer = parse(trailer, "trailer")?;
         let invalid = |what: &str, error: &dyn std::error::Error| Error::Invalid(format!("its {what}: {error}"));
         let TrustBundle { genesis, openings, .. } = &trailer.trust;
         trailer.trust.check().map_err(|error| invalid("public keys are invalid", &error))?;
@@ -246,6 +319,15 @@ impl<R: Read> Reader<R> {
             trailer,
             note,
         })
+    }
+}
+
+/// The rules in this frame, if it is the batch that holds them.
+fn rules_in((kind, packed): &(Kind, Vec<u8>)) -> Option<u32> {
+    let batch = (*kind == Kind::Rows).then(|| decompress(packed))?.ok()?;
+    match split(&batch).ok()?[..] {
+        [(RULES_KEY, rules)] => rules.try_into().ok().map(u32::from_be_bytes),
+        _ => None,
     }
 }
 

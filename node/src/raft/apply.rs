@@ -24,11 +24,16 @@ use tercet_core::command;
 use tercet_core::fact::Fact;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
-use tercet_core::records::Broken;
+use tercet_core::records::{Broken, Records, Row};
+use tercet_core::register::{self, RULES};
 use tercet_core::state::State;
 use tercet_core::time::Millis;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
+
+/// Advice for a node that meets the state or a Raft entry of a newer program.
+const NEWER: &str =
+    "A newer version of Tercet wrote it, and nothing is damaged: leave this node's files in place, and upgrade it";
 
 /// Maximum Raft entries, and approximate bytes, applied in one hold of the state lock. These limits bound how long
 /// reads of the state wait.
@@ -251,6 +256,8 @@ impl Store {
                 }
                 Err(broken) => {
                     let why = format!("entry {} cannot be applied: {broken}", id.index);
+                    machine.needs_upgrade = payload.is_newer();
+                    let why = if machine.needs_upgrade { format!("{why}. {NEWER}") } else { why };
                     machine.unusable = Some(why.clone());
                     self.fail(&why);
                     return Err(Broken(why));
@@ -282,6 +289,30 @@ impl Store {
     }
 }
 
+/// Refuses a state that a newer program wrote. Such a state is not damaged, although this program may be unable to read it.
+pub(super) fn expect_known_rules(engine: &dyn Engine) -> Result<(), Broken> {
+    match register::learnt_rules(&Plain(engine)) {
+        Ok(rules) if rules > RULES => {
+            Err(Broken(format!("the stored state has rules {rules}, but this program knows only {RULES}. {NEWER}")))
+        }
+        // An unreadable row is reported when the state is loaded.
+        _ => Ok(()),
+    }
+}
+
+/// The rows that are never packed into pages, whose format may be a newer one too.
+struct Plain<'a>(&'a dyn Engine);
+
+impl Records for Plain<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
+        self.0.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
+        self.0.scan(from, to, limit)
+    }
+}
+
 fn load(
     genesis: &Genesis,
     cloud: &CloudId,
@@ -289,6 +320,7 @@ fn load(
     engine: &Arc<dyn Engine>,
     stored: &Stored,
 ) -> Result<Machine, Broken> {
+    expect_known_rules(&**engine)?;
     let overlay = Overlay::open(engine)?;
     let state = State::load(genesis.clone(), cloud.clone(), region.to_owned(), &overlay)?;
     Ok(Machine {
@@ -300,6 +332,7 @@ fn load(
         dirty_since: None,
         applied_at: Instant::now(),
         unusable: None,
+        needs_upgrade: false,
     })
 }
 
@@ -311,6 +344,18 @@ enum Decoded {
 }
 
 impl Decoded {
+    /// Whether a newer program wrote this entry. The Raft log has checksums, so one that cannot be decoded is not damaged.
+    fn is_newer(&self) -> bool {
+        use command::Command::Register;
+        match self {
+            Self::Command(Ok(command::Entry { command: Register(register::Command::Learn { rules }), .. })) => {
+                *rules > RULES
+            }
+            Self::Command(entry) => entry.is_err(),
+            Self::Blank | Self::Membership(_) => false,
+        }
+    }
+
     fn concerns_members(&self) -> bool {
         use command::Command::{Epochs, Members};
         matches!(self, Self::Membership(_) | Self::Command(Ok(command::Entry { command: Members(_) | Epochs(_), .. })))

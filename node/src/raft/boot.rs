@@ -183,9 +183,11 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     told.spawn(tell_progress(shared.store.clone()));
     let started = Raft::new(id, Arc::new(config(shared)?), network, log, applier).await;
     drop(told);
+    let needs_upgrade = shared.store.read().needs_upgrade;
     let raft = match started {
         Ok(raft) => raft,
         Err(error) => match shared.store.read().unusable.clone() {
+            Some(why) if needs_upgrade => bail!("{why}"),
             // The Raft log is readable, but its entries do not continue the stored state.
             Some(why) => bail!("{}", shared.store.engine.condemn(&why)),
             // openraft reports the cause only as text, so an I/O error cannot be told from a damaged log here.

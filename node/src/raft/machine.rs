@@ -232,6 +232,8 @@ pub struct Machine {
     pub applied_at: Instant,
     /// If set, the reason why this state must not be read, changed or flushed any more.
     pub unusable: Option<String>,
+    /// Whether the reason is a Raft entry that only a newer program can apply.
+    pub needs_upgrade: bool,
 }
 
 impl Machine {

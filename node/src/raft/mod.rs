@@ -280,6 +280,7 @@ impl Replica {
                 checkpoint::restore_if_needed(dir, &node, &engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
             }
+            apply::expect_known_rules(&*engine).map_err(|newer| anyhow!(newer.0))?;
             let store = Store::open(genesis, cloud, region, engine.clone(), log, sessions);
             let store =
                 store.map_err(|broken| anyhow!("the applied state cannot be read: {}", engine.condemn(&broken.0)))?;

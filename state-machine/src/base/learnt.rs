@@ -15,6 +15,8 @@ pub(crate) struct Learnt(pub u32);
 
 impl Record for Learnt {}
 
-pub(crate) fn learnt(records: &dyn Records) -> Result<u32, Broken> {
+/// The version of the register rules that the cloud with this state has adopted. The row's format never changes, so
+/// that any program can tell a state that is too new for it from a damaged one.
+pub fn learnt(records: &dyn Records) -> Result<u32, Broken> {
     Ok(LEARNT.get(records, &[])?.map_or(LEAST, |learnt| learnt.0))
 }

@@ -42,6 +42,7 @@ pub mod tokens;
 mod turn;
 pub mod values;
 
+pub use crate::base::learnt::learnt as learnt_rules;
 pub use crate::base::rules::RULES;
 pub use apply::Register;
 pub use dry_run::DryRun;

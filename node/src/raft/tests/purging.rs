@@ -95,6 +95,22 @@ async fn one_node_rebuilds_a_damaged_state_from_its_checkpoint_and_the_rest_of_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_of_newer_rules_is_named_as_such_and_left_alone() {
+    use tercet_core::{codec, register::RULES};
+    let mut group = checkpointed(disk(EngineKind::Fjall)).await;
+    let learn = |group: &Group, rules: u32| {
+        group.engine(0).unwrap().commit(&refs(&[(b"G".to_vec(), codec::encode(&rules))])).unwrap();
+    };
+    learn(&group, RULES + 1);
+    let error = format!("{:#}", group.try_start(0).await.unwrap_err());
+    assert!(error.contains("A newer version of Tercet wrote it"), "{error}");
+    learn(&group, RULES);
+    group.start(0).await;
+    assert!(!group.folder(0).unwrap().join("state.broken-1").exists());
+    group.until_known(0, "late").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_checkpoint_is_written_again_and_never_loaded() {
     let mut group = checkpointed(disk(EngineKind::Fjall)).await;
     let folder = group.folder(0).unwrap();

@@ -26,6 +26,7 @@ use tercet_backup::envelope::{self, Part, Receipt};
 use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_age, is_backup};
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::quote::abridge;
+use tercet_core::register::RULES;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
@@ -208,9 +209,10 @@ impl Job<'_> {
         let room = draft.as_ref().and_then(Draft::room).map_or(u64::MAX, |room| room / shares);
         let input = Blocking { download, runtime: Handle::current(), chunk: Cursor::default(), room };
         let (passphrase, is_quiet) = (self.passphrase.clone(), self.globals.is_json() || self.takes_all);
+        let fed_id = self.fed_id;
         let copied = tokio::task::spawn_blocking(move || match has_policy {
             true => copy_encrypted(input, file, is_quiet),
-            false => copy(input, file, passphrase.as_deref(), is_quiet),
+            false => copy(input, file, passphrase.as_deref(), fed_id, is_quiet),
         });
         let Copied { receipt, bytes, summary } = match copied.await {
             Ok(Ok(copied)) => copied,
@@ -237,8 +239,14 @@ impl Job<'_> {
         }
         let mut described = match summary {
             Some(summary) => super::describe(path, &summary),
-            None => super::describe_encrypted(path, &receipt, bytes),
+            None if has_policy => super::describe_encrypted(path, &receipt, bytes),
+            None => super::describe_unverified(path, &receipt.header, bytes, self.passphrase.is_some()),
         };
+        if !has_policy && receipt.header.rules > RULES {
+            self.globals.warn(format!(
+                "the backup of {sender} is stored, but is of newer rules than this program's; upgrade it to verify the backup"
+            ));
+        }
         described.json[ANSWERED_BY] = json!(sender);
         Ok(Taken { bytes, described: is_file.then_some(described) })
     }
@@ -344,22 +352,32 @@ enum Failed {
 }
 
 /// Copies and verifies a backup. The trailer is written only after verification, so the reader of a pipe cannot mistake
-/// a failed backup for a complete one.
-fn copy(input: impl Read, out: File, passphrase: Option<&Passphrase>, is_quiet: bool) -> Result<Copied, Failed> {
+/// a failed backup for a complete one. Of a backup of newer rules, maybe only the checksums can be verified. It then counts as
+/// one of the cluster `fed_id`, without events.
+fn copy(
+    input: impl Read,
+    out: File,
+    passphrase: Option<&Passphrase>,
+    fed_id: FedId,
+    is_quiet: bool,
+) -> Result<Copied, Failed> {
     let mut salt = [0; SALT_BYTES];
     getrandom::fill(&mut salt).map_err(|error| Failed::Write(io::Error::other(error.to_string())))?;
     let mut progress = Progress::new(None, is_quiet);
-    let mut reader = Reader::new(input, None).map_err(Failed::Read)?;
-    let mut writer = Writer::new(out, reader.header(), passphrase.map(|it| (it, salt))).map_err(Failed::Write)?;
+    let mut reader = Reader::of_any_rules(input, None).map_err(Failed::Read)?;
+    let mut writer = Writer::copying(out, &reader, passphrase.map(|it| (it, salt))).map_err(Failed::Write)?;
     while let Some(rows) = reader.next_rows().map_err(Failed::Read)? {
         writer.rows(&rows).map_err(Failed::Write)?;
         progress.set(writer.bytes());
     }
-    let mut summary = reader.finish().map_err(Failed::Read)?;
-    writer.finish(&summary.trailer).and_then(|()| writer.get_mut().flush()).map_err(Failed::Write)?;
-    (summary.bytes, summary.is_encrypted) = (writer.bytes(), passphrase.is_some());
-    let receipt = Receipt::new(summary.header.clone(), summary.fed_id, summary.events);
-    Ok(Copied { receipt, bytes: summary.bytes, summary: Some(summary) })
+    let mut receipt = Receipt::new(reader.header().clone(), fed_id, 0);
+    let (mut summary, trailer) = reader.finish_copy().map_err(Failed::Read)?;
+    writer.finish_copy(&trailer).and_then(|()| writer.get_mut().flush()).map_err(Failed::Write)?;
+    if let Some(summary) = &mut summary {
+        (summary.bytes, summary.is_encrypted) = (writer.bytes(), passphrase.is_some());
+        (receipt.fed_id, receipt.events) = (summary.fed_id, summary.events);
+    }
+    Ok(Copied { receipt, bytes: writer.bytes(), summary })
 }
 
 fn copy_encrypted(input: impl Read, mut out: File, is_quiet: bool) -> Result<Copied, Failed> {
@@ -422,6 +440,41 @@ mod tests {
         assert!(!killed.exists() && other.exists());
         running.unwrap().put_in_place(SystemTime::now()).unwrap();
         assert_eq!(std::fs::read(folder.path().join("aws.backup")).unwrap(), b"rows");
+    }
+
+    /// A backup of these rules, whose state and trailer this program cannot read.
+    fn unreadable(rules: u32) -> Vec<u8> {
+        let mut header = tercet_backup::Header::new("aws".parse().unwrap(), tercet_core::time::WallMillis(0));
+        header.rules = rules;
+        let mut writer = Writer::new(Vec::new(), &header, None).unwrap();
+        writer.rows(&[(b"h", b"a later format")]).unwrap();
+        writer.finish_copy(br#"{"later":1}"#).unwrap();
+        std::mem::take(writer.get_mut())
+    }
+
+    #[test]
+    fn a_backup_of_newer_rules_is_stored_as_it_came_and_cannot_be_restored() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let store = |bytes: &[u8]| copy(bytes, File::create(file.path()).unwrap(), None, FedId([3; 32]), true).ok();
+        let newer = unreadable(RULES + 1);
+        assert!(store(&unreadable(RULES)).is_none() && store(&newer[..newer.len() - 1]).is_none());
+        assert_eq!(store(&newer).map(|copied| copied.receipt.header.rules), Some(RULES + 1));
+        assert_eq!(std::fs::read(file.path()).unwrap(), newer);
+        assert!(matches!(Reader::new(&newer[..], None), Err(Error::Newer)));
+    }
+
+    #[test]
+    fn a_backup_has_a_header_that_older_clients_accept_and_a_row_that_older_nodes_refuse() {
+        let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|it| it == part);
+        let (current, older) = (unreadable(RULES), unreadable(9));
+        assert!(has(&current, br#""rules":8,"#) && has(&current, b"\xffrules"));
+        assert!(has(&older, br#""rules":9,"#) && !has(&older, b"\xffrules"));
+        for rules in 8..=RULES {
+            let bytes = unreadable(rules);
+            let mut reader = Reader::new(&bytes[..], None).unwrap();
+            assert_eq!(reader.header().rules, rules);
+            assert_eq!(reader.next_rows().unwrap().unwrap()[0].0, b"h");
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ use tercet::client::Patience;
 use tercet::status::NODE_TIMEOUT;
 use tercet_api::backups::Backups;
 use tercet_backup::envelope::Receipt;
-use tercet_backup::{Passphrase, Summary};
+use tercet_backup::{Header, Passphrase, Summary};
 
 /// Back up a cloud, and verify backups
 #[derive(Debug, Subcommand)]
@@ -97,6 +97,20 @@ fn describe(file: &Path, summary: &Summary) -> Described {
         ("federation", fed_id.to_string()),
         ("events", grouped(*events)),
         ("log", format!("{} entries, signed by {}", grouped(note.body.size), signers.join(", "))),
+    ]);
+    Described { json, text }
+}
+
+fn describe_unverified(file: &Path, header: &Header, bytes: u64, is_encrypted: bool) -> Described {
+    let json = json!({
+        "file": file.to_string_lossy(), "cloud": header.cloud, "takenAt": header.taken_at, "bytes": bytes,
+        "encrypted": is_encrypted, "verified": false,
+    });
+    let text = output::fields(&[
+        ("file", file.display().to_string()),
+        ("size", format!("{}, not verified", HumanBytes(bytes))),
+        ("taken", header.taken_at.to_rfc3339()),
+        ("cloud", header.cloud.to_string()),
     ]);
     Described { json, text }
 }
