@@ -5,7 +5,7 @@ use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const LIST: &str = "tests/believed.txt";
-const HEAD: &str = "# Each use of one cloud's answer without a quorum: `believe` with its reason, and `verify` with the function that calls it.
+const HEAD: &str = "# Each use of one cloud's answer without a quorum: `believe` with its reason, and `verify_with` and `quorum_unless_only` with their callers.
 # A reviewer checks that a lie is harmless there, or that a signature or a trusted hash is checked.
 # `UPDATE_GOLDENFILES=1 tests/run believed::` rewrites this file.\n";
 
@@ -18,10 +18,12 @@ fn every_use_of_one_clouds_answer_is_listed() {
             let reason = code[at + call.len()..].trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next());
             uses.push(format!("believe: {}", reason.unwrap_or_else(|| panic!("{path}: write the reason at the call"))));
         }
-        assert!(!code.contains("::believe"), "{path}: call `believe` as a method");
+        assert!(!code.replace("::believed", "").contains("::believe"), "{path}: call `believe` as a method");
         uses.extend(
             code.match_indices(".verify_with(").map(|(at, _)| format!("verify: {}", function_around(&code, at))),
         );
+        let chosen = code.match_indices(".quorum_unless_only(");
+        uses.extend(chosen.map(|(at, _)| format!("only with --cloud: {}", function_around(&code, at))));
         if !uses.is_empty() {
             listed += &format!("\n{path}\n  {}\n", uses.join("\n  "));
         }

@@ -11,6 +11,7 @@ use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, tiers, values}
 use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, parse_spec, singleton};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, Hash};
+use crate::base::quote::Command;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::time::WallMillis;
@@ -264,7 +265,10 @@ fn check_references(
         let is_hidden = is_new && tiers::is_hidden(records, needed, new.needs.tenant.as_ref(), at.rules)?;
         let Some(spec) = there.filter(|_| !is_hidden) else {
             let advice = match needed.kind == crate::domains::secrets::SECRET {
-                true => format!("set it first with `tercet secret set {} --file -`", needed.name),
+                true => format!(
+                    "set it first with `{}`",
+                    Command::new("tercet secret set").arg(&needed.name).words("--file -")
+                ),
                 false => "declare it first or in the same file".into(),
             };
             return refuse(Code::MissingReference, format!("{id} names {needed}, which does not exist; {advice}"));

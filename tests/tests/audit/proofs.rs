@@ -225,8 +225,8 @@ fn a_lying_cloud_is_found_out(cluster: &Cluster) {
 fn one_cloud_decides_no_result(cluster: &Cluster) {
     let Some(liar) = StandIn::start(cluster, "aws-1") else { return };
     liar.tell("entry");
-    let full = liar.cli.json(&["audit", "verify", "--full"]);
-    assert!(full["cloud"] == "azure" && full["leftOut"][0].as_str().unwrap().starts_with("aws: "), "{full}");
+    assert!(liar.cli.run(&["audit", "verify", "--full"]).expect(3).stderr.contains("aws"));
+    let full = liar.cli.json(&["audit", "verify", "--full", "--cloud", "azure"]);
     let [honest, other] = ["honest.txt", "other.txt"].map(|name| scratch(cluster, name));
     let number = full["snapshot"].to_string();
     for (cli, out) in [(&cluster.cli(), &honest), (&liar.cli, &other)] {

@@ -210,7 +210,8 @@ impl Run {
         };
         let may_fail = freedom == Freedom::NeedsLiar && names_liar && (1..=7).contains(&done.code);
         check(done.code == code || may_fail, || fault(&format!("exit code {}", done.code)))?;
-        check(names_liar || !is_forged(&said), || fault("a lie is shown without its cloud"))?;
+        let is_labelled = |line: &str| !is_forged(line) || line.contains(&format!("cloud {}", self.liar));
+        check(names_liar || said.lines().all(is_labelled), || fault("a lie is shown without its cloud"))?;
         check(!printed_commands(&said).any(is_forged), || fault("a lie is in a printed command"))?;
         // The truth may have changed meanwhile.
         let differs =

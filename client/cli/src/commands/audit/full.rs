@@ -31,8 +31,13 @@ const ASK_OTHERS: Duration = Duration::from_secs(3);
 const TELL: Duration = Duration::from_secs(10);
 
 pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> Result<Shown, Failure> {
-    let ((fields, mut value), left_out) =
-        walk_a_cloud(cluster, trust, None, async |walk| rehash(walk, kept).await).await?;
+    // Damage in one cloud's store is the result, and no reason to try the next cloud.
+    let read = async |walk: Walk<'_>| match rehash(walk, kept).await {
+        Err(damage) if damage.code == REFUSED => Ok(Err(damage)),
+        verified => verified.map(Ok),
+    };
+    let (verified, left_out) = walk_a_cloud(cluster, trust, None, read).await?;
+    let (fields, mut value) = verified?;
     value["leftOut"] = json!(left_out);
     Ok((fields, value))
 }
