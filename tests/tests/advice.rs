@@ -283,9 +283,11 @@ fn every_command_that_a_message_names_exists() {
     let mut commands = BTreeSet::new();
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap();
+        let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let built = text.split("Command::new(\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned());
         // Backticks come in pairs within a line of comment or a literal; an odd one elsewhere must not shift the rest.
         let named = text.split("\n\n").flat_map(commands_in);
-        commands.extend(named.filter(|command| command.starts_with("tercet")));
+        commands.extend(named.chain(built).filter(|command| command.starts_with("tercet")));
     }
     assert!(commands.len() > 30, "{commands:?}");
     let wrong: Vec<String> = commands.iter().filter_map(|command| complaint(command)).collect();

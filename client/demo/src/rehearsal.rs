@@ -86,7 +86,11 @@ impl Cluster {
         }
         self.expect_running(others(cloud))?;
         let renew = ["renew", "--config", CONFIG, "--cloud", cloud, "--replace", "--yes"];
-        steps.run("replace", format!("running `tercetd {}`", renew.join(" ")), self.admit(cloud, &renew)).await?;
+        let shown =
+            tercet_core::quote::Command::new("tercetd renew").option("--config", CONFIG).option("--cloud", cloud);
+        steps
+            .run("replace", format!("running `{}`", shown.words("--replace --yes")), self.admit(cloud, &renew))
+            .await?;
         let reshare = async {
             self.programs.run_client(&["secret", "reshare"]).await?;
             Ok(format!("the new sealing key of {cloud} is in force"))
