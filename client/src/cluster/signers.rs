@@ -26,12 +26,13 @@ impl OneCloud {
     pub async fn prepare_signers(&self, nodes: Option<&[NodeId]>) -> Reply<SignerSet> {
         let mut request = KeysRequest::default();
         request.nodes = nodes.map(<[NodeId]>::to_vec);
-        self.json(&Call::new(Method::POST, &["v1", "signers", "keys"]).json(&request)).await
+        // Each cloud has its own signers, so a refusal does not go on to another.
+        self.first_answer(&Call::new(Method::POST, &["v1", "signers", "keys"]).json(&request), |it| it.json()).await
     }
 
     /// Switches a cloud to a signed set of the same nodes. Repeating it changes nothing.
     pub async fn commit_signers(&self, set: &SignerSet) -> Reply<Signers> {
-        self.json(&Call::new(Method::PUT, &["v1", "signers"]).json(set)).await
+        self.first_answer(&Call::new(Method::PUT, &["v1", "signers"]).json(set), |it| it.json()).await
     }
 }
 

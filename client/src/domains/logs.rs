@@ -7,13 +7,16 @@ use crate::domains::services::of_service;
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use std::time::Duration;
-use tercet_api::logs::{LogDevices, LogPage, LogQuery};
+use tercet_api::logs::{LogDevices, LogPage, LogQuery, LogTime};
+use tercet_api::unverified::Unverified;
 use tercet_core::ids::CloudId;
 
 /// The timeout of a log request. It exceeds the 8 s that a node waits for the device.
 const ANSWER: Duration = Duration::from_secs(10);
 /// How long one cloud has before the next one is asked as well. A device answers within about a second.
 const HEAD_START: Duration = Duration::from_secs(2);
+/// How far the time of a line may be ahead of this machine's clock before a second cloud is asked.
+const MAX_AHEAD: Duration = Duration::from_secs(5);
 
 impl OneCloud {
     /// The devices that may have logs of a service, which is named `TENANT/NAME`.
@@ -22,26 +25,33 @@ impl OneCloud {
     }
 
     /// Returns a page, which a cloud relays from the device. The device may not reach every cloud that this client does, so unless the
-    /// route names only one, the others are asked too when the first one is slow or fails.
+    /// route names only one, the others are asked too when the first one is slow or fails. They are also asked if a page ends in the
+    /// future, because a follower asks only for later lines: the page that ends first is returned.
     pub async fn logs(&self, service: &str, query: &LogQuery) -> Reply<LogPage> {
         let call = &of_service(Method::POST, service, &["logs"])?.json(query).attempt_timeout(ANSWER);
         let through = |cloud: &CloudId| {
             let cloud = self.only(cloud).with_patience(Patience::once(ANSWER));
-            async move { cloud.json(call).await }
+            async move { cloud.json::<LogPage>(call).await }
         };
         let others = self.client().clouds().iter().map(|cloud| &cloud.name).filter(|cloud| *cloud != self.first());
         let mut waiting: Vec<&CloudId> = others.filter(|_| !matches!(self.route(), Route::Only(_))).collect();
         let (mut asked, mut errors) = (FuturesUnordered::new(), Vec::<ReplyError>::new());
+        let mut ahead = None::<(LogTime, Unverified<LogPage>)>;
         asked.push(through(self.first()));
         while !asked.is_empty() {
             match tokio::time::timeout(HEAD_START, asked.next()).await {
-                Ok(Some(Ok(page))) => return Ok(page),
+                Ok(Some(Ok(page))) => match (time_ahead(&page), ahead.take()) {
+                    (Some(time), None) => ahead = Some((time, page)),
+                    (Some(time), Some((earlier, first))) if earlier <= time => return Ok(first),
+                    _ => return Ok(page),
+                },
                 Ok(Some(Err(error))) => errors.push(error),
+                Err(_) if ahead.is_some() && waiting.is_empty() => break,
                 Ok(None) | Err(_) => {}
             }
             asked.extend(waiting.pop().map(through));
         }
-        Err(self.most_telling(errors))
+        ahead.map(|(_, page)| page).ok_or_else(|| self.most_telling(errors))
     }
 
     /// A refusal that a quorum gave. Otherwise a retryable error comes first, so that one cloud's refusal ends nothing, and a node's own
@@ -61,6 +71,13 @@ impl OneCloud {
         };
         errors.into_iter().max_by_key(rank).expect("one cloud was asked")
     }
+}
+
+/// The latest time in a page, if that is in the future.
+fn time_ahead(page: &Unverified<LogPage>) -> Option<LogTime> {
+    let limit = Duration::from_millis(crate::clock::now().0) + MAX_AHEAD;
+    let latest = page.as_ref().map(|page: &LogPage| page.lines.iter().map(|line| line.time).max());
+    latest.believe("it only chooses whose unverified page is returned").filter(|it| Duration::from_nanos(it.0) > limit)
 }
 
 released! {
@@ -83,6 +100,20 @@ impl Client {
 mod tests {
     use super::*;
     use crate::connection::client::tests::{client_of_played, node};
+
+    #[tokio::test]
+    async fn a_page_that_ends_in_the_future_yields_to_another_clouds() {
+        let mut ports = Vec::new();
+        for year in [2020, 2020, 2200] {
+            let line = serde_json::json!({ "time": format!("{year}-01-01T00:00:00Z"), "version": 1, "stream": "stdout", "text": "" });
+            ports.push([node(Duration::ZERO, Some((200, &format!(r#"{{"lines":[{line}]}}"#)))).await]);
+        }
+        let (client, gcp) = (client_of_played([&ports[0], &ports[1], &ports[2]]), CloudId::new("gcp").unwrap());
+        let query = LogQuery::new("nyc-1".parse().unwrap(), 10, None);
+        let page = client.one_cloud(&Route::Prefer(gcp.clone())).logs("shop/web", &query).await.unwrap();
+        assert_ne!(*page.cloud(), gcp);
+        assert!(client.only(&gcp).logs("shop/web", &query).await.is_ok());
+    }
 
     #[tokio::test]
     async fn a_device_that_does_not_reach_one_cloud_is_read_through_another() {

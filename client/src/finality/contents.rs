@@ -1,6 +1,7 @@
 //! The competing contents of one event: which clouds voted for each, and which one an operator chose if two are FINAL. The choice is
 //! recorded as a separate event and does not change any level.
 
+use crate::connection::client::Client;
 use crate::connection::error::Error;
 use crate::connection::one_cloud::{OneCloud, Reply, released};
 use crate::finality::events::{Draft, Payload, VoteView, event_call};
@@ -80,6 +81,22 @@ impl ContentsView {
     /// Whether the event has several contents, so that an operator must choose one or has done so.
     pub fn is_disputed(&self) -> bool {
         self.contents.len() > 1
+    }
+
+    /// The level of one content of an event in conflict, by its votes. Nodes call every content of such an event FINAL, even one that
+    /// nobody has voted for.
+    pub(crate) fn level_in_conflict(&self, client: &Client, content: &Hash) -> Level {
+        let is_confirmed = |hash: Option<Hash>| {
+            self.contents.iter().filter(|it| it.content_hash == hash).any(|it| {
+                client.is_quorum(it.votes.iter().filter(|vote| vote.verdict == "confirm").map(|vote| &vote.cloud))
+            })
+        };
+        match (is_confirmed(Some(*content)), is_confirmed(None)) {
+            (true, _) => Level::Final,
+            // The body of a FINAL content has not reached this cloud yet.
+            (false, true) => Level::Pending,
+            (false, false) => Level::Quarantined,
+        }
     }
 
     /// Whether other events can confirm a guess of one of the contents: see [`exposes_content`].

@@ -104,14 +104,15 @@ impl From<&EventView> for Reached {
 }
 
 impl EventView {
-    /// The level of one content. That of the view is about the content that settled, which may be another one.
-    fn level_of(&self, content: &Hash) -> Level {
+    /// The level of one content. That of the view is about the content that settled, which may be another one. In a conflict, the view
+    /// does not tell the level of the others.
+    fn level_of(&self, content: &Hash) -> Option<Level> {
         match self.content_hash {
-            Some(settled) if !is_final(self.level) || settled == *content => self.level,
-            Some(_) if self.marks.conflict => Level::Final,
-            Some(_) => Level::Quarantined,
-            None if is_final(self.level) => Level::Pending,
-            None => self.level,
+            Some(settled) if !is_final(self.level) || settled == *content => Some(self.level),
+            Some(_) if self.marks.conflict => None,
+            Some(_) => Some(Level::Quarantined),
+            None if is_final(self.level) => Some(Level::Pending),
+            None => Some(self.level),
         }
     }
 }
@@ -363,7 +364,7 @@ impl OneCloud {
     }
 
     /// Reads the levels of many contents in one request. A level is `None` for an event that the cloud does not know,
-    /// and QUARANTINED once another content was confirmed under the same key.
+    /// and QUARANTINED once another content was confirmed under the same key. For an event in conflict, any content is FINAL.
     pub async fn levels(
         &self,
         tenant: &TenantId,
@@ -399,7 +400,7 @@ impl OneCloud {
     }
 
     /// Reads which of these keys the cloud knows.
-    async fn known_keys(&self, tenant: &TenantId, keys: &[&EventKey]) -> Reply<LevelsAnswer> {
+    pub(crate) async fn known_keys(&self, tenant: &TenantId, keys: &[&EventKey]) -> Reply<LevelsAnswer> {
         // A known key has a level for any content.
         let asked = Vec::from_iter(keys.iter().map(|key| (*key, &Hash([0; 32]))));
         self.levels_with_erased(tenant, &asked, self.client().patience()).await
@@ -486,10 +487,16 @@ impl Client {
         (wait, limit): (Wait, Duration),
     ) -> Result<(Agreed<Level>, Unverified<EventView>), Error> {
         let deadline = Instant::now() + limit;
-        let read =
-            |cloud: OneCloud| async move { cloud.wait_for(tenant, key, wait, Some(deadline - Instant::now())).await };
-        let level = |view: &EventView| content.map_or(view.level, |content| view.level_of(content));
-        let part = |view: &EventView| match level(view) {
+        let read = |cloud: OneCloud| async move {
+            let view = cloud.wait_for(tenant, key, wait, Some(deadline - Instant::now())).await?;
+            let Some(content) = content else { return Ok(view.map(|view| (view.level, view))) };
+            let level = match view.as_ref().try_map(|view| view.level_of(content).ok_or(())) {
+                Ok(level) => level,
+                Err(_) => cloud.contents(tenant, key).await?.map(|all| all.level_in_conflict(self, content)),
+            };
+            Ok(level.zip(view))
+        };
+        let part = |(level, view): &(Level, EventView)| match *level {
             // In a conflict, honest clouds may each show another content.
             level if wait.is_met_by(level) => {
                 Some((wait.level(), view.content_hash.filter(|_| content.is_none() && !view.marks.conflict)))
@@ -498,8 +505,8 @@ impl Client {
         };
         let polled = self.poll_clouds(Patience::through_outages(Some(limit)), read, part).await;
         let what = format!("the level of event {key}");
-        let (agreed, view) = polled.unwrap_or_else(|it| Err(it.error(&what, |view| level_name(level(view)))))?;
-        Ok((agreed.map(|(level, _)| level), view))
+        let (agreed, view) = polled.unwrap_or_else(|it| Err(it.error(&what, |(level, _)| level_name(*level))))?;
+        Ok((agreed.map(|(level, _)| level), view.map(|(_, view)| view)))
     }
 
     /// Waits until a quorum of clouds reports this level for `content`, or for any content if that is `None`. The level
@@ -610,8 +617,37 @@ pub(crate) fn event_call(tenant: &TenantId, key: &EventKey, rest: &[&str]) -> Ca
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+    use crate::connection::client::tests::{client_of_played, node};
+    use serde_json::json;
+
+    /// Clouds at which contents 1 and 2 of an event are FINAL, and only gcp has voted for content 3. One answer serves all routes.
+    pub(crate) async fn clouds_in_conflict() -> Client {
+        let content = |byte: u8, clouds: &[&str]| {
+            let vote = |cloud| json!({ "cloud": cloud, "verdict": tercet_api::events::Answer::Confirm, "epoch": "", "index": 0 });
+            let votes = Vec::from_iter(clouds.iter().map(vote));
+            json!({ "contentHash": Hash([byte; 32]), "level": "FINAL", "settled": byte == 1, "votes": votes })
+        };
+        let contents = [content(1, &["aws", "gcp"]), content(2, &["azure", "gcp"]), content(3, &["gcp"])];
+        let answer = json!({ "tenant": "t", "id": "e", "level": "FINAL", "marks": Marks { conflict: true, ..Marks::default() },
+            "contentHash": Hash([1; 32]), "votes": [], "contents": contents, "levels": ["FINAL"] });
+        let mut ports = Vec::new();
+        for _ in 0..3 {
+            ports.push([node(Duration::ZERO, Some((200, &answer.to_string()))).await]);
+        }
+        client_of_played([&ports[0], &ports[1], &ports[2]])
+    }
+
+    #[tokio::test]
+    async fn in_a_conflict_only_a_content_with_a_quorum_of_votes_is_final() {
+        let (client, tenant, key) =
+            (clouds_in_conflict().await, TenantId::new("t").unwrap(), EventKey::new("", "e").unwrap());
+        for (byte, level) in [(1, Level::Final), (2, Level::Final), (3, Level::Quarantined), (4, Level::Quarantined)] {
+            let wait = (Wait::Final, Duration::from_secs(20));
+            assert_eq!(*client.wait_for_quorum(&tenant, &key, Some(&Hash([byte; 32])), wait).await.unwrap().0, level);
+        }
+    }
 
     #[test]
     fn the_plain_form_carries_the_payload_as_written() {

@@ -3,7 +3,7 @@
 //! [`prepare`] collects a fresh public key from each node, the operator signs the set with the cloud's root key, and [`commit`] puts it
 //! through Raft. Each node then switches by itself ([`follow`]). No private key leaves its node.
 
-use super::versions::{all_know, other_clouds_know};
+use super::versions::{all_know, has_learnt, other_clouds_know};
 use super::{Federation, Shared};
 use crate::keys::KeyError;
 use crate::peer::{Handler, Method};
@@ -77,6 +77,10 @@ struct NextKey {
 
 /// Refuses while a node of this cloud, or a connected cloud, could not verify a signer set.
 pub(crate) async fn check_versions(shared: &Shared) -> Result<(), SignersError> {
+    // From these rules on, an older cloud cannot follow the register anyway, and one that only claims to be older must block nothing.
+    if has_learnt(shared, SIGNER_SETS_SINCE) {
+        return Ok(());
+    }
     let is_known = all_know(shared, SIGNER_SETS_SINCE).await && other_clouds_know(shared, SIGNER_SETS_SINCE).await?;
     if is_known { Ok(()) } else { Err(SignersError::OlderVersion) }
 }

@@ -149,7 +149,7 @@ async fn ask(shared: &Shared, nodes: Vec<NodeId>) {
     join_all(asked).await;
 }
 
-fn has_learnt(shared: &Shared, rules: u32) -> bool {
+pub(super) fn has_learnt(shared: &Shared, rules: u32) -> bool {
     shared.replica.read(|view| view.state.register().learnt_rules(view.records)).is_ok_and(|learnt| learnt >= rules)
 }
 

@@ -38,6 +38,8 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum interval between a holder's reads of its clock. Timers stop while the machine is suspended, but that
 /// clock does not.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The largest difference between two clouds' lowest fencing tokens that a candidate accepts without waiting for the third cloud.
+const CLOSE_TOKENS: u64 = 1 << 10;
 
 /// A process that tries to acquire a lease.
 pub struct Candidate {
@@ -48,6 +50,8 @@ pub struct Candidate {
     lease: LeaseId,
     is_strict: bool,
     is_forbidden: AtomicBool,
+    /// Since when only clouds whose fencing tokens are far apart have been ready to vote.
+    apart_since: Mutex<Option<Instant>>,
 }
 
 /// Why a candidate does not hold the lease yet.
@@ -127,8 +131,8 @@ impl Candidate {
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
-        let (waiting, is_forbidden) = Default::default();
-        Ok(Self { shared: Arc::new(shared), waiting, holder, tenant, lease, is_strict, is_forbidden })
+        let (waiting, is_forbidden, apart_since) = Default::default();
+        Ok(Self { shared: Arc::new(shared), waiting, holder, tenant, lease, is_strict, is_forbidden, apart_since })
     }
 
     /// Subscribes to the reason for which `acquire` is currently waiting.
@@ -246,7 +250,7 @@ impl Candidate {
                     errors.insert(cloud.clone(), error);
                 }
             }
-            plan = shared.campaign().plan(&without_outliers(&looks));
+            plan = self.plan(&looks);
             match plan {
                 Plan::Ask => break,
                 Plan::Wait(_) => until = until.min(Instant::now() + *grace),
@@ -269,12 +273,32 @@ impl Candidate {
         };
         (plan, waiting)
     }
+
+    /// Plans with clouds whose fencing tokens are close. A claim with a Byzantine cloud's far higher token would raise the minimum of
+    /// one honest cloud beyond what the other accepts. So that token is claimed only after the other has had time to become free.
+    fn plan(&self, looks: &[Look]) -> Plan {
+        let (close, near) = (without_outliers(looks, CLOSE_TOKENS), without_outliers(looks, 2 * TOKEN_SPREAD));
+        let (mut campaign, mut since) = (self.shared.campaign(), lock(&self.apart_since));
+        let mut plan = campaign.plan(&close);
+        if plan != Plan::Ask && close.len() < near.len() {
+            plan = campaign.clone().plan(&near);
+            if plan == Plan::Ask {
+                let has_waited =
+                    since.get_or_insert_with(Instant::now).elapsed() >= 2 * self.shared.duration + POLL_TIMEOUT;
+                plan = if has_waited { campaign.plan(&near) } else { Plan::Wait(POLL_INTERVAL) };
+            }
+        }
+        if plan == Plan::Ask || looks.iter().filter(|look| look.free_in_ms != Some(0)).count() > 1 {
+            *since = None;
+        }
+        plan
+    }
 }
 
-/// Leaves out each cloud that accepts none of the fencing tokens that another cloud accepts. A candidate never lowers its token, so
-/// after one claim with a token that a Byzantine cloud demanded, the other clouds would refuse it for good.
-fn without_outliers(looks: &[Look]) -> Vec<Look> {
-    let is_near = |a: &Look, b: &Look| a.cloud != b.cloud && a.least_token.abs_diff(b.least_token) <= 2 * TOKEN_SPREAD;
+/// Leaves out each cloud whose lowest fencing token is more than `spread` from those of all others. A candidate never lowers its token,
+/// so after one claim with a token that a Byzantine cloud demanded, the other clouds could refuse it for good.
+fn without_outliers(looks: &[Look], spread: u64) -> Vec<Look> {
+    let is_near = |a: &Look, b: &Look| a.cloud != b.cloud && a.least_token.abs_diff(b.least_token) <= spread;
     looks.iter().filter(|look| looks.len() == 1 || looks.iter().any(|other| is_near(look, other))).cloned().collect()
 }
 
@@ -556,6 +580,21 @@ mod tests {
             let claim = candidate.shared.campaign().ask(boottime()).claim;
             assert_eq!((claim.lease.as_str(), claim.token, claim.duration_ms), ("primary", 1, 3000), "{lie}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_far_higher_token_is_claimed_only_after_the_third_cloud_has_had_time() {
+        let candidate = candidate(Value::Null, [0; 3]).await;
+        tokio::time::pause();
+        let look =
+            |cloud: &str, least_token, ms| Look { cloud: cloud.parse().unwrap(), least_token, free_in_ms: Some(ms) };
+        let looks = |ms| [look("aws", 2 * TOKEN_SPREAD, 0), look("azure", 1, 0), look("gcp", 1, ms)];
+        assert!(matches!(candidate.plan(&looks(500)), Plan::Wait(_)));
+        assert_eq!(candidate.plan(&looks(0)), Plan::Ask);
+        assert_eq!(candidate.shared.campaign().ask(boottime()).claim.token, 1);
+        assert!(matches!(candidate.plan(&looks(0)[..2]), Plan::Wait(_)));
+        tokio::time::advance(Duration::from_secs(9)).await;
+        assert_eq!(candidate.plan(&looks(0)[..2]), Plan::Ask);
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ pub use seen::SeenIds;
 
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Problem};
-use crate::connection::one_cloud::ReplyError;
+use crate::connection::one_cloud::{Reply, ReplyError};
 use crate::finality::events::{Accepted, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Wait};
 use crate::finality::sign::Signer;
 use crate::lock;
@@ -55,6 +55,8 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(2);
 const POLL_CHUNKS: usize = 4;
 /// The timeout of one level request.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many events in conflict are read from a cloud at the same time.
+const CONFLICTS_AT_ONCE: usize = 16;
 /// The default pause before events are sent again after a retryable refusal.
 const RESEND_PAUSE: Duration = Duration::from_millis(500);
 /// The longest pause before a resend that a cloud may ask for.
@@ -612,7 +614,38 @@ async fn poll_levels(
     events: &[(&EventKey, &Hash)],
 ) -> Option<LevelsAnswer> {
     let patience = Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_TIMEOUT) };
-    let answer = client.only(cloud).levels_with_erased(tenant, events, patience).await.ok()?;
+    let cloud = &client.only(cloud).with_patience(patience);
+    let mut answer = reported(cloud.levels_with_erased(tenant, events, patience).await)?;
+    let levels = &mut answer.known.levels;
+    let finals = Vec::from_iter((0..levels.len()).filter(|at| levels[*at] == Some(Level::Final)));
+    if finals.is_empty() {
+        return Some(answer);
+    }
+    // An event in conflict is FINAL for any content, even for the one that `known_keys` asks about.
+    let keys = Vec::from_iter(finals.iter().map(|at| events[*at].0));
+    let others = reported(cloud.known_keys(tenant, &keys).await)?.known.levels;
+    let mut conflicts = Vec::new();
+    for (at, other) in finals.into_iter().zip(others) {
+        if other == Some(Level::Final) {
+            levels[at] = Some(Level::Pending);
+            conflicts.push(at);
+        }
+    }
+    let deadline = Instant::now() + POLL_TIMEOUT;
+    for chunk in conflicts.chunks(CONFLICTS_AT_ONCE) {
+        let asked = Vec::from_iter(chunk.iter().map(|at| cloud.contents(tenant, events[*at].0)));
+        let Ok(replies) = tokio::time::timeout_at(deadline, join_all(asked)).await else { break };
+        for (at, reply) in chunk.iter().zip(replies) {
+            if let Some(contents) = reported(reply) {
+                levels[*at] = Some(contents.level_in_conflict(client, events[*at].1));
+            }
+        }
+    }
+    Some(answer)
+}
+
+fn reported<T>(reply: Reply<T>) -> Option<T> {
+    let answer = reply.ok()?;
     Some(
         answer
             .believe("a level or an erasure counts once two clouds report it, and an unknown event is only sent again"),
@@ -636,6 +669,16 @@ mod tests {
         assert_eq!(refused(r#"{"retryAfterS":3}"#), Duration::from_secs(3));
         assert_eq!(refused(r#"{"retryAfterS":86400}"#), RESEND_PAUSE_MAX);
         assert_eq!(refused("{}"), RESEND_PAUSE);
+    }
+
+    #[tokio::test]
+    async fn a_conflict_between_other_contents_makes_no_line_final() {
+        let client = crate::finality::events::tests::clouds_in_conflict().await;
+        let (tenant, key) = (TenantId::new("t").unwrap(), EventKey::new("", "e").unwrap());
+        for (byte, level) in [(2, Level::Final), (3, Level::Quarantined)] {
+            let answer = poll_levels(&client, client.preferred(), &tenant, &[(&key, &Hash([byte; 32]))]).await;
+            assert_eq!(answer.unwrap().known.levels, [Some(level)]);
+        }
     }
 
     #[tokio::test(start_paused = true)]
