@@ -177,7 +177,9 @@ fn rotate_token(cluster: &Cluster, elsewhere: &[PathBuf]) {
         step(cluster, "token", name).unwrap();
         distribute(cluster, elsewhere);
     }
-    assert!(step(cluster, "token", "finish").unwrap_err().contains("account admin has the old token too"));
+    let refusal = step(cluster, "token", "finish").unwrap_err();
+    assert!(refusal.contains("account admin has the old token too"), "{refusal}");
+    assert_eq!(refusal.matches("tercet token list").count(), 1, "{refusal}");
     cluster.cli().run(&["token", "revoke", "first", "--account", "admin"]).ok();
     old_client.get(&url).send().ok();
     eventually("every node has seen the revocation", LIMIT, || step(cluster, "token", "finish"));

@@ -126,6 +126,8 @@ pub struct Plan {
     pub file: Option<Sources>,
     /// The objects that cannot be adopted, if the command reports them.
     pub left: Option<Vec<adopt::Left>>,
+    /// For an erasure: the clouds that say that the event stays exposed.
+    pub exposed_at: Option<Vec<tercet_core::ids::CloudId>>,
 }
 
 impl<'a> Cluster<'a> {
@@ -206,7 +208,7 @@ impl<'a> Cluster<'a> {
         if !wrong.is_empty() {
             return Err(Failure::new(code, first_of(wrong)));
         }
-        Ok(Plan { unchanged: entries.len() - steps.len(), steps, after, file: Some(sources), left: None })
+        Ok(Plan { unchanged: entries.len() - steps.len(), steps, after, file: Some(sources), ..Plan::default() })
     }
 
     /// Returns the current object for each id, in the same order.

@@ -60,7 +60,7 @@ pub(super) struct Sender<'a> {
 /// Shows the plan, and submits it unless `--plan` was given.
 pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> Result<(), Failure> {
     let (globals, why) = (cluster.globals, args.why()?);
-    let Plan { mut steps, unchanged, after, file, left } = plan;
+    let Plan { mut steps, unchanged, after, file, left, exposed_at } = plan;
     omit_unusable_agent_keys(cluster, &mut steps).await?;
     let sender = Sender { cluster, why, after, file: file.as_ref(), begun: Instant::now() };
     let billing = sender.billing_effect(&steps).await.unwrap_or_else(|failure| {
@@ -83,6 +83,9 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
             serde_json::json!({ "objects": objects, "unchanged": unchanged, "planned": args.plan, "changes": sent });
         if let Some(left) = &left {
             value["left"] = serde_json::json!(left);
+        }
+        if let Some(clouds) = &exposed_at {
+            value["exposedAt"] = serde_json::json!(clouds);
         }
         if let Some(effect) = &billing {
             value["billing"] = serde_json::json!(effect);

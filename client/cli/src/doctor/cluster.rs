@@ -17,6 +17,11 @@ const MAX_ALERTS: usize = 10;
 
 pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("backups");
+    let overdue = Vec::from_iter(active(seen).into_iter().filter(|alert| is_of_backups(alert)));
+    overdue.chunk_by(are_alike).for_each(|alike| add_alert(&mut check, seen, alike));
+    if seen.is_quorum(overdue.iter().filter_map(|alert| alert.cloud.as_ref())) {
+        return check.findings;
+    }
     // A cloud that lies can spoil its own backup, so two clouds need a recent one. A convicted cloud's does not count.
     let is_credible = |cloud: &CloudId| !seen.status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
     let credible = seen.backups.iter().filter(|(cloud, _)| is_credible(cloud));
@@ -36,11 +41,21 @@ pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
             false => format!("fewer than two clouds have a recent backup, and one can spoil its own: {latest}"),
         };
         if !asked.is_empty() {
-            let fix = Fix::new("now, and then from a timer", seen.tercet("backup create tercet.backup --every-cloud"));
+            let command = match seen.backup_policies.is_empty() {
+                true => Command::new("tercet backup create tercet.backup --every-cloud"),
+                false => backup_under_policy(seen),
+            };
+            let fix = Fix::new("now, and then from a timer", seen.with_context(command));
             check.add(Status::Warning, summary, fix);
         }
     }
     check.or_passed(format!("the latest backups: {latest}"))
+}
+
+/// With several policies, the reader fills in the name.
+fn backup_under_policy(seen: &Observed) -> Command {
+    let name = if let [only] = &seen.backup_policies[..] { only } else { "NAME" };
+    Command::new("tercet backup create tercet.backup.age --every-cloud").option("--policy", name)
 }
 
 pub(super) fn dns(seen: &Observed) -> Vec<Finding> {
@@ -95,7 +110,7 @@ pub(super) fn anchors(seen: &Observed) -> Vec<Finding> {
     for alert in active(seen).into_iter().filter(|alert| is_of_anchors(alert)) {
         // Skip `failing` and `invalid` alerts, because the anchors' states above already report them.
         if !alert.name.ends_with(".failing") && !alert.name.ends_with(".invalid") {
-            add_alert(&mut check, seen, alert);
+            add_alert(&mut check, seen, &[alert]);
         }
     }
     check.unknown(
@@ -120,10 +135,20 @@ pub(super) fn alerts(seen: &Observed) -> Vec<Finding> {
             matches!(what, "unreachable" | "down" | "convicted" | "replaced") && told.iter().any(|it| it == subject);
         let is_of_node =
             ["signing.refused", "node.signing-key.missing", "node.disk.low"].contains(&alert.name.as_str());
-        is_gone || is_of_node || subject.ends_with("-certificate") || is_of_dns(alert) || is_of_anchors(alert)
+        let has_own_check = is_of_backups(alert) || is_of_dns(alert) || is_of_anchors(alert);
+        is_gone || is_of_node || subject.ends_with("-certificate") || has_own_check
     };
     add_alerts(&mut check, seen, |alert| !is_told(alert));
     check.or_passed("no other alert is active")
+}
+
+fn is_of_backups(alert: &Alert) -> bool {
+    alert.name == "backup.overdue"
+}
+
+/// Whether two clouds' alerts say the same, and so share a finding.
+fn are_alike(one: &&Alert, other: &&Alert) -> bool {
+    (&one.name, one.severity, &one.says) == (&other.name, other.severity, &other.says)
 }
 
 fn is_of_dns(alert: &Alert) -> bool {
@@ -145,6 +170,7 @@ fn active(seen: &Observed) -> Vec<&Alert> {
 fn add_alerts(check: &mut Check, seen: &Observed, is_wanted: impl Fn(&Alert) -> bool) {
     answered(check, seen, &seen.alerts);
     let alerts: Vec<&Alert> = active(seen).into_iter().filter(|alert| is_wanted(alert)).collect();
+    let alerts = Vec::from_iter(alerts.chunk_by(are_alike));
     alerts.iter().take(MAX_ALERTS).for_each(|alert| add_alert(check, seen, alert));
     if alerts.len() > MAX_ALERTS {
         let more = count((alerts.len() - MAX_ALERTS) as u64, "more alert");
@@ -152,9 +178,10 @@ fn add_alerts(check: &mut Check, seen: &Observed, is_wanted: impl Fn(&Alert) -> 
     }
 }
 
-/// Adds an alert as a finding. The suggested command is derived from the alert's name, never from its text, which may
+/// Adds like alerts as one finding. The suggested command is derived from the alert's name, never from its text, which may
 /// quote a container's output. It has a part of that name only if a quorum lists the alert.
-fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
+fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
+    let Some(alert) = alike.first() else { return };
     let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
     let (tenant, role) = subject.split_once('/').unwrap_or_default();
     let fixed = |words| Command::new("tercet").words(words);
@@ -183,21 +210,20 @@ fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
         "exposed" => ("replace that token; this lists the tokens", fixed("token list")),
         "missing" if subject == "node.sealing-key" => ("with two root keys", fixed("secret reshare")),
         "quarantined" => ("to list them", fixed("event list --level quarantined --tenant TENANT")),
-        "overdue" if subject == "backup" => {
-            ("repair its timer, and take one now", fixed("backup create tercet.backup --every-cloud"))
-        }
+        "overdue" if subject == "backup" => ("repair its timer, and take one now", backup_under_policy(seen)),
         "replaced" => ("start its successor's nodes, and watch", fixed("status")),
         "missing-log" => ("start both other clouds, and watch", fixed("status")),
         "held-twice" | "convicted" => ("to read the proof", fixed("evidence list")),
         _ => ("do what the alert says, then", fixed("doctor")),
     });
     let status = if alert.severity >= Severity::High { Status::Problem } else { Status::Warning };
-    let at = match (&alert.cloud, &alert.node) {
+    let place = |alert: &&Alert| match (&alert.cloud, &alert.node) {
         (Some(cloud), Some(node)) if !node.as_str().starts_with(cloud.as_str()) => format!(" at {node} of {cloud}"),
         (_, Some(node)) => format!(" at {node}"),
         (Some(cloud), None) => format!(", according to {cloud}"),
         (None, None) => String::new(),
     };
+    let at = Vec::from_iter(alike.iter().map(place)).join(",").replace(",,", ",");
     let fix = match (subject, what) {
         (_, "away") => bring_back(seen),
         ("token.cluster", "exposed") => rotate_cluster_token(seen),

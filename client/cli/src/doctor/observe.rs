@@ -66,6 +66,9 @@ pub struct Observed {
     #[serde(skip)]
     pub undecided: Option<Seen<Searches>>,
     pub backups: BTreeMap<CloudId, Seen<Backups>>,
+    /// The names that a quorum lists; empty if they cannot be read.
+    #[serde(skip)]
+    pub backup_policies: Vec<String>,
     pub anchors: BTreeMap<CloudId, Seen<Anchors>>,
     /// The agreed alerts, and those that rest on this cloud.
     pub alerts: BTreeMap<CloudId, Seen<Vec<Alert>>>,
@@ -114,8 +117,14 @@ impl Observed {
         let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);
         let tokens =
             join_all(nodes.map(async |node| (node.id.clone(), from_node(client, node, &["v1", "credentials"]).await)));
-        let (of_nodes, of_clouds, workloads, tokens, credentials) =
-            tokio::join!(of_nodes, of_clouds, workloads(client, &status), tokens, credentials(client, &status));
+        let (of_nodes, of_clouds, workloads, tokens, credentials, backup_policies) = tokio::join!(
+            of_nodes,
+            of_clouds,
+            workloads(client, &status),
+            tokens,
+            credentials(client, &status),
+            backup_policies(client, &status)
+        );
         let (versions, diagnostics) = of_nodes.into_iter().unzip();
         let mut seen = Self {
             node_details,
@@ -127,6 +136,7 @@ impl Observed {
             replacements: None,
             undecided: None,
             backups: BTreeMap::new(),
+            backup_policies: backup_policies.unwrap_or_default(),
             anchors: BTreeMap::new(),
             alerts: BTreeMap::new(),
             workloads,
@@ -270,6 +280,11 @@ async fn workloads_at(cloud: OneCloud) -> Reply<Workloads> {
 async fn credentials(client: &Client, status: &ClusterStatus) -> Seen<Declared> {
     expect_quorum(client, status)?;
     Ok(Declared::read(client).await?)
+}
+
+async fn backup_policies(client: &Client, status: &ClusterStatus) -> Seen<Vec<String>> {
+    expect_quorum(client, status)?;
+    Ok(client.agreed_objects("backup-policy", false).await?.into_iter().map(|it| it.into_inner().name).collect())
 }
 
 async fn from_node<T: DeserializeOwned>(client: &Client, node: &NodeLine, path: &[&str]) -> Seen<T> {

@@ -100,6 +100,7 @@ fn healthy() -> Observed {
         replacements: None,
         undecided: None,
         backups: CLOUDS.map(|name| (cloud(name), Ok(from(backup((name != "azure").then_some(HOUR_MS)))))).into(),
+        backup_policies: Vec::new(),
         anchors: CLOUDS.map(|name| (cloud(name), Ok(Default::default()))).into(),
         alerts: CLOUDS.map(|name| (cloud(name), Ok(Vec::new()))).into(),
         workloads: Ok(Workloads { zones: vec!["shop.example".into()], ..Workloads::default() }),
@@ -185,7 +186,7 @@ const FAULTS: &[Fault] = &[
     (|seen| raise(seen, "shop/primary.vacant"), "alerts", Status::Problem, "role show primary --tenant shop"),
     (|seen| raise(seen, "shop/jobs.dead-letters"), "alerts", Status::Problem, "queue peek shop/jobs"),
     (|seen| raise(seen, "events.quarantined"), "alerts", Status::Problem, "event list"),
-    (|seen| raise(seen, "backup.overdue"), "alerts", Status::Problem, "backup create"),
+    (|seen| raise(seen, "backup.overdue"), "backups", Status::Problem, "--policy NAME"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "evidence list"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "tercetd renew --cloud aws --replace"),
     (|seen| seen.status.clouds[0].flagged = true, "backups", Status::Warning, "fewer than two clouds"),
@@ -313,6 +314,21 @@ fn every_fault_is_found_and_comes_with_a_command_that_parses() {
             }
         }
     }
+}
+
+#[test]
+fn an_overdue_backup_is_one_finding_with_the_name_of_its_policy() {
+    let mut seen = healthy();
+    seen.backup_policies = vec!["nightly".into()];
+    for name in CLOUDS {
+        let alert = json!({ "name": "backup.overdue", "severity": "high", "says": "late", "version": 1, "since": 1, "cloud": name });
+        seen.alerts.insert(cloud(name), Ok(vec![from(alert)]));
+    }
+    let findings = Report::of(&seen).findings;
+    let found = Vec::from_iter(findings.iter().filter(|it| it.check == "backups" || it.status != Status::Ok));
+    assert!(found.len() == 1 && found[0].status == Status::Problem, "{found:#?}");
+    assert!(CLOUDS.iter().all(|name| found[0].summary.contains(name)));
+    assert!(found[0].fix.as_ref().unwrap().command.ends_with("--policy nightly"));
 }
 
 #[test]

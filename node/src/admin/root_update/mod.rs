@@ -73,7 +73,7 @@ impl Request<'_> {
         let reports = Reports::refresh_doubting(self.config, Some(self.cloud)).await?;
         ensure!(!reports.is_folder_outdated(), "{OUTDATED}. Nothing was changed");
         let file = ClusterFile::read_current(self.config)?;
-        let (roots, survey) = (file.roots()?, Survey::take(&file, self).await?);
+        let (roots, survey) = (file.roots()?, Survey::take(&file, self, &reports).await?);
         Run { request: self, file, roots, reports, survey }.run(entropy).await
     }
 }

@@ -4,6 +4,7 @@
 
 use super::Request;
 use crate::admin::access::{Access, answer, send};
+use crate::admin::reports::{Report, Reports};
 use crate::config::{Address, ClusterFile};
 use crate::keys::{ADMIN_TOKEN, load_token};
 use anyhow::{Result, bail};
@@ -25,6 +26,8 @@ use tokio::time::{Instant, sleep};
 
 const ROUTE: &str = "trust/roots";
 const PAUSE: Duration = Duration::from_millis(200);
+/// How long a request waits for a node that has already failed to answer this command.
+const SILENT_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a cloud may take to elect a leader, or to fetch the bodies that are on their way.
 const SETTLING: Duration = Duration::from_secs(5);
 /// How long two clouds may take to commit an update.
@@ -40,6 +43,8 @@ pub(super) struct Survey<'a> {
     token: String,
     /// The clouds to ask, with their nodes' addresses.
     clouds: BTreeMap<CloudId, Vec<Address>>,
+    /// The nodes that get only [`SILENT_NODE_TIMEOUT`].
+    silent: Vec<Address>,
     /// The answer of each cloud's leader.
     pub answers: Vec<Unverified<RootStatus>>,
 }
@@ -62,12 +67,18 @@ pub(super) struct Objections {
 }
 
 impl<'a> Survey<'a> {
-    pub async fn take(file: &ClusterFile, request: &'a Request<'a>) -> Result<Self> {
+    pub async fn take(file: &ClusterFile, request: &'a Request<'a>, reports: &Reports) -> Result<Self> {
         let asked = file.clouds.iter().filter(|cloud| !request.replace || cloud.name != *request.cloud);
         let clouds = asked.map(|it| (it.name.clone(), it.nodes.iter().map(|it| *it.client_addr.get_ref()).collect()));
         let (access, token) = (Access::open(file)?, load_token(&file.root().join(ADMIN_TOKEN))?);
         let roots = file.roots()?;
-        let mut survey = Self { request, roots, access, token, clouds: clouds.collect(), answers: Vec::new() };
+        // A replacement shuts out a cloud, so it never rests on a short wait.
+        let silent = file.clouds.iter().filter(|_| !request.replace).flat_map(|cloud| reports.of(&cloud.name));
+        let silent =
+            Vec::from_iter(silent.filter(|(_, report)| matches!(report, Report::Silent)).map(|(node, _)| node));
+        let nodes = file.clouds.iter().flat_map(|cloud| &cloud.nodes);
+        let silent = nodes.filter(|it| silent.contains(&it.id.get_ref())).map(|it| *it.client_addr.get_ref()).collect();
+        let mut survey = Self { request, roots, access, token, clouds: clouds.collect(), silent, answers: Vec::new() };
         survey.ask(survey.clouds.keys().cloned().collect()).await;
         Ok(survey)
     }
@@ -110,6 +121,7 @@ impl<'a> Survey<'a> {
             match counts {
                 true if is_fatal && is_strict => drop(fatal.insert(why)),
                 true => drop(risks.insert(why)),
+                false if self.answer_of(&by).is_none() => found.warnings.push(why),
                 false => found.warnings.push(Unverified::new(&by, why).to_string()),
             }
         }
@@ -163,8 +175,10 @@ impl<'a> Survey<'a> {
     fn obstacles_at(&self, by: &CloudId) -> (Vec<String>, Vec<String>) {
         let Request { cloud, replace, .. } = *self.request;
         let Some(answer) = self.answer_of(by) else {
+            // If the cloud that is down is not the one to be replaced, the wrong one may have been named.
+            let check = if replace || by == cloud { "Check --cloud, and" } else { "See" };
             let why = format!(
-                "no leader of {by} answers: it is down, or runs a version without root updates. Check --cloud, and `tercet status`"
+                "no leader of {by} answers: it is down, or runs a version without root updates. {check} `tercet status`"
             );
             return (vec![why], Vec::new());
         };
@@ -282,9 +296,10 @@ impl<'a> Survey<'a> {
     fn to(&self, cloud: &CloudId, method: &Method, route: &str) -> impl Iterator<Item = RequestBuilder> {
         let bearer = self.access.bearer(&self.token, cloud);
         let url = move |address| format!("https://{address}/v1/{route}");
-        self.clouds[cloud]
-            .iter()
-            .map(move |it| self.access.client.request(method.clone(), url(it)).bearer_auth(&bearer))
+        self.clouds[cloud].iter().map(move |it| {
+            let request = self.access.client.request(method.clone(), url(it)).bearer_auth(&bearer);
+            if self.silent.contains(it) { request.timeout(SILENT_NODE_TIMEOUT) } else { request }
+        })
     }
 }
 
@@ -301,6 +316,6 @@ impl<'a> Survey<'a> {
     pub fn of(file: &ClusterFile, request: &'a Request<'a>, answers: Vec<Unverified<RootStatus>>) -> Self {
         let clouds = answers.iter().map(|it| (it.cloud().clone(), Vec::new())).collect();
         let (roots, access) = (file.roots().unwrap(), Access::open(file).unwrap());
-        Self { request, roots, access, token: String::new(), clouds, answers }
+        Self { request, roots, access, token: String::new(), clouds, silent: Vec::new(), answers }
     }
 }

@@ -98,13 +98,16 @@ impl Run<'_> {
 
     /// Brings every node to `step`.
     async fn deliver(&self, step: Step, roots: &BTreeMap<&CloudId, SigningKey>) -> Result<()> {
-        let mut failures = String::new();
+        let (mut failures, mut must_revoke) = (String::new(), false);
         for (cloud, node) in self.nodes.iter().filter(|(_, node)| !self.args.skip.contains(node.id.get_ref())) {
-            match self.deliver_to(step, cloud, node, &roots[cloud]).await {
+            match self.deliver_to(step, cloud, node, &roots[cloud], &mut must_revoke).await {
                 Ok(false) => {}
                 Ok(true) => say!("  {}  updated", node.id.get_ref()),
                 Err(why) => failures += &format!("\n  {}  {}", node.id.get_ref(), inert(&abridge(format!("{why:#}")))),
             }
+        }
+        if must_revoke {
+            failures += &format!("\n\n{}", super::token::REVOKE);
         }
         ensure!(
             failures.is_empty(),
@@ -114,7 +117,14 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn deliver_to(&self, step: Step, cloud: &CloudId, node: &NodeSection, root_key: &SigningKey) -> Result<bool> {
+    async fn deliver_to(
+        &self,
+        step: Step,
+        cloud: &CloudId,
+        node: &NodeSection,
+        root_key: &SigningKey,
+        must_revoke: &mut bool,
+    ) -> Result<bool> {
         let (access, tokens) = (Access::open(self.file)?, self.args.tokens(self.file.root())?);
         let lacks = |answer: &Answer| -> Result<Option<String>> {
             Ok(self.rotation.lacks(step, answer)?.or(answer.loaded.error.clone()))
@@ -123,7 +133,10 @@ impl Run<'_> {
         let digest = answer.loaded.digest.context("runs a version that takes no files through the API; upgrade it")?;
         let Some(why) = lacks(&answer)? else { return Ok(false) };
         // No file of the node changes that.
-        ensure!(answer.previous_account.is_none() || !answer.accepts.contains(&crate::keys::ADMIN_TOKEN), "{why}");
+        if answer.previous_account.is_some() && answer.accepts.contains(&crate::keys::ADMIN_TOKEN) {
+            *must_revoke = true;
+            return Err(anyhow!(why));
+        }
         let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
         let keys = match self.args.subject == Subject::Tls && step == Step::Switch {
             true => Some(send(cloud, access.client.post(format!("{url}/keys")).bearer_auth(&answer.bearer)).await?),
@@ -134,6 +147,7 @@ impl Run<'_> {
         send::<LoadedCredentials>(cloud, access.client.put(url).bearer_auth(&answer.bearer).json(&signed)).await?;
         // Over a new connection, which shows the new certificate.
         let answer = ask(&Access::open(self.file)?, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
+        *must_revoke |= answer.previous_account.is_some();
         lacks(&answer)?.map_or(Ok(true), |why| Err(anyhow!(why)))
     }
 }

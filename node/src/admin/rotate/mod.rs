@@ -292,6 +292,7 @@ impl Rotate {
         let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&access, cloud, node, &tokens))).await;
         let width = nodes.iter().map(|(_, node)| node.id.get_ref().as_str().len()).max().unwrap_or(0);
         let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
+        let must_revoke = answers.iter().flatten().any(|answer| answer.previous_account.is_some());
         for ((_, node), answer) in nodes.iter().zip(answers) {
             let lacks = match answer {
                 Ok(Answer { loaded: LoadedCredentials { error: Some(error), .. }, .. }) => Some(error),
@@ -305,6 +306,9 @@ impl Rotate {
             }
             let state = lacks.map_or_else(|| "up to date".into(), |why| inert(&abridge(why)));
             report += &format!("  {:width$}  {state}\n", id.as_str());
+        }
+        if must_revoke {
+            report += &format!("\n{}\n", token::REVOKE);
         }
         if !copies.is_empty() {
             report += &format!("\nCopy the files to the nodes on other machines:\n\n{copies}");

@@ -12,6 +12,10 @@ use std::path::Path;
 use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::ids::{CloudId, FedId};
 
+/// What to do if an account has the old token. `tercetd up` gives it to admin, as `first`. The nodes do not report the name.
+pub(super) const REVOKE: &str = "Revoke the old token of that account: find its name with `tercet token list --account ACCOUNT`, and run \
+    `tercet token revoke NAME --account ACCOUNT`. After `tercetd up`, that is `tercet token revoke first --account admin`.";
+
 /// The folder of `cluster.toml`, and its federation.
 pub(super) struct Token<'a>(pub &'a Path, pub FedId);
 
@@ -50,12 +54,7 @@ impl Rotation for Token<'_> {
         } else if !node.accepts.contains(&needed) {
             Some(format!("does not accept {needed}"))
         } else if let Some(account) = &node.previous_account {
-            // `tercetd up` gives the first cluster token to the account admin, under the name `first`. The nodes do not report the name.
-            Some(format!(
-                "account {account} has the old token too; find it with `tercet token list --account ACCOUNT`, where it is \
-                 usually called first or recovered, and run `tercet token revoke NAME --account ACCOUNT`",
-                account = account.replace('\u{60}', "")
-            ))
+            Some(format!("account {} has the old token too", account.replace('\u{60}', "")))
         } else {
             (step == Step::Finish && node.loaded.admin_tokens > 1).then(|| "still accepts another token".into())
         })

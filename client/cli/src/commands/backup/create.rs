@@ -50,7 +50,7 @@ The cloud keeps serving meanwhile. One backup of any cloud can restore the whole
 need the cluster folder for that, because a backup holds no root keys.
 
 A cloud that lies can spoil its own backup, so keep backups of at least two.
-Without --cloud or --every-cloud, a random cloud is backed up.
+Without --cloud or --every-cloud, the file's name decides which cloud is asked first.
 
 A backup holds every payload, and every secret that is stored whole, so it takes an administrator's token and account key, and only you can read the file. An earlier backup at that path is replaced once the new one is
 complete. A later backup, or any other file, is left alone.
@@ -119,10 +119,12 @@ struct Taken {
 type NotTaken = (Failure, Option<CloudId>);
 
 impl Job<'_> {
-    /// Backs up the cloud that the user named, or else a random one, and another if that fails.
+    /// Backs up the cloud that the user named, or else one that the file's name chooses, and another if that fails. So a series of
+    /// files has backups of every cloud, and one file is not overwritten by each cloud in turn.
     async fn one(&self, file: &Path) -> Result<(), Failure> {
         let mut left = Vec::from_iter(self.client.clouds().iter().map(|cloud| cloud.name.clone()));
-        let first = getrandom::u32().unwrap_or(0) as usize % left.len();
+        let name = file.file_name().unwrap_or_default().as_encoded_bytes();
+        let first = usize::from(tercet_core::transparency::leaf_hash(name).0[0]) % left.len();
         left.rotate_left(first);
         let mut route = self.globals.cloud.clone().map_or_else(|| Route::Prefer(left[0].clone()), Route::Only);
         loop {
@@ -183,7 +185,10 @@ impl Job<'_> {
             Described { json: json!({ "backups": json }), text: text.join("\n\n") }.print(self.globals)?;
         }
         if !is_enough {
-            let code = failed.values().map(|failure| failure.code).max().unwrap_or(OTHER);
+            // The way in which a quorum fails counts, whatever the third cloud does.
+            let with = |code: u8| failed.iter().filter(move |(_, it)| it.code == code).map(|(cloud, _)| *cloud);
+            let codes = failed.values().map(|failure| failure.code);
+            let code = codes.max_by_key(|code| (self.client.is_quorum(with(*code)), *code)).unwrap_or(OTHER);
             return Err(Failure::new(code, format!("fewer than two clouds were backed up\n{missing}")));
         }
         if !missing.is_empty() {

@@ -54,8 +54,8 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     let id = erasure_id(&tenant, &tag);
     let plan = if is_ordered { Plan::default() } else { cluster.plan([(id.clone(), json!({}))]).await? };
     if command.change.plan {
-        return carry_out(&cluster, &command.change, Plan { unchanged: usize::from(plan.steps.is_empty()), ..plan })
-            .await;
+        let plan = Plan { unchanged: usize::from(plan.steps.is_empty()), exposed_at: Some(exposed), ..plan };
+        return carry_out(&cluster, &command.change, plan).await;
     }
     if !plan.steps.is_empty() {
         if !globals.is_json() {

@@ -162,7 +162,7 @@ pub async fn report(
     let is_gone = answers.iter().all(Answer::is_gone);
     if globals.is_json() {
         let mut document = json!({ "tenant": subject.tenant, "gone": is_gone, "clouds": answers });
-        if !exposed.is_empty() {
+        if subject.key.is_some() {
             document["exposedAt"] = json!(exposed);
         }
         output::json(&document)?;

@@ -13,6 +13,7 @@ use tercet::{Client, Error, OneCloud};
 use tercet_api::unverified::Unverified;
 use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::Command;
 use tercet_core::signature::SigningKey;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -65,9 +66,22 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let trust = context.trust_bundle()?;
     let genesis = &trust.genesis;
+    // Until the first cloud switches, one that fails stops the rotation of all.
+    let suggest_others = |failed: &CloudId, mut failure: Failure| {
+        if globals.cloud.is_none() {
+            let again = Command::new("tercet rotate node-keys");
+            let again = if command.plan { again.words("--plan") } else { again };
+            let again = if command.prepare { again.words("--prepare") } else { again };
+            let others = genesis.clouds().filter(|cloud| *cloud != failed);
+            let others = listed(others.map(|cloud| format!("`{}`", again.clone().option("--cloud", cloud))), " and ");
+            failure.message += &format!("\nno key was replaced; to go on without {failed}, run {others}");
+        }
+        failure
+    };
     let mut rotations = Vec::new();
     for cloud in genesis.clouds().filter(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud)) {
-        let (current, _) = client.signers_in_force(cloud, &trust).await?;
+        let (current, _) =
+            client.signers_in_force(cloud, &trust).await.map_err(|it| suggest_others(cloud, it.into()))?;
         let root = read_root_key(&context, cloud, command.root_key.as_deref(), &roots_in_force(&context, &client)?)?;
         let (epoch, serial, nodes) = (current.epoch, current.serial + 1, current.nodes().cloned().collect());
         rotations.push(Rotation {
@@ -84,14 +98,15 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
     crate::signers::warn_of_older_clients(globals, &client).await;
     if command.plan {
         for rotation in &rotations {
-            expect_running(&client, rotation).await?;
+            expect_running(&client, rotation).await.map_err(|it| suggest_others(&rotation.cloud, it))?;
         }
         return show(globals, &rotations, "Nothing was changed. Run the command without --plan to replace these keys.");
     }
     // All clouds prepare first, so that one stopped node leaves every cloud as it was.
     let mut sets = Vec::new();
     for rotation in &mut rotations {
-        let set = client.next_signers(&rotation.current, &rotation.nodes).await?;
+        let set = client.next_signers(&rotation.current, &rotation.nodes).await;
+        let set = set.map_err(|it| suggest_others(&rotation.cloud, it.into()))?;
         globals.tell(&format!("signing {}", describe_set(&set)));
         sets.push(set.signed_by(&genesis.fed_id(), &rotation.root));
         rotation.state = "prepared";

@@ -223,7 +223,7 @@ fn choose(
     // The placement of a deleted service is deleted too.
     let gone = fleet.placements.keys().filter(|name| !fleet.services.contains_key(*name) && is_wanted(name));
     steps.extend(gone.filter_map(|name| step(name, there.get(name), None)));
-    Ok(Decided { plan: Plan { steps, unchanged, after: *height, file: None, left: None }, obstacles, arrivals })
+    Ok(Decided { plan: Plan { steps, unchanged, after: *height, ..Plan::default() }, obstacles, arrivals })
 }
 
 /// Returns the next placement on the way to the chosen devices. New replicas first start beside the old ones, which
