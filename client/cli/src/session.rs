@@ -125,7 +125,7 @@ impl Globals {
         client.one_cloud(&self.reading())
     }
 
-    /// Prints one cloud's answer, as JSON or as `text` renders it, and names that cloud.
+    /// Prints one cloud's answer, as JSON or as `text` renders it, and names that cloud unless the user chose it.
     pub fn show<T: Serialize>(&self, answer: Unverified<T>, text: impl Fn(&T) -> String) -> Result<(), Failure> {
         let cloud = answer.cloud().clone();
         if !self.is_json() {
@@ -138,8 +138,9 @@ impl Globals {
             #[serde(flatten)]
             cloud: std::collections::BTreeMap<&'static str, CloudId>,
         }
-        let value = answer.believe("it is printed as JSON, which names the cloud");
-        output::json(&Named { value, cloud: [(ANSWERED_BY, cloud)].into() })
+        let value = answer.believe("it is printed as JSON, which names the cloud unless the user did");
+        let name = (self.cloud.as_ref() != Some(&cloud)).then_some((ANSWERED_BY, cloud));
+        output::json(&Named { value, cloud: name.into_iter().collect() })
     }
 
     /// Returns one cloud's answer for printing, and for nothing else. Unless the user chose that cloud, it is named on stderr; with

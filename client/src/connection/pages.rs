@@ -5,13 +5,14 @@ use crate::connection::client::Client;
 use crate::connection::error::Error;
 use crate::connection::http::Call;
 use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
+use futures::future::select_ok;
 use futures::stream::{Stream, try_unfold};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tercet_api::unverified::Unverified;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// The largest list that is read from one cloud into memory, in MiB.
 const MAX_LIST_MIB: u64 = 256;
@@ -35,7 +36,7 @@ impl OneCloud {
         F: Future<Output = Reply<P>>,
     {
         let (fetch, next) = (&fetch, &next);
-        self.or_another(move |cloud: Self| async move {
+        let read = move |cloud: Self| async move {
             let (mut pager, mut pages) = (cloud.pager(), Vec::new());
             while let Some(page) = pager.next(fetch, next).await {
                 pages.push(page?.believe("the list is unverified again"));
@@ -44,8 +45,23 @@ impl OneCloud {
                 }
             }
             Ok(Unverified::new(pager.cloud.first(), pages))
-        })
-        .await
+        };
+        // A list that keeps growing may be true, so it is not ended at the timeout. Instead, the other clouds get their chance.
+        let others = async {
+            sleep(self.list_timeout()).await;
+            let clouds = self.client().order(self.route()).ok().filter(|clouds| clouds.len() > 1)?;
+            let reads = Vec::from_iter(clouds.into_iter().map(|cloud| Box::pin(read(self.only(&cloud.name)))));
+            select_ok(reads).await.ok().map(|(pages, _)| pages)
+        };
+        tokio::select! {
+            biased;
+            pages = Box::pin(self.or_another(read)) => pages,
+            Some(pages) = Box::pin(others) => Ok(pages),
+        }
+    }
+
+    fn list_timeout(&self) -> Duration {
+        self.client().patience().total.unwrap_or(LIST_TIMEOUT)
     }
 
     /// Starts to read a list that may be larger than memory.
@@ -93,7 +109,7 @@ impl<C: Clone + PartialEq> Pager<C> {
     {
         let (after, begun) = (self.after.take()?, Instant::now());
         let earned = Duration::from_secs(self.received.load(Relaxed) / BYTES_PER_SECOND);
-        let limit = self.cloud.client().patience().total.unwrap_or(LIST_TIMEOUT) + earned;
+        let limit = self.cloud.list_timeout() + earned;
         if self.is_stuck {
             return Some(Err(self.endless("has a page that leads to itself".into())));
         } else if self.waited > limit {
@@ -158,5 +174,18 @@ mod tests {
             let alone = client().only(&"gcp".parse().unwrap()).pages(fetch, |next| *next).await.unwrap_err();
             assert!(alone.to_string().contains("its list"), "{alone}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_that_grows_without_end_delays_the_others_only_by_the_timeout() {
+        let fetch = |cloud: OneCloud, after: Option<u32>| async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            cloud.received.as_ref().unwrap().fetch_add(2 * super::BYTES_PER_SECOND, super::Relaxed);
+            Ok(Unverified::new(cloud.first(), (cloud.first().as_str() == "gcp").then(|| after.unwrap_or(0) + 1)))
+        };
+        let begun = tokio::time::Instant::now();
+        let pages = client().one_cloud(&Route::Any).pages(fetch, |next| *next).await.unwrap();
+        assert_ne!(pages.cloud().as_str(), "gcp");
+        assert_eq!(begun.elapsed(), client().patience().total.unwrap() + Duration::from_secs(1));
     }
 }
