@@ -84,8 +84,8 @@ pub struct Liar {
     /// The lies that are left of each plan.
     plans: BTreeMap<String, Vec<Planned>>,
     seen: HashMap<String, Value>,
-    /// The operations that have had a true answer, and those of them that had one during the current command.
-    pub answered: BTreeSet<String>,
+    /// How many true answers each operation has had, and the operations that had one during the current command.
+    pub answered: BTreeMap<String, usize>,
     current: BTreeSet<String>,
     /// The lies of the current command, for a report.
     pub told: Vec<String>,
@@ -132,16 +132,19 @@ impl Liar {
         best.cloned().unwrap_or(request)
     }
 
-    /// Starts a command. A command that asks again would outlast lies that change, so some get one lie throughout.
-    pub fn begin(&mut self) {
+    /// Starts a command, or another round of it. A command that asks again would outlast lies that change, so some get one lie throughout.
+    pub fn begin(&mut self, is_new: bool) {
         let lie = self.random_lie();
-        self.constant = (self.rng.u8(..5) < 2).then_some(lie);
-        (self.current, self.told) = Default::default();
+        self.constant = (self.rng.u8(..if self.follows_plans { 6 } else { 3 }) == 0).then_some(lie);
+        self.told.clear();
+        if is_new {
+            self.current.clear();
+        }
     }
 
-    /// Whether a plan is unfinished for an operation that the current command used, or may have used.
+    /// Whether a plan is unfinished for an operation that the current command used.
     pub fn has_more_for_this_command(&self) -> bool {
-        self.follows_plans && (self.constant.is_some() || self.current.iter().any(|it| self.is_unfinished(it)))
+        self.follows_plans && self.current.iter().any(|it| self.is_unfinished(it))
     }
 
     /// The operations of the document whose answer has a field that was not yet lied about in each way.
@@ -154,10 +157,14 @@ impl Liar {
     }
 
     pub fn choose(&mut self, operation: &str) -> Lie {
+        if self.is_honest {
+            return Lie::None;
+        }
         let lie = match self.constant {
-            _ if self.is_honest => return Lie::None,
             Some(lie) => lie,
             None if self.follows_plans && self.is_unfinished(operation) && self.rng.u8(..8) > 0 => Lie::Planned,
+            // A true answer leads the command on to its later requests.
+            None if self.rng.u8(..4) < 1 + u8::from(self.follows_plans) => Lie::None,
             None => self.random_lie(),
         };
         if !matches!(lie, Lie::Planned | Lie::Small(_)) {
@@ -228,7 +235,7 @@ impl Liar {
             self.told.push(format!("{operation}: {planned:?} {:.400}", changed.join(" ")));
         }
         self.seen.extend(texts);
-        self.answered.insert(operation.to_owned());
+        *self.answered.entry(operation.to_owned()).or_default() += 1;
         self.current.insert(operation.to_owned());
     }
 }

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tercet::lock;
 use tercet::tenants::write_secret;
 use tercet_tests::cluster::read_context;
@@ -23,7 +23,9 @@ use tokio::runtime::Runtime;
 
 /// How often a command that can be repeated runs at least, and at most for the plans.
 const MIN_ROUNDS: usize = 4;
-const MAX_ROUNDS: usize = 60;
+const MAX_ROUNDS: usize = 100;
+/// The dashboard asks the clouds no more often than this.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Run {
     /// Ended before the cluster.
@@ -115,11 +117,11 @@ impl Run {
         let repeats = match step {
             Step::Command { repeats, .. } => *repeats,
             Step::Request { method, .. } => method == "GET",
-            _ => matches!(step, Step::Page(_)),
+            _ => matches!(step, Step::Pages(_)),
         };
         let mut round = 0;
         loop {
-            lock(&self.shared.liar).begin();
+            lock(&self.shared.liar).begin(round == 0);
             let outcome = self.once(step, round);
             let sent = std::mem::take(&mut *lock(&self.shared.faults)).into_iter().take(2);
             let faults = Vec::from_iter(outcome.err().into_iter().chain(sent));
@@ -133,6 +135,10 @@ impl Run {
             }
             if !repeats || (round >= rounds && (round >= MAX_ROUNDS || !liar.has_more_for_this_command())) {
                 break;
+            }
+            drop(liar);
+            if matches!(step, Step::Pages(_)) {
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         eprintln!("{:.1} s, {round} times: {step:.200?}", begun.elapsed().as_secs_f32());
@@ -159,10 +165,14 @@ impl Run {
                 }
                 outcome?;
             }
-            Step::Page(path) => {
-                let page = self.dashboard.get(path);
-                check(page.status != 500 && !page.text.contains(SHELL), || format!("{}: {}", page.status, page.text))?;
-                check(!is_forged(&page.text) || page.text.contains(self.liar), || page.text.clone())?;
+            Step::Pages(paths) => {
+                for path in paths.split(' ') {
+                    let page = self.dashboard.get(path.trim_start_matches('/'));
+                    check(page.status != 500 && !page.text.contains(SHELL), || {
+                        format!("{}: {}", page.status, page.text)
+                    })?;
+                    check(!is_forged(&page.text) || page.text.contains(self.liar), || page.text.clone())?;
+                }
             }
             Step::Action(query) => {
                 let plan = try_eventually(LIMIT, &mut || {
@@ -289,9 +299,13 @@ impl Run {
     /// Each operation's plan is finished, unless a script says why not.
     pub fn check_plans(&mut self, excused: &[String]) {
         let liar = lock(&self.shared.liar);
+        eprintln!("answers: {:#?}", liar.answered);
         for operation in liar.unfinished().into_iter().filter(|it| !excused.contains(it)) {
-            let why =
-                if liar.answered.contains(&operation) { "repeat a command that uses it" } else { "no step uses it" };
+            let why = if liar.answered.contains_key(&operation) {
+                "repeat a command that uses it"
+            } else {
+                "no step uses it"
+            };
             self.faults.push(format!("not every field of {operation} was lied about: {why}"));
         }
     }

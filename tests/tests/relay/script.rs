@@ -22,7 +22,7 @@ pub enum Step {
     Command { line: String, freedom: Freedom, repeats: bool, code: i32 },
     Background(String),
     Stop,
-    Page(String),
+    Pages(String),
     Action(String),
     Request { method: String, path: String, body: String },
     Check { command: String, text: String, is_wanted: bool },
@@ -67,9 +67,10 @@ pub fn read(name: &str, variables: &[(&str, String)]) -> Vec<Step> {
             "=" => command(Freedom::Reads, true),
             "%" => command(Freedom::Compares, true),
             "~" => command(Freedom::NeedsLiar, true),
+            "!" => command(Freedom::NeedsLiar, false),
             "&" => Step::Background(rest.to_owned()),
             "stop" => Step::Stop,
-            "page" => Step::Page(rest.to_owned()),
+            "pages" => Step::Pages(rest.to_owned()),
             "dashboard" => Step::Action(rest.to_owned()),
             "GET" | "PUT" | "POST" | "DELETE" => {
                 let (path, body) = split(" ").unwrap_or_else(|| (rest.to_owned(), String::new()));

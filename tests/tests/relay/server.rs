@@ -22,8 +22,8 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 const MAX_DELAY_MS: u64 = 20;
-/// Requests that may carry a cloud's false receipt or cursor: other clouds refuse it, and nothing is signed.
-const OPAQUE: [&str; 4] = [":acknowledge", ":extend", ":give-back", "/logs"];
+/// Requests that may carry a cloud's false receipt or cursor, or that check its false message at another cloud. Nothing in them is signed.
+const OPAQUE: [&str; 5] = [":acknowledge", ":extend", ":give-back", "/logs", "/levels"];
 
 /// What the relays of one cluster share with the test.
 pub struct Shared {

@@ -100,7 +100,9 @@ impl OneCloud {
             return Err(said);
         }
         let mut alike = Vec::from_iter(alike().map(|(cloud, result)| of_cloud(cloud, result.clone())));
-        Ok(alike.remove(0).map_err(|error| error.confirmed(alike.iter().filter_map(|it| it.as_ref().err()))))
+        // The first receipt says whether the event is new, and only the first refusal can follow a lost attempt.
+        let chosen = alike.remove(if latest.is_ok() { 0 } else { alike.len() - 1 });
+        Ok(chosen.map_err(|error| error.confirmed(alike.iter().filter_map(|it| it.as_ref().err()))))
     }
 
     /// Waits until one of these clouds knows all the keys, and returns its position. A cloud that has not yet heard of an id would
@@ -142,7 +144,9 @@ fn is_receipt_of(result: &ItemResult, sent: &Hash) -> bool {
 
 /// Whether two results agree in all that a caller acts on.
 fn is_alike(one: &ItemResult, other: &ItemResult) -> bool {
-    let kind = |it: &Problem| (it.code.clone(), it.status, it.retryable, it.outcome, it.reason());
+    // If a quorum holds another content, it does not matter whether a lost attempt reached the third cloud.
+    let outcome = |it: &Problem| Some(it.outcome).filter(|_| it.code != "id_reuse");
+    let kind = |it: &Problem| (it.code.clone(), it.status, it.retryable, outcome(it), it.reason());
     match (one, other) {
         (Ok(one), Ok(other)) => one.content_hash == other.content_hash,
         (Err(one), Err(other)) => kind(one) == kind(other),

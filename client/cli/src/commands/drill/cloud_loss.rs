@@ -96,7 +96,9 @@ pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> 
     let (status, folder, (id, started_at)) = (client.cluster_status().await, command.history.folder()?, new_run()?);
     let unwell = status.clouds.iter().find(|it| !it.ready || it.flagged || it.is_cut_off(&status.clouds));
     let (None, Some(stays)) = (unwell, status.clouds.iter().find(|it| it.cloud != *lost)) else {
-        return Err(Failure::new(REFUSED, "the drill needs all three clouds to be ready; see `tercet status`"));
+        let unwell = unwell.map_or(lost, |it| &it.cloud);
+        let why = format!("the drill needs all three clouds to be ready, and {unwell} is not; see `tercet status`");
+        return Err(Failure::new(REFUSED, why));
     };
     let nodes = status.clouds.iter().filter(|it| it.cloud == *lost).flat_map(|cloud| &cloud.nodes);
     let pids = nodes.map(own_process).collect::<Result<Vec<Pid>, _>>()?;
