@@ -299,7 +299,8 @@ fn complaint(command: &str) -> Option<String> {
     let mut words = command.split(' ');
     let program = words.next()?;
     // Whatever stands for a value becomes one that its flag takes.
-    let is_value = |word: &str| word.contains(['{', '<', '.', '…']) || word.chars().all(|c| c.is_ascii_uppercase());
+    let is_value =
+        |word: &str| word.contains(['{', '<', '.', '…']) || word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     let value = |flag| match flag {
         "--month" => "2026-11",
         "cloud-fork" => "gcp",
