@@ -159,7 +159,9 @@ impl OneCloud {
             }
         }
         let last = errors.pop().expect("a quorum has refused");
-        let is_lost = errors.first().is_some_and(|first| is_write && first.was_lost());
+        // If a quorum holds another content under the id, it does not matter whether a lost attempt reached the third cloud.
+        let is_lost =
+            is_write && errors.first().is_some_and(ReplyError::was_lost) && last.final_code() != Some("id_reuse");
         let confirmed = last.confirmed(&errors);
         Err(if is_lost { confirmed.after_a_lost_attempt() } else { confirmed })
     }

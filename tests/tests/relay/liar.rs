@@ -142,9 +142,9 @@ impl Liar {
         }
     }
 
-    /// Whether a plan is unfinished for an operation that the current command used.
-    pub fn has_more_for_this_command(&self) -> bool {
-        self.follows_plans && self.current.iter().any(|it| self.is_unfinished(it))
+    /// How many lies are left in the plans of the operations that the current command used.
+    pub fn left_for_this_command(&self) -> usize {
+        self.current.iter().filter(|_| self.follows_plans).filter_map(|it| self.plans.get(it)).map(Vec::len).sum()
     }
 
     /// The operations of the document whose answer has a field that was not yet lied about in each way.

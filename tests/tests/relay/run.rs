@@ -21,9 +21,10 @@ use tercet_tests::wait::{check, try_eventually};
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 use tokio::runtime::Runtime;
 
-/// How often a command that can be repeated runs at least, and at most for the plans.
+/// How often a command that can be repeated runs at least.
 const MIN_ROUNDS: usize = 4;
-const MAX_ROUNDS: usize = 100;
+/// It runs again for the plans, until this many rounds in a row have not advanced them.
+const MAX_IDLE_ROUNDS: usize = 20;
 /// The dashboard asks the clouds no more often than this.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -119,7 +120,7 @@ impl Run {
             Step::Request { method, .. } => method == "GET",
             _ => matches!(step, Step::Pages(_)),
         };
-        let mut round = 0;
+        let (mut round, mut progress) = (0, (0, 0));
         loop {
             lock(&self.shared.liar).begin(round == 0);
             let outcome = self.once(step, round);
@@ -133,7 +134,11 @@ impl Run {
                 eprintln!("FAULT {}", self.faults.last().unwrap());
                 break;
             }
-            if !repeats || (round >= rounds && (round >= MAX_ROUNDS || !liar.has_more_for_this_command())) {
+            let left = liar.left_for_this_command();
+            if left != progress.0 {
+                progress = (left, round);
+            }
+            if !repeats || (round >= rounds && (left == 0 || round - progress.1 >= MAX_IDLE_ROUNDS)) {
                 break;
             }
             drop(liar);
@@ -195,6 +200,7 @@ impl Run {
                 check(done.status.success() && (is_named || !is_forged(&said)), || said.to_string())?;
             }
             Step::Check { command, text, is_wanted } => try_eventually(LIMIT, &mut || {
+                lock(&self.shared.liar).begin(false);
                 let done = self.run(&format!("--cloud {} -o json {command}", self.honest));
                 let said: String = done.said().split_whitespace().collect();
                 let is_met = if *is_wanted { said.contains(text) } else { done.code == 0 && !said.contains(text) };
@@ -220,7 +226,8 @@ impl Run {
         };
         let may_fail = freedom == Freedom::NeedsLiar && names_liar && (1..=7).contains(&done.code);
         check(done.code == code || may_fail, || fault(&format!("exit code {}", done.code)))?;
-        let is_labelled = |line: &str| !is_forged(line) || line.contains(&format!("cloud {}", self.liar));
+        let labels = [format!("cloud {}", self.liar), format!("the answer of {}-", self.liar)];
+        let is_labelled = |line: &str| !is_forged(line) || labels.iter().any(|label| line.contains(label));
         check(names_liar || said.lines().all(is_labelled), || fault("a lie is shown without its cloud"))?;
         check(!printed_commands(&said).any(is_forged), || fault("a lie is in a printed command"))?;
         // The truth may have changed meanwhile.
