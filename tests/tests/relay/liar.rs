@@ -84,15 +84,15 @@ pub struct Liar {
     /// The lies that are left of each plan.
     plans: BTreeMap<String, Vec<Planned>>,
     seen: HashMap<String, Value>,
-    /// How many true answers each operation has had, and the operations that had one during the current command.
-    pub answered: BTreeMap<String, usize>,
-    current: BTreeSet<String>,
+    /// The operations that have had a true answer, and those that had one during the current command.
+    pub answered: BTreeSet<String>,
+    pub current: BTreeSet<String>,
     /// The lies of the current command, for a report.
     pub told: Vec<String>,
 }
 
 impl Liar {
-    pub fn new(document: Value, seed: u64, address: String, path: String, follows_plans: bool) -> Self {
+    pub fn new(document: Value, seed: u64, address: String, path: String) -> Self {
         let (rng, seen) = (Rng::with_seed(seed), HashMap::new());
         let mut plans = BTreeMap::new();
         for (path, methods) in document["paths"].as_object().unwrap() {
@@ -109,7 +109,7 @@ impl Liar {
             address,
             path,
             is_honest: false,
-            follows_plans,
+            follows_plans: false,
             constant: None,
             plans,
             seen,
@@ -132,19 +132,17 @@ impl Liar {
         best.cloned().unwrap_or(request)
     }
 
-    /// Starts a command, or another round of it. A command that asks again would outlast lies that change, so some get one lie throughout.
-    pub fn begin(&mut self, is_new: bool) {
+    /// Starts a run of a command. It gets either the next lies of the plans and otherwise the truth, so that it reaches all its requests, or
+    /// random lies. A command that asks again would outlast lies that change, so some get one lie throughout.
+    pub fn begin(&mut self, follows_plans: bool) {
         let lie = self.random_lie();
-        self.constant = (self.rng.u8(..if self.follows_plans { 6 } else { 3 }) == 0).then_some(lie);
+        (self.follows_plans, self.constant) = (follows_plans, (self.rng.u8(..3) == 0).then_some(lie));
         self.told.clear();
-        if is_new {
-            self.current.clear();
-        }
     }
 
     /// How many lies are left in the plans of the operations that the current command used.
     pub fn left_for_this_command(&self) -> usize {
-        self.current.iter().filter(|_| self.follows_plans).filter_map(|it| self.plans.get(it)).map(Vec::len).sum()
+        self.current.iter().filter_map(|it| self.plans.get(it)).map(Vec::len).sum()
     }
 
     /// The operations of the document whose answer has a field that was not yet lied about in each way.
@@ -161,13 +159,13 @@ impl Liar {
             return Lie::None;
         }
         let lie = match self.constant {
+            _ if self.follows_plans && self.is_unfinished(operation) => Lie::Planned,
+            _ if self.follows_plans => Lie::None,
             Some(lie) => lie,
-            None if self.follows_plans && self.is_unfinished(operation) && self.rng.u8(..8) > 0 => Lie::Planned,
-            // A true answer leads the command on to its later requests.
-            None if self.rng.u8(..4) < 1 + u8::from(self.follows_plans) => Lie::None,
+            None if self.rng.u8(..4) == 0 => Lie::None,
             None => self.random_lie(),
         };
-        if !matches!(lie, Lie::Planned | Lie::Small(_)) {
+        if !matches!(lie, Lie::None | Lie::Planned | Lie::Small(_)) {
             self.told.push(format!("{operation}: {lie:?}"));
         }
         lie
@@ -235,7 +233,7 @@ impl Liar {
             self.told.push(format!("{operation}: {planned:?} {:.400}", changed.join(" ")));
         }
         self.seen.extend(texts);
-        *self.answered.entry(operation.to_owned()).or_default() += 1;
+        self.answered.insert(operation.to_owned());
         self.current.insert(operation.to_owned());
     }
 }

@@ -21,9 +21,9 @@ use tercet_tests::wait::{check, try_eventually};
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 use tokio::runtime::Runtime;
 
-/// How often a command that can be repeated runs at least.
-const MIN_ROUNDS: usize = 4;
-/// It runs again for the plans, until this many rounds in a row have not advanced them.
+/// How often a command that can be repeated runs with random lies.
+const RANDOM_ROUNDS: usize = 4;
+/// The plans are given up after this many rounds without progress. A client does not wait for the liar if two others are faster.
 const MAX_IDLE_ROUNDS: usize = 20;
 /// The dashboard asks the clouds no more often than this.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +36,7 @@ pub struct Run {
     _relays: Runtime,
     liar: &'static str,
     honest: &'static str,
+    follows_plans: bool,
     /// The context of the commands.
     context: PathBuf,
     faults: Vec<String>,
@@ -69,7 +70,7 @@ impl Run {
         let seed = std::env::var("RELAY_SEED").map_or(liar.len() as u64, |seed| seed.parse().unwrap());
         let seed = seed + u64::from(liar.as_bytes()[0]) * 1000;
         let path = cluster.scratch().join(WORD).display().to_string();
-        let liar_state = Liar::new(document, seed, listed.to_string(), path, follows_plans);
+        let liar_state = Liar::new(document, seed, listed.to_string(), path);
         let shared = Arc::new(Shared { liar: Mutex::new(liar_state), faults: Mutex::default() });
         let relays = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         // The liar comes first, so it is the cloud that a careless client asks.
@@ -85,7 +86,18 @@ impl Run {
         std::fs::write(&path, context).unwrap();
         let dashboard = Dashboard::start(&Cli::with_context(path.clone()), &[]);
         let (honest, background, faults) = (CLOUDS.into_iter().find(|it| *it != liar).unwrap(), Vec::new(), Vec::new());
-        Self { background, dashboard, shared, _relays: relays, liar, honest, context: path, faults, cluster }
+        Self {
+            background,
+            dashboard,
+            shared,
+            _relays: relays,
+            liar,
+            honest,
+            follows_plans,
+            context: path,
+            faults,
+            cluster,
+        }
     }
 
     pub fn variables(&self) -> Vec<(&'static str, String)> {
@@ -113,40 +125,39 @@ impl Run {
     }
 
     pub fn take(&mut self, step: &Step) {
-        let begun = Instant::now();
-        let rounds = std::env::var("RELAY_ROUNDS").map_or(MIN_ROUNDS, |rounds| rounds.parse().unwrap());
+        let (begun, mut round) = (Instant::now(), 0);
+        if let Err(fault) = self.repeat(step, &mut round) {
+            let liar = lock(&self.shared.liar);
+            let lies = liar.told.iter().take(25).map(|lie| format!("\n    {lie}")).collect::<String>();
+            self.faults.push(format!("{step:?}\n  {fault:.3000}\n  the lies:{lies}"));
+            eprintln!("FAULT {}", self.faults.last().unwrap());
+        }
+        eprintln!("{:.1} s, {round} times: {:.200}", begun.elapsed().as_secs_f32(), format!("{step:?}"));
+    }
+
+    /// Takes a step until the plans of its operations are finished, and then with random lies.
+    fn repeat(&mut self, step: &Step, round: &mut usize) -> Result<(), String> {
         let repeats = match step {
             Step::Command { repeats, .. } => *repeats,
             Step::Request { method, .. } => method == "GET",
             _ => matches!(step, Step::Pages(_)),
         };
-        let (mut round, mut progress) = (0, (0, 0));
-        loop {
-            lock(&self.shared.liar).begin(round == 0);
-            let outcome = self.once(step, round);
-            let sent = std::mem::take(&mut *lock(&self.shared.faults)).into_iter().take(2);
-            let faults = Vec::from_iter(outcome.err().into_iter().chain(sent));
-            let liar = lock(&self.shared.liar);
-            round += 1;
-            if !faults.is_empty() {
-                let lies = liar.told.iter().take(25).map(|lie| format!("\n    {lie}")).collect::<String>();
-                self.faults.push(format!("{step:?}\n  {:.3000}\n  the lies:{lies}", faults.join("\n  ")));
-                eprintln!("FAULT {}", self.faults.last().unwrap());
-                break;
-            }
-            let left = liar.left_for_this_command();
-            if left != progress.0 {
-                progress = (left, round);
-            }
-            if !repeats || (round >= rounds && (left == 0 || round - progress.1 >= MAX_IDLE_ROUNDS)) {
-                break;
-            }
-            drop(liar);
-            if matches!(step, Step::Pages(_)) {
-                std::thread::sleep(POLL_INTERVAL);
-            }
+        lock(&self.shared.liar).current.clear();
+        let (mut left, mut idle) = (usize::MAX, 0);
+        while repeats && self.follows_plans && left > 0 && idle < MAX_IDLE_ROUNDS {
+            self.round(step, round, true)?;
+            let before = std::mem::replace(&mut left, lock(&self.shared.liar).left_for_this_command());
+            idle = if left == before { idle + 1 } else { 0 };
         }
-        eprintln!("{:.1} s, {round} times: {step:.200?}", begun.elapsed().as_secs_f32());
+        let rounds = std::env::var("RELAY_ROUNDS").map_or(RANDOM_ROUNDS, |rounds| rounds.parse().unwrap());
+        (0..if repeats { rounds } else { 1 }).try_for_each(|_| self.round(step, round, false))
+    }
+
+    fn round(&mut self, step: &Step, round: &mut usize, follows_plans: bool) -> Result<(), String> {
+        lock(&self.shared.liar).begin(follows_plans);
+        self.once(step, *round)?;
+        *round += 1;
+        std::mem::take(&mut *lock(&self.shared.faults)).into_iter().next().map_or(Ok(()), Err)
     }
 
     fn once(&mut self, step: &Step, round: usize) -> Result<(), String> {
@@ -171,6 +182,7 @@ impl Run {
                 outcome?;
             }
             Step::Pages(paths) => {
+                std::thread::sleep(POLL_INTERVAL);
                 for path in paths.split(' ') {
                     let page = self.dashboard.get(path.trim_start_matches('/'));
                     check(page.status != 500 && !page.text.contains(SHELL), || {
@@ -295,6 +307,8 @@ impl Run {
                 };
                 let text =
                     if is_text(&path) { std::fs::read_to_string(&path).unwrap_or_default() } else { String::new() };
+                // A cloud makes its own nodes' keys, so a false key of the liar is no fault.
+                let text = text.replace(&marks()[2], "");
                 if is_forged(&path.display().to_string()) || is_forged(&text) {
                     self.faults.push(format!("a lie reached {}: {text:.2000}", path.display()));
                 }
@@ -306,13 +320,9 @@ impl Run {
     /// Each operation's plan is finished, unless a script says why not.
     pub fn check_plans(&mut self, excused: &[String]) {
         let liar = lock(&self.shared.liar);
-        eprintln!("answers: {:#?}", liar.answered);
         for operation in liar.unfinished().into_iter().filter(|it| !excused.contains(it)) {
-            let why = if liar.answered.contains_key(&operation) {
-                "repeat a command that uses it"
-            } else {
-                "no step uses it"
-            };
+            let why =
+                if liar.answered.contains(&operation) { "repeat a command that uses it" } else { "no step uses it" };
             self.faults.push(format!("not every field of {operation} was lied about: {why}"));
         }
     }

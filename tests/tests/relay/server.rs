@@ -127,7 +127,11 @@ async fn answer(State(relay): State<Arc<Relay>>, request: Request) -> Response {
 impl Relay {
     /// Notes a request that follows a redirect, or that passes on something that the liar made up.
     fn inspect(&self, operation: &str, body: &[u8]) {
-        let body = String::from_utf8_lossy(body);
+        let mut body = String::from_utf8_lossy(body).into_owned();
+        if self.is_liar && ["PUT /v1/signers", "PUT /v1/members"].contains(&operation) {
+            // Only a cloud can make its nodes' keys.
+            body = body.replace(&marks()[2], "");
+        }
         let is_forged =
             marks().iter().any(|mark| has_word(&body, mark)) && !OPAQUE.iter().any(|end| operation.ends_with(end));
         if is_forged || operation.ends_with(WORD) {
