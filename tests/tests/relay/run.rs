@@ -238,7 +238,9 @@ impl Run {
             Freedom::Writes | Freedom::Reads => names_its_cloud(&said),
             Freedom::Compares | Freedom::NeedsLiar => has_word(&said, self.liar),
         };
-        let may_fail = freedom == Freedom::NeedsLiar && names_liar && (1..=7).contains(&done.code);
+        // A benchmark measures all three clouds, and cannot tell which one spoiled a count.
+        let may_fail =
+            freedom == Freedom::NeedsLiar && (names_liar || line.starts_with("bench ")) && (1..=7).contains(&done.code);
         check(done.code == code || may_fail, || fault(&format!("exit code {}", done.code)))?;
         let labels = [format!("cloud {}", self.liar), format!("the answer of {}-", self.liar)];
         let is_labelled = |line: &str| !is_forged(line) || labels.iter().any(|label| line.contains(label));

@@ -127,6 +127,10 @@ async fn answer(State(relay): State<Arc<Relay>>, request: Request) -> Response {
 impl Relay {
     /// Notes a request that follows a redirect, or that passes on something that the liar made up.
     fn inspect(&self, operation: &str, body: &[u8]) {
+        // A cloud may get its own settings back unsigned, because it could set them itself.
+        if self.is_liar && ["PUT /v1/tenants/{tenant}", "PUT /v1/tenants/{tenant}/roles/{name}"].contains(&operation) {
+            return;
+        }
         let mut body = String::from_utf8_lossy(body).into_owned();
         if self.is_liar && ["PUT /v1/signers", "PUT /v1/members"].contains(&operation) {
             // Only a cloud can make its nodes' keys.
