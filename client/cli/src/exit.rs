@@ -4,6 +4,7 @@ use serde::Serialize;
 use tercet::error::{OperationError, Outcome, Problem};
 use tercet::{Error, ReplyError};
 use tercet_api::audit_log::Cursor;
+use tercet_api::unverified::ANSWERED_BY;
 use tercet_core::ids::EventKey;
 use tercet_core::quote::option;
 
@@ -93,7 +94,9 @@ impl From<Error> for Failure {
         let mut message = match error.code() {
             // The server's message is about the HTTP header, so it is replaced with advice for users of the CLI.
             Some("unauthenticated") if !matches!(&error, Error::Refused(it) if it.text("replaced").is_some()) => {
-                "the cluster refuses the token of this context; put a valid token in the token file, which `tercet status` names".into()
+                let advice = "the cluster refuses the token of this context; put a valid token in the token file, which `tercet status` names";
+                let cloud = if let Error::Refused(it) = &error { it.text(ANSWERED_BY) } else { None };
+                cloud.map_or_else(|| advice.into(), |cloud| format!("{advice} (answered by {cloud})"))
             }
             _ => error.to_string(),
         };

@@ -24,6 +24,15 @@ const SECOND_CLOUD_DELAY: Duration = Duration::from_millis(500);
 /// One cloud's answer to a call, or why there is none.
 pub type Reply<T> = Result<Unverified<T>, ReplyError>;
 
+/// Where a call changes something.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    None,
+    /// At a queue's home, whichever cloud gets the call.
+    AtHome,
+    AtThatCloud,
+}
+
 /// The calls that one cloud answers, on a route and with a retry policy. [`Client::one_cloud`] makes it.
 #[derive(Debug, Clone)]
 pub struct OneCloud {
@@ -97,7 +106,12 @@ impl OneCloud {
     /// Sends the call, and reads the answer with `parse`. An answer that it refuses counts as that cloud's refusal.
     pub async fn parsed<T>(&self, call: &Call, parse: impl Fn(Answer) -> Result<T, Error> + Copy) -> Reply<T> {
         let ask = move |cloud: Self| async move { cloud.first_answer(call, parse).await };
-        self.ask_until_answered(call.method != Method::GET, ask).await
+        let effect = match call.path.get(1).map(String::as_str) {
+            _ if call.method == Method::GET => Effect::None,
+            Some("queues") => Effect::AtHome,
+            _ => Effect::AtThatCloud,
+        };
+        self.ask_until_answered(effect, ask).await
     }
 
     /// Like [`OneCloud::parsed`], but the first refusal ends the call.
@@ -133,19 +147,20 @@ impl OneCloud {
     where
         F: Future<Output = Result<T, ReplyError>>,
     {
-        self.ask_until_answered(false, read).await
+        self.ask_until_answered(Effect::None, read).await
     }
 
     pub(crate) async fn ask_until_answered<T, F>(
         &self,
-        is_write: bool,
+        effect: Effect,
         ask: impl Fn(Self) -> F,
     ) -> Result<T, ReplyError>
     where
         F: Future<Output = Result<T, ReplyError>>,
     {
+        let is_write = effect != Effect::None;
         let (mut others, mut errors) = match ask(self.clone()).await {
-            Err(error) => (self.second_clouds(&error, is_write), vec![error]),
+            Err(error) => (self.second_clouds(&error, effect), vec![error]),
             answer => return answer,
         };
         let mut asked = FuturesUnordered::new();
@@ -167,10 +182,11 @@ impl OneCloud {
     }
 
     /// The clouds to ask after this error, with the next one last.
-    fn second_clouds(&self, error: &ReplyError, is_write: bool) -> Vec<Self> {
+    fn second_clouds(&self, error: &ReplyError, effect: Effect) -> Vec<Self> {
         // A retryable error ends a call only after every cloud was tried. And if this cloud truly holds another content under an event's
         // id, a cloud that has not heard of it would accept this one, and make a conflict.
-        let stands = error.error.is_retryable() || (is_write && error.error.code() == Some("id_reuse"));
+        let stands =
+            error.error.is_retryable() || (effect == Effect::AtThatCloud && error.error.code() == Some("id_reuse"));
         let Some(refuser) = error.cloud.as_ref().filter(|_| !stands && !error.is_certain) else { return Vec::new() };
         let others = self.client.order(&self.route).unwrap_or_default().into_iter().filter(|it| it.name != *refuser);
         others.rev().map(|cloud| Self { is_second: true, ..self.only(&cloud.name) }).collect()

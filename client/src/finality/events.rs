@@ -10,7 +10,7 @@ use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Problem};
 use crate::connection::http::{self, Call};
-use crate::connection::one_cloud::{OneCloud, Reply, believed, released};
+use crate::connection::one_cloud::{Effect, OneCloud, Reply, believed, released};
 use crate::finality::backpressure::LARGE_BYTES;
 use crate::finality::sign::{SALT_REFUSED, Signer};
 use base64::Engine;
@@ -317,7 +317,7 @@ impl OneCloud {
                 reply => reply,
             }
         };
-        self.ask_until_answered(true, ask).await
+        self.ask_until_answered(Effect::AtThatCloud, ask).await
     }
 
     /// Reads an event as one cloud sees it.
