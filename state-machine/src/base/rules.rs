@@ -8,7 +8,7 @@
 //! never changes. `register/rules.rs` decides when a cloud adopts a version.
 
 /// The highest version of the register rules that this program knows.
-pub const RULES: u32 = 9;
+pub const RULES: u32 = 10;
 
 /// The version of the register rules that added devices, tiers, services and placements.
 pub const SERVICES_SINCE: u32 = 2;
