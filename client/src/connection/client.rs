@@ -2,6 +2,8 @@
 //! idempotent (events are deduplicated by key, commands by request id), so it is repeated until it is answered or times out. The final
 //! error tells the caller whether the call may have taken effect. Calls go to the nodes that `addresses.rs` names.
 
+mod hedge;
+
 use crate::connection::addresses::Addresses;
 use crate::connection::context::{CloudAddress, Context};
 use crate::connection::credentials::{Bound, Files};
@@ -13,10 +15,10 @@ use crate::connection::one_cloud::{Reply, ReplyError, believed};
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
 use futures::future::{BoxFuture, join_all};
+use hedge::{Ended, Observed, Round};
 use reqwest::{Method, Url};
-use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::health::UNLESS_CUT_OFF_HEADER;
 use tercet_api::unverified::Unverified;
@@ -117,6 +119,7 @@ pub struct Client {
     pub(crate) addresses: Arc<Addresses>,
     /// The batchers that combine concurrent event submissions.
     pub(crate) lanes: Arc<Lanes>,
+    observed: Arc<Mutex<Observed>>,
     patience: Patience,
     born: Instant,
     /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
@@ -136,6 +139,15 @@ struct Miss {
     retry_after: Option<Duration>,
     problem: Option<Box<Problem>>,
 }
+
+impl Miss {
+    fn is_overload(&self) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.code == "overloaded")
+    }
+}
+
+/// The outcome of trying one cloud's nodes. A final refusal has a flag that says whether an earlier node may have executed the call.
+type Visited = Result<Answer, Result<(Box<Problem>, bool), Miss>>;
 
 impl Client {
     /// Reads the context's certificate authority and token, and reads them again whenever they are refused. `preferred` is asked first.
@@ -175,7 +187,8 @@ impl Client {
         let clouds = addresses.clouds();
         let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
         let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
-        Ok(Self { transport, addresses, lanes: Arc::default(), patience, born: Instant::now(), start })
+        let (lanes, observed) = Default::default();
+        Ok(Self { transport, addresses, lanes, observed, patience, born: Instant::now(), start })
     }
 
     /// The clouds with their current nodes. A later call may return other nodes.
@@ -259,16 +272,14 @@ impl Client {
         let (mut unknown, mut ever_listened, mut backoff) = (false, false, BACKOFF_MIN);
         // The time that must be left to start another round. A cloud without a quorum takes seconds to refuse, and
         // abandoning a request before that refusal would leave its outcome unknown.
-        let (mut needed, mut has_asked_others) = (ATTEMPT_MIN, false);
+        let (mut needed, mut has_asked_others, mut met_overload) = (ATTEMPT_MIN, false, false);
         let mut call = std::borrow::Cow::Borrowed(call);
         'rounds: loop {
             let (mut pause, clouds, mut met_cut_off) = (None, self.clouds(), false);
             let mut last = None;
-            let mut turns: VecDeque<_> =
-                self.order(route)?.into_iter().map(|cloud| (cloud, cloud.nodes_in_order())).collect();
-            while let Some((cloud, mut queue)) = turns.pop_front() {
-                let asked = Instant::now();
-                match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
+            let mut round = Round::new(self, self.order(route)?, &call, deadline);
+            while let Some(Ended { cloud, begun: asked, result }) = round.next(&mut met_overload).await {
+                match result {
                     Ok(answer) => return Ok(Unverified::new(&cloud.name, answer)),
                     Err(Ok((refusal, lost))) if self.may_have_new_value(&refusal, clouds) && has_time() => {
                         unknown |= lost;
@@ -282,9 +293,6 @@ impl Client {
                     }
                     Err(Err(miss)) => {
                         tracing::debug!(cloud = %cloud.name, why = %miss.why, "no answer");
-                        if !queue.is_empty() {
-                            turns.push_back((cloud, queue));
-                        }
                         if miss.problem.is_some() {
                             needed = needed.max(asked.elapsed());
                         }
@@ -305,6 +313,7 @@ impl Client {
                     break;
                 }
             }
+            unknown |= round.abandon();
             let again = patience.again && (!needs_refusal || last.as_ref().is_some_and(|(_, it)| it.problem.is_some()));
             // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
             if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
@@ -347,8 +356,7 @@ impl Client {
     }
 
     /// Tries one cloud's nodes from the end of `queue`, and follows leader hints. If `others` says that more clouds
-    /// remain, it stops at the first slow node and leaves the rest in `queue`. A final refusal is returned with a flag
-    /// that says whether an earlier node may have executed the call.
+    /// remain, it stops at the first slow node and leaves the rest in `queue`.
     async fn visit(
         &self,
         cloud: &Cloud,
@@ -356,7 +364,7 @@ impl Client {
         others: bool,
         call: &Call,
         deadline: Option<Instant>,
-    ) -> Result<Answer, Result<(Box<Problem>, bool), Miss>> {
+    ) -> Visited {
         let mut miss = Miss::default();
         let (mut hints, mut silent) = (0, false);
         while let Some(index) = queue.pop() {
@@ -448,7 +456,10 @@ impl Client {
         let now_ms = self.born.elapsed().as_millis() as u64;
         let mut order: Vec<&Cloud> = (0..count).map(|step| &self.clouds()[(start + step) % count]).collect();
         // The sort is stable: clouds that recently failed move to the end, and the rest keep their order.
-        order.sort_by_key(|cloud| cloud.cooling_until_ms.load(Ordering::Relaxed) > now_ms);
+        let observed = crate::lock(&self.observed);
+        order.sort_by_key(|cloud| {
+            (observed.avoids(&cloud.name), cloud.cooling_until_ms.load(Ordering::Relaxed) > now_ms)
+        });
         Ok(order)
     }
 }
@@ -587,6 +598,7 @@ pub(crate) mod tests {
             transport: Transport::new(b"", "token").unwrap(),
             addresses: Arc::new(Addresses::fixed(clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect())),
             lanes: Arc::default(),
+            observed: Arc::default(),
             patience: Patience::interactive(Duration::from_secs(5)),
             born: Instant::now(),
             start: 2,

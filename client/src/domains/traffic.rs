@@ -9,6 +9,8 @@ use tercet_core::ids::CloudId;
 use tercet_core::services::Range;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the third cloud may take after two have answered.
+const THIRD_CLOUD_GRACE: Duration = Duration::from_millis(250);
 
 impl OneCloud {
     /// Reads the routes of one host or of all hosts. `from` selects the routes for clients in that address range.
@@ -38,15 +40,15 @@ impl Client {
             down: Vec<CloudId>,
         }
         let read = |cloud: OneCloud| async move { cloud.json::<Health>(&Call::get(&["health"])).await };
-        let answers = self.with_patience(Patience::once(TIMEOUT)).each_cloud(read).await;
+        let answers = self.with_patience(Patience::once(TIMEOUT)).each_cloud_within(THIRD_CLOUD_GRACE, read).await;
         let is_down = |cloud: &&CloudId| {
-            let reports = answers.iter().filter_map(|(_, health)| {
+            let reports = answers.iter().filter_map(|health| {
                 health.as_ref().ok()?.as_ref().try_map(|it| it.down.contains(cloud).then_some(()).ok_or(())).ok()
             });
             let reports = Vec::from_iter(reports);
             reports.iter().all(|report| report.cloud() != *cloud) && self.agreed_among(reports).is_some()
         };
-        answers.iter().map(|(cloud, _)| cloud).find(is_down).cloned()
+        self.clouds().iter().map(|cloud| &cloud.name).find(is_down).cloned()
     }
 }
 

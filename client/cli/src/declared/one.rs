@@ -22,6 +22,7 @@ use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::quote::Command;
 use tercet_core::tenants::Tenant;
+use tokio::time::Instant;
 
 /// How often a change is attempted. Each attempt rereads the object, which others may change concurrently.
 const ATTEMPTS: usize = 5;
@@ -29,6 +30,11 @@ const ATTEMPTS: usize = 5;
 const FOLLOWS: Duration = Duration::from_secs(5);
 /// The extra time allowed for a cloud's response, beyond `FOLLOWS`.
 const GRACE: Duration = Duration::from_secs(1);
+/// A change that took no longer than this waits only briefly for the third cloud, so that one that is stuck causes no long pause.
+const PROMPT: Duration = Duration::from_secs(1);
+/// Until when the third cloud is then waited for, counted from the sending of the change, and the least time that it gets.
+const THIRD_CLOUD_UNTIL: Duration = Duration::from_millis(750);
+const THIRD_CLOUD_MIN: Duration = Duration::from_millis(250);
 
 /// An object that is now in its desired state.
 pub struct Made {
@@ -80,7 +86,7 @@ impl Cluster<'_> {
         id: &ObjectId,
         plan: impl AsyncFn() -> Result<Vec<Step>, Failure>,
     ) -> Result<Made, Failure> {
-        let mut attempt = 1;
+        let (mut attempt, begun) = (1, Instant::now());
         let change = loop {
             let after = self.height().await?;
             let steps = plan().await?;
@@ -92,24 +98,33 @@ impl Cluster<'_> {
                 sent => break sent?.id,
             }
         };
-        let told = self.follow(&change).await;
+        let told = self.follow(&change, begun).await;
         told.say_who_follows();
         let gone = || Failure::new(REFUSED, format!("{id} no longer exists; run the command again"));
         let object = self.object(id).await?.ok_or_else(gone)?.into_inner();
         Ok(Made { object, told })
     }
 
-    /// Waits until each cloud that answers has a change that is in force.
-    pub async fn follow(&self, change: &Hash) -> Told {
+    /// Waits until the clouds have a change that is in force, and was sent at `sent`. The third cloud gets only a short time, unless the
+    /// other two were slow as well.
+    pub async fn follow(&self, change: &Hash, sent: Instant) -> Told {
+        let behind = || Error::NoQuorum("it has not received the whole change yet".into());
         let in_force = |answer: ChangeAnswer| match answer.standing {
             Standing::InForce => Ok(()),
-            Standing::Waiting => Err(Error::NoQuorum("it has not received the whole change yet".into())),
+            Standing::Waiting => Err(behind()),
         };
-        let look = async |cloud: &CloudId| -> Reply<()> {
-            let (cloud, patience) = (self.client.only(cloud), Patience::once(FOLLOWS + GRACE));
-            Ok(cloud.change_standing(change, FOLLOWS, patience).await?.try_map(in_force)?)
+        let look = |cloud: OneCloud| async move {
+            Ok(cloud.change_standing(change, FOLLOWS, Patience::once(FOLLOWS + GRACE)).await?.try_map(in_force)?)
         };
-        everywhere::tell(&self.client, look).await
+        let looks: Vec<Reply<()>> = self.client.each_cloud_within(third_cloud_grace(sent.elapsed()), look).await;
+        let result = async |cloud: &CloudId| match looks.iter().flatten().any(|look| look.cloud() == cloud) {
+            true => Ok(()),
+            false => {
+                let refusal = looks.iter().filter_map(|look| look.as_ref().err()).find(|it| it.cloud() == Some(cloud));
+                Err(refusal.cloned().map_or_else(behind, Error::from))
+            }
+        };
+        everywhere::tell(&self.client, result).await
     }
 
     /// Whether the clouds have this tenant, declared or not.
@@ -153,6 +168,11 @@ impl Cluster<'_> {
             Err(why) => alone(&why),
         }
     }
+}
+
+/// How long the third cloud may take for a change that two clouds put in force after `took`.
+fn third_cloud_grace(took: Duration) -> Duration {
+    if took > PROMPT { took.min(FOLLOWS) } else { THIRD_CLOUD_UNTIL.saturating_sub(took).max(THIRD_CLOUD_MIN) }
 }
 
 /// Returns the step that gives an object these fields, or `None` if nothing changes. The fields in `again` are

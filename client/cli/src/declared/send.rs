@@ -128,7 +128,7 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
         // Wait for the third cloud too. Two clouds put a change in force, but the user's next command may ask the
         // third.
         if let Some(last) = sent.iter().max_by_key(|sent| sent.answer.height) {
-            cluster.follow(&last.answer.id).await.say_who_follows();
+            cluster.follow(&last.answer.id, sender.begun).await.say_who_follows();
         }
         tercet::tell!("in force");
     }

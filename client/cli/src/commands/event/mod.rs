@@ -26,7 +26,7 @@ use tercet_core::quote;
 /// How long to wait for an unknown event, which another cloud may have just accepted.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
 /// How long an event may take to reach its level before it is sent to all clouds, because the one that accepted it may have dropped it.
-const RESEND_AFTER: Duration = Duration::from_secs(1);
+const RESEND_AFTER: Duration = Duration::from_millis(500);
 
 /// Submit, read, import and erase events, and resolve conflicts
 #[derive(Debug, Subcommand)]

@@ -66,9 +66,10 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     if command.change.plan {
         check_plan(&cluster, &author, vec![secret.operation()?]).await?;
     } else {
+        let sent = tokio::time::Instant::now();
         let answer = cluster.client.set_secret(&Route::Any, &author, secret).await?;
         in_force(&answer)?;
-        cluster.follow(&answer.id).await.say_who_follows();
+        cluster.follow(&answer.id, sent).await.say_who_follows();
         change = Some(answer.id);
     }
     let is = if command.change.plan { "would be" } else { "is" };

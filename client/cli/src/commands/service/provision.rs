@@ -42,10 +42,11 @@ pub async fn run(globals: &Globals, command: &Provision) -> Result<(), Failure> 
     }
     let plan = cluster.plan(wanted).await?;
     if !plan.steps.is_empty() {
+        let sent = tokio::time::Instant::now();
         let answer =
             send_one(&cluster, &change.account.author(&cluster.context)?, &change.why()?, plan.after, plan.steps)
                 .await?;
-        cluster.follow(&answer.id).await.say_who_follows();
+        cluster.follow(&answer.id, sent).await.say_who_follows();
     }
     let wait = globals.timeout.unwrap_or(DEFAULT_TIMEOUT) * 2 / 3;
     let (client, name) = (&cluster.client, &id.name);
