@@ -16,7 +16,8 @@ pub struct Etcd {
     pub nodes: Vec<Process>,
     /// Where clients reach each node.
     pub urls: Vec<String>,
-    _links: Vec<Proxy>,
+    /// With delays: the link through which the others reach each node.
+    pub links: Vec<Proxy>,
     _folder: TempDir,
     /// Ctrl-C ends whoever measures, and no destructor runs then.
     _reaper: Reaper,
@@ -68,7 +69,7 @@ impl Etcd {
             }
             ctl(&urls, &["endpoint", "health"])
         });
-        Self { nodes, urls, _links: links, _folder: folder, _reaper: reaper }
+        Self { nodes, urls, links, _folder: folder, _reaper: reaper }
     }
 
     /// Makes this node the leader.

@@ -20,6 +20,8 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Shared {
     target: SocketAddr,
+    /// The port that the proxy listens on.
+    port: u16,
     cut: AtomicBool,
     silent: Mutex<Silence>,
     changed: Condvar,
@@ -36,6 +38,9 @@ struct Silence {
     all: bool,
     /// Links with a lower number.
     before: u64,
+    /// The links that this process has opened, by number.
+    process: Option<i32>,
+    of_process: Vec<u64>,
 }
 
 /// Chunks under way on a link with a delay.
@@ -57,6 +62,7 @@ impl Proxy {
         let address = listener.local_addr().expect("a bound socket has an address");
         let shared = Arc::new(Shared {
             target,
+            port: address.port(),
             cut: AtomicBool::new(cut),
             silent: Mutex::default(),
             changed: Condvar::new(),
@@ -88,6 +94,12 @@ impl Proxy {
         self.shared.silence(|silence| silence.all = true);
     }
 
+    /// Lets nothing through on the connections that this process has opened, or opens later.
+    pub fn silence_from(&self, pid: i32) {
+        self.shared.silence(|silence| silence.process = Some(pid));
+        self.shared.find_links_of_process();
+    }
+
     /// What is open stays open and carries nothing any more, as after a NAT lost its table. New connections work.
     pub fn forget(&self) {
         let next = self.shared.next.load(Ordering::SeqCst);
@@ -111,16 +123,39 @@ impl Drop for Proxy {
     }
 }
 
+/// The local and the remote port of each TCP connection that a process has over IPv4.
+fn connections_of(pid: i32) -> Vec<(u16, u16)> {
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let files = Vec::from_iter(files.filter_map(|file| std::fs::read_link(file.path()).ok()));
+    let port = |address: &str| u16::from_str_radix(address.rsplit(':').next()?, 16).ok();
+    let own = |line: &str| {
+        let fields = Vec::from_iter(line.split_whitespace());
+        let socket = std::path::PathBuf::from(format!("socket:[{}]", fields.get(9)?));
+        port(fields[1]).zip(port(fields[2])).filter(|_| files.contains(&socket))
+    };
+    std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).unwrap_or_default().lines().filter_map(own).collect()
+}
+
 impl Shared {
     fn silence(&self, change: impl FnOnce(&mut Silence)) {
         change(&mut self.silent.lock().expect("no thread panics while it holds this"));
         self.changed.notify_all();
     }
 
+    fn find_links_of_process(&self) {
+        let Some(pid) = self.silent.lock().expect("no thread panics while it holds this").process else { return };
+        let (own, open) = (connections_of(pid), self.open.lock().expect("no thread panics while it holds the links"));
+        let is_own = |near: &TcpStream| near.peer_addr().is_ok_and(|from| own.contains(&(from.port(), self.port)));
+        let found = Vec::from_iter(open.iter().filter(|(_, (near, _))| is_own(near)).map(|(id, _)| *id));
+        self.silence(|silence| silence.of_process.extend(found));
+    }
+
     /// Waits while the link of this number is silent.
     fn pass(&self, id: u64) {
         let silence = self.silent.lock().expect("no thread panics while it holds this");
-        let waited = self.changed.wait_while(silence, |silence| silence.all || id < silence.before);
+        let waited = self
+            .changed
+            .wait_while(silence, |silence| silence.all || id < silence.before || silence.of_process.contains(&id));
         drop(waited.expect("no thread panics while it holds this"));
     }
 
@@ -192,6 +227,7 @@ impl Shared {
         if self.cut.load(Ordering::SeqCst) {
             self.break_all();
         }
+        self.find_links_of_process();
         let shared = self.clone();
         std::thread::spawn(move || {
             shared.pump(id, near_in, far_out, shared.delays[0]);

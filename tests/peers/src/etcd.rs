@@ -1,7 +1,7 @@
 //! The load on etcd: puts of new keys, singly or in transactions, through its own client.
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_client::{Client, ConnectOptions, Txn, TxnOp};
+use etcd_client::{Client, ConnectOptions, KvClient, Txn, TxnOp};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tercet_tests::etcd;
 /// As many as `tercet bench events` shares a connection among.
 const CLIENTS_PER_CONNECTION: u32 = 64;
 
-pub struct Etcd(etcd::Etcd);
+pub struct Etcd(pub etcd::Etcd);
 
 pub fn version() -> Result<String> {
     let version = etcd::version()
@@ -75,6 +75,15 @@ impl Etcd {
             Some(error) => bail!("etcd refused a request: {error}"),
             None => Ok(measured),
         }
+    }
+
+    /// A client of each node.
+    pub async fn clients(&self) -> Result<Vec<KvClient>> {
+        let mut clients = Vec::new();
+        for url in &self.0.urls {
+            clients.push(Client::connect([url], Some(ConnectOptions::new())).await?.kv_client());
+        }
+        Ok(clients)
     }
 
     pub fn usage(&self) -> Vec<Usage> {

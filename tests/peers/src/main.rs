@@ -9,6 +9,7 @@ mod grow;
 mod latency;
 mod nats;
 mod nine;
+mod pauses;
 mod queues;
 mod rejoin;
 mod report;
@@ -58,6 +59,8 @@ enum Part {
     Wan,
     /// Nine nodes: idle, a lost disk, and 40 killed leaders (8 minutes)
     Failover,
+    /// The longest pause when a cloud is killed, hangs, is cut off or has a hung disk, against etcd and NATS (3 minutes)
+    Pauses,
     /// Bytes of state per event, live and erased (9 minutes)
     Disk,
 }
@@ -166,6 +169,7 @@ impl Part {
             Self::Latency => latency::measure(cli, runtime, report),
             Self::Wan => stretch::measure(cli, runtime).map(|rows| report.extend(rows)),
             Self::Failover => nine::measure(cli, report),
+            Self::Pauses => pauses::measure(cli, runtime, report),
             Self::Disk => disk::measure(cli, report),
         }
     }
@@ -174,11 +178,14 @@ impl Part {
 fn run(cli: &Cli) -> Result<()> {
     let parts = cli.parts();
     let mut peers = Vec::new();
-    if parts.iter().any(|part| [Part::Events, Part::Latency, Part::Wan].contains(part)) {
+    if parts.iter().any(|part| [Part::Events, Part::Latency, Part::Wan, Part::Pauses].contains(part)) {
         peers.push(format!("etcd {}", etcd::version()?));
     }
-    if parts.contains(&Part::Queues) {
+    if parts.contains(&Part::Queues) || parts.contains(&Part::Pauses) {
         peers.push(nats::version()?);
+    }
+    if parts.contains(&Part::Pauses) {
+        pauses::check_tools()?;
     }
     programs::folder();
     if let Some(folder) = &cli.write {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tercet_tests::process::{Process, Reaper};
+use tercet_tests::proxy::Proxy;
 
 const NAME: &str = "jobs";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -21,7 +22,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 pub struct Nats {
     stream: jetstream::Context,
     consumer: PullConsumer,
-    _servers: Arc<(Vec<Process>, Reaper, TempDir)>,
+    /// Where clients reach each server.
+    addresses: Vec<String>,
+    servers: Arc<(Vec<Process>, Vec<Proxy>, Reaper, TempDir)>,
 }
 
 pub fn version() -> Result<String> {
@@ -33,18 +36,26 @@ pub fn version() -> Result<String> {
 }
 
 impl Nats {
-    pub async fn start() -> Result<Self> {
+    /// With `linked`, each server is reached by the others through a link that can be cut.
+    pub async fn start(linked: bool) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("tercet-nats-").tempdir()?;
         let reaper = Reaper::of(folder.path());
         let free = (0..6).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+        let mut links = Vec::new();
+        for peer in free[3..].iter().filter(|_| linked) {
+            links.push(Proxy::start(peer.local_addr()?, false));
+        }
         let free = free.into_iter().map(|it| Ok(it.local_addr()?.to_string())).collect::<Result<Vec<_>>>()?;
         let (clients, peers) = free.split_at(3);
-        let routes: Vec<String> = peers.iter().map(|peer| format!("nats://{peer}")).collect();
+        let advertised = |at: usize| links.get(at).map_or_else(|| peers[at].clone(), |link| link.address.to_string());
         let mut servers = Vec::new();
         for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
             let (store, file) = (folder.path().join(at.to_string()), folder.path().join(format!("{at}.conf")));
             let jetstream = format!("jetstream {{ store_dir: {store:?}, sync_interval: always }}");
-            let cluster = format!("cluster {{ name: bench, listen: {peer:?}, routes: {routes:?} }}");
+            let others = (0..3).filter(|other| !linked || *other != at);
+            let routes = Vec::from_iter(others.map(|other| format!("nats://{}", advertised(other))));
+            let advertise = if linked { format!("advertise: {:?}, ", advertised(at)) } else { String::new() };
+            let cluster = format!("cluster {{ name: bench, listen: {peer:?}, {advertise}routes: {routes:?} }}");
             std::fs::write(&file, format!("server_name: \"{at}\"\nlisten: {client:?}\n{jetstream}\n{cluster}\n"))?;
             let mut command = Command::new("nats-server");
             command.arg("--config").arg(file);
@@ -54,12 +65,38 @@ impl Nats {
         loop {
             match connect(clients).await {
                 Ok((stream, consumer)) => {
-                    return Ok(Self { stream, consumer, _servers: Arc::new((servers, reaper, folder)) });
+                    let servers = Arc::new((servers, links, reaper, folder));
+                    return Ok(Self { stream, consumer, addresses: clients.to_vec(), servers });
                 }
                 Err(error) if begun.elapsed() > LIMIT => return Err(error.context(servers[0].output())),
                 Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
             }
         }
+    }
+
+    /// The position of the server that leads the stream.
+    pub async fn leader(&self) -> Result<usize> {
+        let stream = self.stream.get_stream(NAME).await?;
+        let leader = stream.cached_info().cluster.as_ref().and_then(|it| it.leader.clone());
+        Ok(leader.context("the stream has no leader")?.parse::<usize>()?)
+    }
+
+    /// A publisher at each server.
+    pub async fn at_each_server(&self) -> Result<Vec<Self>> {
+        let mut publishers = Vec::new();
+        for address in &self.addresses {
+            let stream = jetstream::new(async_nats::connect(address).await?);
+            publishers.push(Self { stream, ..self.clone() });
+        }
+        Ok(publishers)
+    }
+
+    pub fn pid(&self, server: usize) -> i32 {
+        self.servers.0[server].pid()
+    }
+
+    pub fn links(&self) -> &[Proxy] {
+        &self.servers.1
     }
 }
 

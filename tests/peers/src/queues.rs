@@ -43,7 +43,7 @@ pub fn measure(cli: &Cli, runtime: &Runtime, report: &mut Report) -> Result<()> 
     for (at, (how, load)) in loads.into_iter().enumerate() {
         progress(&format!("JetStream, {how}"));
         let theirs = {
-            let nats = started("NATS", || runtime.block_on(Nats::start()).expect("NATS starts"))?;
+            let nats = started("NATS", || runtime.block_on(Nats::start(false)).expect("NATS starts"))?;
             runtime.block_on(rates(cli, nats, load))?
         };
         for (guarantee, nodes, goals, keys) in ours {
