@@ -183,7 +183,7 @@ async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()
         // An error means that the sender is gone, and that is a reason to stop as well.
         let _ = http_stops.wait_for(|stop| *stop).await;
     };
-    let mut serving = tokio::spawn(http::serve(client_listener, api_tls, serving, http_stop));
+    let mut serving = tokio::spawn(http::serve(config.api, client_listener, api_tls, serving, http_stop));
     let members = open_members(&config, directory.clone())?;
     let network =
         TlsNetwork::start_among(directory.clone(), Some(members.clone()), certificates.clone(), peer_listener);
@@ -362,7 +362,8 @@ async fn listen(entry: &NodeEntry, address: &Address, key: &str) -> Result<TcpLi
         ),
         Err(e) => bail!(
             "{} cannot listen on {address} ({key} in cluster.toml): {e}; if others reach the node by that address and the machine \
-             does not own it, set `listen` to a local address (keep {key}, because the node's certificate names it)",
+             does not own it, set `listen` to a local address (keep {key}, because the node's certificate names it). For a \
+             successor, repeat `tercetd renew --replace` with ,IP at the end of its --node, and send its files again",
             entry.node
         ),
     }

@@ -32,6 +32,7 @@ pub struct Template {
     pub quorum: u32,
     pub engine: EngineKind,
     pub raft: RaftSection,
+    pub api: crate::config::ApiSection,
     /// A node that is not named here gets free ports on a loopback address.
     pub addresses: BTreeMap<NodeId, Addresses>,
 }
@@ -67,7 +68,7 @@ impl Template {
         });
         let clouds = clouds.into_iter().collect::<Result<_>>()?;
         let (engine, raft) = (EngineKind::default(), RaftSection::default());
-        Ok(Self { clouds, quorum: 2, engine, raft, addresses: BTreeMap::new() })
+        Ok(Self { clouds, quorum: 2, engine, raft, api: Default::default(), addresses: BTreeMap::new() })
     }
 
     /// The clouds, weights, nodes and settings of a file, without its addresses.
@@ -82,7 +83,8 @@ impl Template {
         });
         let clouds = clouds.collect::<Result<_>>()?;
         let quorum = *file.federation.quorum.get_ref();
-        Ok(Self { clouds, quorum, engine: file.storage.engine, raft: file.raft, addresses: BTreeMap::new() })
+        let (engine, raft, api) = (file.storage.engine, file.raft, file.api);
+        Ok(Self { clouds, quorum, engine, raft, api, addresses: BTreeMap::new() })
     }
 }
 
@@ -277,5 +279,8 @@ fn cluster_toml(template: &Template, placed: &[Vec<Placed>]) -> String {
         "\n[storage]\nengine = \"{}\"\n\n[raft]\nheartbeat_ms = {heartbeat_ms}\nelection_min_ms = {election_min_ms}\nelection_max_ms = {election_max_ms}\n",
         template.engine.as_str()
     );
+    if let Some(connections) = template.api.connections_per_address {
+        let _ = write!(out, "\n[api]\nconnections_per_address = {connections}\n");
+    }
     out
 }

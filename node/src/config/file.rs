@@ -5,6 +5,7 @@ use super::{Address, At, CloudEntry, ConfigError, Host, NodeEntry};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use tercet_core::content::MAX_REGION_BYTES;
 use tercet_core::epochs::MAX_NODES_PER_CLOUD;
@@ -42,6 +43,8 @@ pub struct ClusterFile {
     pub storage: StorageSection,
     #[serde(default)]
     pub raft: RaftSection,
+    #[serde(default)]
+    pub api: ApiSection,
     #[serde(skip)]
     path: PathBuf,
     #[serde(skip)]
@@ -87,6 +90,13 @@ pub struct NodeSection {
 pub struct StorageSection {
     #[serde(default)]
     pub engine: EngineKind,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApiSection {
+    /// How many client connections one address may hold. The default is a quarter of all.
+    pub connections_per_address: Option<NonZeroUsize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -150,6 +160,10 @@ impl ClusterFile {
     /// Reads the file again, without the changes of membership that [`Self::read_current`] applies.
     pub(crate) fn as_written(&self) -> Result<Self, ConfigError> {
         Self::read(&self.path)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The directory against which relative paths are resolved.

@@ -11,7 +11,7 @@ mod tests;
 
 pub use address::{Address, AddressError, Host};
 pub use error::{At, ConfigError};
-pub use file::{CloudSection, ClusterFile, EngineKind, NodeSection, RaftSection};
+pub use file::{ApiSection, CloudSection, ClusterFile, EngineKind, NodeSection, RaftSection};
 pub(crate) use joined::{JOIN_FILE, Joined, node_dir, read_lists};
 
 use crate::keys::{self, NodeKeys, SIGNING_KEY};
@@ -98,6 +98,7 @@ pub struct Config {
     pub heartbeat: Duration,
     pub election_min: Duration,
     pub election_max: Duration,
+    pub api: ApiSection,
 }
 
 impl Config {
@@ -145,6 +146,7 @@ impl Config {
             heartbeat: Duration::from_millis(file.raft.heartbeat_ms),
             election_min: Duration::from_millis(file.raft.election_min_ms),
             election_max: Duration::from_millis(file.raft.election_max_ms),
+            api: file.api,
         };
         Ok((config, keys))
     }

@@ -4,7 +4,7 @@
 //!
 //! Each node stores when it last ran. After a long stop, a node does not update that time while it may be a copy, so a
 //! restart does not bypass the check. The check also ends if another node of the cloud is sure that it is no copy: then
-//! only this node was stopped.
+//! only this node was stopped. And it ends if the wall clock is corrected, and then shows that the stop was short.
 
 use super::{Federation, Shared};
 use crate::peer::{Handler, Method};
@@ -17,6 +17,7 @@ use tercet_api::reason::Reason;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::mutant;
 use tercet_core::quote::Command;
+use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep, timeout};
 
 const LONG_STOP: Duration = Duration::from_secs(60 * 60);
@@ -38,7 +39,12 @@ pub(super) fn check(shared: &Shared) {
 
 pub(super) async fn run(shared: &Shared) {
     let (begun, clouds, had_doubt) = (Instant::now(), shared.other_clouds(), may_be_copy(shared));
+    let last_run = if had_doubt { shared.replica.last_run().ok().flatten() } else { None };
     while may_be_copy(shared) {
+        if last_run.is_some_and(|at| was_short(at, shared.env.wall.now(), begun.elapsed())) {
+            tracing::info!("the clock was corrected, and by it this node was stopped for less than an hour");
+            break;
+        }
         let silent: Vec<&CloudId> = clouds.iter().filter(|cloud| is_awaited(shared, cloud)).collect();
         if (silent.is_empty() && matches!(shared.is_outdated(), Ok(false))) || is_any_member_sure(shared).await {
             break;
@@ -57,6 +63,13 @@ pub(super) async fn run(shared: &Shared) {
         shared.replica.store_last_run(shared.env.wall.now()).await;
         sleep(STORE_EVERY).await;
     }
+}
+
+/// Whether the stop was short by the clock as it is now, for a node that has been `running` since then. A clock that was
+/// set back to long before the last run is wrong, and proves nothing.
+fn was_short(last_run: WallMillis, now: WallMillis, running: Duration) -> bool {
+    let started = Duration::from_millis(now.0).saturating_sub(running);
+    started.abs_diff(Duration::from_millis(last_run.0)) <= LONG_STOP
 }
 
 fn may_be_copy(shared: &Shared) -> bool {
@@ -80,7 +93,7 @@ fn is_awaited(shared: &Shared, cloud: &CloudId) -> bool {
 fn advice(shared: &Shared, silent: &CloudId) -> String {
     format!(
         "this cloud was stopped for over an hour, so it may be an old copy of its disks, and cloud {silent} has not answered yet: \
-         start {silent}, or if these are the original disks, run `{}`",
+         start {silent}, correct this node's clock if it is ahead, or if these are the original disks, run `{}`",
         Command::new("tercet backup not-a-copy").option("--cloud", &shared.me)
     )
 }

@@ -7,6 +7,7 @@ mod heads;
 use super::Stopping;
 use super::error::Problem;
 use super::resources::watch;
+use crate::config::ApiSection;
 use crate::quotas::{Files, Shares, host};
 use axum::http::Request;
 use axum::response::{IntoResponse, Response};
@@ -30,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tower::Service as _;
 
-/// One address may hold at most `1 / SHARE` of all connection slots. Idle connections need no token, so one client
+/// By default, one address may hold at most `1 / SHARE` of all connection slots. Idle connections need no token, so one client
 /// could otherwise hold them all.
 const SHARE: usize = 4;
 /// How often the log says that a limit is reached.
@@ -57,6 +58,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the API over TLS until `stop` resolves, with header timeouts and connection caps. The latest of the routers answers.
 pub async fn serve(
+    settings: ApiSection,
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
     routers: signal::Receiver<axum::Router>,
@@ -64,12 +66,13 @@ pub async fn serve(
 ) -> io::Result<()> {
     let Files { clients, tables } = Files::allowed();
     tracing::info!(clients, tables, "the most connections and open tables, by the system's limit of open files");
-    serve_few(clients, listener, tls, routers, stop).await
+    serve_few(clients, settings, listener, tls, routers, stop).await
 }
 
 /// Serves the API with at most `places` concurrent connections.
 pub async fn serve_few(
     places: usize,
+    settings: ApiSection,
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
     routers: signal::Receiver<axum::Router>,
@@ -79,7 +82,7 @@ pub async fn serve_few(
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let (stopping, stopped) = signal::channel(false);
     let connection = Connection { acceptor: TlsAcceptor::from(Arc::new(tls)), routers, stopping: Stopping(stopped) };
-    let mut places = Places::new(places);
+    let mut places = Places::new(places, settings);
     let mut tasks = tokio::task::JoinSet::new();
     let mut stop = pin!(stop);
     loop {
@@ -127,6 +130,7 @@ type Place = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 /// Allocates connection slots, in total and for each address.
 struct Places {
     all: usize,
+    per_address: usize,
     free: Arc<Semaphore>,
     shares: Shares<IpAddr>,
     guests: Guests,
@@ -135,12 +139,14 @@ struct Places {
 }
 
 impl Places {
-    fn new(places: usize) -> Self {
+    fn new(places: usize, settings: ApiSection) -> Self {
         let places = places.max(SHARE);
+        let per_address = settings.connections_per_address.map_or(places / SHARE, |wanted| wanted.get().min(places));
         Self {
             all: places,
+            per_address,
             free: Arc::new(Semaphore::new(places)),
-            shares: Shares::new(places / SHARE),
+            shares: Shares::new(per_address),
             guests: Guests::default(),
             refusals: Arc::new(Semaphore::new(MAX_REFUSALS)),
             complained: None,
@@ -161,10 +167,11 @@ impl Places {
             Err(_) => None,
         };
         let Some(share) = share else {
-            let share = self.all / SHARE;
+            let share = self.per_address;
             self.complain(format!("{from} holds {share} connections, its limit; further ones are refused"));
             let detail = format!(
-                "{from} holds {share} connections to this node, the limit for one address: close some, or multiplex requests over HTTP/2"
+                "{from} holds {share} connections to this node, the limit for one address: close some, multiplex requests over \
+                 HTTP/2, or raise api.connections_per_address in the node's cluster.toml"
             );
             let problem = Problem::new(Code::Overloaded, detail);
             return Err(self.refusals.clone().try_acquire_owned().ok().map(|place| (problem, place)));

@@ -151,6 +151,38 @@ async fn after_a_long_stop_a_cloud_signs_once_both_peers_have_answered_or_its_op
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cloud_that_started_with_its_clock_ahead_signs_once_the_clock_is_corrected() {
+    const HOUR_MS: i64 = 3_600_000;
+    let mut sim = Sim::start(1).await;
+    sim.isolate("aws");
+    let clock = sim.restart_after("gcp", Duration::from_secs(2 * 3_600)).await;
+    sim.submit("gcp", "after").await;
+    // The second clock is long before the last run, so it is wrong too.
+    for off_ms in [0, -5 * HOUR_MS] {
+        clock.set_off(off_ms);
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(sim.level("gcp", "after"), Some(Level::Pending));
+    }
+    clock.set_off(-2 * HOUR_MS);
+    sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_conversion_to_pages_waits_for_room_while_the_node_serves() {
+    let mut sim = Sim::start(1).await;
+    let (engine, replica) = sim.restart_on_full_disk("gcp").await;
+    let is_paused = || replica.local_alerts().list().iter().any(|alert| alert.name == "node.state.convert-paused");
+    sim.until(is_paused, "the conversion is paused").await;
+    sim.submit("gcp", "meanwhile").await;
+    sim.until_level(&CLOUDS, "meanwhile", Level::Sealed).await;
+    assert!(is_paused());
+    engine.set_disk(crate::storage::Disk { free: 1 << 39, total: 1 << 40 });
+    sim.until(|| !is_paused(), "the conversion continues").await;
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_stop_of_some_nodes_does_not_hold_up_their_cloud() {
     let mut sim = Sim::start(3).await;
     sim.isolate("aws");

@@ -2,14 +2,14 @@
 
 use super::wires::{Watched, Wires};
 use crate::config::{CloudEntry, Directory, NodeEntry, latest_opening};
-use crate::env::Connection;
-use crate::env::memory::MemoryNetwork;
+use crate::env::memory::{MemoryNetwork, SimulatedWall};
+use crate::env::{Connection, WallClock};
 use crate::federation::{Federation, PeerCloud};
 use crate::peer::{PeerClient, PeerServer};
 use crate::raft::last_run::last_run_row;
 use crate::raft::{ProposeError, Replica, ReplicaConfig, Retention};
 use crate::storage::wal::LateLog;
-use crate::storage::{Engine, MemoryEngine, refs};
+use crate::storage::{Disk, Engine, MemoryEngine, refs};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +75,7 @@ pub fn tenant() -> Tenant {
 
 struct Node {
     log: LateLog,
+    wall: Arc<SimulatedWall>,
     replica: Replica,
     federation: Arc<Federation>,
     _server: PeerServer,
@@ -142,6 +143,8 @@ impl Sim {
     async fn start_node_on(&mut self, node: &NodeId, log: LateLog, engine: Arc<MemoryEngine>) {
         self.starts += 1;
         let mut env = self.network.env(node.clone(), self.starts);
+        let wall = Arc::new(SimulatedWall::default());
+        env.wall = wall.clone();
         env.network = Arc::new(Watched { inner: env.network.clone(), me: node.clone(), wires: self.wires.clone() });
         let entry = self.directory.cloud_of(node).unwrap();
         let (cloud, region) = (entry.cloud.clone(), entry.region.clone());
@@ -168,7 +171,7 @@ impl Sim {
         let methods = replica.methods().into_iter().chain(federation.methods()).collect();
         let same_cloud = Arc::new(move |peer: &NodeId| members.contains(peer));
         let server = PeerServer::start(env, same_cloud, methods, federation.streams());
-        self.nodes.insert(node.clone(), Node { log, replica, federation, _server: server });
+        self.nodes.insert(node.clone(), Node { log, wall, replica, federation, _server: server });
     }
 
     pub async fn stop(self) {
@@ -214,6 +217,31 @@ impl Sim {
             engine.write(&refs(&[last_run_row(WallMillis(1))])).unwrap();
             self.start_node_on(&node, log, engine).await;
         }
+    }
+
+    /// Restarts a cloud of one node, whose clock then shows that so much time has passed. Returns that clock.
+    pub async fn restart_after(&mut self, name: &str, stop: Duration) -> Arc<SimulatedWall> {
+        let engine = Arc::new(MemoryEngine::default());
+        let last_run = WallMillis(SimulatedWall::default().now().0 - stop.as_millis() as u64);
+        engine.write(&refs(&[last_run_row(last_run)])).unwrap();
+        self.restart_on(name, engine).await.wall.clone()
+    }
+
+    /// Restarts a cloud of one node on a disk without room, and has it learn the rules that allow pages. Returns its engine and its replica.
+    pub async fn restart_on_full_disk(&mut self, name: &str) -> (Arc<MemoryEngine>, Replica) {
+        let engine = Arc::new(MemoryEngine::default());
+        engine.set_disk(Disk { free: 1 << 20, total: 1 << 40 });
+        let replica = self.restart_on(name, engine.clone()).await.replica.clone();
+        let learn = tercet_core::register::Command::Learn { rules: tercet_core::rules::PAGES_SINCE };
+        self.propose(name, Command::Register(learn)).await;
+        (engine, replica)
+    }
+
+    async fn restart_on(&mut self, name: &str, engine: Arc<MemoryEngine>) -> &Node {
+        let (node, log) = self.logs_of(name).remove(0);
+        self.kill(&node).await;
+        self.start_node_on(&node, log, engine).await;
+        &self.nodes[&node]
     }
 
     /// The running nodes of a cloud, each with its log.

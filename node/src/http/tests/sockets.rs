@@ -1,6 +1,7 @@
 //! The server on a real socket, with TLS.
 
 use super::fixture::{Clouds, TOKEN};
+use crate::config::ApiSection;
 use crate::http::serve::serve_few;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use std::net::SocketAddr;
@@ -29,6 +30,10 @@ struct Server {
 
 impl Server {
     async fn start() -> Self {
+        Self::start_with(ApiSection::default()).await
+    }
+
+    async fn start_with(settings: ApiSection) -> Self {
         let clouds = Clouds::one().await;
         let issued = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -50,7 +55,7 @@ impl Server {
         let addr = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let (_, routers) = watch::channel(clouds.nodes["gcp-1"].router.clone());
-        let task = tokio::spawn(serve_few(PLACES, listener, Arc::new(tls), routers, async {
+        let task = tokio::spawn(serve_few(PLACES, settings, listener, Arc::new(tls), routers, async {
             let _ = stopped.await;
         }));
         Self { addr, connector: TlsConnector::from(Arc::new(client)), stop, task, _clouds: clouds }
@@ -140,6 +145,21 @@ async fn idle_connections_without_a_token_make_room_for_others() {
     is_closed(&mut idle[0]).await;
     ask(&mut known, "/livez").await;
     read_until(&mut known, "\"ok\"").await;
+}
+
+#[tokio::test]
+async fn a_setting_gives_one_address_more_connections() {
+    let server = Server::start_with(toml::from_str("connections_per_address = 5").unwrap()).await;
+    let mut used = Vec::new();
+    for _ in 0..5 {
+        let mut stream = server.connect_from(9).await;
+        ask(&mut stream, "/v1/status").await;
+        read_until(&mut stream, "gcp-1").await;
+        used.push(stream);
+    }
+    let mut refused = server.connect_from(9).await;
+    ask(&mut refused, "/v1/status").await;
+    assert!(read_until(&mut refused, "connections_per_address").await.contains("127.0.0.9 holds 5 connections"));
 }
 
 #[tokio::test]
