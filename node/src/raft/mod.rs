@@ -33,6 +33,7 @@ mod spool;
 #[cfg(test)]
 mod tests;
 mod types;
+mod waits;
 
 use crate::env::{Env, WallClock};
 use crate::local_alerts::LocalAlerts;
@@ -71,6 +72,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use types::Raft;
+pub(crate) use waits::{NOT_READY_AFTER, Waits};
 
 /// Where and how this replica runs.
 pub struct ReplicaConfig {
@@ -203,6 +205,11 @@ struct Shared {
     unheard: Mutex<BTreeSet<NodeId>>,
     /// When this node, as a follower, last accepted a message from a leader.
     heard_leader: watch::Sender<Option<Instant>>,
+    writes: Arc<waits::Writes>,
+    waits: watch::Sender<Waits>,
+    /// Set from when a leader has given way until its disk works again. Raft cannot tell meanwhile that it no longer
+    /// leads, because it waits for the disk to store the next vote.
+    gives_way: watch::Sender<bool>,
     stopping: AtomicBool,
 }
 
@@ -308,6 +315,9 @@ impl Replica {
             may_vote: AtomicBool::new(true),
             leadership,
             heard_leader: watch::Sender::new(None),
+            writes: Arc::default(),
+            waits: watch::Sender::default(),
+            gives_way: watch::Sender::new(false),
             stopping: AtomicBool::new(false),
         });
         boot::config(&shared)?;
@@ -315,7 +325,7 @@ impl Replica {
         let mut tasks = JoinSet::new();
         tasks.spawn(flush::run(shared.store.clone()));
         tasks.spawn(pages::fill_filter(shared.store.clone()));
-        tasks.spawn(pages::convert(shared.store.clone()));
+        tasks.spawn(pages::convert(shared.store.clone(), shared.alerts.clone()));
         tasks.spawn(sessions::sweep(shared.store.clone()));
         tasks.spawn(retention::run(shared.clone()));
         tasks.spawn(reclaim::run(shared.store.clone(), shared.alerts.clone()));
@@ -557,11 +567,12 @@ async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose:
 async fn watch_raft(shared: Arc<Shared>, raft: Raft) {
     // openraft's `server_metrics` change only with leadership or membership, whereas `metrics` changes with every entry
     // and heartbeat.
-    let mut metrics = raft.server_metrics();
+    let (mut metrics, mut gives_way) = (raft.server_metrics(), shared.gives_way.subscribe());
     loop {
         {
+            let has_given_way = *gives_way.borrow_and_update();
             let now = metrics.borrow_watched();
-            let is_leader = now.state == ServerState::Leader;
+            let is_leader = now.state == ServerState::Leader && !has_given_way;
             // After a restart, Raft may still name this node as leader. The node does not lead until it is elected
             // again.
             let leader = now.current_leader.filter(|id| is_leader || *id != now.id);
@@ -576,8 +587,10 @@ async fn watch_raft(shared: Arc<Shared>, raft: Raft) {
                 has_changed
             });
         }
-        if metrics.changed().await.is_err() {
-            return ended(&shared, &raft);
+        tokio::select! {
+            biased;
+            changed = metrics.changed() => if changed.is_err() { return ended(&shared, &raft) },
+            Ok(()) = gives_way.changed() => {}
         }
     }
 }

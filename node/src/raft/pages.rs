@@ -2,15 +2,19 @@
 
 use super::apply::Store;
 use super::flush::blocking;
-use crate::storage::{Engine, RowRef};
+use crate::local_alerts::LocalAlerts;
+use crate::storage::{Engine, RESERVE_BYTES, RowRef, check_room};
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::alerts::Severity;
 use tercet_core::records::{Broken, Records, Row};
 use tercet_pages::Pages;
 use tokio::time::{Instant, sleep};
 
 /// The shortest pause between two steps of a conversion. Otherwise it pauses for as long as the step took.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
+/// How often a conversion that lacks room looks at the disk again.
+const ROOM_CHECK: Duration = Duration::from_secs(5);
 
 struct OnEngine(Arc<dyn Engine>);
 
@@ -67,14 +71,27 @@ pub async fn fill_filter(store: Arc<Store>) {
 }
 
 /// Packs the events that were stored before this cloud learned the rules that allow pages.
-pub async fn convert(store: Arc<Store>) {
+pub async fn convert(store: Arc<Store>, alerts: LocalAlerts) {
+    let mut is_running = false;
     let mut flushed = store.flush.flushed.subscribe();
     let is_converting = || store.pages().is_ok_and(|pages| pages.is_converting());
     loop {
         flushed.mark_unchanged();
         if !is_converting() {
+            // An installed snapshot may have ended a paused conversion.
+            alerts.clear("node.state", "convert-paused");
+            is_running = false;
             // The wait cannot fail, because the store holds the channel's sender.
             let _ = flushed.changed().await;
+            continue;
+        }
+        let lack = blocking(&store, move |store| Ok(lack_of_room(&*store.engine, is_running))).await;
+        let lack = lack.unwrap_or_else(|broken| Some(broken.to_string()));
+        is_running = lack.is_none();
+        let paused = lack.map(|why| format!("{why}; the node keeps serving, and continues once you free space"));
+        alerts.set("node.state", "convert-paused", Severity::Low, paused);
+        if !is_running {
+            sleep(ROOM_CHECK).await;
             continue;
         }
         let exclusive = store.flush.exclude().await;
@@ -92,4 +109,11 @@ pub async fn convert(store: Arc<Store>) {
         }
         sleep(begun.elapsed().max(MIN_PAUSE)).await;
     }
+}
+
+/// Why the disk has no room for the next step. The old rows keep their space until the store is rewritten, so a
+/// conversion starts only with room for a second copy of the state. Otherwise it would use up the space and not finish.
+fn lack_of_room(engine: &dyn Engine, is_running: bool) -> Option<String> {
+    let copy = if is_running || engine.disk().is_none() { 0 } else { engine.size_bytes() };
+    check_room(engine, "converting the stored events to pages", copy + RESERVE_BYTES).err()
 }

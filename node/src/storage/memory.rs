@@ -8,11 +8,19 @@ use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 #[derive(Default)]
 pub struct MemoryEngine {
     rows: RwLock<MemoryRecords>,
+    #[cfg(test)]
+    disk: std::sync::Mutex<Option<super::Disk>>,
 }
 
 impl MemoryEngine {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets the space that it reports.
+    #[cfg(test)]
+    pub(crate) fn set_disk(&self, disk: super::Disk) {
+        *crate::mutex::lock(&self.disk) = Some(disk);
     }
 }
 
@@ -52,6 +60,11 @@ impl Engine for MemoryEngine {
     fn size_bytes(&self) -> u64 {
         let rows = self.rows.read().unwrap_or_else(PoisonError::into_inner);
         rows.0.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    }
+
+    #[cfg(test)]
+    fn disk(&self) -> Option<super::Disk> {
+        *crate::mutex::lock(&self.disk)
     }
 
     fn blocks(&self) -> bool {

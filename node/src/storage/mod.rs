@@ -28,6 +28,7 @@ pub use memory::MemoryEngine;
 pub use tercet_pages::RowRef;
 
 use crate::config::EngineKind;
+use futures::future::BoxFuture;
 use std::path::Path;
 use std::sync::Arc;
 use tercet_core::records::{Broken, Row};
@@ -94,6 +95,19 @@ impl Disk {
     }
 }
 
+/// Free space that optional work must leave for the Raft log and the state, in bytes.
+pub(crate) const RESERVE_BYTES: u64 = 256 << 20;
+
+/// Checks that an engine's disk has `wanted` free bytes. The error names the `work` that needs them.
+pub(crate) fn check_room(engine: &dyn Engine, work: &str, wanted: u64) -> Result<(), String> {
+    match engine.disk() {
+        Some(Disk { free, .. }) if free < wanted => {
+            Err(format!("{work} needs {wanted} free bytes, and the disk has {free}"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// An ordered store of applied records. It is never the only copy of anything acknowledged.
 pub trait Engine: Send + Sync + 'static {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken>;
@@ -157,12 +171,25 @@ pub trait Engine: Send + Sync + 'static {
     fn blocks(&self) -> bool {
         true
     }
+    /// Returns the end of a simulated disk's hang. A simulation has no thread that could block, so callers wait for this instead.
+    fn hang(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
 }
 
 /// Opens the store in `dir`, creating it if there is none. A damaged store is moved to `<dir>.broken-<n>` and replaced
 /// by an empty one. The state of another engine in `dir` is migrated.
 pub fn open(kind: EngineKind, dir: &Path) -> anyhow::Result<Arc<dyn Engine>> {
     folder::open(dir, |dir, condemn| Ok(Arc::new(split::Split::open(kind, dir, condemn)?) as Arc<dyn Engine>))
+}
+
+/// As [`open`], on the two stores of a simulated disk. It has no payload files, and damage is an error.
+pub fn open_simulated(main: Arc<dyn Engine>, history: Arc<dyn Engine>) -> anyhow::Result<Arc<dyn Engine>> {
+    match split::Split::simulated(main, history) {
+        Ok(split) => Ok(Arc::new(split)),
+        Err(folder::OpenError::Io(error)) => Err(error),
+        Err(folder::OpenError::Damaged(why)) => Err(anyhow::anyhow!(why)),
+    }
 }
 
 /// Opens one engine. Each engine uses a folder of its own name in `dir`.

@@ -66,6 +66,11 @@ impl Usage {
         Ok(Self { length, live })
     }
 
+    /// The length of a copy of the file.
+    pub fn live_bytes(self) -> u64 {
+        self.live.into()
+    }
+
     pub fn has_garbage(self) -> bool {
         self.live < self.length
     }
@@ -77,7 +82,7 @@ impl Usage {
 }
 
 /// The folder of the files. Each is named by its number.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Folder {
     pub dir: PathBuf,
     pub condemn: Condemn,
@@ -147,6 +152,7 @@ impl Folder {
 }
 
 /// The usage of all files, and the one to which records are appended.
+#[derive(Default)]
 pub struct Files {
     folder: Folder,
     pub usage: BTreeMap<u64, Usage>,

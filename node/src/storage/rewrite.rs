@@ -11,7 +11,7 @@ mod tests;
 use super::engine_change::{self, END};
 use super::folder::{Condemn, OpenError, remove_leftovers, sync_dir};
 use super::split::{HISTORY, PAYLOADS};
-use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
+use super::{Disk, Engine, GiveRows, RESERVE_BYTES, RowRef, check_room, open_one, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
 use std::collections::BTreeSet;
@@ -32,8 +32,8 @@ const MIN_CHURN_BYTES: u64 = 1 << 20;
 /// A store of less than this is copied in about a second, and much of it may be fjall's journal. So it is copied whenever
 /// a sixteenth of it has changed.
 const SMALL_BYTES: u64 = 64 << 20;
-/// Free space that a rewrite must leave, in bytes.
-const RESERVE_BYTES: u64 = 256 << 20;
+/// A running rewrite is abandoned below this many free bytes. Its size is only estimated, and others write too.
+const MIN_FREE_BYTES: u64 = RESERVE_BYTES / 2;
 /// Rows that are read or copied at once.
 const PAGE_ROWS: usize = 128;
 /// Stored tombstones that are deleted in one generation.
@@ -150,7 +150,11 @@ impl Rewriting {
                 rows.push((key, &[]));
             }
         }
-        if rows.is_empty() { Ok(()) } else { self.with(|engine| engine.commit(&rows)) }
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.need_room("deleting old rows", RESERVE_BYTES)?;
+        self.with(|engine| engine.commit(&rows))
     }
 
     /// Replaces the store with a compact copy. Returns false if that was cancelled or abandoned.
@@ -180,7 +184,10 @@ impl Rewriting {
         })?;
         let mut is_whole = false;
         copy.fill(&mut |take| {
-            is_whole = self.each_page(is_cancelled, |rows| take(&refs(&rows)))?;
+            is_whole = self.each_page(is_cancelled, |rows| {
+                self.need_room("the rest of a compact copy", MIN_FREE_BYTES)?;
+                take(&refs(&rows))
+            })?;
             Ok(())
         })?;
         // The first round does not block writes, and leaves little for the second.
@@ -220,6 +227,10 @@ impl Rewriting {
         Broken(format!("{}: {error}", self.dir.display()))
     }
 
+    fn need_room(&self, work: &str, wanted: u64) -> Result<(), Broken> {
+        check_room(self, work, wanted).map_err(|why| self.failed(why))
+    }
+
     fn measure_and_rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
         let tolerated = if needed < SMALL_BYTES { 0 } else { needed + needed / 4 };
@@ -229,17 +240,9 @@ impl Rewriting {
         self.rewrite_if_room(needed, is_cancelled)
     }
 
-    /// Whether the disk has room for a copy that is as large as the store.
-    pub fn has_room_for_copy(&self) -> bool {
-        self.disk().is_none_or(|disk| disk.free >= self.size_bytes() + RESERVE_BYTES)
-    }
-
     fn rewrite_if_room(&self, needed: u64, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let before = self.size_bytes();
-        if let Some(Disk { free, .. }) = self.disk().filter(|disk| disk.free < needed + RESERVE_BYTES) {
-            let wanted = needed + RESERVE_BYTES;
-            return Err(self.failed(format!("a compact copy needs {wanted} free bytes, and the disk has {free}")));
-        }
+        self.need_room("a compact copy", needed + RESERVE_BYTES)?;
         let is_done = self.rewrite(is_cancelled)?;
         if is_done {
             tracing::info!(before, after = self.size_bytes(), "rewrote the applied state to free disk space");
@@ -321,6 +324,15 @@ impl Engine for Rewriting {
     fn condemn(&self, why: &str) -> String {
         self.condemn.untrue(why)
     }
+
+    fn is_damaged(&self) -> bool {
+        self.condemn.is_damaged()
+    }
+}
+
+/// Whether the disk has room for a copy that is as large as the store.
+pub fn has_room_for_copy(store: &dyn Engine) -> bool {
+    store.disk().is_none_or(|disk| disk.free >= store.size_bytes() + RESERVE_BYTES)
 }
 
 /// Estimates the size of a row in a new store.

@@ -16,9 +16,10 @@ mod tests;
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::payloads::{Files, Folder, Pointer, Usage};
 use super::rewrite::Rewriting;
-use super::{Disk, Empty, Engine, GiveRows, RowRef, engine_change, range, record, refs};
+use super::{Disk, Empty, Engine, GiveRows, RESERVE_BYTES, RowRef, check_room, engine_change, range, record, refs};
 use crate::config::EngineKind;
 use crate::mutex::lock;
+use futures::future::BoxFuture;
 use permanent::CURSOR_COPY;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -44,11 +45,10 @@ const USAGE: u8 = 0xfe;
 const READ_ROWS: usize = 4096;
 
 pub struct Split {
-    kind: EngineKind,
-    dir: PathBuf,
-    main: Rewriting,
+    place: Place,
+    main: Arc<dyn Engine>,
     /// It is created with its first row.
-    history: OnceLock<Rewriting>,
+    history: OnceLock<Arc<dyn Engine>>,
     folder: Folder,
     writer: Mutex<Writer>,
     /// The key below which the permanent tables have moved. The lock is held during a read, so that no row moves and no
@@ -58,6 +58,14 @@ pub struct Split {
     unused: Mutex<Vec<u64>>,
     /// Whether a payload file may be worth copying.
     has_garbage: AtomicBool,
+}
+
+/// Where the history is.
+enum Place {
+    /// In the main store's folder.
+    Folder(EngineKind, PathBuf),
+    /// In a simulation's store, which also has the pages that would be in files.
+    Simulated(Arc<dyn Engine>),
 }
 
 #[derive(Default)]
@@ -75,15 +83,6 @@ fn is_history(key: &[u8], cursor: &[u8]) -> bool {
     if key >= START { key < END } else { permanent::moved(cursor).any(|(start, end)| (start..end).contains(&key)) }
 }
 
-/// Divides rows among the main store, the history store and the files.
-fn divide<'a>(rows: &[RowRef<'a>], cursor: &[u8]) -> [Vec<RowRef<'a>>; 3] {
-    let mut parts = [Vec::new(), Vec::new(), Vec::new()];
-    for row in rows {
-        parts[if is_history(row.0, cursor) { 1 + usize::from(row.0 >= POINTERS) } else { 0 }].push(*row);
-    }
-    parts
-}
-
 fn usage_row(file: u64, usage: Option<&Usage>) -> Row {
     ([&[USAGE][..], &file.to_be_bytes()].concat(), usage.map_or(Vec::new(), |usage| usage.encode()))
 }
@@ -97,18 +96,27 @@ fn number_in(row: &[u8]) -> Result<u64, OpenError> {
     row.try_into().map(u64::from_be_bytes).map_err(|_| OpenError::Damaged("a number has the wrong length".into()))
 }
 
-fn pointer(history: &Rewriting, key: &[u8]) -> Result<Option<Pointer>, Broken> {
+fn pointer(history: &dyn Engine, key: &[u8]) -> Result<Option<Pointer>, Broken> {
     history.get(key)?.map(|row| Pointer::decode(&row)).transpose()
 }
 
 impl Split {
     pub fn open(kind: EngineKind, dir: &Path, condemn: Condemn) -> Result<Self, OpenError> {
+        let main = Arc::new(Rewriting::open(kind, dir, condemn.clone())?);
+        let folder = Folder { dir: dir.join(PAYLOADS), condemn, bytes: Arc::default() };
+        Self::load(main, Place::Folder(kind, dir.to_path_buf()), folder)
+    }
+
+    pub fn simulated(main: Arc<dyn Engine>, history: Arc<dyn Engine>) -> Result<Self, OpenError> {
+        Self::load(main, Place::Simulated(history), Folder::default())
+    }
+
+    fn load(main: Arc<dyn Engine>, place: Place, folder: Folder) -> Result<Self, OpenError> {
         let split = Self {
-            kind,
-            dir: dir.to_path_buf(),
-            main: Rewriting::open(kind, dir, condemn.clone())?,
+            place,
+            main,
             history: OnceLock::new(),
-            folder: Folder { dir: dir.join(PAYLOADS), condemn, bytes: Arc::default() },
+            folder,
             writer: Mutex::default(),
             cursor: RwLock::default(),
             unused: Mutex::default(),
@@ -119,9 +127,12 @@ impl Split {
         if !split.main.keys(&[CURSOR_COPY, &[0]].concat(), END, 1).map_err(at_open)?.is_empty() {
             return Err(OpenError::Damaged("an older program has stored pages of events in the wrong place".into()));
         }
-        match split.main.get(REDO).map_err(at_open)? {
-            Some(redo) => split.recover(&redo)?,
-            None => [HISTORY, PAYLOADS].iter().try_for_each(|name| engine_change::remove(&dir.join(name)))?,
+        match (split.main.get(REDO).map_err(at_open)?, &split.place) {
+            (Some(redo), _) => split.recover(&redo)?,
+            (None, Place::Folder(_, dir)) => {
+                [HISTORY, PAYLOADS].iter().try_for_each(|name| engine_change::remove(&dir.join(name)))?;
+            }
+            (None, Place::Simulated(history)) => history.clear().map_err(at_open)?,
         }
         split.load_cursor()?;
         Ok(split)
@@ -145,26 +156,57 @@ impl Split {
             usage.insert(number_in(&key[1..])?, Usage::decode(&row).map_err(at_open)?);
         }
         self.has_garbage.store(usage.values().any(|usage| usage.is_worth_copying()), Ordering::Relaxed);
-        let files = Some(Files::open(self.folder.clone(), usage)?);
+        let files = Some(self.open_files(usage)?);
         *lock(&self.writer) = Writer { generation, files, has_redo, is_torn: false };
         Ok(())
     }
 
-    fn open_history(&self) -> Result<&Rewriting, OpenError> {
-        let dir = self.dir.join(HISTORY);
-        fs::create_dir_all(&dir)?;
-        let history = Rewriting::open(self.kind, &dir, self.folder.condemn.clone())?;
-        Ok(self.history.get_or_init(|| history))
+    fn open_history(&self) -> Result<&dyn Engine, OpenError> {
+        let history: Arc<dyn Engine> = match &self.place {
+            Place::Folder(kind, dir) => {
+                let dir = dir.join(HISTORY);
+                fs::create_dir_all(&dir)?;
+                Arc::new(Rewriting::open(*kind, &dir, self.folder.condemn.clone())?)
+            }
+            Place::Simulated(history) => history.clone(),
+        };
+        Ok(&**self.history.get_or_init(|| history))
+    }
+
+    fn open_files(&self, usage: BTreeMap<u64, Usage>) -> Result<Files, OpenError> {
+        match self.place {
+            Place::Folder(..) => Files::open(self.folder.clone(), usage),
+            Place::Simulated(_) => Ok(Files::default()),
+        }
+    }
+
+    /// The first key of the pages that have their values in files.
+    fn pointers(&self) -> &'static [u8] {
+        match self.place {
+            Place::Folder(..) => POINTERS,
+            Place::Simulated(_) => END,
+        }
+    }
+
+    /// Divides rows among the main store, the history store and the files.
+    fn divide<'a>(&self, rows: &[RowRef<'a>]) -> [Vec<RowRef<'a>>; 3] {
+        let (mut parts, cursor) = ([Vec::new(), Vec::new(), Vec::new()], self.cursor());
+        for row in rows {
+            parts[if is_history(row.0, &cursor) { 1 + usize::from(row.0 >= self.pointers()) } else { 0 }].push(*row);
+        }
+        parts
     }
 
     /// The history store and the files, which are created if there are none.
-    fn history<'w>(&self, files: &'w mut Option<Files>) -> Result<(&Rewriting, &'w mut Files), Broken> {
+    fn history<'w>(&self, files: &'w mut Option<Files>) -> Result<(&dyn Engine, &'w mut Files), Broken> {
         if files.is_none() {
-            let created = self.open_history().and_then(|_| Files::open(self.folder.clone(), BTreeMap::new()));
+            let created = self.open_history().and_then(|_| self.open_files(BTreeMap::new()));
             *files = Some(created.map_err(|error| self.folder.condemn.broken(error))?);
-            sync_dir(&self.dir).map_err(|error| self.failed(error))?;
+            if let Place::Folder(_, dir) = &self.place {
+                sync_dir(dir).map_err(|error| self.failed(error))?;
+            }
         }
-        Ok(self.history.get().zip(files.as_mut()).expect("they are created together"))
+        Ok(self.history.get().map(Arc::as_ref).zip(files.as_mut()).expect("they are created together"))
     }
 
     fn failed(&self, error: impl std::fmt::Display) -> Broken {
@@ -186,7 +228,7 @@ impl Split {
             Empty::Deleted => self.main.commit(rows),
         };
         let writer = &mut *self.writer()?;
-        let [mut others, pages, payloads] = divide(rows, &self.cursor());
+        let [mut others, pages, payloads] = self.divide(rows);
         if pages.is_empty() && payloads.is_empty() {
             let redo = record::encode_redo(&refs(&numbered(writer.generation, Vec::new())));
             others.extend(writer.has_redo.then_some((REDO, redo.as_slice())));
@@ -205,7 +247,7 @@ impl Split {
     }
 
     /// Makes values durable in the files, and returns the rows that say so in the history store.
-    fn store_payloads(&self, history: &Rewriting, files: &mut Files, rows: &[RowRef<'_>]) -> Result<Vec<Row>, Broken> {
+    fn store_payloads(&self, history: &dyn Engine, files: &mut Files, rows: &[RowRef<'_>]) -> Result<Vec<Row>, Broken> {
         let (mut stored, mut changed) = (Vec::new(), BTreeSet::new());
         for (key, value) in rows {
             let (old, new) = (pointer(history, key)?, self.append(files, key, value)?);
@@ -229,9 +271,15 @@ impl Split {
     /// if it was cancelled.
     fn copy_files(&self, is_due: impl Fn(Usage) -> bool, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let all = self.writer()?.files.as_ref().map(|files| files.usage.clone()).unwrap_or_default();
-        for file in all.into_iter().filter(|(_, usage)| is_due(*usage)).map(|(file, _)| file) {
+        let mut due = Vec::from_iter(all.into_iter().filter(|(_, usage)| is_due(*usage)));
+        // A file without a record in use is only removed, which makes room for the other copies.
+        due.sort_by_key(|(_, usage)| usage.live_bytes() > 0);
+        for (file, usage) in due {
             if is_cancelled() {
                 return Ok(false);
+            }
+            if usage.live_bytes() > 0 {
+                check_room(self, "a copy of a payload file", usage.live_bytes() + RESERVE_BYTES).map_err(Broken)?;
             }
             self.copy_file(file)?;
             self.remove_unused()?;
@@ -276,7 +324,7 @@ impl Split {
         cursor: &[u8],
         (from, to): (&[u8], &[u8]),
         limit: usize,
-        read: impl Fn(&Rewriting, &[u8], &[u8], usize) -> Result<Vec<T>, Broken>,
+        read: impl Fn(&dyn Engine, &[u8], &[u8], usize) -> Result<Vec<T>, Broken>,
     ) -> Result<Vec<T>, Broken> {
         let (main, after_redo, mut found) = (Some(&self.main), [REDO, &[0]].concat(), Vec::new());
         let mut gap = &[][..];
@@ -286,14 +334,14 @@ impl Split {
         for (store, start, end) in parts.chain([(main, END, REDO), (main, &after_redo[..], to)]) {
             let (from, to) = (from.max(start), to.min(end));
             if let Some(store) = store.filter(|_| from < to && found.len() < limit) {
-                found.extend(read(store, from, to, limit - found.len())?);
+                found.extend(read(&**store, from, to, limit - found.len())?);
             }
         }
         Ok(found)
     }
 
     fn resolve(&self, key: &[u8], row: Vec<u8>) -> Result<Vec<u8>, Broken> {
-        if (POINTERS..END).contains(&key) { self.folder.read(key, Pointer::decode(&row)?) } else { Ok(row) }
+        if (self.pointers()..END).contains(&key) { self.folder.read(key, Pointer::decode(&row)?) } else { Ok(row) }
     }
 }
 
@@ -306,12 +354,12 @@ impl Engine for Split {
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
         let cursor = self.cursor();
-        let rows = self.each_part(&cursor, (from, to), limit, Rewriting::scan)?;
+        let rows = self.each_part(&cursor, (from, to), limit, |it, from, to, limit| it.scan(from, to, limit))?;
         rows.into_iter().map(|(key, row)| self.resolve(&key, row).map(|value| (key, value))).collect()
     }
 
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Broken> {
-        self.each_part(&self.cursor(), (from, to), limit, Rewriting::keys)
+        self.each_part(&self.cursor(), (from, to), limit, |it, from, to, limit| it.keys(from, to, limit))
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
@@ -328,7 +376,7 @@ impl Engine for Split {
         let filled = self.main.fill(&mut |take_others| {
             history.fill(&mut |take_pages| {
                 rows(&mut |rows| {
-                    let [others, pages, payloads] = divide(rows, &self.cursor());
+                    let [others, pages, payloads] = self.divide(rows);
                     let mut pointers = Vec::new();
                     for (key, value) in payloads {
                         pointers
@@ -344,7 +392,7 @@ impl Engine for Split {
         filled?;
         writer.is_torn = true;
         files.sync().map_err(|error| self.failed(error))?;
-        for row in range(history, POINTERS, END, READ_ROWS) {
+        for row in range(history, self.pointers(), END, READ_ROWS) {
             files.retain(Pointer::decode(&row?.1)?);
         }
         let usage = files.usage.iter().map(|(file, usage)| usage_row(*file, Some(usage)));
@@ -374,7 +422,7 @@ impl Engine for Split {
 
     fn wants_reclaim(&self) -> bool {
         self.main.wants_reclaim()
-            || self.history.get().is_some_and(Engine::wants_reclaim)
+            || self.history.get().is_some_and(|history| history.wants_reclaim())
             || self.has_garbage.load(Ordering::Relaxed)
     }
 
@@ -394,9 +442,13 @@ impl Engine for Split {
         Ok(self.copy_files(Usage::has_garbage, is_cancelled)? && self.main.scrub(is_cancelled)?)
     }
 
+    fn piece_bytes(&self) -> usize {
+        self.main.piece_bytes()
+    }
+
     fn size_bytes(&self) -> u64 {
         self.main.size_bytes()
-            + self.history.get().map_or(0, Engine::size_bytes)
+            + self.history.get().map_or(0, |history| history.size_bytes())
             + self.folder.bytes.load(Ordering::Relaxed)
     }
 
@@ -409,6 +461,14 @@ impl Engine for Split {
     }
 
     fn is_damaged(&self) -> bool {
-        self.folder.condemn.is_damaged()
+        self.main.is_damaged()
+    }
+
+    fn blocks(&self) -> bool {
+        self.main.blocks()
+    }
+
+    fn hang(&self) -> Option<BoxFuture<'static, ()>> {
+        self.main.hang()
     }
 }
