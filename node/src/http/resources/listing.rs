@@ -40,7 +40,7 @@ const LOOK_RUN: usize = 256;
 const MAX_SCANNED: usize = 20_000;
 /// After scans have read for this long, they pause for an equal time if any entry was applied meanwhile.
 const REST_AFTER: Duration = Duration::from_millis(4);
-/// The maximum number of SEALED ranges that are cached for one tenant.
+/// The maximum number of ranges of one kind that are cached for one tenant.
 const MAX_STRETCHES: usize = 1024;
 
 /// `?after=&limit=&level=&undecided=`.
@@ -176,6 +176,7 @@ async fn find(
 pub struct Walks {
     turn: tokio::sync::Mutex<Effort>,
     sealed: Mutex<BTreeMap<TenantId, Stretches>>,
+    erased: Mutex<BTreeMap<TenantId, Stretches>>,
     cleared: Mutex<undecided::Cleared>,
 }
 
@@ -187,7 +188,7 @@ struct Effort {
 }
 
 impl Walks {
-    /// The next events of a tenant.
+    /// The next events of a tenant. It skips the erased ones that an earlier read has found.
     async fn read(
         &self,
         replica: &Replica,
@@ -195,7 +196,16 @@ impl Walks {
         after: u64,
         limit: usize,
     ) -> Result<Vec<(u64, EventRecord)>, Broken> {
-        self.take_turn(replica, || replica.read(|view| view.state.events(view.records, tenant, after, limit))).await
+        let after = lock(&self.erased).get(tenant).map_or(after, |known| known.skip(after));
+        let read = || replica.read(|view| view.state.events(view.records, tenant, after, limit));
+        let rows = self.take_turn(replica, read).await?;
+        // Only whole runs are remembered, so that single erasures do not use up the ranges.
+        if let Some((upto, _)) = rows.get(READ_RUN - 1)
+            && rows.iter().all(|(_, record)| record.is_erased())
+        {
+            lock(&self.erased).entry(tenant.clone()).or_default().add(after, *upto);
+        }
+        Ok(rows)
     }
 
     /// Skips the SEALED events that follow `after`, and returns the position of the last one. It uses the cache or one

@@ -67,8 +67,8 @@ pub async fn run(globals: &Globals, command: List) -> Result<(), Failure> {
         };
         Ok(page.map(|(_, page)| page))
     };
-    // A page is empty if it covers only erased events, or none that is undecided.
-    let goes_on = |page: &Page| page.next.filter(|_| command.all || (page.events.is_empty() && level.is_none()));
+    // A page is empty if it covers only erased events, or none that was asked for.
+    let goes_on = |page: &Page| page.next.filter(|_| command.all || page.events.is_empty());
     // Each page is printed as it arrives: a tenant may have more events than memory holds.
     let mut printer = if globals.is_json() { Printer::Json { any: false } } else { Printer::Table(Growing::default()) };
     let (mut pager, mut last) = (globals.one_cloud(&client).pager(), None);

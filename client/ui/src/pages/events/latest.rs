@@ -1,5 +1,6 @@
 //! Finds a tenant's newest events. A cloud lists events only forwards, by positions that all tenants share, so this reads windows of
-//! growing width backwards from the end.
+//! growing width backwards from the end, and bisects a window that holds too many. It first searches forwards for the end, because erased
+//! events keep their positions but are not counted.
 
 use crate::view::ROWS;
 use tercet::Error;
@@ -10,33 +11,37 @@ pub const BATCH: usize = 4 * ROWS;
 /// The most requests for one page. It may end up short, and still has a next one.
 const MAX_REQUESTS: usize = 40;
 
-/// The newest events before a position, the newest first. `list` returns up to [`BATCH`] events after a position, and `count` is about
-/// the cloud's last position. `next` of the result is the position before which older events are.
+/// The newest events before a position, the newest first. `list` returns up to [`BATCH`] events after a position, and `count` is a guess
+/// of the cloud's last position. `next` of the result is the position before which older events are.
 pub async fn find<F>(list: impl Fn(u64) -> F, count: u64, before: Option<u64>) -> Result<EventPage, Error>
 where
     F: Future<Output = Result<EventPage, Error>>,
 {
-    // Every event after `upto` is found already. While it is `None`, `end` is a guess of the last position.
-    let (mut upto, mut end) = (before.map(|before| before.saturating_sub(1)), count);
+    // Every event after `upto` is found already. The page after `low` ended before it reached those, or the list's end.
+    let (mut upto, mut low) = (before.map(|before| before.saturating_sub(1)), None::<u64>);
     let (mut events, mut width) = (Vec::new(), ROWS as u64);
     for _ in 0..MAX_REQUESTS {
         if events.len() >= ROWS || upto == Some(0) {
             break;
         }
-        let after = upto.unwrap_or(end).saturating_sub(width);
+        let after = match (low, upto) {
+            (None, None) => count.saturating_sub(width),
+            (Some(low), None) => low.saturating_add(width),
+            (Some(low), Some(upto)) if low < upto => low.midpoint(upto),
+            (_, Some(upto)) => upto.saturating_sub(width),
+        };
         let page = list(after).await?;
-        match (page.next, upto) {
-            (Some(next), None) => end = next.saturating_add(next - after.min(next)).max(end.saturating_add(width)),
-            (Some(next), Some(upto)) if next < upto => width = (width / 2).max(1),
-            _ => {
-                events.extend(page.events.into_iter().rev().filter(|event| upto.is_none_or(|upto| event.seq <= upto)));
-                (upto, width) = (Some(after), width.saturating_mul(8));
-            }
+        if page.next.is_some_and(|next| upto.is_none_or(|upto| next < upto)) {
+            low = Some(after);
+        } else {
+            events.extend(page.events.into_iter().rev().filter(|event| upto.is_none_or(|upto| event.seq <= upto)));
+            upto = Some(after);
         }
+        width = width.saturating_mul(8);
     }
     let next = match events.len() > ROWS {
         true => Some(events[ROWS - 1].seq),
-        false => Some(upto.unwrap_or(end).saturating_add(1)).filter(|next| *next > 1),
+        false => Some(upto.or(low).unwrap_or(count).saturating_add(1)).filter(|next| *next > 1),
     };
     events.truncate(ROWS);
     Ok(EventPage { events, next })
@@ -72,6 +77,15 @@ mod tests {
         let positions: Vec<u64> = (1..=1_000_000).collect();
         let (seqs, next, requests) = found(&positions, 1_000_000, None);
         assert_eq!((seqs[0], seqs.len(), next, requests), (1_000_000, ROWS, Some(999_951), 1));
+    }
+
+    #[test]
+    fn the_newest_events_are_on_the_first_page_however_many_were_erased() {
+        for (erased, kept) in [(20_100, 21_000), (1_000_000, 10), (1_000_000_000, 21_000)] {
+            let positions: Vec<u64> = (erased + 1..=erased + kept).collect();
+            let newest: Vec<u64> = positions.iter().rev().take(ROWS).copied().collect();
+            assert_eq!(found(&positions, kept, None).0, newest, "{erased} erased");
+        }
     }
 
     #[test]
