@@ -129,7 +129,7 @@ pub(crate) fn controllers(published: Published) -> Factory {
         ];
         let federation = dependencies.federation.clone();
         let contacts = federation.shared.domains().notifications.contacts();
-        (controllers, Box::new(OtherChanges { federation, contacts }))
+        (controllers, Box::new(OtherChanges { federation, contacts, quarantined: 0 }))
     })
 }
 
@@ -137,6 +137,7 @@ pub(crate) fn controllers(published: Published) -> Factory {
 struct OtherChanges {
     federation: Arc<Federation>,
     contacts: watch::Receiver<BTreeMap<CloudId, notifications::Contact>>,
+    quarantined: u64,
 }
 
 impl Wakeup for OtherChanges {
@@ -149,7 +150,7 @@ impl Wakeup for OtherChanges {
                 // This cannot fail, because `federation` holds the sender.
                 _ = self.contacts.changed() => {}
                 () = root_update => {}
-                () = attention::quarantine(&self.federation.shared.replica) => {}
+                () = attention::quarantine(&self.federation.shared.replica, &mut self.quarantined) => {}
             }
         })
     }

@@ -398,6 +398,23 @@ fn two_clouds_that_lost_their_state_go_on_from_what_the_third_has_of_each_renewa
 }
 
 #[test]
+fn blocks_that_lost_a_conflict_do_not_count_as_quarantined_events_of_users() {
+    let mut register = Register::default();
+    register.settle(&NAMES);
+    for label in NAMES {
+        register.put(label, "ann", "account", &format!("at-{label}"), json!({}));
+        (0..3).for_each(|_| register.pass(label, 600));
+    }
+    register.settle(&NAMES);
+    register.clouds.exchange(&NAMES);
+    let (cloud, state) = &register.clouds.clouds["aws"];
+    assert!(state.counts().quarantined > 0, "the three blocks had one number");
+    let mut quarantined = tercet_core::read::QuarantinedEvents::default();
+    while !quarantined.step(state, &cloud.records, 2).unwrap() {}
+    assert_eq!(quarantined.of_users(), 0);
+}
+
+#[test]
 fn what_a_cloud_wrote_alone_for_long_goes_on_with_the_next_one_that_comes_back() {
     let mut register = Register::default();
     let change = register.put("aws", "ann", "account", "eve", json!({}));

@@ -9,6 +9,7 @@ use tercet_core::alerts::Severity;
 use tercet_core::ids::TenantId;
 use tercet_core::leases::{ABANDONED, Change, Lease, Scope, What};
 use tercet_core::queues::Stage;
+use tercet_core::read::QuarantinedEvents;
 use tercet_core::records::Broken;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +21,9 @@ const VACANT_AFTER_MS: u64 = 30_000;
 const LASTING: Duration = Duration::from_secs(120);
 /// How far back a role's history is searched for the latest release.
 const RECENT_CHANGES: u64 = 16;
+/// One round reads at most so many runs of the register's events, of so many each, to tell its conflicts from users' events.
+const RUNS_PER_ROUND: usize = 32;
+const RUN_EVENTS: usize = 32;
 const VACANT: &str = "vacant";
 
 #[derive(Default)]
@@ -30,6 +34,7 @@ pub struct Attention {
     local: BTreeSet<String>,
     /// Whether there is a role or a queue.
     has_subjects: bool,
+    quarantined: QuarantinedEvents,
 }
 
 impl Controller for Attention {
@@ -40,27 +45,42 @@ impl Controller for Attention {
                 self.scan(round.replica)?;
             }
             round.alerts.extend(self.found.iter().cloned());
-            round.is_active |= self.has_subjects;
+            let is_counted = self.count_quarantined(round.replica)?;
+            let count = self.quarantined.of_users();
+            round.alerts.extend(quarantined(count));
+            round.is_active |= self.has_subjects || !is_counted || count > 0;
             Ok(())
         })
     }
 }
 
-/// Resolves soon after an event is QUARANTINED, which changes no object and so wakes no controller.
-pub async fn quarantine(replica: &Replica) {
+/// Resolves soon after the number of QUARANTINED events differs from `known`, and updates it. A quarantine changes no object, and so
+/// wakes no controller.
+pub async fn quarantine(replica: &Replica, known: &mut u64) {
     let mut applied = replica.applied();
-    while !replica.read(|view| Ok(view.state.counts().quarantined > 0)).unwrap_or(true)
-        && applied.changed().await.is_ok()
-    {
+    while let Ok(count) = replica.read(|view| Ok(view.state.counts().quarantined)) {
+        if std::mem::replace(known, count) != count || applied.changed().await.is_err() {
+            return;
+        }
         sleep(SCAN_EVERY).await;
     }
 }
 
 impl Attention {
+    /// Continues to count the users' QUARANTINED events, and returns whether that is done.
+    fn count_quarantined(&mut self, replica: &Replica) -> Result<bool, Broken> {
+        for _ in 0..RUNS_PER_ROUND {
+            if replica.read(|view| self.quarantined.step(view.state, view.records, RUN_EVENTS))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn scan(&mut self, replica: &Replica) -> Result<(), Broken> {
         let tenants: Vec<TenantId> = replica.read(|view| {
             self.has_subjects = !view.state.queues().declared().is_empty();
-            self.found = quarantined(&view).into_iter().chain(dead_letters(&view)).collect();
+            self.found = dead_letters(&view);
             Ok(view.state.tenants().into_iter().map(|tenant| tenant.id.clone()).collect())
         })?;
         let (alerts, before) = (replica.local_alerts().while_leading(), std::mem::take(&mut self.local));
@@ -117,11 +137,10 @@ fn vacancy(view: &View<'_>, lease: &Lease) -> Result<Option<String>, Broken> {
 }
 
 /// The count is part of the text, so that a further event ends an acknowledgement.
-fn quarantined(view: &View<'_>) -> Option<Raised> {
-    let count = view.state.counts().quarantined;
+fn quarantined(count: u64) -> Option<Raised> {
     let says = format!(
-        "{count} event{} QUARANTINED, and will never become FINAL; see `tercet event list --level quarantined`, submit again under \
-         a new id what is still wanted, and then erase them or acknowledge this alert",
+        "{count} event{} QUARANTINED, and will never become FINAL; see `tercet event list --level quarantined` for each tenant, \
+         submit again under a new id what is still wanted, and then erase them or acknowledge this alert",
         if count == 1 { " is" } else { "s are" }
     );
     (count > 0).then(|| Raised::new("events", "quarantined", Severity::Low, says).after(LASTING))
