@@ -167,6 +167,27 @@ fn tenant(command: &Command) -> &str {
     command.prefix.as_deref().unwrap_or("shop")
 }
 
+#[test]
+fn a_convicted_clouds_audit_seals_what_both_others_voted_for_without_review() {
+    let mut clouds = Clouds::buffering();
+    let level = |clouds: &Clouds| clouds.show("aws", "shop", "order-2").lines().next().unwrap().to_owned();
+    clouds.twin("gcp");
+    clouds.submit("gcp", "shop", "order-1", "A").unwrap();
+    clouds.submit("gcp-twin", "shop", "order-1", "B").unwrap();
+    clouds.send_log(&id("gcp"), "gcp", "aws");
+    clouds.send_log(&id("gcp"), "gcp-twin", "azure");
+    clouds.exchange(&["aws", "azure"]);
+    assert!(clouds.clouds["aws"].1.is_flagged(&id("gcp")));
+
+    clouds.submit("aws", "shop", "order-2", "C").unwrap();
+    clouds.exchange(&["aws", "azure"]);
+    assert_eq!(level(&clouds), "FINAL");
+    for (log, to) in [("aws", "gcp"), ("azure", "gcp"), ("gcp", "aws")] {
+        clouds.send_log(&id(log), log, to);
+    }
+    assert_eq!(level(&clouds), "SEALED");
+}
+
 macro_rules! scenarios {
     ($($name:ident),* $(,)?) => {
         $(#[test]

@@ -25,7 +25,7 @@ pub enum Level {
 /// The flags beside an event's level: REVIEW, CONFLICT, dissent and actionable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
-    /// The event's level would be lower without the votes and audits of a convicted cloud.
+    /// The event's level rests on the vote of a convicted cloud. That cloud's audits cause no mark.
     pub review: bool,
     /// Two different contents of this event are FINAL. An operator must resolve the conflict.
     pub conflict: bool,
