@@ -3,12 +3,11 @@
 
 use super::create::write_pair;
 use super::machines::{copying, is_local};
-use super::{context, join};
-use crate::config::{Address, ClusterFile, Host, IDENTITY_FILE, Joined, node_dir, read_json};
+use super::{context, join, tercetd};
+use crate::config::{Address, ClusterFile, Host, IDENTITY_FILE, Joined, node_dir};
 use crate::keys::{Authority, CLIENT_CA, PEER_CA, PEER_KEY, Plane, load_authorities, make_private_dir, read_private};
 use anyhow::{Context, Result, bail, ensure};
-use std::path::Path;
-use tercet_core::genesis::Genesis;
+use std::path::{Path, PathBuf};
 use tercet_core::ids::{CloudId, FedId, NodeId};
 
 /// Both authorities of a federation, with their private keys.
@@ -23,10 +22,25 @@ impl Authorities {
         Ok(Self { fed, peer: Authority::make(Plane::Peer, &fed)?, client: Authority::make(Plane::Client, &fed)? })
     }
 
+    /// Like `renew`, and says how to replace a key that is lost. The nodes of `absent` cannot take part in that.
+    pub fn open(file: &ClusterFile, absent: Option<&CloudId>) -> Result<Self> {
+        let keys = [Plane::Peer, Plane::Client].map(|plane| key_path(file.root(), plane));
+        if let Some(missing) = keys.iter().find(|key| matches!(key.try_exists(), Ok(false))) {
+            let skipped = file.clouds.iter().filter(|it| Some(&it.name) == absent).flat_map(|it| &it.nodes);
+            bail!(
+                "{}: the file is missing, and issuing certificates needs this CA key. Run this command where the cluster was \
+                 created, or copy the key here. If it is lost, replace the authorities with the root keys, and then repeat this \
+                 command:\n\n  {}",
+                missing.display(),
+                tercetd("rotate tls --all", file.path()).options("--skip", skipped.map(|node| node.id.get_ref()))
+            );
+        }
+        Self::renew(file.root(), *file.roots()?.fed_id())
+    }
+
     /// Loads the authorities whose keys are beside `cluster.toml`, and gives them fresh self-signed certificates.
     pub fn renew(root: &Path, fed: FedId) -> Result<Self> {
-        let authority =
-            |plane: Plane| read_authority(&root.join("ca").join(format!("{}.key", plane.as_str())), plane, &fed);
+        let authority = |plane: Plane| read_authority(&key_path(root, plane), plane, &fed);
         Ok(Self { fed, peer: authority(Plane::Peer)?, client: authority(Plane::Client)? })
     }
 
@@ -48,6 +62,10 @@ impl Authorities {
         write_pair(folder, "peer", &self.peer.certify_peer(&self.fed, node)?)?;
         write_pair(folder, "client", &self.client.certify_api(node, host)?)
     }
+}
+
+fn key_path(root: &Path, plane: Plane) -> PathBuf {
+    root.join("ca").join(format!("{}.key", plane.as_str()))
 }
 
 /// Refuses a certificate for another cloud's host, with which a node could answer in that cloud's name. A host stays a cloud's own,
@@ -72,7 +90,7 @@ pub(super) fn expect_own_host(file: &ClusterFile, cloud: &CloudId, node: &NodeId
 pub(super) fn read_authority(path: &Path, plane: Plane, fed: &FedId) -> Result<Authority> {
     let key = read_private(path).context(
         "issuing certificates needs the CA key, which is kept where the cluster was created; run this \
-         command there, or copy the key here",
+         command there, or copy the key here. If it is lost, run `tercetd rotate tls --all` in the folder that has the root keys",
     )?;
     let key = String::from_utf8(key).with_context(|| format!("{} is not text", path.display()))?;
     Ok(Authority::renew(plane, fed, &key)?)
@@ -83,8 +101,7 @@ pub(super) fn read_authority(path: &Path, plane: Plane, fed: &FedId) -> Result<A
 pub fn renew_certificates(config: &Path) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
     let root = file.root();
-    let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
-    let authorities = Authorities::renew(root, genesis.fed_id())?;
+    let authorities = Authorities::open(&file, None)?;
     let (mut here, mut away, mut refused) = (Vec::new(), Vec::new(), String::new());
     for (cloud, node) in file.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node))) {
         let dir = file.data_dir(node);

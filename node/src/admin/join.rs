@@ -226,7 +226,7 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
     let openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;
     let keys_of_node = decode_keys([&request.peer_key, &request.client_key])?;
     let [peer_certificate, client_certificate] =
-        Authorities::renew(root, genesis.fed_id())?.certify_keys(node, request.client_addr.host(), &keys_of_node)?;
+        Authorities::open(&file, None)?.certify_keys(node, request.client_addr.host(), &keys_of_node)?;
     let (token, public_token) = match admin_tokens::file_for_nodes(root) {
         keys::ADMIN_TOKEN => (Some(text(read_private(&root.join(keys::ADMIN_TOKEN))?)?), None),
         _ => (None, Some(admin_tokens::load_current(root)?)),

@@ -117,7 +117,7 @@ impl<'a> Renewal<'a> {
             }
         }
         let number = latest.map_or(0, |latest| latest + 1);
-        Authorities::renew(root, fed)?;
+        Authorities::open(file, Some(cloud))?;
         let keys: Vec<_> = section.nodes.iter().map(|_| make_signing_key(entropy)).collect();
         let nodes = section.nodes.iter().map(|node| node.id.get_ref().clone());
         let mut node_keys: Vec<_> = nodes.zip(keys.iter().map(SigningKey::public)).collect();

@@ -1,8 +1,10 @@
 //! The files of a TLS rotation. `ca/PLANE.pem` lists the old and the new authority during the overlap. `ca/PLANE.key` is always the key
 //! that issues certificates; the new one waits in `ca/PLANE.key.next` until the switch.
+//! No step needs the old authorities' keys, so a rotation also replaces lost ones.
 
 use super::{Answer, Rotation, Step};
 use crate::admin::certificates::{Authorities, expect_own_host, read_authority};
+use crate::admin::create::ROOTS;
 use crate::admin::join::{decode_keys, has_request, record_keys, record_new_keys};
 use crate::admin::machines::{copying, copying_files};
 use crate::config::{ClusterFile, NodeSection, read_json};
@@ -29,12 +31,33 @@ impl<'a> Tls<'a> {
         let genesis: Genesis = read_json(&file.root().join(&file.federation.genesis), "the genesis")?;
         let this = Self { file, fed: genesis.fed_id() };
         for plane in PLANES {
-            if !this.listed(plane)?.contains(&this.issuer(plane)?) {
-                let [key, pem] = ["key", "pem"].map(|ending| this.path(plane, ending));
-                bail!("{} is not the key of an authority in {}; restore both files", key.display(), pem.display());
+            let [key, pem] = ["key", "pem"].map(|ending| this.path(plane, ending));
+            // A node's machine has no such key either, and no root keys.
+            if !key.try_exists()? && file.root().join(ROOTS).exists() {
+                continue;
+            }
+            let lost =
+                || format!("cannot use {}; restore it. If it is lost, leave no file of that name", key.display());
+            if !this.listed(plane)?.contains(&this.issuer(plane).with_context(lost)?) {
+                bail!(
+                    "{} is not the key of an authority in {}; restore both files. If the right key is lost, move this one away, \
+                     and repeat the command",
+                    key.display(),
+                    pem.display()
+                );
             }
         }
         Ok(this)
+    }
+
+    /// Whether a `key` file is missing, or is not the newest authority's. Unless that key waits in `key.next`, only a new rotation helps.
+    fn lacks_key(&self) -> Result<bool> {
+        for plane in PLANES {
+            if !self.path(plane, "key").exists() || self.listed(plane)?.last() != Some(&self.issuer(plane)?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn path(&self, plane: Plane, ending: &str) -> PathBuf {
@@ -103,13 +126,14 @@ impl Rotation for Tls<'_> {
             return Ok(Step::Begin);
         }
         let overlaps = self.listed(Plane::Peer)?.len() > 1 || self.listed(Plane::Client)?.len() > 1;
-        Ok(if overlaps { Step::Switch } else { Step::Finish })
+        Ok(if overlaps && !self.lacks_key()? { Step::Switch } else { Step::Finish })
     }
 
     fn take(&self, step: Step, _: &dyn Entropy) -> Result<()> {
         match step {
             Step::Begin => PLANES.into_iter().try_for_each(|plane| self.begin(plane)),
             Step::Switch => self.switch(),
+            Step::Finish if self.lacks_key()? => Ok(()),
             Step::Finish => PLANES.into_iter().try_for_each(|plane| self.finish(plane)),
         }
     }
@@ -123,7 +147,7 @@ impl Rotation for Tls<'_> {
             if loaded.authorities != listed {
                 return Ok(Some(format!("trusts other authorities than those in ca/{name}.pem")));
             }
-            if step != Step::Begin && loaded.issuer != self.issuer(plane)? {
+            if step != Step::Begin && !self.lacks_key()? && loaded.issuer != self.issuer(plane)? {
                 return Ok(Some(format!("still presents its old {name} certificate")));
             }
         }
@@ -162,7 +186,8 @@ impl Rotation for Tls<'_> {
         match step {
             Step::Begin => (
                 "creates new authorities, which nodes trust beside the old ones",
-                "Give ca/client.pem to every client before the next step. Running programs reload it.",
+                "Clients of this version learn the new authority with their next request. Give ca/client.pem to older and idle \
+                 clients, and to other programs, before the next step. Running programs reload it.",
             ),
             Step::Switch => (
                 "gives each node certificates from the new authorities",
@@ -170,7 +195,8 @@ impl Rotation for Tls<'_> {
             ),
             Step::Finish => (
                 "removes the old authorities",
-                "Give ca/client.pem to every client again, so that it stops trusting the old authority.",
+                "Give ca/client.pem again to every client that does not follow by itself, so that it stops trusting the old \
+                 authority.",
             ),
         }
     }
@@ -178,4 +204,29 @@ impl Rotation for Tls<'_> {
 
 fn fingerprint_of(authority: &Authority) -> Result<String> {
     Ok(fingerprint(&CertificateDer::from_pem_slice(authority.pair.cert_pem.as_bytes())?))
+}
+
+#[cfg(test)]
+#[test]
+fn keys_that_are_lost_at_any_step_are_replaced_by_a_new_rotation() {
+    use crate::admin::create::{Template, create};
+    use crate::env::Os;
+    let steps = [Step::Begin, Step::Switch, Step::Finish];
+    for (taken, lost) in [(0, &["key"][..]), (1, &["key.next"][..]), (1, &["key", "key.next"][..]), (2, &["key"][..])] {
+        let dir = tempfile::tempdir().unwrap();
+        create(dir.path(), &Template::standard(1).unwrap(), &Os).unwrap();
+        let file = ClusterFile::read(&dir.path().join("cluster.toml")).unwrap();
+        let tls = Tls::open(&file).unwrap();
+        steps[..taken].iter().for_each(|step| tls.take(*step, &Os).unwrap());
+        for plane in PLANES {
+            lost.iter().for_each(|ending| std::fs::remove_file(tls.path(plane, ending)).unwrap());
+        }
+        let (tls, before) = (Tls::open(&file).unwrap(), tls.listed(Plane::Client).unwrap());
+        for step in steps {
+            assert_eq!(tls.done().unwrap().next(), step, "{taken} {lost:?}");
+            tls.take(step, &Os).unwrap();
+        }
+        let after = tls.listed(Plane::Client).unwrap();
+        assert!(after.len() == 1 && !before.contains(&after[0]) && Authorities::open(&file, None).is_ok());
+    }
 }
