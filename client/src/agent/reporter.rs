@@ -11,6 +11,7 @@ use reqwest::Method;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::agents::AgentAnswer;
+use tercet_api::authorities::KEPT_HEADER;
 use tercet_api::device_status::{DeviceStatusAnswer, DeviceStatusRequest};
 use tercet_core::agents::Report;
 use tercet_core::ids::{CloudId, Hash};
@@ -131,7 +132,9 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
         };
         let report = report.sign(&shared.fed, &secret.key.secret);
         secret.find_signing_key();
-        let call = secret.sign(&shared.fed, cloud, Call::new(Method::POST, &["federation", "consensus"]).json(&report));
+        let mut call = Call::new(Method::POST, &["federation", "consensus"]).json(&report);
+        call.headers.extend(shared.client.kept_authority().map(|authority| (KEPT_HEADER, authority)));
+        let call = secret.sign(&shared.fed, cloud, call);
         match shared.client.only(cloud).with_patience(try_once()).send(&call).await {
             Ok(answer) => {
                 // Report several times within the period after which the cloud considers a silent agent stale, or the

@@ -4,6 +4,8 @@
 //! With a trust bundle, a list needs the signature of its cloud's root key in force, and root updates are followed and stored with the lists.
 //! Without one, only a cloud's own nodes are believed, and nothing is stored. Once such a client hears of a root update, it fetches the
 //! genesis, which its token identifies, and verifies everything from then on.
+//!
+//! The signed TLS authorities arrive, and are stored, in the same way as root updates.
 
 use crate::base::files::{Readers, replace};
 use crate::connection::client::{Client, Cloud, Node};
@@ -16,7 +18,9 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
-use tercet_api::members::{LISTS_FILE, MemberLists, parse_root_updates, parse_versions, usual_spelling};
+use tercet_api::authorities::{ClientAuthorities, fingerprints};
+use tercet_api::members::{LISTS_FILE, MemberLists, usual_spelling};
+use tercet_api::members::{parse_client_authorities, parse_root_updates, parse_versions};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::{CLOUDS, Genesis};
@@ -46,6 +50,8 @@ struct Known {
     lists: MemberLists,
     /// The clouds that were replaced, with the number of replacements if `lists` has the latest successor's list.
     replaced: BTreeMap<CloudId, Option<u32>>,
+    /// The verified authorities beside the context, with which the next program would start.
+    stored_authorities: Option<ClientAuthorities>,
 }
 
 /// Whom a request would reach, among the clouds that have had one name.
@@ -152,11 +158,19 @@ impl Addresses {
     }
 
     /// Adopts the root updates in the trust bundle, and what any program has stored beside the context. Returns whether
-    /// anything was newer.
+    /// a list or a root update was newer.
     pub fn read_file(&self) -> bool {
         let Some(context) = &self.context else { return false };
         let has_new_roots = context.trust_file().is_ok_and(|trust| self.trust(&trust));
-        self.adopt(context.stored_lists(), None) || has_new_roots
+        let mut stored = context.stored_lists();
+        let authorities = stored.client_authorities.take().filter(|_| context.trust.is_some());
+        let is_newer = self.adopt(stored, None) || has_new_roots;
+        let Known { roots, lists, stored_authorities, .. } = &mut *lock(&self.known);
+        if *stored_authorities != authorities {
+            *stored_authorities = authorities.filter(|it| roots.as_ref().is_some_and(|roots| it.was_signed(roots)));
+            lists.adopt_authorities(stored_authorities.clone(), |_| true);
+        }
+        is_newer
     }
 
     /// Verifies under this bundle's genesis from now on, unless there is one already, and adopts its root updates.
@@ -168,19 +182,29 @@ impl Addresses {
     }
 
     /// Adopts what a node of `sender` sent, and stores it if the context's directory is writable.
-    fn take(&self, offered: MemberLists, sender: &CloudId) {
+    fn take(&self, mut offered: MemberLists, sender: &CloudId) {
         self.read_file();
-        if self.adopt(offered, Some(sender))
+        let authorities = offered.client_authorities.take();
+        let has_new_lists = self.adopt(offered, Some(sender));
+        let has_new_authorities = {
+            let Known { roots, lists, .. } = &mut *lock(&self.known);
+            lists.adopt_authorities(authorities, |it| roots.as_ref().is_some_and(|roots| it.is_signed(roots)))
+        };
+        if (has_new_lists || has_new_authorities)
             && let Some(context) = self.context.as_ref().filter(|context| context.trust.is_some())
             && let path = context.folder().join(LISTS_FILE)
             && let Err(error) = replace(&path, &lock(&self.known).lists.to_file(), Readers::Anybody)
         {
             tracing::debug!("cannot store the member lists in {}: {error}", path.display());
         }
+        // Only what can be read back counts as stored.
+        if has_new_authorities {
+            self.read_file();
+        }
     }
 
     fn adopt(&self, offered: MemberLists, sender: Option<&CloudId>) -> bool {
-        let Known { roots, lists, replaced } = &mut *lock(&self.known);
+        let Known { roots, lists, replaced, .. } = &mut *lock(&self.known);
         let Some(context) = self.context.as_ref().filter(|_| self.generations().count() <= MAX_CHANGES) else {
             return false;
         };
@@ -216,6 +240,7 @@ impl Addresses {
         let held = |cloud: &str| lists.lists.iter().find(|list| list.cloud.as_str() == cloud).map(MemberList::version);
         parse_versions(versions).any(|(cloud, version)| held(cloud) < Some(version))
             || roots.as_ref().is_some_and(|roots| roots.updates().len() < parse_root_updates(versions))
+            || (roots.is_some() && lists.authorities_serial() < parse_client_authorities(versions))
     }
 
     fn generations(&self) -> impl Iterator<Item = &Generation> {
@@ -320,13 +345,22 @@ impl Client {
         lock(&self.addresses.known).replaced.get(cloud).copied().unwrap_or(Some(0))
     }
 
-    /// Fetches a node's member lists and root updates if its last answer announced newer ones.
+    /// During a TLS rotation, the fingerprint of the newest authority that this client would trust after a restart.
+    pub(crate) fn kept_authority(&self) -> Option<String> {
+        // Reading a pipe again could block.
+        let file = self.addresses.context.as_ref().filter(|context| context.ca.is_file())?.ca_file().ok()?;
+        let pem = lock(&self.addresses.known).stored_authorities.iter().fold(file, |pem, it| it.apply(pem));
+        fingerprints(&pem).into_iter().skip(1).next_back()
+    }
+
+    /// Fetches a node's member lists, root updates and authorities if its last answer announced newer ones.
     pub(crate) async fn follow_members(&self, cloud: &Cloud, node: &Node) {
         let Some(versions) = self.transport().member_versions(&node.url) else { return };
         let (addresses, transport) = (&self.addresses, self.transport().to_any_node());
         let fetch =
             async |call: Call| transport.ask_node(&cloud.name, node.id.as_str(), &node.url, &call, FETCH_TIMEOUT).await;
-        let lacks_genesis = parse_root_updates(&versions) > 0 && lock(&addresses.known).roots.is_none();
+        let needs_roots = parse_root_updates(&versions) > 0 || parse_client_authorities(&versions) > 0;
+        let lacks_genesis = needs_roots && lock(&addresses.known).roots.is_none();
         if lacks_genesis && let Some(fed) = transport.fed_of_token() {
             let served = fetch(Call::get(&["v1", "trust"])).await.map(|it| it.ok()?.json::<TrustBundle>().ok());
             let Ok(trust) = served.verify_with(|it| it.filter(|trust| trust.genesis.fed_id() == fed).ok_or(())) else {
@@ -340,6 +374,7 @@ impl Client {
                 addresses.take(lists, &cloud.name);
             }
         }
+        lock(&addresses.known).lists.client_authorities.iter().for_each(|it| transport.follow_authorities(it));
     }
 
     /// Whether a refusal of the bearer value may be outdated, because the nodes have changed since they were `before`.
@@ -348,6 +383,8 @@ impl Client {
     }
 }
 
+#[cfg(test)]
+mod authority_tests;
 #[cfg(test)]
 mod root_update_tests;
 

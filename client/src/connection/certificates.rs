@@ -4,6 +4,7 @@ use rustls::CertificateError as Bad;
 use rustls::pki_types::UnixTime;
 use std::error::Error;
 use std::io;
+use std::path::Path;
 use tercet_core::time::WallMillis;
 
 /// The words with which every explanation begins.
@@ -20,10 +21,15 @@ const RENEW: &str =
 
 /// Explains the certificate error behind this failure; `None` if it is not a certificate error.
 pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
+    explain_for(error, None)
+}
+
+/// Like [`explain`], for a client with this CA file.
+pub(crate) fn explain_for(error: &(dyn Error + 'static), ca: Option<&Path>) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(rustls::Error::InvalidCertificate(bad)) = error.downcast_ref() {
-            return Some(describe(bad));
+            return Some(describe(bad, ca));
         }
         // `io::Error::source` skips the error that it wraps, so unwrap that one explicitly.
         let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -32,7 +38,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     None
 }
 
-fn describe(bad: &Bad) -> String {
+fn describe(bad: &Bad, ca: Option<&Path>) -> String {
     match bad {
         Bad::ExpiredContext { time, not_after } => {
             format!("its certificate expired on {} (today is {}): {RENEW}", date(*not_after), date(*time))
@@ -56,8 +62,9 @@ fn describe(bad: &Bad) -> String {
         }
         // A rotated authority keeps the name of the old one, so a missed rotation shows up as a bad signature.
         Bad::BadSignature => format!(
-            "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to this \
-             client, or the current certificates to the node"
+            "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to {}, \
+             or the current certificates to the node",
+            ca.map_or_else(|| "this client".to_owned(), |ca| format!("{} on this machine", ca.display()))
         ),
         Bad::ApplicationVerificationFailure => crate::connection::node_name::OTHER_NODE.to_owned(),
         other => format!("its certificate cannot be used: {other}"),
@@ -86,7 +93,9 @@ mod tests {
 
     #[test]
     fn a_client_that_missed_a_rotation_is_told_which_file_to_copy() {
-        let text = explain(&rustls::Error::InvalidCertificate(Bad::BadSignature)).unwrap();
+        let missed = rustls::Error::InvalidCertificate(Bad::BadSignature);
+        let text = explain_for(&missed, Some(Path::new("/etc/rack-1/ca.pem"))).unwrap();
+        assert!(text.contains("to /etc/rack-1/ca.pem on this machine"), "{text}");
         assert!(text.starts_with(SUBJECT) && text.contains("copy the current ca/client.pem"), "{text}");
     }
 }

@@ -136,8 +136,16 @@ impl Context {
         self.path.parent().unwrap_or(Path::new(""))
     }
 
-    /// Reads the certificate authority of the nodes, as PEM.
+    /// Reads the certificate authorities of the nodes, as PEM. Newer ones that clients have stored beside the context replace
+    /// those in the file, if a quorum of root keys has signed them.
     pub fn ca_pem(&self) -> Result<Vec<u8>, ContextError> {
+        let stored = self.stored_lists().client_authorities;
+        let signed = stored.filter(|it| self.trust_bundle().is_ok_and(|trust| it.was_signed(&trust.roots())));
+        Ok(signed.iter().fold(self.ca_file()?, |pem, signed| signed.apply(pem)))
+    }
+
+    /// Reads the CA file alone.
+    pub(crate) fn ca_file(&self) -> Result<Vec<u8>, ContextError> {
         const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
         let bytes = read_bounded(&self.ca)?;
         match tercet_core::text::decode(&bytes) {

@@ -1,5 +1,6 @@
 //! The bearer token and the certificate authority of a client. Both come from files that can be replaced while a program runs, so
 //! they are read again after a node refuses the token or presents an untrusted certificate. A file that cannot be read changes nothing.
+//! Authorities that a quorum of root keys has signed replace the older ones in the file.
 //!
 //! A token that can be bound never leaves this program: each cloud gets the value that is bound to it, whatever a node answers.
 
@@ -8,6 +9,8 @@ use crate::connection::error::Error;
 use reqwest::Certificate;
 use reqwest::header::HeaderValue;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use tercet_api::authorities::ClientAuthorities;
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::tokens::{self, BoundValue, SecretToken};
 use tercet_core::roots::MAX_ROOT_UPDATES;
@@ -37,6 +40,8 @@ pub(crate) struct Credentials {
     /// Counts replacements, so that a request can tell whether it was sent with the current credentials.
     pub generation: u64,
     files: Option<Files>,
+    /// The latest verified statement of the authorities. The context's folder may be unable to store it.
+    followed: Option<ClientAuthorities>,
 }
 
 /// The context from which the token and the certificate authority are reloaded.
@@ -55,6 +60,7 @@ impl Credentials {
             bound: files.as_ref().map_or(Ok(None), |files| bound(token, &files.context))?,
             generation: 0,
             files,
+            followed: None,
         })
     }
 
@@ -81,10 +87,26 @@ impl Credentials {
         }
     }
 
+    /// The CA file, for a message.
+    pub fn ca_path(&self) -> Option<PathBuf> {
+        std::path::absolute(&self.files.as_ref()?.context.ca).ok()
+    }
+
+    /// Uses these authorities from now on, if they are newer. The caller has verified them.
+    pub fn follow(&mut self, signed: &ClientAuthorities) {
+        if self.followed.as_ref().is_none_or(|held| held.serial < signed.serial) {
+            self.followed = Some(signed.clone());
+            self.reload_authorities();
+        }
+    }
+
     /// Reloads the certificate authority, and returns whether it changed.
     pub fn reload_authorities(&mut self) -> bool {
         let read = self.files.as_ref().and_then(|files| files.context.ca_pem().ok());
-        let Some(pem) = read.filter(|pem| *pem != self.ca_pem) else { return false };
+        let pem = self.followed.iter().fold(read.unwrap_or_else(|| self.ca_pem.clone()), |pem, it| it.apply(pem));
+        if pem == self.ca_pem {
+            return false;
+        }
         let Ok(authorities) = authorities(&pem) else { return false };
         (self.ca_pem, self.authorities, self.generation) = (pem, authorities, self.generation + 1);
         true

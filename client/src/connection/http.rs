@@ -16,6 +16,7 @@ use serde_json::Map;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Once, OnceLock};
 use std::time::Duration;
+use tercet_api::authorities::ClientAuthorities;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::members::VERSIONS_HEADER;
 use tercet_api::problem::MEDIA_TYPE;
@@ -206,6 +207,8 @@ impl std::fmt::Debug for StaleHook {
 #[derive(Debug)]
 struct Pool {
     client: reqwest::Client,
+    /// The generation of the credentials that it was built with.
+    generation: u64,
     /// For a successor's node: the connections on which the certificate has named it.
     named: Mutex<Option<(NodeId, reqwest::Client)>>,
     /// When the node last answered, or else when this pool was created.
@@ -255,6 +258,11 @@ impl Transport {
     /// Sets the per-cloud values that are sent in place of the token.
     pub(crate) fn bind(&self, bound: Bound) {
         lock(&self.credentials).bound = Some(bound);
+    }
+
+    /// Uses these verified authorities for all further requests, if they are newer.
+    pub(crate) fn follow_authorities(&self, signed: &ClientAuthorities) {
+        lock(&self.credentials).follow(signed);
     }
 
     /// Calls `hook` with the node and the reason whenever a node marks its answer to a read as possibly stale. Clones share the hook, and
@@ -321,13 +329,15 @@ impl Transport {
     }
 
     fn pool(&self, base: &Url) -> Result<Arc<Pool>, Failure> {
+        let generation = lock(&self.credentials).generation;
         let mut pools = lock(&self.pools);
-        if let Some(pool) = pools.get(base) {
+        // An older pool may trust an authority that has ended, or lack its successor.
+        if let Some(pool) = pools.get(base).filter(|pool| pool.generation >= generation) {
             return Ok(pool.clone());
         }
         let client = self.client(None).map_err(Failure::Unsent)?;
         let (named, member_versions) = Default::default();
-        let pool = Arc::new(Pool { client, named, heard: Mutex::new(Instant::now()), member_versions });
+        let pool = Arc::new(Pool { client, generation, named, heard: Mutex::new(Instant::now()), member_versions });
         pools.insert(base.clone(), pool.clone());
         Ok(pool)
     }
@@ -502,7 +512,8 @@ impl Transport {
         }
         let response = request.send().await.map_err(|error| {
             *lock(&pool.member_versions) = None;
-            let certificate = certificates::explain(&error);
+            let ca = lock(&self.credentials).ca_path();
+            let certificate = certificates::explain_for(&error, ca.as_deref());
             let untrusted = certificate.is_some();
             let why = certificate.unwrap_or_else(|| cause(&error));
             let is_unsent = error.is_connect() || error.is_builder();

@@ -1,6 +1,7 @@
 //! The TLS authorities and cluster tokens that one node has loaded, and their replacement.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tercet_core::ids::{FedId, Hash, NodeId};
 use tercet_core::register::tokens::PublicToken;
 use tercet_core::signature::{Signature, SigningKey};
@@ -28,6 +29,10 @@ pub struct LoadedCredentials {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
     pub digest: Option<Hash>,
+    /// During a TLS rotation: the devices that have not told this node that they trust its newest client authority, each with
+    /// whether it is alive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub devices_behind: Option<BTreeMap<String, bool>>,
 }
 
 /// The public halves of the TLS keys that a node will use next, as uncompressed P-256 points in hexadecimal.

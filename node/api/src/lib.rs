@@ -13,6 +13,7 @@ pub mod agents;
 pub mod alerts;
 pub mod anchors;
 pub mod audit_log;
+pub mod authorities;
 pub mod backups;
 pub mod billing;
 pub mod changes;

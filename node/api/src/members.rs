@@ -1,5 +1,6 @@
 //! A cloud's membership, and the steps that change it.
 
+use crate::authorities::ClientAuthorities;
 #[cfg(feature = "schemas")]
 use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
@@ -9,8 +10,8 @@ use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList, owner_of_name};
 use tercet_core::roots::{RootUpdate, Roots};
 
-/// Names the versions of the member lists that a node holds, and its number of root updates, as in
-/// `aws=0.3, gcp=1.0, root-updates:1`. It is absent until a cloud's membership or root key changes.
+/// Names the versions of the member lists that a node holds, its number of root updates and the serial of its client authorities, as in
+/// `aws=0.3, gcp=1.0, root-updates:1, client-authorities:2`. It is absent until one of those changes.
 pub const VERSIONS_HEADER: &str = "tercet-members";
 /// The detail with which a node refuses requests until it has been added and has caught up. The refusal names the node in `node`.
 pub const JOINING: &str =
@@ -21,6 +22,7 @@ pub const MISSED_RENEWAL: &str = "a node missed a renewal of this cloud";
 pub const LISTS_FILE: &str = "members.json";
 
 const ROOT_UPDATES: &str = "root-updates:";
+const CLIENT_AUTHORITIES: &str = "client-authorities:";
 
 /// The versions of the lists in a [`VERSIONS_HEADER`].
 pub fn versions(lists: &[MemberList]) -> String {
@@ -39,7 +41,16 @@ pub fn parse_versions(header: &str) -> impl Iterator<Item = (&str, (u32, u32))> 
 
 /// The number of root updates in a [`VERSIONS_HEADER`].
 pub fn parse_root_updates(header: &str) -> usize {
-    header.split(',').find_map(|item| item.trim().strip_prefix(ROOT_UPDATES)?.parse().ok()).unwrap_or(0)
+    parse_number(header, ROOT_UPDATES)
+}
+
+/// The serial of the client authorities in a [`VERSIONS_HEADER`], or 0.
+pub fn parse_client_authorities(header: &str) -> u32 {
+    parse_number(header, CLIENT_AUTHORITIES)
+}
+
+fn parse_number<T: std::str::FromStr + Default>(header: &str, name: &str) -> T {
+    header.split(',').find_map(|item| item.trim().strip_prefix(name)?.parse().ok()).unwrap_or_default()
 }
 
 /// The nodes that a reader's own files name, each with its cloud. An address that the reader does not know is empty.
@@ -66,18 +77,42 @@ pub struct MemberLists {
     #[serde(default, rename = "rootUpdates", skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
     pub root_updates: Vec<RootUpdate>,
+    /// The authorities that certify the nodes' API, once they have been rotated.
+    #[serde(default, rename = "clientAuthorities", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Object>))]
+    pub client_authorities: Option<ClientAuthorities>,
 }
 
 impl MemberLists {
     pub fn new(lists: Vec<MemberList>) -> Self {
-        Self { lists, root_updates: Vec::new() }
+        Self { lists, ..Self::default() }
     }
 
     /// The value of [`VERSIONS_HEADER`], or `None` if there is nothing to announce.
     pub fn header(&self) -> Option<String> {
         let updates = (!self.root_updates.is_empty()).then(|| format!("{ROOT_UPDATES}{}", self.root_updates.len()));
-        let items = Vec::from_iter((!self.lists.is_empty()).then(|| versions(&self.lists)).into_iter().chain(updates));
+        let authorities = self.client_authorities.as_ref().map(|it| format!("{CLIENT_AUTHORITIES}{}", it.serial));
+        let lists = (!self.lists.is_empty()).then(|| versions(&self.lists));
+        let items = Vec::from_iter([lists, updates, authorities].into_iter().flatten());
         (!items.is_empty()).then(|| items.join(", "))
+    }
+
+    /// The serial of the client authorities, or 0.
+    pub fn authorities_serial(&self) -> u32 {
+        self.client_authorities.as_ref().map_or(0, |it| it.serial)
+    }
+
+    /// Adopts client authorities if they are newer and `is_signed` accepts them, and returns whether it did.
+    pub fn adopt_authorities(
+        &mut self,
+        offered: Option<ClientAuthorities>,
+        is_signed: impl FnOnce(&ClientAuthorities) -> bool,
+    ) -> bool {
+        let Some(newer) = offered.filter(|it| it.serial > self.authorities_serial() && is_signed(it)) else {
+            return false;
+        };
+        self.client_authorities = Some(newer);
+        true
     }
 
     /// Adopts the root updates that extend `roots`, and then the newer lists that verify under them. Drops a list that

@@ -12,6 +12,7 @@ use anyhow::Result;
 use futures::future::{BoxFuture, join_all};
 use reqwest::{Client, StatusCode};
 use std::path::Path;
+use tercet_api::authorities::ClientAuthorities;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_api::status::Status;
 use tercet_api::unverified::{Unverified, is_quorum};
@@ -47,6 +48,10 @@ impl Report {
 
     fn lists(&self) -> &[MemberList] {
         if let Self::Running { lists, .. } = self { &lists.lists } else { &[] }
+    }
+
+    fn client_authorities(&self) -> &[ClientAuthorities] {
+        if let Self::Running { lists, .. } = self { lists.client_authorities.as_slice() } else { &[] }
     }
 
     fn root_updates(&self) -> &[RootUpdate] {
@@ -171,7 +176,10 @@ impl Reports {
         };
         let offered = reported.iter().map(|(_, list)| *list).filter(is_believed).cloned().collect();
         let configured = listed_nodes(&file.as_written()?.entries());
-        let has_new_lists = lists.adopt_checked(&mut roots, Vec::new(), offered, &configured);
+        let mut has_new_lists = lists.adopt_checked(&mut roots, Vec::new(), offered, &configured);
+        for (_, signed) in self.signed(Report::client_authorities, |it| it.is_signed(&roots)) {
+            has_new_lists |= lists.adopt_authorities(Some(signed.clone()), |_| true);
+        }
         let mut known = read_json::<Vec<Opening>>(&path, "the epochs")?;
         let before = known.clone();
         if !roots.updates().is_empty() {

@@ -83,7 +83,7 @@ impl ClusterFile {
         Ok(roots)
     }
 
-    /// The root updates and the latest member lists that any node or client has stored below this file's directory.
+    /// The root updates, and the latest member lists and client authorities, that any node or client has stored below this file's directory.
     pub(crate) fn member_lists(&self) -> Result<MemberLists, ConfigError> {
         let named = self.clouds.iter().flat_map(|cloud| &cloud.nodes).map(|node| self.data_dir(node));
         let present = std::fs::read_dir(self.root().join("nodes")).into_iter().flatten().flatten().map(|it| it.path());
@@ -96,18 +96,24 @@ impl ClusterFile {
                 .iter()
                 .any(|it| it.number == list.epoch)
         };
-        let (mut found, mut updates) = (Vec::new(), Vec::new());
+        let (mut found, mut updates, mut authorities) = (Vec::new(), Vec::new(), Vec::new());
         for stored in named.chain(present).filter(|dir| dir.is_dir()).map(|dir| stored_in(&dir)) {
             found.extend(stored.lists.into_iter().filter(|list| !is_pending(list)));
             updates.extend(stored.root_updates);
+            authorities.extend(stored.client_authorities);
         }
         let beside = stored_in(self.root());
         found.extend(beside.lists);
         updates.extend(beside.root_updates);
+        authorities.extend(beside.client_authorities);
         let mut latest = MemberLists::default();
-        if !found.is_empty() || !updates.is_empty() {
+        if !found.is_empty() || !updates.is_empty() || !authorities.is_empty() {
             let genesis: Genesis = read_json(&self.root().join(&self.federation.genesis), "the genesis")?;
-            latest.adopt(&mut Roots::new(&genesis), updates, found);
+            let mut roots = Roots::new(&genesis);
+            latest.adopt(&mut roots, updates, found);
+            for stored in authorities {
+                latest.adopt_authorities(Some(stored), |it| it.was_signed(&roots));
+            }
         }
         Ok(latest)
     }

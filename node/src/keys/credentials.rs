@@ -2,11 +2,16 @@
 
 use super::{AdminTokens, CLIENT_CA, Certificates, KeyError, PEER_CA, load_authorities, load_identities};
 use crate::mutex::lock;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use tercet_api::authorities::FINGERPRINT_BYTES;
 use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::ids::Hash;
 use tercet_core::wire::sha256;
+
+/// The most agents whose authority is remembered. A further one counts as not having followed.
+const MAX_AGENTS: usize = 100_000;
 
 /// Everything that a node reloads while it runs.
 pub(crate) struct Credentials {
@@ -15,11 +20,26 @@ pub(crate) struct Credentials {
     folders: Mutex<(PathBuf, PathBuf)>,
     pub certificates: Certificates,
     pub tokens: AdminTokens,
+    /// The client authority that each agent named in its latest heartbeat to this node. Agents name one only during a rotation.
+    kept: Mutex<BTreeMap<String, String>>,
 }
 
 impl Credentials {
     pub fn new(root: PathBuf, data: PathBuf, certificates: Certificates, tokens: AdminTokens) -> Self {
-        Self { folders: Mutex::new((root, data)), certificates, tokens }
+        Self { folders: Mutex::new((root, data)), certificates, tokens, kept: Mutex::default() }
+    }
+
+    /// Records the newest client authority that an agent says it trusts.
+    pub fn hear(&self, agent: &str, authority: Option<&str>) {
+        let mut kept = lock(&self.kept);
+        kept.remove(agent);
+        if let Some(authority) = authority.filter(|it| it.len() == FINGERPRINT_BYTES && kept.len() < MAX_AGENTS) {
+            kept.insert(agent.to_owned(), authority.to_owned());
+        }
+    }
+
+    pub fn is_trusted_by(&self, agent: &str, authority: &str) -> bool {
+        lock(&self.kept).get(agent).is_some_and(|it| it == authority)
     }
 
     /// Reads all files again, and returns whether anything changed. Tokens are reloaded even if a certificate is unusable.

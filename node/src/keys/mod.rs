@@ -19,10 +19,10 @@ pub use files::{KeyError, make_private_dir, read_private, write_private};
 pub use renewal::follow;
 pub(crate) use renewal::{follow_with_alerts, warning as expiry_warning};
 pub(crate) use sealing::{SEALING_KEYS, SealingFile, SealingKeys};
-pub(crate) use shown::fingerprint;
 pub use shown::{CertificateEnd, Certificates, Shown};
 pub(crate) use signing::{KeyFolder, SigningKeys, fits as fits_signer_set, forget_signer_sets};
 pub use signing::{KeyStore, MemoryKeys, NEXT_SEED, SIGNER_SET};
+pub(crate) use tercet_api::authorities::fingerprint;
 
 use crate::env::Entropy;
 use rustls::pki_types::pem::PemObject;

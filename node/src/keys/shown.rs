@@ -1,6 +1,6 @@
 //! The certificates that this node presents. They can be replaced at runtime: each new connection uses the latest.
 
-use super::{KeyError, Plane, TlsIdentity};
+use super::{KeyError, Plane, TlsIdentity, fingerprint};
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -9,7 +9,6 @@ use rustls::{CertificateError, SignatureScheme};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tercet_core::time::{DAY_MS, WallMillis};
-use tercet_core::wire::sha256;
 
 /// The expiry time of a certificate, or of its authority if that is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,12 +166,6 @@ pub(super) fn is_issuer(ca: &CertificateDer<'_>, certificate: &CertificateDer<'_
     let (Ok(anchor), Ok(parsed), Ok(end)) = parsed else { return false };
     let (anchors, at) = ([anchor], UnixTime::since_unix_epoch(Duration::from_millis(end.0)));
     parsed.verify_for_usage(algorithms, &anchors, &[], at, webpki::KeyUsage::server_auth(), None, None).is_ok()
-}
-
-/// Names an authority by its public key, which a renewal of its certificate keeps.
-pub(crate) fn fingerprint(ca: &CertificateDer<'_>) -> String {
-    let hash = webpki::anchor_from_trusted_cert(ca).map(|anchor| sha256(&anchor.subject_public_key_info));
-    hex::encode(&hash.unwrap_or_else(|_| sha256(ca)).0[..8])
 }
 
 #[cfg(test)]

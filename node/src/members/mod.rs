@@ -5,6 +5,7 @@
 //! and `change.rs` carries it out. An address in cluster.toml overrides a list's, so a machine can reach a node by another route.
 //!
 //! Root updates are stored and spread with the lists, which they verify. A successor's list removes its predecessor's nodes.
+//! The signed client authorities are stored with them too, but not spread: `tercetd rotate tls` gives them to each node.
 
 pub(crate) mod change;
 pub(crate) mod gossip;
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use tercet_api::authorities::ClientAuthorities;
 use tercet_api::members::{MISSED_RENEWAL, MemberLists};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, NodeId};
@@ -61,6 +63,7 @@ impl Members {
         let (mut lists, mut roots) = (MemberLists::default(), Roots::new(&configured.genesis));
         let usable = saved.lists.into_iter().filter(|list| is_usable(&configured, &cloud, list));
         lists.adopt(&mut roots, saved.root_updates, usable);
+        lists.adopt_authorities(saved.client_authorities, |it| it.is_signed(&roots));
         let current = watch::Sender::new(Arc::new(Current::new(&configured, roots, lists)));
         let (save, met_stranger, changing) = (Mutex::new(save), AtomicBool::new(false), Default::default());
         Self(Arc::new(Inner {
@@ -218,9 +221,22 @@ impl Members {
         let (own, others): (Vec<_>, Vec<_>) = usable.partition(|list| list.cloud == *cloud);
         let has_new = lists.adopt(&mut roots, updates, own);
         if lists.adopt_checked(&mut roots, Vec::new(), others, &listed_nodes(&configured.clouds)) || has_new {
+            // Clients would refuse them, and fetch them again after every request.
+            lists.client_authorities.take_if(|it| !it.is_signed(&roots));
             save(&lists)?;
             tracing::info!(versions = lists.header(), "new member list or root update");
             current.send_replace(Arc::new(Current::new(configured, roots, lists)));
+        }
+        Ok(())
+    }
+
+    /// Announces these client authorities once they are on disk, if they are signed and newer than this node's.
+    pub(crate) fn adopt_authorities(&self, offered: ClientAuthorities) -> io::Result<()> {
+        let save = lock(&self.0.save);
+        let (mut lists, roots) = (self.lists(), Roots::clone(&self.roots()));
+        if lists.adopt_authorities(Some(offered), |it| it.is_signed(&roots)) {
+            save(&lists)?;
+            self.0.current.send_replace(Arc::new(Current::new(&self.0.configured, roots, lists)));
         }
         Ok(())
     }

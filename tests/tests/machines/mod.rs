@@ -1,5 +1,6 @@
 //! `tercetd create`: a cluster whose nodes share nothing except the files copied to their machines.
 
+mod authorities;
 mod careless;
 mod install;
 mod renewals;

@@ -1,7 +1,9 @@
 //! `tercetd rotate --all`: takes the remaining steps, and sends each node its part through the API, signed by its cloud's root key.
 
+use super::clients::Clients;
 use super::{Answer, Rotate, Rotation, Step, Subject, ask};
 use crate::admin::access::Access;
+use crate::admin::machines::is_running;
 use crate::admin::root_keys;
 use crate::config::{ClusterFile, NodeSection};
 use crate::env::Entropy;
@@ -23,6 +25,8 @@ pub(super) struct Run<'a> {
     pub genesis: Genesis,
     pub nodes: &'a [(&'a CloudId, &'a NodeSection)],
     pub rotation: &'a dyn Rotation,
+    /// Only for the TLS authorities.
+    pub clients: Option<Clients<'a>>,
 }
 
 impl Run<'_> {
@@ -42,7 +46,11 @@ impl Run<'_> {
         let mut is_done = was_unfinished;
         while !is_done {
             if step == self.rotation.clients_follow() {
+                self.announce().await?;
                 self.wait_for_clients(step)?;
+                if let Some(clients) = &self.clients {
+                    clients.await_devices().await?;
+                }
             }
             step = step.next();
             say!("Step `{}` {}.", step.name(), self.rotation.describe(step).0);
@@ -53,6 +61,7 @@ impl Run<'_> {
             self.rotation.take(step, entropy)?;
             self.deliver(step, &roots).await?;
         }
+        self.announce().await?;
         files::remove(&finishing)?;
         let mut done = match was_unfinished {
             true => "Completed an earlier rotation, and began no new one.".to_owned(),
@@ -64,18 +73,28 @@ impl Run<'_> {
         for (_, node) in self.nodes.iter().filter(|(_, node)| self.args.skip.contains(node.id.get_ref())) {
             let copying =
                 self.rotation.copying(if self.args.subject == Subject::Tls { Step::Switch } else { step }, node);
-            done += &format!("\n\n{} was skipped. Before it starts, run:\n\n{copying}", node.id.get_ref());
+            done += &format!(
+                "\n\n{} was skipped. If `tercetd renew` is to renew or replace its cloud, run that now. Otherwise run this, and \
+                 then start or restart the node:\n\n{copying}",
+                node.id.get_ref()
+            );
         }
         Ok(done)
+    }
+
+    async fn announce(&self) -> Result<()> {
+        let Some(clients) = &self.clients else { return Ok(()) };
+        clients.announce().await
     }
 
     fn root_keys(&self) -> Result<BTreeMap<&CloudId, SigningKey>> {
         let roots = self.file.roots()?;
         let read = |cloud: &CloudId| {
             root_keys::load(self.file.root(), &roots, cloud)
-                .context("--all needs the root keys; without them, take the steps one by one")
+                .context("--all needs the root key of each cloud whose nodes it does not --skip; without them, take the steps one by one")
         };
-        self.nodes.iter().map(|(cloud, _)| Ok((*cloud, read(cloud)?))).collect()
+        let asked = self.nodes.iter().filter(|(_, node)| !self.args.skip.contains(node.id.get_ref()));
+        asked.map(|(cloud, _)| Ok((*cloud, read(cloud)?))).collect()
     }
 
     /// The next step would lock out a client that has its own copy of the old file.
@@ -98,18 +117,25 @@ impl Run<'_> {
 
     /// Brings every node to `step`.
     async fn deliver(&self, step: Step, roots: &BTreeMap<&CloudId, SigningKey>) -> Result<()> {
-        let mut failures = String::new();
+        let (mut failures, mut down) = (String::new(), Vec::new());
         for (cloud, node) in self.nodes.iter().filter(|(_, node)| !self.args.skip.contains(node.id.get_ref())) {
             match self.deliver_to(step, cloud, node, &roots[cloud]).await {
                 Ok(false) => {}
                 Ok(true) => say!("  {}  updated", node.id.get_ref()),
-                Err(why) => failures += &format!("\n  {}  {}", node.id.get_ref(), inert(&abridge(format!("{why:#}")))),
+                Err(why) => {
+                    failures += &format!("\n  {}  {}", node.id.get_ref(), inert(&abridge(format!("{why:#}"))));
+                    down.extend((!is_running(*node.client_addr.get_ref())).then_some(node.id.get_ref()));
+                }
             }
+        }
+        if !down.is_empty() {
+            let command = self.args.repeated().options("--skip", down);
+            failures += &format!("\n\nTo go on without the nodes that are down:\n\n  {command}");
         }
         ensure!(
             failures.is_empty(),
             "the rotation has stopped, and the cluster keeps working. Correct these nodes and repeat the command, or pass --skip \
-             NODE for one that is down:\n{failures}"
+             NODE for one that is down or whose certificate cannot be used:\n{failures}"
         );
         Ok(())
     }

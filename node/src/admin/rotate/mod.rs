@@ -5,6 +5,7 @@
 //! alone say how far a rotation is, so an interrupted step can be repeated.
 
 mod all;
+mod clients;
 mod tls;
 mod token;
 
@@ -21,7 +22,7 @@ use std::path::{Path, PathBuf};
 use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
-use tercet_core::quote::{abridge, inert};
+use tercet_core::quote::{Command, abridge, inert};
 
 /// What is rotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -81,7 +82,10 @@ pub struct Rotate {
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
     config: PathBuf,
-    /// Go on without this node, which is down (repeatable); it needs the new files before it starts again
+    /// For TLS: go on although devices have not followed; they are shut out until they get the new ca/client.pem
+    #[arg(long)]
+    ignore_devices: bool,
+    /// Go on without this node, which is down, lost or to be replaced (repeatable); it needs the new files before it starts again
     #[arg(long, value_name = "NODE")]
     skip: Vec<NodeId>,
     /// For a token: it is this cloud's alone, because each cloud has its own. For a root key: its cloud
@@ -161,6 +165,7 @@ pub fn rotate<'a>(args: &'a Rotate, entropy: &'a dyn Entropy) -> LocalBoxFuture<
 }
 
 async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
+    ensure!(args.subject == Subject::Tls || !args.ignore_devices, "--ignore-devices is only for `tercetd rotate tls`");
     if args.subject == Subject::Root {
         return args.rotate_root(entropy).await;
     }
@@ -185,8 +190,11 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
             Box::new(token::Token(file.root(), genesis.fed_id()))
         }
     };
+    let clients = (args.subject == Subject::Tls).then_some(clients::Clients { args, file: &file, nodes: &nodes });
     if args.all {
-        return all::Run { args, file: &file, genesis, nodes: &nodes, rotation: &*rotation }.all(entropy).await;
+        return all::Run { args, file: &file, genesis, nodes: &nodes, rotation: &*rotation, clients }
+            .all(entropy)
+            .await;
     }
     let (rotation, done) = (&*rotation, rotation.done()?);
     let Some(step) = args.step else {
@@ -214,9 +222,17 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
                 report.trim_end()
             );
         }
+        if let Some(clients) = clients.as_ref().filter(|_| step == Step::Switch) {
+            clients.announce().await?;
+            clients.await_devices().await?;
+        }
     }
     rotation.take(step, entropy)?;
-    let (report, _) = args.check(&file, &nodes, rotation, step).await?;
+    let (report, is_loaded) = args.check(&file, &nodes, rotation, step).await?;
+    // The nodes have shown that this folder is no old copy, before the step or after it.
+    if let Some(clients) = clients.filter(|_| step != Step::Switch && (is_loaded || step != done)) {
+        clients.announce().await?;
+    }
     if (step, done) == (Step::Finish, Step::Finish) {
         return Ok(format!("No rotation is in progress.\n\n{}", report.trim_end()));
     }
@@ -239,7 +255,9 @@ impl Rotate {
             return root_update::cancel(config, cloud).await;
         }
         let (signed, plan, yes, force) = (signed.as_deref(), *plan, self.yes, *force);
-        Request { config, cloud, replace: false, nodes: &[], root_keys, signed, plan, yes, force }.run(entropy).await
+        Request { config, cloud, replace: false, adopt: None, nodes: &[], root_keys, signed, plan, yes, force }
+            .run(entropy)
+            .await
     }
 
     fn nodes<'a>(&self, file: &'a ClusterFile) -> Result<Vec<(&'a CloudId, &'a NodeSection)>> {
@@ -258,11 +276,21 @@ impl Rotate {
     }
 
     fn next(&self, rotation: &dyn Rotation, step: Step) -> String {
+        format!("The next step {}:\n\n  {}", rotation.describe(step).0, self.command(step.name()))
+    }
+
+    fn command(&self, step: &'static str) -> Command {
         let subject = if self.subject == Subject::Tls { "tls" } else { "token" };
-        let command = super::program("tercetd").words("rotate").words(subject).words(step.name());
+        let command = super::program("tercetd").words("rotate").words(subject).words(step);
         let command = command.path_option("--config", &self.config).options("--cloud", &self.cloud);
         let command = self.token_file.iter().fold(command, |command, file| command.path_option("--token-file", file));
-        format!("The next step {}:\n\n  {command}", rotation.describe(step).0)
+        command.options("--skip", &self.skip)
+    }
+
+    /// This command again. It has a step, or --all.
+    fn repeated(&self) -> Command {
+        let command = self.command(self.step.map_or(if self.yes { "--all --yes" } else { "--all" }, Step::name));
+        if self.ignore_devices { command.words("--ignore-devices") } else { command }
     }
 
     /// The tokens to try, each with the name of its file next to `cluster.toml`.

@@ -19,6 +19,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tercet_api::agents::{Agent, AgentAnswer, AgentRequest, Agents, Leader, LeaderAnswer, Leaders, ListedLeader};
+use tercet_api::authorities::KEPT_HEADER;
 use tercet_api::schemas::{IdempotencyKey, Name, Report as ReportForm};
 use tercet_core::accounts::Right;
 use tercet_core::agents::{self, AgentRecord, REPORT_WINDOW_MS, Report, SignedMark, Standing};
@@ -232,6 +233,9 @@ pub async fn report(
     let command = Command::Agents(Box::new(command));
     let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
     committed.reply?;
+    if let Some(credentials) = &context.credentials {
+        credentials.hear(&name, headers.get(KEPT_HEADER).and_then(|value| value.to_str().ok()));
+    }
     if let Some(Extension(Source(source))) = source {
         let agent = ObjectId::new("agent", format!("{tenant}/{id}"));
         crate::domains::services::device_addresses::observe(&context.api.federation.shared, &agent, source).await?;

@@ -1,5 +1,7 @@
 //! Lets an administrator make a node reload or replace its TLS files and cluster tokens, and see the result. `tercetd rotate` uses it.
 
+use crate::controllers::reports::Reports;
+use crate::domains::services::fleet::add_devices;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{expect_plain, from_json, read_json};
@@ -10,12 +12,20 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tercet_api::credentials::{ClusterToken, LoadedCredentials, LoadedPlane, NextKeys, SignedUpdate, TokenStatus};
+use tercet_core::agents::Status;
+use tercet_core::records::Broken;
+use tercet_core::register;
 use tercet_core::rejection::Code;
+use tercet_core::services::kind::DEVICE;
+use tercet_core::services::{DeviceId, Fleet};
 
 /// The largest credentials update. Two authorities and one certificate for each of the two TLS planes take about 5 KiB.
 const MAX_UPDATE_BYTES: usize = 64 << 10;
+/// How many devices are read under one lock of the applied state.
+const DEVICES_AT_ONCE: usize = 256;
 
 pub fn routes() -> Routes {
     routes![
@@ -48,6 +58,7 @@ pub async fn reload(
     expect_plain(&headers)?;
     let credentials = files(&context, &caller)?;
     let account = caller.account(&context)?.map(|account| account.to_string());
+    let watched = credentials.clone();
     let reloading = tokio::task::spawn_blocking(move || {
         let mut loaded = LoadedCredentials::default();
         loaded.error = credentials.reload().err().map(|error| error.to_string());
@@ -56,7 +67,36 @@ pub async fn reload(
         (loaded.account, loaded.digest) = (account, Some(credentials.digest()));
         loaded
     });
-    Ok(Json(reloading.await.expect("reading files does not panic")))
+    let mut loaded = reloading.await.expect("reading files does not panic");
+    if let [_, .., newest] = &loaded.client.authorities[..] {
+        loaded.devices_behind = Some(devices_behind(&context, &watched, newest)?);
+    }
+    Ok(Json(loaded))
+}
+
+/// The devices whose agents have not named this authority, each with whether it is alive.
+fn devices_behind(
+    context: &Context,
+    credentials: &Credentials,
+    authority: &str,
+) -> Result<BTreeMap<String, bool>, Broken> {
+    let (replica, mut behind, mut after) = (&context.api.replica, BTreeMap::new(), None);
+    loop {
+        let (mut fleet, last) = replica.read(|view| {
+            let mut page = register::objects(view.records, Some(DEVICE), after.as_ref(), DEVICES_AT_ONCE)?;
+            let devices: Vec<DeviceId> = page.iter().filter_map(|(id, _)| id.name.parse().ok()).collect();
+            let mut fleet = Fleet::default();
+            add_devices(&mut fleet, view.records, &devices)?;
+            Ok((fleet, page.pop().map(|(id, _)| id)))
+        })?;
+        fleet.agents.retain(|_, agent| !credentials.is_trusted_by(agent, authority));
+        let reports = Reports::of(replica, &fleet)?;
+        behind.extend(fleet.agents.keys().map(|it| (it.to_string(), reports.status(it) == Some(Status::Alive))));
+        if last.is_none() {
+            return Ok(behind);
+        }
+        after = last;
+    }
 }
 
 /// Makes this node generate its next TLS keys, and returns their public halves. Asking again gives the same. For administrators.

@@ -54,7 +54,8 @@ pub async fn get(State(context): State<Arc<Context>>, caller: Caller) -> Result<
     Ok(Json(status))
 }
 
-/// Stores signed root updates, and member lists that verify under them. The node passes them on to all others. For administrators.
+/// Stores signed root updates, and member lists that verify under them. The node passes them on to all others. It also stores signed
+/// client authorities, for its own clients. For administrators.
 #[utoipa::path(
     put, path = "/v1/trust/roots", tag = "roots", request_body = MemberLists,
     responses((status = 202, description = "they are on this node's disk, and its cloud commits the updates")),
@@ -76,6 +77,14 @@ pub async fn put(
     }
     let stored = members.adopt(offered.root_updates.clone(), offered.lists.clone());
     stored.map_err(|error| Problem::new(Code::Internal, format!("cannot store the root updates: {error}")))?;
+    if let Some(authorities) = &offered.client_authorities {
+        if !authorities.is_signed(&members.roots()) {
+            let detail = "the client authorities need the signatures of a quorum of the root keys in force";
+            return Err(Problem::new(Code::BadSignature, detail));
+        }
+        let stored = members.adopt_authorities(authorities.clone());
+        stored.map_err(|error| Problem::new(Code::Internal, format!("cannot store the authorities: {error}")))?;
+    }
     // A rival update may have arrived meanwhile.
     check(&members.roots(), &offered).map(|_| StatusCode::ACCEPTED)
 }

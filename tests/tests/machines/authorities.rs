@@ -1,0 +1,63 @@
+//! New TLS authorities: clients follow them, and the root keys are enough to make them.
+
+use super::{LIMIT, Machines, bash, run, shell};
+use tercet_tests::eventually;
+use tercet_tests::process::Process;
+
+const CONFIG: &str = "--config made/cluster.toml";
+
+/// The command that a failed command advises.
+fn advised(told: &str) -> &str {
+    let command = told.lines().rfind(|line| line.starts_with("  tercetd rotate tls"));
+    command.unwrap_or_else(|| panic!("no command leads out: {told}"))
+}
+
+#[test]
+fn a_running_device_and_a_used_context_follow_and_an_absent_device_is_named() {
+    let machines = Machines::start(|_| {});
+    let (_cli, root) = (machines.administer(), machines.root.path());
+    let sh = |script: &str| shell(root, script);
+    sh("for it in near far; do tercet --context made/context.toml device enrol $it --in aws --out $it; done
+        mkdir -p laptop/ca; cp -p made/{context.toml,trust.json,admin.token} laptop; cp made/ca/client.pem laptop/ca")
+    .unwrap();
+    let run_device = "exec tercet --context near/context.toml device run near --engine $PWD/none.sock";
+    let device = Process::start(bash(root, run_device));
+    let is_alive = "tercet --context made/context.toml device list > list; grep 'near.*alive' list";
+    eventually("the device is alive", LIMIT, || sh(is_alive).map_err(|told| told + &device.output()));
+
+    let told = sh(&format!("tercetd rotate tls --all --yes {CONFIG}")).unwrap_err();
+    assert!(told.contains("the new authority: far (not running). "), "{told}");
+    sh("tercet --context laptop/context.toml tenant list").unwrap();
+    sh(advised(&told)).unwrap();
+
+    // Each of these is a new program with an old CA file.
+    sh("tercet --context laptop/context.toml tenant list; tercet --context near/context.toml get device near").unwrap();
+    let far = "tercet --context far/context.toml get device far --timeout 4s";
+    let told = sh(far).unwrap_err();
+    assert!(told.contains("ca/client.pem") && told.contains("/far/ca.pem on this machine"), "{told}");
+    sh(&format!("cp made/ca/client.pem far/ca.pem; {far}")).unwrap();
+}
+
+#[test]
+fn the_root_keys_renew_a_lost_cloud_although_the_authorities_keys_are_lost() {
+    let mut machines = Machines::start(|_| {});
+    let (cli, root) = (machines.administer(), machines.root.path().to_owned());
+    let sh = |script: &str| shell(&root, script);
+    machines.nodes[2].stop();
+    sh("rm -r gcp made/ca/*.key").unwrap();
+    for (command, skips) in [("certificates renew", false), ("renew --cloud gcp --replace --plan", true)] {
+        let told = sh(&format!("tercetd {command} {CONFIG}")).unwrap_err();
+        assert_eq!(advised(&told).ends_with("--skip gcp-1"), skips, "{told}");
+    }
+    let told = sh(&format!("tercetd rotate tls --all {CONFIG}")).unwrap_err();
+    assert!(advised(&told).ends_with("--skip gcp-1"), "{told}");
+
+    let renew = format!("tercetd renew --cloud gcp {CONFIG}");
+    sh(&format!("{} --yes", advised(&sh(&renew).unwrap_err()))).unwrap();
+    sh(&format!("{renew}; tercetd join export --node gcp-1 {CONFIG} | tercetd join accept --data-dir gcp")).unwrap();
+    machines.nodes[2] = run(&machines.folder("gcp"), "gcp-1");
+    eventually("an event is SEALED", LIMIT, || {
+        let done = cli.run(&["event", "submit", "--id", "e", "--payload", "1", "--wait", "sealed", "--timeout", "4s"]);
+        if done.code == 0 { Ok(()) } else { Err(done.stderr) }
+    });
+}
