@@ -9,8 +9,8 @@ use super::machines::is_running;
 use super::reports::{OUTDATED, Report, Reports};
 use super::{pending, renewing, tercetd};
 use crate::config::{
-    CloudSection, ClusterFile, Config, IDENTITY_FILE, RAFT_DIR, STATE_DIR, latest_opening, node_dir, read_json,
-    read_lists,
+    CloudSection, ClusterFile, Config, IDENTITY_FILE, JOIN_FILE, Joined, RAFT_DIR, STATE_DIR, latest_opening, node_dir,
+    read_json, read_lists,
 };
 use crate::keys::admin_tokens::{self, PUBLIC_FILES};
 use crate::keys::{self, files, make_private_dir, write_private};
@@ -208,6 +208,10 @@ impl<'a> Machine<'a> {
             tercetd("run", &config).option("--node", node)
         );
         if dir.join(IDENTITY_FILE).exists() && after == before && Config::load(&config, node).is_ok() {
+            if Joined::read(incoming)?.zip(Joined::read(dir)?).is_some_and(|(new, own)| new.listen != own.listen) {
+                put(&incoming.join(JOIN_FILE), &dir.join(JOIN_FILE))?;
+                return Ok(format!("Changed the address on which {node} listens; stop it if it runs. {start}"));
+            }
             return Ok(format!("{node} is already installed here, so nothing was changed. {start}"));
         }
         if dir.join(RAFT_DIR).exists() || dir.join(STATE_DIR).exists() {

@@ -7,7 +7,7 @@ use crate::admin::certificates::{Authorities, expect_own_host};
 use crate::admin::create::{sign_opening, write_json};
 use crate::admin::machines::{exporting, is_local, is_running};
 use crate::admin::{context, pending, renew, sealing};
-use crate::config::{Address, CloudSection, ClusterFile, IDENTITY_FILE, Identity, JOIN_FILE, Joined, node_dir};
+use crate::config::{Address, CloudSection, ClusterFile, Host, IDENTITY_FILE, Identity, JOIN_FILE, Joined, node_dir};
 use crate::env::Os;
 use crate::keys::{self, load_signing_key, make_private_dir, make_signing_key, write_private, write_signing_key};
 use anyhow::{Context, Result, ensure};
@@ -46,6 +46,13 @@ impl FromStr for NewNode {
             Ok(Self { node: node.parse()?, peer_addr: parts[0].parse()?, client_addr: parts[1].parse()?, listen })
         };
         parse().map_err(|error| error.to_string())
+    }
+}
+
+impl std::fmt::Display for NewNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}={},{}", self.node, self.peer_addr, self.client_addr)?;
+        self.listen.iter().try_for_each(|ip| write!(f, ",{ip}"))
     }
 }
 
@@ -102,6 +109,12 @@ pub(super) fn choose_nodes(
         let renamed = current_nodes(section).into_iter().zip(names.filter(|name| !is_used(name)));
         nodes = renamed.map(|(old, node)| NewNode { node, ..old }).collect();
     }
+    // Whoever needed `listen = "0.0.0.0"` for the old machines, as behind NAT, most likely needs it for the new ones.
+    let inherited = section.nodes.iter().find_map(|it| it.listen.filter(IpAddr::is_unspecified));
+    for node in nodes.iter_mut().filter(|it| !wanted.is_empty() && it.peer_addr.port() != it.client_addr.port()) {
+        let fits = |ip: &IpAddr| !matches!(node.peer_addr.host(), Host::Ip(own) if own.is_ipv4() != ip.is_ipv4());
+        node.listen = node.listen.or(inherited.filter(fits));
+    }
     nodes.sort_by(|a, b| a.node.cmp(&b.node));
     ensure!((1..=MAX_NODES_PER_CLOUD).contains(&nodes.len()), "a cloud has 1 to {MAX_NODES_PER_CLOUD} nodes");
     let others = file.clouds.iter().filter(|other| other.name != *cloud).flat_map(current_nodes);
@@ -122,7 +135,7 @@ pub(super) fn choose_nodes(
         expect_own_host(file, cloud, node, client_addr)?;
     }
     // Without the authorities' keys, the update would shut the cloud out and give it no nodes.
-    Authorities::renew(file.root(), *file.roots()?.fed_id())?;
+    Authorities::open(file, Some(cloud))?;
     Ok(nodes)
 }
 
@@ -187,6 +200,22 @@ pub(super) fn install(config: &Path, draft: &Draft, epoch: u32, root_key: &Signi
     renew::write_trust(&file, &roots, &epochs, kept.to_vec())?;
     write_json(&root.join(&file.federation.openings), &epochs)?;
     context::write_again(&file)
+}
+
+/// Gives the installed nodes the addresses to listen on that `wanted` names. Returns a sentence for each node that this changes.
+/// No signature covers those addresses, so they need no root update.
+pub(super) fn correct_listening(root: &Path, wanted: &[NewNode], is_plan: bool) -> Result<String> {
+    let (mut changes, mut files) = (String::new(), Vec::new());
+    for NewNode { node, peer_addr, client_addr, listen } in wanted {
+        let (Some(ip), Some(joined)) = (listen, Joined::read(&node_dir(root, node))?) else { continue };
+        if joined.listen != *listen {
+            ensure!(peer_addr.port() != client_addr.port(), "{node} needs two different ports");
+            changes += &format!(" {node} {} on {ip}.", if is_plan { "would listen" } else { "now listens" });
+            files.push((node_dir(root, node).join(JOIN_FILE), Joined { listen: *listen, ..joined }));
+        }
+    }
+    files.iter().filter(|_| !is_plan).try_for_each(|(path, joined)| write_json(path, joined))?;
+    Ok(changes)
 }
 
 /// Returns instructions for starting the successor.
