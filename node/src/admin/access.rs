@@ -59,7 +59,7 @@ fn builder() -> reqwest::ClientBuilder {
 /// A node's response, which may be a refusal.
 pub(super) struct Response {
     pub status: StatusCode,
-    body: Vec<u8>,
+    pub body: Vec<u8>,
 }
 
 /// Why there is no [`Response`].

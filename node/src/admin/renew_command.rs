@@ -42,6 +42,9 @@ pub struct Renew {
     /// A node of the successor (repeatable); add ,IP to listen on another local address [default: new names at the old addresses]
     #[arg(long, value_name = "NAME=PEER_ADDR,CLIENT_ADDR", requires = "replace")]
     node: Vec<NewNode>,
+    /// With --replace, if only this cloud is intact: go on from its history alone. It needs all three root keys
+    #[arg(long, value_name = "NAME", requires = "replace", conflicts_with_all = ["signed", "cancel"])]
+    adopt: Option<CloudId>,
     /// With --replace: another cloud's root key that is not in roots/ (repeatable)
     #[arg(long, value_name = "FILE", requires = "replace")]
     root_key: Vec<PathBuf>,
@@ -74,7 +77,8 @@ impl Renew {
         if self.replace {
             let Self { config, cloud, node: nodes, root_key: root_keys, plan, yes, force, .. } = self;
             let (signed, plan, yes, force) = (self.signed.as_deref(), *plan, *yes, *force);
-            return Request { config, cloud, replace: true, nodes, root_keys, signed, plan, yes, force }
+            let adopt = self.adopt.as_ref();
+            return Request { config, cloud, replace: true, adopt, nodes, root_keys, signed, plan, yes, force }
                 .run(entropy)
                 .await;
         }
@@ -139,7 +143,15 @@ impl Renew {
             Some(false) => format!("- {by}: has no connection to {cloud}"),
             None => format!("- {by}: no leader answers"),
         });
-        Vec::from_iter([own].into_iter().chain(others)).join("\n")
+        let is_accused = |other: &&CloudId| self.others(file).any(|by| reports.convicts(by, other));
+        let accused = self.others(file).filter(is_accused).map(|other| {
+            format!(
+                "- {other}: is reported as convicted, and {cloud} cannot vote while it is stopped. If `tercet status` confirms that, \
+                 start {cloud}, and then run `{}`",
+                super::renewing(other).words("--replace")
+            )
+        });
+        Vec::from_iter([own].into_iter().chain(others).chain(accused)).join("\n")
     }
 
     fn objection(&self, file: &ClusterFile, reports: &Reports) -> Option<String> {

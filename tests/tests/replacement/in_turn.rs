@@ -58,6 +58,10 @@ fn in_place(cluster: &mut Cluster, load: &Load) {
     let replace = "tercetd renew --cloud aws --replace";
     changes_nothing(cluster, "tercetd renew --cloud asw --replace --yes", "no cloud named asw");
     changes_nothing(cluster, &format!("{replace} --yes"), "still in use");
+    eventually("the plan says that aws is healthy", LIMIT, || {
+        let plan = succeeds(cluster, &format!("{replace} --node aws-2=127.0.1.2:1,127.0.1.2:2 --plan --force"));
+        check(plan.contains("aws is healthy"), || plan.clone())
+    });
     cluster.kill("aws-1");
     changes_nothing(cluster, replace, "--yes");
     succeeds(cluster, &format!("{replace} --yes"));

@@ -27,6 +27,9 @@ pub(super) struct Draft {
     pub nodes: Vec<NewNode>,
     /// The successor's member list, or those that the update keeps.
     pub lists: Vec<MemberList>,
+    /// The cloud whose history is adopted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopted: Option<CloudId>,
 }
 
 impl Draft {

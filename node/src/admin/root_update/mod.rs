@@ -3,8 +3,9 @@
 //!
 //! Two signed updates with one serial would split the cluster. So the draft is stored before it is signed (`draft.rs`), and each run
 //! continues a stored draft until it is complete or cancelled. `survey.rs` asks the clouds and publishes, `kept.rs` decides what stays
-//! valid, and `successor.rs` prepares the new nodes.
+//! valid, `successor.rs` prepares the new nodes, and `adoption.rs` covers a replacement with only one intact cloud.
 
+mod adoption;
 mod draft;
 mod kept;
 mod successor;
@@ -13,7 +14,7 @@ mod survey;
 mod tests;
 
 use super::renew::{section_of, write_trust};
-use super::reports::{OUTDATED, Reports};
+use super::reports::{OUTDATED, Report, Reports};
 use super::{pending, renewing, root_keys, tercetd};
 use crate::config::{ClusterFile, IDENTITY_FILE};
 use crate::env::Entropy;
@@ -41,6 +42,8 @@ pub(super) struct Request<'a> {
     pub cloud: &'a CloudId,
     /// Whether the cloud gets a successor, and not only a new root key.
     pub replace: bool,
+    /// The cloud whose history alone is to count.
+    pub adopt: Option<&'a CloudId>,
     pub nodes: &'a [NewNode],
     pub root_keys: &'a [PathBuf],
     pub signed: Option<&'a Path>,
@@ -81,6 +84,7 @@ impl Request<'_> {
 impl Run<'_> {
     async fn run(mut self, entropy: &dyn Entropy) -> Result<String> {
         let (request, stored) = (self.request, self.stored_draft()?);
+        self.choose_adopted(stored.as_ref().and_then(|draft| draft.adopted.as_ref()))?;
         let signed = request.signed.map(|path| ToSign::read(path, self.roots.genesis())).transpose()?;
         if let Some(draft) = stored.as_ref().filter(|draft| is_published(&self.roots, &draft.update)) {
             if request.plan {
@@ -94,12 +98,15 @@ impl Run<'_> {
         }
         if let Some(update) = self.repeated(signed.as_ref())?.filter(|_| stored.is_none()) {
             let next = self.next_steps(&update).await?;
-            return Ok(format!("Root update {} is already in force, so nothing was changed.\n\n{next}", update.serial));
+            let corrected = successor::correct_listening(self.file.root(), request.nodes, request.plan)?;
+            let what = if corrected.is_empty() { ", so nothing was changed.".into() } else { format!(".{corrected}") };
+            return Ok(format!("Root update {} is already in force{what}\n\n{next}", update.serial));
         }
         let keys = self.signing_keys()?;
         self.survey.settle().await;
         let kept = self.kept()?;
         let (mut draft, key) = self.draft(stored, signed, &kept, entropy)?;
+        draft.adopted = self.survey.adopted.clone();
         let overridden = self.check(&draft, &kept).await?;
         let before = draft.clone();
         keys.iter().for_each(|(cloud, key)| draft.update.sign(self.roots.fed_id(), cloud, key));
@@ -187,7 +194,10 @@ impl Run<'_> {
                 Err(error) => return Err(error.context("nothing was changed")),
             }
         }
-        keys.retain(|cloud, _| !replace || cloud != *own);
+        match self.survey.adopted {
+            Some(_) => self.expect_all_keys(&keys)?,
+            None => keys.retain(|cloud, _| !replace || cloud != *own),
+        }
         Ok(keys)
     }
 
@@ -210,7 +220,7 @@ impl Run<'_> {
                 let key = make_signing_key(entropy);
                 let successor = request.replace.then(|| kept.next_epoch());
                 let update = self.roots.draft(request.cloud, key.public(), kept.messages(), successor);
-                (key, Draft { update, nodes: Vec::new(), lists: kept.lists.clone() })
+                (key, Draft { update, nodes: Vec::new(), lists: kept.lists.clone(), adopted: None })
             }
         };
         if let Some(epoch) = draft.update.successor.filter(|_| !draft.is_signed(&self.roots)) {
@@ -234,7 +244,7 @@ impl Run<'_> {
     async fn check(&self, draft: &Draft, kept: &Kept<'_>) -> Result<String> {
         let Request { cloud, replace, force, .. } = *self.request;
         let Objections { risks: mut objections, warnings } =
-            self.survey.objections().await.map_err(|why| anyhow!("{why}. Nothing was changed"))?;
+            self.survey.objections().await.map_err(|why| anyhow!(self.refusal(&why)))?;
         ensure!(
             replace || pending::epochs(self.file.root(), cloud)?.is_empty(),
             "a renewal of {cloud} has not started. Nothing was changed; start its nodes, or run `{}`",
@@ -277,14 +287,23 @@ impl Run<'_> {
         if update.successor.is_some() {
             plan += &format!("\n- Old nodes: {}", Vec::from_iter(old.map(|it| it.id.get_ref().as_str())).join(", "));
         }
-        plan.extend(
-            nodes.iter().map(|it| format!("\n- New node: {} at {} and {}", it.node, it.peer_addr, it.client_addr)),
-        );
+        for NewNode { node, peer_addr, client_addr, listen } in nodes {
+            plan += &format!("\n- New node: {node} at {peer_addr} and {client_addr}");
+            plan.extend(listen.map(|ip| format!(", listening on {ip}")));
+        }
         if !kept.keys.is_empty() {
             plan += &format!("\n- Still valid: {}", kept::names(&kept.keys));
         }
         if !kept.doubted.is_empty() {
             plan += &format!("\n- No longer valid, because too few clouds report it: {}", kept::names(&kept.doubted));
+        }
+        plan.extend(self.survey.adopted.iter().map(|adopted| self.describe_adoption(adopted)));
+        let signs = |it: &Report| matches!(it, Report::Running { status, .. } if status.signed_size.is_some());
+        if self.request.replace && self.survey.is_counted() && self.reports.of(&update.cloud).any(|(_, it)| signs(it)) {
+            plan += &format!(
+                "\n- Warning: {} is healthy: it is connected, signs, and is not convicted. Check --cloud.",
+                update.cloud
+            );
         }
         plan
     }
@@ -306,6 +325,7 @@ impl Run<'_> {
                 Some(epoch) => successor::install(self.request.config, draft, epoch, &key, &kept.keys)?,
                 None => write_trust(&self.file, &self.roots, &kept::epochs(&self.file)?, kept.keys.clone())?,
             }
+            successor::correct_listening(&root, self.request.nodes, false)?;
             Draft::remove(&root)?;
             anyhow::Ok(())
         };
@@ -341,7 +361,7 @@ impl Run<'_> {
 
     async fn next_steps(&self, update: &RootUpdate) -> Result<String> {
         let (config, tercet) = (self.request.config, super::tercet_in(self.file.root()));
-        let mut steps = String::new();
+        let mut steps = String::from_iter(self.survey.adopted.iter().map(|adopted| self.after_adoption(adopted)));
         if update.successor.is_some() {
             steps += &successor::starting(config, &self.file, section_of(config, &self.file, &update.cloud)?);
             steps += "\n\n";

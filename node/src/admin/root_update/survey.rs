@@ -1,9 +1,11 @@
 //! Asks the clouds whether they are ready for a root update, and publishes it. A cloud that is being replaced is never asked.
 //!
-//! A replacement leaves two clouds, so it needs both. A new key alone shuts out no cloud, so what one other cloud says against it is a warning.
+//! A replacement leaves two clouds, so it needs both, unless one is adopted (`adoption.rs`).
+//! A new key alone shuts out no cloud, so what one other cloud says against it is a warning.
 
 use super::Request;
 use crate::admin::access::{Access, answer, send};
+use crate::admin::renewing;
 use crate::config::{Address, ClusterFile};
 use crate::keys::{ADMIN_TOKEN, load_token};
 use anyhow::{Result, bail};
@@ -33,15 +35,19 @@ const COMMITTING: Duration = Duration::from_secs(30);
 const REGISTERING: Duration = Duration::from_secs(10);
 
 pub(super) struct Survey<'a> {
-    request: &'a Request<'a>,
+    pub request: &'a Request<'a>,
     /// The folder's root keys, with the new update once it is being published.
-    roots: Roots,
+    pub roots: Roots,
     access: Access,
     token: String,
     /// The clouds to ask, with their nodes' addresses.
-    clouds: BTreeMap<CloudId, Vec<Address>>,
+    pub clouds: BTreeMap<CloudId, Vec<Address>>,
     /// The answer of each cloud's leader.
     pub answers: Vec<Unverified<RootStatus>>,
+    /// For a replacement: the clouds against which evidence verifies.
+    pub convicted: BTreeSet<CloudId>,
+    /// The cloud whose answer alone counts, because the operator adopts its history.
+    pub adopted: Option<CloudId>,
 }
 
 /// One cloud's reason against an update. Its text is this program's own.
@@ -66,9 +72,12 @@ impl<'a> Survey<'a> {
         let asked = file.clouds.iter().filter(|cloud| !request.replace || cloud.name != *request.cloud);
         let clouds = asked.map(|it| (it.name.clone(), it.nodes.iter().map(|it| *it.client_addr.get_ref()).collect()));
         let (access, token) = (Access::open(file)?, load_token(&file.root().join(ADMIN_TOKEN))?);
-        let roots = file.roots()?;
-        let mut survey = Self { request, roots, access, token, clouds: clouds.collect(), answers: Vec::new() };
+        let (roots, clouds, convicted) = (file.roots()?, clouds.collect(), BTreeSet::new());
+        let mut survey = Self { request, roots, access, token, clouds, answers: Vec::new(), convicted, adopted: None };
         survey.ask(survey.clouds.keys().cloned().collect()).await;
+        if request.replace {
+            survey.prove_convictions().await;
+        }
         Ok(survey)
     }
 
@@ -93,10 +102,24 @@ impl<'a> Survey<'a> {
 
     /// Whether the cloud has been replaced, and its successor has not been admitted. `None` unless two clouds agree.
     pub fn awaits_successor(&self) -> Option<bool> {
-        agreed(
-            None,
-            self.answers.iter().map(|answer| answer.as_ref().map(|it| it.awaited.contains(self.request.cloud))),
-        )
+        self.confirmed(|it| it.awaited.contains(self.request.cloud))
+    }
+
+    /// Whether both other clouds are connected to the cloud, and count its votes.
+    pub fn is_counted(&self) -> bool {
+        let cloud = self.request.cloud;
+        let counts = |it: &RootStatus| {
+            it.connected.contains(cloud) && !it.convicted.contains(cloud) && !it.awaited.contains(cloud)
+        };
+        self.confirmed(counts) == Some(true)
+    }
+
+    /// What two clouds agree on, or what the adopted one says.
+    fn confirmed(&self, fact: impl Fn(&RootStatus) -> bool) -> Option<bool> {
+        match &self.adopted {
+            Some(cloud) => Some(fact(self.answer_of(cloud)?.as_ref().believe("the operator adopts its history"))),
+            None => agreed(None, self.answers.iter().map(|answer| answer.as_ref().map(&fact))),
+        }
     }
 
     /// The reasons against the update. The error is one that --force does not override.
@@ -146,7 +169,7 @@ impl<'a> Survey<'a> {
             .map(|(cloud, serial)| format!("{cloud} accepted another root update {serial} than this folder; {advice}"))
     }
 
-    fn answer_of(&self, cloud: &CloudId) -> Option<&Unverified<RootStatus>> {
+    pub fn answer_of(&self, cloud: &CloudId) -> Option<&Unverified<RootStatus>> {
         self.answers.iter().find(|it| it.cloud() == cloud)
     }
 
@@ -156,7 +179,7 @@ impl<'a> Survey<'a> {
             let all = fatal.into_iter().map(|why| (why, true)).chain(risks.into_iter().map(|why| (why, false)));
             all.map(move |(why, is_fatal)| Obstacle { by: by.clone(), why, is_fatal })
         };
-        self.clouds.keys().flat_map(at).collect()
+        self.clouds.keys().filter(|by| self.adopted.as_ref().is_none_or(|it| it == *by)).flat_map(at).collect()
     }
 
     /// A cloud's fatal and other reasons against the update.
@@ -164,7 +187,9 @@ impl<'a> Survey<'a> {
         let Request { cloud, replace, .. } = *self.request;
         let Some(answer) = self.answer_of(by) else {
             let why = format!(
-                "no leader of {by} answers: it is down, or runs a version without root updates. Check --cloud, and `tercet status`"
+                "no leader of {by} answers: it is down, or runs a version without root updates. Check --cloud, and start it; \
+                 if it has lost its state, first run `{}`",
+                renewing(by)
             );
             return (vec![why], Vec::new());
         };
@@ -173,6 +198,23 @@ impl<'a> Survey<'a> {
         let (mut fatal, mut risks) = (Vec::new(), Vec::new());
         if !answer.is_upgraded {
             fatal.push(format!("a node of {by} runs a version without root updates; upgrade all nodes first"));
+        }
+        if self.adopted.is_some() {
+            if answer.is_recovering || self.convicted.contains(by) {
+                fatal.push(format!(
+                    "{by} is convicted or does not vote, so its history cannot be adopted; check --adopt"
+                ));
+            }
+            // A successor counts as convicted until it is admitted.
+            let convicted =
+                self.clouds.keys().filter(|it| answer.convicted.contains(it) && !answer.awaited.contains(it));
+            let running = convicted.filter(|it| answer.connected.contains(it));
+            risks.extend(running.map(|other| {
+                format!(
+                    "{other} is convicted and still runs, so the successor could take its history too; stop its nodes"
+                )
+            }));
+            return (fatal, risks);
         }
         for other in self.clouds.keys().filter(|other| *other != by) {
             if answer.awaited.contains(other) {
@@ -189,7 +231,7 @@ impl<'a> Survey<'a> {
             }
         }
         if answer.is_recovering {
-            fatal.push(format!("{by} is still recovering, and may lack data; wait until it votes"));
+            fatal.push(format!("{by} is still recovering, and may lack data; `tercet status` says what it waits for"));
         } else if answer.lacks_history || answer.lacks_bodies_of.iter().any(|voter| voter != cloud) {
             risks.push(format!("{by} lacks a part of its history, which could be lost; wait until it has caught up"));
         }
@@ -220,7 +262,7 @@ impl<'a> Survey<'a> {
         SecretToken::read(&self.token).is_none() || tokens.any(|token| token.unbound || token.on_disk)
     }
 
-    /// Sends the update to all nodes, and waits until two clouds have committed it.
+    /// Sends the update to all nodes, and waits until two clouds have committed it, or the adopted one has.
     pub async fn publish(&mut self, lists: &MemberLists, update: &RootUpdate) -> Result<()> {
         self.roots.follow(lists.root_updates.iter().cloned());
         let (begun, fed, mut committed_at) = (Instant::now(), *self.roots.fed_id(), None);
@@ -231,12 +273,13 @@ impl<'a> Survey<'a> {
             });
             let sent = join_all(puts).await;
             self.ask(self.clouds.keys().cloned().collect()).await;
-            if reached(None, self.answers.iter().map(|it| it.as_ref().map(has_committed))) == Some(true) {
+            if self.confirmed(has_committed) == Some(true) {
                 let is_complete = |answer: &Unverified<RootStatus>| {
                     answer.as_ref().believe("a lie only shortens or lengthens a bounded wait").registered
                         >= update.serial
                 };
-                if self.answers.iter().all(is_complete) {
+                // The register does not advance while only one cloud votes.
+                if self.adopted.is_some() || self.answers.iter().all(is_complete) {
                     return Ok(());
                 }
                 if committed_at.get_or_insert_with(Instant::now).elapsed() > REGISTERING {
@@ -246,7 +289,8 @@ impl<'a> Survey<'a> {
             } else if begun.elapsed() > COMMITTING {
                 let refusals = BTreeSet::from_iter(sent.into_iter().flatten().chain(self.split()));
                 bail!(
-                    "two clouds have not committed it within {} s{}",
+                    "{} not committed it within {} s{}",
+                    self.adopted.as_ref().map_or("two clouds have".into(), |cloud| format!("{cloud} has")),
                     COMMITTING.as_secs(),
                     String::from_iter(refusals.iter().map(|why| format!("\n  {why}")))
                 );
@@ -269,7 +313,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    async fn get<T: DeserializeOwned>(&self, cloud: &CloudId, route: &str) -> Vec<Unverified<Option<T>>> {
+    pub async fn get<T: DeserializeOwned>(&self, cloud: &CloudId, route: &str) -> Vec<Unverified<Option<T>>> {
         join_all(self.to(cloud, &Method::GET, route).map(|request| answer(cloud, request))).await
     }
 
@@ -279,7 +323,7 @@ impl<'a> Survey<'a> {
     }
 
     /// One request for each node of a cloud.
-    fn to(&self, cloud: &CloudId, method: &Method, route: &str) -> impl Iterator<Item = RequestBuilder> {
+    pub fn to(&self, cloud: &CloudId, method: &Method, route: &str) -> impl Iterator<Item = RequestBuilder> {
         let bearer = self.access.bearer(&self.token, cloud);
         let url = move |address| format!("https://{address}/v1/{route}");
         self.clouds[cloud]
@@ -301,6 +345,15 @@ impl<'a> Survey<'a> {
     pub fn of(file: &ClusterFile, request: &'a Request<'a>, answers: Vec<Unverified<RootStatus>>) -> Self {
         let clouds = answers.iter().map(|it| (it.cloud().clone(), Vec::new())).collect();
         let (roots, access) = (file.roots().unwrap(), Access::open(file).unwrap());
-        Self { request, roots, access, token: String::new(), clouds, answers }
+        Self {
+            request,
+            roots,
+            access,
+            token: String::new(),
+            clouds,
+            answers,
+            convicted: BTreeSet::new(),
+            adopted: None,
+        }
     }
 }

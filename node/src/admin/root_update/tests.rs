@@ -37,6 +37,7 @@ impl Folder {
             config,
             cloud,
             replace,
+            adopt: None,
             nodes: &[],
             root_keys: &[],
             signed: None,
@@ -105,6 +106,51 @@ async fn one_cloud_cannot_veto_a_new_root_key() {
     assert!(objections(&["aws", "azure"]).await.is_err());
 }
 
+#[tokio::test]
+async fn an_adoption_is_advised_only_after_a_proven_conviction_and_needs_only_the_adopted_cloud() {
+    let folder = Folder::new();
+    let (file, request) = (folder.file(), folder.request(true));
+    let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
+    let mut accusing = RootStatus::default();
+    (accusing.is_upgraded, accusing.convicted) = (true, vec![azure.clone(), folder.gcp.clone()]);
+    let mut survey = Survey::of(&file, &request, vec![Unverified::new(&aws, accusing)]);
+    survey.clouds.insert(azure.clone(), Vec::new());
+    survey.prove_convictions().await;
+    assert_eq!(survey.only_intact(), None, "aws has shown no evidence");
+    survey.convicted.insert(folder.gcp.clone());
+    assert_eq!(survey.only_intact(), None, "azure may only be down");
+    survey.convicted.insert(azure.clone());
+    assert_eq!(survey.only_intact(), Some(&aws));
+    for (adopted, is_allowed) in [(None, false), (Some(azure), false), (Some(aws), true)] {
+        survey.adopted = adopted;
+        assert_eq!(survey.objections().await.is_ok(), is_allowed, "{:?}", survey.adopted);
+    }
+}
+
+#[tokio::test]
+async fn an_adoption_needs_all_three_root_keys() {
+    let folder = Folder::new();
+    std::fs::remove_file(folder.key_file("gcp")).unwrap();
+    let (file, aws) = (folder.file(), "aws".parse::<CloudId>().unwrap());
+    let request = Request { adopt: Some(&aws), ..folder.request(true) };
+    let survey = Survey::of(&file, &request, vec![Unverified::new(&aws, RootStatus::default())]);
+    let run = Run { request: &request, roots: file.roots().unwrap(), file, reports: Reports::default(), survey };
+    let refused = run.run(&Os).await.unwrap_err().to_string();
+    assert!(refused.contains("all three root keys") && refused.contains("that of gcp"), "{refused}");
+}
+
+#[test]
+fn a_successor_listens_on_all_addresses_if_its_predecessor_did() {
+    let folder = Folder::new();
+    let (mut file, roots) = (folder.file(), folder.file().roots().unwrap());
+    file.clouds.iter_mut().flat_map(|it| &mut it.nodes).for_each(|it| it.listen = Some([0, 0, 0, 0].into()));
+    let kept = Kept::find(&file, &roots, &folder.request(true), &[], &Reports::default()).unwrap();
+    let section = section_of(&folder.config, &file, &folder.gcp).unwrap();
+    let choose = |node: &str| successor::choose_nodes(&file, section, &[node.parse().unwrap()], &kept).unwrap();
+    assert_eq!(choose("gcp-2=a:1,a:2")[0].to_string(), "gcp-2=a:1,a:2,0.0.0.0");
+    assert_eq!(choose("gcp-2=a:1,a:2,10.0.0.1")[0].to_string(), "gcp-2=a:1,a:2,10.0.0.1");
+}
+
 #[test]
 fn a_stored_list_gets_no_certificate_for_another_clouds_name_or_host() {
     use tercet_core::members::{ListedNode, MemberList};
@@ -149,7 +195,7 @@ fn a_replacement_is_signed_in_steps_and_installing_it_twice_keeps_all_keys() {
     assert!(sign("aws").unwrap().contains("more signatures (azure)"));
     assert!(sign("azure").unwrap().contains("enough signatures"));
 
-    let draft = Draft { update: ToSign::read(&path, roots.genesis()).unwrap(), nodes, lists };
+    let draft = Draft { update: ToSign::read(&path, roots.genesis()).unwrap(), nodes, lists, adopted: None };
     let mut lists = file.member_lists().unwrap();
     lists.adopt(&mut roots, vec![draft.update.clone()], draft.lists.clone());
     write_private(&root.join(LISTS_FILE), &lists.to_file()).unwrap();
@@ -161,6 +207,12 @@ fn a_replacement_is_signed_in_steps_and_installing_it_twice_keeps_all_keys() {
         Config::load(&folder.config, &new).unwrap().1.signing.public()
     };
     assert_eq!(install(), install());
+    let behind_nat = [format!("{new}=a:1,a:2,0.0.0.0").parse().unwrap()];
+    let correct = |is_plan| successor::correct_listening(root, &behind_nat, is_plan).unwrap();
+    assert_eq!(
+        [true, false, false].map(correct),
+        [" gcp-2 would listen on 0.0.0.0.", " gcp-2 now listens on 0.0.0.0.", ""]
+    );
     assert_eq!(root_keys::load(root, &roots, &folder.gcp).unwrap().public(), key.public());
     let retired = root_keys::identify(&root.join("roots/retired/gcp.0.key"), &roots).map(drop).unwrap_err();
     assert!(retired.to_string().contains("a retired root key of gcp"), "{retired}");
