@@ -31,6 +31,8 @@ pub enum Reason {
     NoSigningKey,
     /// The cloud was renewed or is a successor, and is fetching its state from the other clouds.
     Recovering,
+    /// The node's disk completes no write, or its cloud commits nothing.
+    Stalled,
     /// The node belongs to an epoch that a renewal or a replacement has ended.
     Superseded,
     /// A reason that has no name in this version.

@@ -27,6 +27,7 @@ use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
+use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
 use tercet_core::time::WallMillis;
 
@@ -92,6 +93,8 @@ pub(crate) struct Round<'a> {
     pub rollouts: &'a mut BTreeMap<String, Current>,
     /// The answer of each endpoint that responded to this cloud's latest probe.
     pub answers: BTreeMap<String, Answered>,
+    /// The clouds that this cloud wants recorded as down.
+    pub seen_down: Vec<CloudId>,
     /// Whether a controller needs the next round even if no object changes.
     pub is_active: bool,
 }
@@ -141,6 +144,7 @@ impl Controllers {
                 commands: Vec::new(),
                 rollouts: &mut rollouts,
                 answers: BTreeMap::new(),
+                seen_down: Vec::new(),
                 is_active: false,
             };
             for controller in &mut controllers {

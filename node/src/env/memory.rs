@@ -35,6 +35,9 @@ struct Hub {
     cuts: BTreeSet<(NodeId, NodeId)>,
     wires: Vec<Wire>,
     latency: Duration,
+    /// A node whose links carry no frame above a size.
+    #[cfg(test)]
+    narrow: Option<(NodeId, usize)>,
 }
 
 struct Wire {
@@ -97,6 +100,12 @@ impl MemoryNetwork {
         lock(&self.hub).latency = latency;
     }
 
+    /// From now on, a larger frame to or from this node blocks its connection, which then times out.
+    #[cfg(test)]
+    pub fn limit_frames(&self, narrow: Option<(NodeId, usize)>) {
+        lock(&self.hub).narrow = narrow;
+    }
+
     fn latency(&self) -> Duration {
         lock(&self.hub).latency
     }
@@ -122,7 +131,13 @@ impl MemoryNetwork {
         let (back_tx, back_rx) = mpsc::channel(WIRE_FRAMES);
         let end = |peer: &NodeId, tx, rx| Connection {
             peer: peer.clone(),
-            sink: Box::new(MemorySink { network: self.clone(), tx, broken: broken.clone() }),
+            sink: Box::new(MemorySink {
+                network: self.clone(),
+                #[cfg(test)]
+                ends: [from.clone(), to.clone()],
+                tx,
+                broken: broken.clone(),
+            }),
             source: Box::new(MemorySource { rx, head: None, broken: broken.clone() }),
         };
         let (near, far) = (end(to, there_tx, back_rx), end(from, back_tx, there_rx));
@@ -182,6 +197,8 @@ impl PeerNetwork for MemoryPort {
 
 struct MemorySink {
     network: MemoryNetwork,
+    #[cfg(test)]
+    ends: [NodeId; 2],
     tx: mpsc::Sender<(Instant, Bytes)>,
     broken: Arc<CancellationToken>,
 }
@@ -191,6 +208,14 @@ impl FrameSink for MemorySink {
         async move {
             if frame.len() > MAX_FRAME_BYTES {
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, "the frame is too large"));
+            }
+            #[cfg(test)]
+            {
+                let narrow = lock(&self.network.hub).narrow.clone();
+                if narrow.is_some_and(|(node, bytes)| self.ends.contains(&node) && frame.len() > bytes) {
+                    tokio::time::sleep(Duration::from_secs(5)).await;
+                    self.broken.cancel();
+                }
             }
             let due = Instant::now() + self.network.latency();
             tokio::select! {

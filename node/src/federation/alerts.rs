@@ -78,6 +78,8 @@ fn own(shared: &Shared) -> Vec<LocalAlert> {
         )
     });
     alerts.set("node.disk", "low", Severity::High, low);
+    let waits = *shared.replica.waits().borrow();
+    alerts.set("node.disk", "stalled", Severity::High, waits.hung_disk());
 
     for (member, silence) in shared.replica.heard() {
         // For a member that never answered this leader, the time counts from the first check.

@@ -2,13 +2,14 @@
 //!
 //! Idle clouds exchange nothing, so silence alone proves nothing: when a client wants to know and a peer has been quiet, the leader
 //! pings it over the existing stream. Followers ask their leader. Nothing here sends anything unless a client or the notifier asks.
+//! A cloud that makes no progress (`stalls.rs`) counts as silent.
 
 use super::frames::Question;
 use super::peer_status::Wish;
 use super::{Federation, Shared};
 use crate::peer::Method;
-use crate::raft::ProposeError;
 use crate::raft::leader::ForLeader;
+use crate::raft::{NOT_READY_AFTER, ProposeError};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::ids::CloudId;
@@ -54,6 +55,10 @@ impl Shared {
 }
 
 async fn is_cut_off(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
+    // A cloud that commits nothing learns nothing from the others.
+    if shared.replica.waits().borrow().commit >= NOT_READY_AFTER {
+        return Ok(true);
+    }
     let mut answered = shared.peer_status.answered.subscribe();
     // Pinging well before the limit means that a client who asks regularly never waits for a round trip.
     let deadline = ping_quiet_peers(shared, limit / 3).map_or_else(Instant::now, |sent| sent + PING_TIMEOUT);
@@ -66,7 +71,7 @@ async fn is_cut_off(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
 }
 
 /// Pings the peers that have been silent for `quiet`. Returns when the latest unanswered ping or dial began.
-fn ping_quiet_peers(shared: &Shared, quiet: Duration) -> Option<Instant> {
+pub(super) fn ping_quiet_peers(shared: &Shared, quiet: Duration) -> Option<Instant> {
     let pending = shared.peer_status.clouds().into_iter().filter_map(|cloud| {
         shared.peer_status.with(&cloud, |peer| {
             if peer.pinged.is_none() && peer.heard.is_none_or(|at| at.elapsed() >= quiet) {
@@ -86,6 +91,7 @@ fn heard(shared: &Shared, limit: Duration) -> Vec<CloudId> {
     let mut heard = shared.peer_status.clouds();
     heard.retain(|cloud| {
         shared.peer_status.with(cloud, |peer| peer.heard).flatten().is_some_and(|at| at.elapsed() < limit)
+            && shared.stall_of(cloud).is_none()
     });
     heard
 }

@@ -30,6 +30,7 @@ pub(crate) mod rotation;
 mod serve;
 mod sign;
 mod signers;
+mod stalls;
 mod testimony;
 #[cfg(test)]
 mod tests;
@@ -199,6 +200,8 @@ impl Federation {
         shared.tasks.spawn(follow_leadership(shared.clone()));
         let scrubbing = shared.clone();
         shared.tasks.spawn(async move { scrubbing.stop.run_until_cancelled(scrubbing.replica.keep_scrubbing()).await });
+        let measuring = shared.clone();
+        shared.tasks.spawn(async move { measuring.stop.run_until_cancelled(measuring.replica.measure_waits()).await });
         let exchanging = shared.clone();
         shared.tasks.spawn(async move { exchanging.stop.run_until_cancelled(versions::exchange(&exchanging)).await });
         let following = shared.clone();
@@ -386,5 +389,6 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     work.spawn(register::lead(shared.clone()));
     shared.hooks.lead(shared, work);
     work.spawn(relay::run(shared.clone()));
+    work.spawn(stalls::run(shared.clone()));
     work.spawn(testimony::run(shared.clone()));
 }

@@ -3,6 +3,7 @@
 
 use super::frames::{Answer, Question};
 use super::missing::WantedBodies;
+use super::stalls::Signs;
 use super::{PeerCloud, Shared};
 use crate::mutex::lock;
 use bytes::Bytes;
@@ -118,6 +119,7 @@ pub(super) struct Peer {
     pub heard: Option<Instant>,
     /// The time of the ping or dial that this peer has not answered yet.
     pub pinged: Option<Instant>,
+    pub signs: Signs,
 }
 
 impl Peer {
@@ -301,6 +303,7 @@ impl PeerStatus {
         for peer in lock(&self.peers).values_mut() {
             (peer.link, peer.via, peer.progress, peer.misfit) = (None, None, None, false);
             (peer.refusal, peer.withheld, peer.heard, peer.pinged) = (None, None, None, None);
+            peer.signs = Signs::default();
         }
         lock(&self.hunts).clear();
     }

@@ -11,7 +11,7 @@ use super::requests::{MAX_REQUESTS, respond};
 use super::{Shared, epochs};
 use crate::env::Connection;
 use crate::mutex::lock;
-use crate::raft::Leadership;
+use crate::raft::{Leadership, Waits};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::register::RULES;
+use tercet_core::rules::WAITS_SINCE;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
@@ -108,6 +109,7 @@ impl Stream<'_> {
         let mut facts = shared.replica.facts();
         let mut signed = shared.signed.subscribe();
         let mut leadership = shared.replica.leadership();
+        let (mut own_waits, mut has_reported) = (shared.replica.waits(), false);
         match tokio::time::timeout(HELLO_TIMEOUT, requests.recv()).await {
             Ok(Some(Ok(Frame::Message(Request::Hello { protocol: PROTOCOL, fed, cloud, node, notes }))))
                 if fed == shared.fed && cloud == self.cloud && node == *peer =>
@@ -138,6 +140,13 @@ impl Stream<'_> {
                         return Ok(());
                     }
                 }
+                Ok(()) = own_waits.changed() => {
+                    let now = *own_waits.borrow_and_update();
+                    let is_waiting = !now.commit.is_zero();
+                    if std::mem::replace(&mut has_reported, is_waiting) || is_waiting {
+                        self.report(now).await?;
+                    }
+                }
                 request = requests.recv() => match request {
                     None => return Ok(()),
                     Some(frame) => match frame? {
@@ -166,6 +175,16 @@ impl Stream<'_> {
             self.sender.send(&Reply::Redirect { leader: leadership.leader }).await?;
         }
         Ok(!leadership.is_leader)
+    }
+
+    /// Tells the other cloud how long this leader has waited, so that it need not find out from the logs (`stalls.rs`).
+    async fn report(&mut self, waits: Waits) -> io::Result<()> {
+        let rules = self.shared.peer_status.link(&self.cloud).and_then(|link| *link.version.borrow());
+        if rules < Some(WAITS_SINCE) {
+            return Ok(());
+        }
+        let [disk_ms, commit_ms] = [waits.disk, waits.commit].map(|it| it.as_millis().try_into().unwrap_or(u32::MAX));
+        self.sender.send_frame::<Reply>(&Frame::Extension(Extension::Waits { disk_ms, commit_ms })).await
     }
 
     async fn welcome(&mut self) -> io::Result<()> {
@@ -218,6 +237,9 @@ impl Stream<'_> {
             Request::Ack { cloud, serial } => {
                 self.unanswered = None;
                 if let Some(subscription) = self.subscriptions.get_mut(&cloud).filter(|s| s.serial == serial) {
+                    if subscription.towards.is_some() && subscription.unacknowledged > 0 {
+                        self.shared.peer_status.with(&self.cloud, |peer| peer.signs.catches_up = true);
+                    }
                     subscription.unacknowledged = subscription.unacknowledged.saturating_sub(1);
                 }
             }

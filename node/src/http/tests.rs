@@ -35,6 +35,7 @@ mod services;
 mod signed;
 mod snapshots;
 mod sockets;
+mod stalls;
 mod submitting;
 mod tenant_routes;
 mod tokens;

@@ -178,7 +178,7 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     cut_lost_tail(shared).context("cannot truncate the Raft log")?;
     let applier = Applier { store: shared.store.clone() };
     let network = Network { peers: shared.peers.clone(), store: shared.store.clone(), shared: Arc::downgrade(shared) };
-    let log = LogStore::new(shared.store.log.clone());
+    let log = LogStore::new(shared.store.log.clone()).counting(shared.writes.clone());
     let mut told = JoinSet::new();
     told.spawn(tell_progress(shared.store.clone()));
     let started = Raft::new(id, Arc::new(config(shared)?), network, log, applier).await;

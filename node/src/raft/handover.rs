@@ -1,5 +1,5 @@
-//! Leadership transfer: on shutdown, before the leader is removed, or on request. The leader asks another voter to campaign
-//! immediately, and tells the others to stop waiting for the old leader, so the cloud does not wait for an election timeout.
+//! Leadership transfer: on shutdown, before the leader is removed, when its disk hangs, or on request. The leader asks another voter to
+//! campaign immediately, and tells the others to stop waiting for the old leader, so the cloud does not wait for an election timeout.
 
 use super::Replica;
 use super::group::Group;

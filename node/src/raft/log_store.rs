@@ -1,6 +1,7 @@
 //! Adapts the Raft log to openraft's storage traits. Durability and the handling of torn writes are in `storage::wal`.
 
 use super::types::{Entry, LogId, TypeConfig, Vote, log_id, position, saved_vote, to_entry, to_record, vote};
+use super::waits::Writes;
 use crate::storage::wal::{Done, Log, Record};
 use futures::Stream;
 use futures::stream::{self, StreamExt};
@@ -36,11 +37,16 @@ pub fn off_worker<T>(blocks: bool, work: impl FnOnce() -> T) -> T {
 #[derive(Clone)]
 pub struct LogStore {
     log: Arc<dyn Log>,
+    writes: Arc<Writes>,
 }
 
 impl LogStore {
     pub fn new(log: Arc<dyn Log>) -> Self {
-        Self { log }
+        Self { log, writes: Arc::default() }
+    }
+
+    pub(super) fn counting(self, writes: Arc<Writes>) -> Self {
+        Self { writes, ..self }
     }
 
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
@@ -137,7 +143,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (tell, told) = oneshot::channel();
         // Sending the result of the write fails only if Raft has stopped in the meantime, so the failure is ignored.
-        let done = Done::new(move |result| drop(tell.send(result)));
+        let done = self.writes.count(None, Done::new(move |result| drop(tell.send(result))));
         off_worker(self.log.blocks(), || self.log.save_vote(saved_vote(vote), done))?;
         if mutant!(VotesNotSynced) {
             return Ok(());
@@ -173,6 +179,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         } else {
             Done::new(move |result| callback.io_completed(result))
         };
+        let done = self.writes.count(records.last().map(|(position, _)| position.index), done);
         let bytes = records.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         off_worker(self.log.blocks() && bytes > IN_PLACE_BYTES, || self.log.append(records, done))
     }

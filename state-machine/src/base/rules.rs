@@ -99,3 +99,5 @@ pub const AUDITED_QUARANTINE_SINCE: u32 = 9;
 /// From this version of the register rules, nodes scrub their files again after a queue message brought back the payload
 /// of an erased event.
 pub const ERASED_MESSAGES_SINCE: u32 = 9;
+/// From this version of the register rules, a leader tells the other clouds when it has waited long for a commit.
+pub const WAITS_SINCE: u32 = 10;

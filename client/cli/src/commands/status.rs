@@ -15,6 +15,7 @@ use tercet::{Client, Context};
 use tercet_api::alerts::Alert;
 use tercet_api::health::{AWAIT_ADVICE, replace_advice};
 use tercet_api::program::Program;
+use tercet_api::verdict::is_stalled;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::word;
 
@@ -69,7 +70,10 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         for cloud in unproven {
             heading += &format!("\n\n{}", paint(Colour::Yellow, &unproven_text(&cloud, &node_details)));
         }
-        let details = draw(&status, &node_details, down.as_ref(), &context.token_file) + &alert_lines(&alerts);
+        let active = Vec::from_iter(&alerts);
+        let stalled = status.clouds.iter().map(|it| &it.cloud).find(|cloud| is_stalled(cloud.as_str(), &active));
+        let details =
+            draw(&status, &node_details, down.as_ref().or(stalled), &context.token_file) + &alert_lines(&alerts);
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {

@@ -135,6 +135,11 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
         (_, Some(Reason::Recovering | Reason::EmptyLog)) => {
             ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
         }
+        // A process that waits for its disk cannot be restarted.
+        (_, Some(Reason::Stalled)) => {
+            let how = "repair what the reason names, or replace the node (docs/operating.md, \"A cloud is stalled\"), and watch";
+            ("makes no progress", Fix::new(how, seen.tercet("status")))
+        }
         (_, Some(Reason::Superseded)) => {
             let how =
                 "stop it; if it is still a member, pipe this into `tercetd join accept --replace-state` on its machine";

@@ -27,15 +27,20 @@ fn choose_homes(round: &mut Round<'_>) -> Result<(), Broken> {
             true => Health::Down,
             false => objects.traffic.health(&Subject::Cloud(cloud.clone())),
         };
-        if view.state.genesis().clouds().all(|it| health(it) == Health::Up) && objects.of(HOME).next().is_none() {
+        // A new home is proposed together with the outage, which saves a round of agreement. It needs two clouds as well.
+        let seen = |cloud: &CloudId| if round.seen_down.contains(cloud) { Health::Down } else { health(cloud) };
+        let clouds = || view.state.genesis().clouds();
+        if clouds().all(|it| seen(it) == Health::Up) && objects.of(HOME).next().is_none() {
             return Ok(());
         }
-        let best = view.state.genesis().clouds().filter(|it| health(it) != Health::Down).min_by_key(|it| health(it));
+        let best = |home: &CloudId| {
+            clouds().filter(|it| *it != home && health(it) != Health::Down).min_by_key(|it| health(it)).cloned()
+        };
         for (name, queue) in view.state.queues().declared() {
             let (name, own, home) = (name.to_string(), &queue.spec.home, &queue.home);
-            if health(own) == Health::Up {
+            if seen(own) == Health::Up {
                 round.desired.push(Desired::delete(HOME, &name, format!("{own} is well")));
-            } else if let Some(cloud) = best.filter(|_| health(home) == Health::Down).cloned() {
+            } else if let Some(cloud) = best(home).filter(|_| seen(home) == Health::Down) {
                 round.desired.push(Desired::put(
                     HOME,
                     &name,

@@ -90,7 +90,8 @@ async fn publish(
     // not fail without copies: the answer tells its sender which clouds lack one.
     let needs_copy = wants_copy || needs_quorum;
     let connected = shared.connected_clouds();
-    let targets = genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud)));
+    let targets =
+        genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud) && shared.stall_of(cloud).is_none()));
     let holders = |copied: &[u64; CLOUDS]| me.union((0..CLOUDS).filter(|cloud| copied[*cloud] >= page).collect());
     let is_enough =
         |copied: &[u64; CLOUDS]| holders(copied).holds_all(targets) && (!needs_copy || holders(copied) != me);

@@ -1,9 +1,9 @@
 //! The traffic controller, active once a zone or a queue is declared. It proposes outages for the clouds and endpoints that fail this
-//! cloud's probes, and keeps an endpoint for each replica of a routed service.
+//! cloud's probes or make no progress, and keeps an endpoint for each replica of a routed service.
 
 use super::probes::{self, Asking, Probes};
 use crate::controllers::reports::Reports;
-use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
+use crate::controllers::{Controller, Desired, Raised, Reconciling, Round, TICK};
 use crate::domains::alerts::agreed;
 use crate::domains::services::assignments;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use tercet_core::records::Broken;
 use tercet_core::services::measured::DAY_MS;
 use tercet_core::services::rollout::Stage;
 use tercet_core::services::{DeviceId, HealthCheck, Probe, Protocol, ServiceDefinition};
-use tercet_core::traffic::{ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Subject, TRIES, Traffic};
+use tercet_core::traffic::{ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Probed, Subject, TRIES, Traffic};
 use tercet_core::wire::sha256;
 
 /// The silence after which a device is suspect: three heartbeats at their default interval.
@@ -159,6 +159,15 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
         });
     }
     let (Some(probed), Some(timing)) = (probes.probed(subject), round.objects.timing(subject)) else { return Ok(()) };
+    let stall = match subject {
+        // The last round before `down_after` decides, so that failover does not begin up to a round late.
+        Subject::Cloud(cloud) => round
+            .federation
+            .shared
+            .stall_within(cloud, Duration::from_millis(timing.down_after_ms).saturating_sub(TICK)),
+        Subject::Endpoint(_) => None,
+    };
+    let probed = stall.map_or(probed, |_| Probed { failures: TRIES, failing_ms: timing.down_after_ms, ..probed });
     let is_replica = matches!(subject, Subject::Endpoint(it) if traffic.endpoints[it].device.is_some());
     let memory_ms = if is_replica { REPLICA_MEMORY_MS } else { DAY_MS };
     let returns = match health {
@@ -179,8 +188,14 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
         Health::Busy if is_degraded => put(format!("its status was not healthy for {after:?}")),
         Health::Busy => put(format!("nearly full for {after:?}")),
         Health::Returning => put(format!("answered for {after:?}")),
-        Health::Down => put(format!("no answer for {down_after:?}, to {TRIES} tries or more")),
+        Health::Down => put(match stall {
+            Some(stall) => stall.cause().into(),
+            None => format!("no answer for {down_after:?}, to {TRIES} tries or more"),
+        }),
     };
+    if let (Subject::Cloud(cloud), Health::Down) = (subject, health) {
+        round.seen_down.push(cloud.clone());
+    }
     round.desired.push(want.after(after));
     Ok(())
 }

@@ -14,6 +14,7 @@ use crate::federation::requests::MAX_REQUESTS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
 use crate::federation::versions::UNANNOUNCED;
 use crate::federation::{LOG_REJECTED, Shared, epochs, investigate, replacement, rotation, testimony};
+use crate::raft::Waits;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::mem::discriminant;
@@ -82,6 +83,8 @@ pub(super) async fn run(
         if is_verified {
             peer.has_answered(cloud, &welcome.notes);
         }
+        let own = welcome.notes.iter().find(|note| note.body.origin.cloud == *cloud);
+        peer.signs.announced = own.map(|note| (note.body.origin.epoch, note.body.size));
         (peer.link, peer.via) = (Some(link.clone()), Some(node.clone()));
     });
     let mut session = Session {
@@ -181,6 +184,11 @@ impl Session<'_> {
                 Some(_) => return Err(io::Error::other("an answer to another question")),
                 None => {}
             },
+            Extension::Waits { disk_ms, commit_ms } => {
+                let [disk, commit] = [disk_ms, commit_ms].map(|ms| Duration::from_millis(ms.into()));
+                let report = Some((Waits { disk, commit }, Instant::now()));
+                self.shared.peer_status.update(&self.cloud, |peer| peer.signs.reported = report);
+            }
             Extension::Request { .. } => {}
         }
         Ok(())
@@ -305,6 +313,9 @@ impl Session<'_> {
         };
         if self.subscriptions.get(&cloud).is_none_or(|subscription| subscription.serial != serial) {
             return Ok(());
+        }
+        if matches!(outcome, ChunkOutcome::Extended { size } if size < note.body.size) {
+            self.shared.peer_status.with(&cloud, |peer| peer.signs.catches_up = true);
         }
         match outcome {
             ChunkOutcome::Extended { .. } | ChunkOutcome::Known => self.fits(&cloud, serial).await,

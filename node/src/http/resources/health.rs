@@ -37,7 +37,7 @@ pub const REFUSING: &str = "refusing to sign";
 
 /// The reason given for a node that is ready but `degraded`, because its cloud cannot reach a quorum.
 pub const CUT_OFF: &str = "this cloud cannot reach a quorum of clouds, so it finalizes nothing and its reads may be stale; check that \
-                           the other clouds run and that their `peer_addr` is reachable";
+                           the other clouds run and that their `peer_addr` is reachable, also for large packets";
 
 /// Readiness probe: succeeds while this node can accept submissions.
 #[utoipa::path(
@@ -71,7 +71,12 @@ pub fn waits_for(replica: &Replica) -> Option<(Reason, String)> {
     if replica.leader().is_none() {
         return Some(leader_waits(replica));
     }
-    replica.read(|view| renewal_waits(&view)).ok().flatten().map(|why| (Reason::Recovering, why.into()))
+    let renewal = replica.read(|view| renewal_waits(&view)).ok().flatten();
+    stall(replica).map(|why| (Reason::Stalled, why)).or(renewal.map(|why| (Reason::Recovering, why.into())))
+}
+
+fn stall(replica: &Replica) -> Option<String> {
+    replica.waits().borrow().stall()
 }
 
 /// Returns the reason why a renewed cloud cannot serve yet. Without the register it would refuse every account.
@@ -92,7 +97,9 @@ pub(in crate::http) fn may_lack_objects(view: &View<'_>, cloud: &CloudId) -> Res
 }
 
 fn leader_waits(replica: &Replica) -> (Reason, String) {
-    missed_renewal(replica).unwrap_or_else(|| (Reason::NoLeader, LEADER_WAITS.into()))
+    // A node whose disk hangs cannot store a vote, and so follows no new leader.
+    let hung_disk = replica.waits().borrow().hung_disk().map(|why| (Reason::Stalled, why));
+    missed_renewal(replica).or(hung_disk).unwrap_or_else(|| (Reason::NoLeader, LEADER_WAITS.into()))
 }
 
 fn missed_renewal(replica: &Replica) -> Option<(Reason, String)> {
@@ -150,6 +157,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         (None, false) => "allowed".to_owned(),
     };
     let missing_key = missing_key(&context.api.federation.shared);
+    let stall = stall(replica);
     let queue_ok = queued < crate::http::submits::MAX_QUEUED;
     let check = |name: &str, ok, detail: String| Check { name: name.to_owned(), ok, detail };
     Ok(vec![
@@ -159,6 +167,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         check(SIGNING, refusal.is_none() && !flagged, signing_detail),
         check("signing-key", missing_key.is_none(), missing_key.unwrap_or_else(|| "present".into())),
         check("queue", queue_ok, format!("{queued} submissions wait")),
+        check("progress", stall.is_none(), stall.unwrap_or_else(|| "no write is stuck".into())),
     ])
 }
 

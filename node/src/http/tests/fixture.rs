@@ -11,7 +11,7 @@ use crate::http::{Api, router};
 use crate::peer::{PeerClient, PeerServer};
 use crate::raft::{Replica, ReplicaConfig, Retention};
 use crate::storage::MemoryEngine;
-use crate::storage::wal::MemoryLog;
+use crate::storage::wal::{LateLog, MemoryLog};
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
@@ -40,6 +40,8 @@ pub struct Node {
     pub api: Api,
     pub wall: Arc<SimulatedWall>,
     pub log: MemoryLog,
+    /// Holds back the syncs of `log`.
+    pub disk: LateLog,
     _server: PeerServer,
     _controllers: AbortOnDropHandle<()>,
 }
@@ -194,7 +196,8 @@ impl Clouds {
             election_max: Duration::from_millis(3_000),
             retention: Retention::default(),
         };
-        let replica = Replica::start_on(config, Arc::new(log.clone()), env.clone(), peers.clone()).await.unwrap();
+        let disk = LateLog::from(log.clone());
+        let replica = Replica::start_on(config, Arc::new(disk.clone()), env.clone(), peers.clone()).await.unwrap();
         let key = key_of(node.as_str());
         let directory = self.directory.clone();
         let federation =
@@ -208,7 +211,7 @@ impl Clouds {
             AbortOnDropHandle::new(tokio::spawn(controllers.run(domains::controllers(Default::default()))));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
-        Node { router: router(api.clone()), api, wall, log, _server: server, _controllers }
+        Node { router: router(api.clone()), api, wall, log, disk, _server: server, _controllers }
     }
 
     async fn until_ready(&self, node: &str) {

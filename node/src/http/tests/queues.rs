@@ -16,10 +16,10 @@ use tercet_core::register::change::secret_content;
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
 
-const QUEUE: &str = "/v1/queues/post/jobs";
-const MESSAGES: &str = "/v1/queues/post/jobs/messages";
+pub const QUEUE: &str = "/v1/queues/post/jobs";
+pub const MESSAGES: &str = "/v1/queues/post/jobs/messages";
 
-async fn declared(guarantee: &str) -> Clouds {
+pub async fn declared(guarantee: &str) -> Clouds {
     let clouds = Clouds::administered().await;
     let secret = secret_content(&[7; 32]).key.id().to_owned();
     let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 100, "unsigned": true, "secret": secret });

@@ -1,0 +1,127 @@
+//! A cloud that answers but makes no progress is down, and one that is only slow is not.
+
+use super::fixture::{CLOUDS, Clouds};
+use super::queues::{MESSAGES, QUEUE, declared};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tercet_core::wire::sha256;
+use tokio::time::{Instant, sleep, timeout};
+
+const EVENTS: &str = "/v1/tenants/post/events";
+
+impl Clouds {
+    async fn says(&self, node: &str, alert: &str) -> String {
+        let listed = self.get(node, "/v1/alerts").await.expect(200).json();
+        let found = listed["alerts"].as_array().unwrap().iter().find(|it| it["name"] == alert);
+        found.unwrap_or_else(|| panic!("{node} has no alert {alert}: {listed}"))["says"].to_string()
+    }
+
+    async fn home(&self) -> Value {
+        self.get("aws-1", QUEUE).await.json()["home"].clone()
+    }
+
+    async fn until_all_are_well(&self) {
+        for node in CLOUDS.map(|cloud| format!("{cloud}-1")) {
+            self.until(&node, "GET", "/v1/alerts", |answer| answer.json()["alerts"] == json!([])).await;
+            self.until(&node, "GET", "/health?strict", |answer| answer.status.is_success()).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_leaves_a_home_whose_disk_hangs_and_every_report_names_the_disk() {
+    let clouds = declared("at-least-once").await;
+    clouds.nodes["gcp-1"].disk.hold();
+    let begun = Instant::now();
+    while !clouds.post("aws-1", MESSAGES, &json!({ "id": "a" })).await.status.is_success() {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the queue did not move");
+        sleep(Duration::from_millis(50)).await;
+    }
+    assert!(begun.elapsed() <= Duration::from_secs(5), "`down_after` plus 2 s: {:?}", begun.elapsed());
+
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(clouds.home().await, "aws");
+    assert!(clouds.alerts("azure-1").await.contains(&"gcp.down".into()));
+    assert!(clouds.says("aws-1", "gcp.stalled").await.contains("disk"));
+    assert!(clouds.says("gcp-1", "node.disk.stalled").await.contains("disk"));
+    assert!(clouds.get("gcp-1", "/readyz").await.expect(503).text().contains("disk"));
+    assert!(clouds.get("gcp-1", "/health?strict").await.expect(503).text().contains("disk"));
+    assert_eq!(clouds.get("gcp-1", "/v1/status").await.json()["reason"], "stalled");
+    assert_eq!(clouds.get("aws-1", "/health?strict&verbose").await.expect(200).json()["verdict"], "degraded");
+
+    clouds.nodes["gcp-1"].disk.end_syncs(Ok(()));
+    clouds.until_all_are_well().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cloud_behind_a_link_that_drops_large_packets_is_down() {
+    let clouds = declared("at-least-once").await;
+    clouds.network.limit_frames(Some(("gcp-1".parse().unwrap(), 4_096)));
+    let large = String::from_iter((0..=u8::MAX).map(|n| sha256(&[n]).to_string()));
+    for node in ["gcp-1", "aws-1"] {
+        let answer = clouds.post(node, EVENTS, &json!({ "id": node, "payload": large })).await;
+        assert!(answer.status.is_success(), "{answer:?}");
+    }
+    sleep(Duration::from_secs(15)).await;
+    for _ in 0..10 {
+        assert_eq!(clouds.home().await, "aws");
+        assert!(clouds.says("aws-1", "gcp.stalled").await.contains("large packets"));
+        clouds.get("gcp-1", "/health?strict").await.expect(503);
+        clouds.get("azure-1", "/health?strict").await.expect(200);
+        sleep(Duration::from_secs(3)).await;
+    }
+    clouds.network.limit_frames(None);
+    clouds.until_all_are_well().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cloud_whose_syncs_take_two_seconds_stays_up() {
+    let clouds = declared("at-least-once").await;
+    let disk = &clouds.nodes["gcp-1"].disk;
+    for round in 0..30 {
+        disk.hold();
+        clouds.post("aws-1", EVENTS, &json!({ "id": format!("e{round}"), "payload": 1 })).await;
+        sleep(Duration::from_secs(2)).await;
+        clouds.get("gcp-1", "/readyz").await.expect(200);
+        disk.end_syncs(Ok(()));
+        assert_eq!(clouds.alerts("aws-1").await, [""; 0], "round {round}");
+    }
+    assert_eq!(clouds.home().await, "gcp");
+}
+
+#[tokio::test(start_paused = true)]
+async fn clouds_whose_disks_hang_together_blame_nobody() {
+    let clouds = declared("at-least-once").await;
+    clouds.nodes.values().for_each(|node| node.disk.hold());
+    for node in clouds.nodes.keys() {
+        let event = json!({ "id": node, "payload": 1 });
+        assert!(timeout(Duration::from_millis(100), clouds.post(node, EVENTS, &event)).await.is_err());
+    }
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["node.disk.stalled"]);
+    clouds.nodes.values().for_each(|node| node.disk.end_syncs(Ok(())));
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!((clouds.home().await, clouds.alerts("aws-1").await), (json!("gcp"), Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_disk_hangs_gives_way_and_its_cloud_goes_on() {
+    let clouds = Clouds::three(3).await;
+    let sick = clouds.leader("gcp").await;
+    let seal = async |id: &str| {
+        let event = clouds.signed(json!({ "id": id, "payload": 1 }));
+        clouds.post("aws-1", "/v1/tenants/default/events?wait=sealed", &event).await.json()["level"].clone()
+    };
+    assert_eq!(seal("before").await, "SEALED");
+    clouds.nodes[&sick].disk.hold();
+    seal("during").await;
+    sleep(Duration::from_secs(10)).await;
+    let leads = |node: &str| clouds.nodes[node].api.replica.leadership().borrow().is_leader;
+    assert!(!leads(&sick) && ["gcp-1", "gcp-2", "gcp-3"].into_iter().any(leads));
+    assert_eq!(seal("after").await, "SEALED");
+    assert!(clouds.get(&sick, "/readyz").await.expect(503).text().contains("disk"));
+    clouds.get("aws-1", "/health?strict").await.expect(200);
+
+    clouds.nodes[&sick].disk.end_syncs(Ok(()));
+    clouds.until(&sick, "GET", "/readyz", |answer| answer.status.is_success()).await;
+}
