@@ -7,6 +7,7 @@ mod model;
 mod overload;
 mod real;
 mod restores;
+mod sickness;
 mod sim;
 
 /// A planted bug is switched on for a whole process. So this runs the calling test again in a process of its own, and is true only there.

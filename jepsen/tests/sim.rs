@@ -21,6 +21,7 @@ fn seeds_hold_every_invariant_and_run_twice_alike() {
     let told: Value = serde_json::from_str(&told).expect("JSON");
     assert_eq!(told["seeds"], 2);
     assert!(told["acknowledged"].as_u64() > Some(20), "{told}");
+    assert!(told["commitsAcrossStores"].as_u64() > Some(20), "{told}");
 }
 
 #[test]

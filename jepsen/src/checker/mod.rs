@@ -5,6 +5,7 @@ mod accused;
 mod caught;
 mod leaders;
 mod meaningful;
+pub mod sickness;
 mod unjudged;
 mod violated;
 
@@ -19,10 +20,12 @@ use serde::Serialize;
 const MEANINGFUL: (&str, Invariant) = ("the run really harmed and really worked", meaningful::check);
 
 /// What holds of clouds, whatever clients do.
-const OF_CLOUDS: [(&str, Invariant); 5] = [
+const OF_CLOUDS: [(&str, Invariant); 7] = [
     ("no honest cloud is ever convicted", accused::check),
     ("every detectable lie is proven by every honest cloud", caught::check),
     ("no process leads a term that another process of its node led", leaders::check),
+    ("no verdict is healthy for long while progress has stopped", sickness::is_noticed),
+    ("the service goes on through the other two clouds while one is sick", sickness::service_goes_on),
     ("whatever was to be judged could be judged", unjudged::check),
     ("no invariant that watches the running system was violated", violated::check),
 ];

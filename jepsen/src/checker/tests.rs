@@ -14,6 +14,7 @@ mod events;
 mod leases;
 mod rollouts;
 mod run;
+mod sickness;
 
 const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
 const EVENTS: usize = 60;

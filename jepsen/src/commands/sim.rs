@@ -5,6 +5,7 @@ use super::duration::{self, parse_seeds};
 use super::{Output, not_shown};
 use anyhow::{Context as _, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use jepsen::sim::disk::Commits;
 use jepsen::sim::summary::{self, Failure, Summary};
 use jepsen::sim::swarm::Lie;
 use jepsen::sim::views::Checks;
@@ -194,6 +195,7 @@ fn died(seed: u64, why: String) -> Summary {
         missed: 0,
         quiet: None,
         invariant_checks: Checks::default(),
+        commits: Commits::default(),
         failures: vec![failure],
         held: BTreeSet::new(),
     }
@@ -232,6 +234,7 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
     let with = |names: &[&str]| all.iter().filter(|it| names.iter().any(|name| it.faults.contains_key(*name))).count();
     let replaced = with(&[summary::REPLACE_CONVICTED, summary::REPLACE_DISTRUSTED, summary::REPLACE_HONEST]);
     let (convicted, rekeyed) = (with(&[summary::REPLACE_CONVICTED]), with(&[summary::REPLACE_ROOT_KEY]));
+    let (commits, redone) = (sum(|it| it.commits.begun as usize), sum(|it| it.commits.redone as usize));
     let seeds_of = |(name, _): (&'static str, _)| (name, all.iter().filter(|it| it.held.contains(name)).count());
     let exercised: Vec<(&str, usize)> = jepsen::checker::invariants().into_iter().map(seeds_of).collect();
     if args.output.json() {
@@ -257,6 +260,8 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             "seedsWithReplacement": replaced,
             "seedsWithReplacementAfterConviction": convicted,
             "seedsWithNewRootKey": rekeyed,
+            "commitsAcrossStores": commits,
+            "commitsCompletedAfterCrash": redone,
             "faults": faults,
             "faultsThatMetNothing": sum(|summary| summary.missed),
             "invariantChecks": sum(|summary| summary.invariant_checks.all() as usize),
@@ -292,6 +297,7 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
         println!(
             "{replaced} seeds completed the replacement of a cloud, {convicted} of them after a conviction; {rekeyed} replaced a root key alone"
         );
+        println!("{commits} writes took two stores; {redone} of them were completed after a crash between the two");
         let faults: Vec<String> = faults.iter().map(|(fault, times)| format!("{fault} {times}")).collect();
         println!("faults: {}; {} more had no effect", faults.join(", "), sum(|summary| summary.missed));
         println!(
@@ -306,6 +312,9 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
         let least = args.min_exercised.unwrap_or(if args.liar.is_some() { 0 } else { all.len() / SEEDS_PER_EXERCISE });
         if let Some((invariant, seeds)) = exercised.iter().find(|(_, seeds)| *seeds < least) {
             return not_shown(format!("{seeds} seeds exercised \"{invariant}\", and {least} must; run more seeds"));
+        }
+        if redone < all.len() / SEEDS_PER_EXERCISE {
+            return not_shown(format!("only {redone} writes were completed after a crash between two stores"));
         }
         return match quiet.len() <= (all.len() / MOST_QUIET).max(1) {
             true => Ok(()),

@@ -5,7 +5,6 @@ use super::disk::{Backup, Disk};
 use axum::body::Body;
 use axum::http::{Request, header};
 use futures::StreamExt;
-use std::sync::Arc;
 use std::time::Duration;
 use tercet_backup::{Reader, Summary};
 use tokio::time::sleep;
@@ -57,8 +56,8 @@ impl Taken {
         let (mount, opening) = (disk.mount(), cluster.next_opening(self.cloud()));
         let reader = Reader::new(self.bytes.as_slice(), None).map_err(|error| error.to_string())?;
         let roots = cluster.roots();
-        let restored =
-            tercetd::raft::restore_under(reader, roots.updates(), &opening, Arc::new(mount.clone()), &mount).await;
+        let engine = mount.engine().map_err(|error| format!("{error:#}"))?;
+        let restored = tercetd::raft::restore_under(reader, roots.updates(), &opening, engine, &mount).await;
         restored.map(|()| disk.backup()).map_err(|error| format!("{error:#}"))
     }
 }

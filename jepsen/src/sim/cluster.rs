@@ -31,6 +31,7 @@ use tercetd::http::{self, Api};
 use tercetd::keys::MemoryKeys;
 use tercetd::node::Core;
 use tercetd::raft::{ReplicaConfig, Retention};
+use tercetd::storage::Engine;
 use tercetd::storage::wal::Log;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -259,15 +260,15 @@ impl Cluster {
             let entropy = Arc::new(SeededEntropy::new(self.seed, &name));
             let network = members::network(place, self.network.start(seat, &place.node));
             let env = Env { wall: place.wall.clone(), entropy, network };
-            let config = self.replica_config(place, mount.clone());
+            let config = mount.engine().map(|engine| self.replica_config(place, engine));
             (env, config, mount, place.directory.clone(), place.keys.clone(), place.starts)
         });
-        let node = config.node.clone();
+        let node = self.with(seat, |place| place.node.clone());
         let log: Arc<dyn Log> = match self.narrow.get() {
             Some(bytes_per_s) => Arc::new(Narrow::new(mount.clone(), *bytes_per_s)),
             None => Arc::new(mount.clone()),
         };
-        let started = Core::start_with_keys(directory.clone(), keys, config, log, env.clone()).await;
+        let started = async { Core::start_with_keys(directory.clone(), keys, config?, log, env.clone()).await }.await;
         let core = match started {
             // It was killed after the last time that its start used the disk.
             Ok(_) if mount.is_gone() => return Ok(()),
@@ -307,7 +308,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn replica_config(&self, place: &Place, mount: Mount) -> ReplicaConfig {
+    fn replica_config(&self, place: &Place, engine: Arc<dyn Engine>) -> ReplicaConfig {
         let entry = place.directory.cloud_of(&place.node).expect("the directory names the node");
         ReplicaConfig {
             genesis: place.directory.genesis.clone(),
@@ -316,7 +317,7 @@ impl Cluster {
             node: place.node.clone(),
             members: entry.nodes.iter().map(|entry| entry.node.clone()).collect(),
             log_dir: None,
-            engine: Arc::new(mount),
+            engine,
             heartbeat: self.timers.heartbeat,
             election_min: self.timers.election_min,
             election_max: self.timers.election_max,

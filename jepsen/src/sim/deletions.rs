@@ -30,7 +30,8 @@ const BATCHES: usize = 40;
 const BATCH_MESSAGES: usize = 40;
 /// With these, the snapshot takes several seconds, and so several flushes.
 const PIECE_BYTES: usize = 4 << 10;
-const LINK: Condition = Condition { delay: Duration::from_millis(50), jitter: Duration::ZERO, lost: 0 };
+const LINK: Condition =
+    Condition { delay: Duration::from_millis(50), jitter: Duration::ZERO, lost: 0, max_bytes: None };
 const PAUSE: Duration = Duration::from_millis(100);
 const LIMIT: Duration = Duration::from_secs(120);
 

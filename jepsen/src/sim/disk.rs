@@ -2,6 +2,8 @@
 //! after a sync, which takes time and can fail. A crash keeps a random prefix of the unsynced writes, like a torn tail
 //! of a file.
 //!
+//! A hung disk completes no sync, and the work of the node's blocking threads waits. The rest of the process runs on.
+//!
 //! A process accesses the disk through a [`Mount`], which a crash invalidates.
 
 mod engine;
@@ -9,14 +11,18 @@ mod engine;
 use super::trace::Trace;
 use crate::lock;
 use crate::random::Random;
+use engine::{Part, Stores};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tercet_core::records::MemoryRecords;
 use tercetd::storage::PIECE_BYTES;
 use tercetd::storage::wal::{Done, Log, LogState, Position, Record, SavedVote, before_newest, take_bytes};
 use tokio::sync::watch;
+
+/// How often a write that hangs looks whether the disk works again.
+const LOOK: Duration = Duration::from_millis(50);
 
 /// What is wrong with a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,6 +33,10 @@ pub struct Trouble {
     pub sync_fails: bool,
     /// Writes fail with ENOSPC.
     pub full: bool,
+    /// Syncs and writes of the state neither complete nor fail.
+    pub hangs: bool,
+    /// The process dies once, after it has committed to the main store and before it commits to the history store.
+    pub cuts_commit: bool,
 }
 
 /// Clones are the same disk.
@@ -45,7 +55,10 @@ struct Inner {
     durable: Image,
     written: Image,
     unsynced: VecDeque<Step>,
-    state: MemoryRecords,
+    state: Stores,
+    /// The store that took the last commit, unless one was filled since.
+    last_commit: Option<Part>,
+    commits: Commits,
     /// The highest log index that an ended process had applied. The stored state may be behind it.
     once_applied: u64,
     losses: Losses,
@@ -63,12 +76,24 @@ pub struct Losses {
     pub late_syncs: u64,
     /// Changes that were written, not synced, and lost in a crash.
     pub lost_changes: u64,
+    /// Syncs and writes that waited for a hung disk.
+    pub hung_writes: u64,
+    /// Crashes between the two commits of a write.
+    pub cut_commits: u64,
+}
+
+/// Writes of the state that took both stores.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commits {
+    pub begun: u64,
+    /// Those that a crash interrupted, and the next start completed.
+    pub redone: u64,
 }
 
 impl Losses {
     /// Writes and syncs of which the process was told that they failed.
     pub fn failures(self) -> u64 {
-        self.failed_syncs + self.refused_writes
+        self.failed_syncs + self.refused_writes + self.cut_commits
     }
 }
 
@@ -130,7 +155,9 @@ impl Disk {
             durable: Image::default(),
             written: Image::default(),
             unsynced: VecDeque::new(),
-            state: MemoryRecords::default(),
+            state: Stores::default(),
+            last_commit: None,
+            commits: Commits::default(),
             once_applied: 0,
             losses: Losses::default(),
             piece_bytes: PIECE_BYTES,
@@ -190,7 +217,7 @@ impl Disk {
     /// How many log entries would survive a crash for sure, and how many rows of applied state.
     pub fn holds(&self) -> (usize, usize) {
         let inner = self.lock();
-        (inner.durable.entries.len(), inner.state.0.len())
+        (inner.durable.entries.len(), inner.state.rows().count())
     }
 
     /// Records the log index that an ending process had applied.
@@ -213,7 +240,7 @@ impl Disk {
 
     /// The applied state is gone; the log is there.
     pub fn lose_state(&self) {
-        self.lock().state = MemoryRecords::default();
+        self.lock().state = Stores::default();
     }
 
     /// A copy as it would be restored from a backup taken now (of a stopped node: what is durable).
@@ -244,6 +271,8 @@ impl Inner {
             slow: sum.slow + one.slow,
             sync_fails: sum.sync_fails || one.sync_fails,
             full: sum.full || one.full,
+            hangs: sum.hangs || one.hangs,
+            cuts_commit: sum.cuts_commit || one.cuts_commit,
         })
     }
 }
@@ -252,7 +281,7 @@ impl Inner {
 #[derive(Clone)]
 pub struct Backup {
     log: Image,
-    state: MemoryRecords,
+    state: Stores,
 }
 
 impl Backup {
@@ -301,6 +330,17 @@ impl Mount {
         if inner.mounted == self.number { Ok(inner) } else { Err(gone()) }
     }
 
+    /// If the disk hangs, returns the wait until it works again or the process is gone.
+    fn hang(&self) -> Option<impl Future<Output = ()> + use<>> {
+        self.held().ok().filter(|inner| inner.trouble().hangs)?.losses.hung_writes += 1;
+        let mount = self.clone();
+        Some(async move {
+            while mount.held().is_ok_and(|inner| inner.trouble().hangs) {
+                tokio::time::sleep(LOOK).await;
+            }
+        })
+    }
+
     fn write(&self, steps: impl IntoIterator<Item = Step>) -> io::Result<()> {
         let mut inner = self.held()?;
         if lock(&self.queue).failed {
@@ -347,6 +387,9 @@ impl Mount {
                 return;
             };
             tokio::time::sleep(time).await;
+            if let Some(hang) = self.hang() {
+                hang.await;
+            }
             let Ok(mut inner) = self.held() else { return };
             let fails = inner.trouble().sync_fails;
             // After a failed sync nobody knows what reached the disk.

@@ -18,6 +18,7 @@ pub mod overload;
 pub mod port;
 pub mod restores;
 pub mod run;
+pub mod sickness;
 mod succession;
 pub mod summary;
 pub mod swarm;

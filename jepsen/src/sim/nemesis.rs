@@ -7,6 +7,7 @@ mod members;
 mod mirrored;
 pub mod replace;
 mod restore;
+mod sick;
 
 use super::backups::Taken;
 use super::cluster::{CLOUDS, Cluster};
@@ -33,6 +34,10 @@ const MAX_AT_ONCE: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How long a process may take to end over a disk that failed it.
 const NOTICE: Duration = Duration::from_secs(2);
+/// How long a kill waits for a write to both stores. A node flushes a second after a change.
+const NEXT_FLUSH: Duration = Duration::from_secs(2);
+/// Stands for the number of a fault that has not begun yet.
+const NOT_BEGUN: u64 = u64::MAX;
 /// How long a cloud may take until it is whole again, with other faults coming and going.
 const RECOVERY: Duration = Duration::from_secs(1200);
 /// How long that may take once no more faults begin. Clients keep running meanwhile, so simulated time is expensive.
@@ -147,12 +152,12 @@ impl Nemesis {
         match fault {
             Fault::KillNode => {
                 if let Some(seat) = self.any_running(&mut random) {
-                    self.kill(fault, vec![seat], storm).await;
+                    self.kill_one(fault, seat, storm, &mut random).await;
                 }
             }
             Fault::KillLeader => {
                 if let Some(leader) = self.some_leader(&mut random) {
-                    self.kill(fault, vec![leader], storm).await;
+                    self.kill_one(fault, leader, storm, &mut random).await;
                 }
             }
             Fault::KillMajority => {
@@ -182,6 +187,9 @@ impl Nemesis {
                 self.lose_cloud(fault, storm, &mut random).await
             }
             Fault::FromBackup | Fault::LostAll => self.restore(fault, storm, &mut random).await,
+            _ if Fault::SICK.contains(&fault) => {
+                self.sicken(fault, any_cloud(&mut random), storm, &mut random).await;
+            }
             _ => self.partition(fault, storm, &mut random).await,
         }
     }
@@ -253,6 +261,23 @@ impl Nemesis {
         let harm = self.begin(fault, &alive, String::new());
         alive.iter().for_each(|seat| self.cluster.kill(seat));
         self.revive(harm, &alive, "", storm).await;
+    }
+
+    /// Half of the time the process dies between the two commits of a write to its state, if it makes one soon.
+    async fn kill_one(&self, fault: Fault, seat: Seat, storm: Duration, random: &mut Random) {
+        let (disk, seats) = (self.cluster.with(&seat, |place| place.disk.clone()), vec![seat]);
+        if random.below(2) == 0 {
+            let before = disk.losses().cut_commits;
+            disk.add_trouble(NOT_BEGUN, Trouble { cuts_commit: true, ..Trouble::default() });
+            self.until(NEXT_FLUSH, || disk.losses().cut_commits > before).await;
+            disk.take_trouble(NOT_BEGUN);
+            if disk.losses().cut_commits > before {
+                let harm = self.begin(fault, &seats, "between two commits".into());
+                self.cluster.kill(&seats[0]);
+                return self.revive(harm, &seats, "", storm).await;
+            }
+        }
+        self.kill(fault, seats, storm).await;
     }
 
     /// Power fails; half of the time while syncs are late, so that much is written and not durable, and

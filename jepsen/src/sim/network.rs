@@ -30,12 +30,15 @@ pub struct Condition {
     pub jitter: Duration,
     /// Of 1000 frames; always less than all.
     pub lost: usize,
+    /// Larger frames never arrive, as on a path whose MTU is smaller than its ends believe.
+    pub max_bytes: Option<usize>,
 }
 
 impl Condition {
     fn with(self, other: Self) -> Self {
         let lost = self.lost + other.lost - self.lost * other.lost / 1000;
-        Self { delay: self.delay + other.delay, jitter: self.jitter + other.jitter, lost }
+        let max_bytes = self.max_bytes.into_iter().chain(other.max_bytes).min();
+        Self { delay: self.delay + other.delay, jitter: self.jitter + other.jitter, lost, max_bytes }
     }
 }
 
@@ -49,6 +52,8 @@ pub struct Count {
     pub lost: u64,
     /// Frames and dials that a cut held up.
     pub held: u64,
+    /// Frames that were too large to arrive.
+    pub too_large: u64,
 }
 
 impl Count {
@@ -57,6 +62,7 @@ impl Count {
         self.slowed += other.slowed;
         self.lost += other.lost;
         self.held += other.held;
+        self.too_large += other.too_large;
     }
 
     /// What was counted after `before`.
@@ -66,6 +72,7 @@ impl Count {
             slowed: self.slowed - before.slowed,
             lost: self.lost - before.lost,
             held: self.held - before.held,
+            too_large: self.too_large - before.too_large,
         }
     }
 }
@@ -298,5 +305,5 @@ impl Hub {
 fn usual(from: &Seat, to: &Seat) -> Condition {
     let cloud = |seat: &Seat| seat.split('-').next().map(ToOwned::to_owned);
     let (delay, jitter) = if cloud(from) == cloud(to) { (300, 400) } else { (12_000, 6_000) };
-    Condition { delay: Duration::from_micros(delay), jitter: Duration::from_micros(jitter), lost: 0 }
+    Condition { delay: Duration::from_micros(delay), jitter: Duration::from_micros(jitter), ..Condition::default() }
 }

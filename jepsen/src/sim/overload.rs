@@ -107,7 +107,7 @@ async fn submit(port: Arc<SimPort>, seed: u64, client: u64, end: Instant) -> (Ve
 }
 
 /// Digits that no log makes much shorter.
-fn payload(random: &mut Random) -> String {
+pub(super) fn payload(random: &mut Random) -> String {
     let digits = (0..PAYLOAD_BYTES / 64).flat_map(|_| random.seed());
     digits.map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,12 +1,14 @@
 //! One seeded run: the cluster forms, suffers faults and lies under load, heals, and must settle.
 
 use super::cluster::{CLOUDS, Cluster};
+use super::disk::Commits;
 use super::entropy;
 use super::issued::Issued;
 use super::liar::Liar;
 use super::monitor::Monitor;
 use super::nemesis::Nemesis;
 use super::port::SimPort;
+use super::sickness;
 use super::succession::Succession;
 use super::swarm::{Lie, Replacing, Swarm};
 use super::trace::Trace;
@@ -62,6 +64,8 @@ pub struct Report {
     pub conflicts: usize,
     /// How often the invariants of states were evaluated.
     pub checks: Checks,
+    /// Of all disks together.
+    pub commits: Commits,
     pub swarm: Swarm,
 }
 
@@ -113,19 +117,26 @@ async fn simulate(options: Options) -> Report {
     if let Some(issued) = issued {
         history.extend(Succession { nemesis: &nemesis, judge: &judge, sim_time: options.sim_time }.run(issued).await);
     }
+    if let Some(fault) = swarm.sickness {
+        cluster.seats().iter().for_each(|seat| cluster.kill(seat));
+        history.extend(sickness::try_alone(options.seed, fault, &trace, &recorder).await);
+    }
     for panic in take_panics() {
         monitor.violated("no task panics", panic);
     }
     history.extend(recorder.finish());
     trace.note(|| format!("{} records", history.len()));
     let frames = cluster.network.counts().0;
+    let of_disks = cluster.seats().into_iter().map(|seat| cluster.with(&seat, |place| place.disk.commits()));
+    let commits = of_disks
+        .fold(Commits::default(), |sum, one| Commits { begun: sum.begun + one.begun, redone: sum.redone + one.redone });
     let (conflicts, checks) = (monitor.conflicts(), monitor.checks());
     cluster.seats().iter().for_each(|seat| cluster.kill(seat));
     let (simulated, real) = (begun.elapsed(), real.elapsed());
     trace.flush();
     let digest = digest(&trace, &history);
     let swarm = Swarm::clone(&swarm);
-    Report { seed: options.seed, history, digest, simulated, real, frames, conflicts, checks, swarm }
+    Report { seed: options.seed, history, digest, simulated, real, frames, conflicts, checks, commits, swarm }
 }
 
 fn digest(trace: &Trace, history: &[Record]) -> u64 {

@@ -2,6 +2,7 @@
 
 pub use super::nemesis::replace::{REPLACE_CONVICTED, REPLACE_DISTRUSTED, REPLACE_HONEST, REPLACE_ROOT_KEY};
 
+use super::disk::Commits;
 use super::run::Report;
 use super::views::Checks;
 use crate::checker;
@@ -39,6 +40,9 @@ pub struct Summary {
     pub conflicts: usize,
     /// How often the invariants of states were evaluated.
     pub invariant_checks: Checks,
+    /// Writes to both stores of a node.
+    #[serde(default)]
+    pub commits: Commits,
     /// How often each fault began, and met something.
     pub faults: BTreeMap<String, usize>,
     /// Faults that met nothing.
@@ -100,6 +104,7 @@ impl Summary {
             convictions: convicted.len(),
             conflicts: report.conflicts,
             invariant_checks: report.checks,
+            commits: report.commits,
             faults,
             missed,
             quiet,

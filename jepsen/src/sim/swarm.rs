@@ -46,10 +46,16 @@ pub enum Fault {
     FromBackup,
     /// All three clouds; one backup holds what is left.
     LostAll,
+    HungLeader,
+    /// All disks of a cloud.
+    HungCloud,
+    SlowCloud,
+    /// On all links between one cloud and the others.
+    LargePacketsDropped,
 }
 
 impl Fault {
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 34] = [
         Self::KillNode,
         Self::KillLeader,
         Self::KillMajority,
@@ -80,7 +86,14 @@ impl Fault {
         Self::LostClouds,
         Self::FromBackup,
         Self::LostAll,
+        Self::HungLeader,
+        Self::HungCloud,
+        Self::SlowCloud,
+        Self::LargePacketsDropped,
     ];
+
+    /// Under these a cloud still answers, but makes little or no progress.
+    pub const SICK: [Self; 4] = [Self::HungLeader, Self::HungCloud, Self::SlowCloud, Self::LargePacketsDropped];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -114,6 +127,10 @@ impl Fault {
             Self::LostClouds => "lost-state-of-two",
             Self::FromBackup => "lost-state-with-backup",
             Self::LostAll => "lost-state-of-all",
+            Self::HungLeader => "hung-leader-disk",
+            Self::HungCloud => "hung-cloud-disks",
+            Self::SlowCloud => "slow-cloud-disks",
+            Self::LargePacketsDropped => "large-packets-dropped",
         }
     }
 
@@ -235,6 +252,8 @@ pub struct Swarm {
     pub storm: Duration,
     pub liar: Option<(String, Lie)>,
     pub replacing: Option<Replacing>,
+    /// The fault that is also tried alone, at the end of the run.
+    pub sickness: Option<Fault>,
 }
 
 impl Swarm {
@@ -275,12 +294,15 @@ impl Swarm {
         let mut chance = |fault: &Fault| if *fault >= Fault::LostClouds { later.below(3) } else { random.below(3) };
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| chance(fault) > 0).collect();
         faults.retain(|fault| liar.is_none() || !fault.ends_an_epoch());
+        // Every second block of 24 seeds, so that the seeds which tests name keep their faults.
+        let sickness = (seed / 24 % 2 == 1).then(|| Fault::SICK[seed as usize % Fault::SICK.len()]);
+        faults.retain(|fault| sickness.is_some() || !Fault::SICK.contains(fault));
         if faults.is_empty() {
             faults.push(Fault::KillLeader);
         }
         let calm = Duration::from_millis([1_000, 5_000, 15_000][random.below(3)]);
         let storm = Duration::from_millis([2_000, 6_000, 12_000][random.below(3)]);
-        Self { timers, mix, faults, calm, storm, liar, replacing }
+        Self { timers, mix, faults, calm, storm, liar, replacing, sickness }
     }
 
     pub fn restores_after_replacement(&self) -> bool {
@@ -305,6 +327,15 @@ mod tests {
             let ends = swarm.faults.iter().any(|fault| fault.ends_an_epoch());
             assert!(swarm.liar.is_none() || !ends, "no state is lost beside a liar");
         }
+    }
+
+    #[test]
+    fn half_of_the_seeds_have_sick_clouds_and_the_first_ones_do_not() {
+        let swarms: Vec<Swarm> = (0..48).map(|seed| Swarm::draw(seed, None)).collect();
+        let is_sick =
+            |swarm: &Swarm| swarm.sickness.is_some() || swarm.faults.iter().any(|it| Fault::SICK.contains(it));
+        assert!(!swarms[..24].iter().any(is_sick) && swarms[24..].iter().all(is_sick));
+        assert_eq!(Vec::from_iter(swarms[24..28].iter().filter_map(|swarm| swarm.sickness)), Fault::SICK);
     }
 
     #[test]

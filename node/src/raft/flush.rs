@@ -186,6 +186,9 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&Store) -> Result<T, Broken> + Send + 'static,
 ) -> Result<T, Broken> {
     if !store.engine.blocks() {
+        if let Some(hang) = store.engine.hang() {
+            hang.await;
+        }
         return work(store);
     }
     let store = store.clone();

@@ -44,13 +44,13 @@ impl From<io::Error> for OpenError {
     }
 }
 
-/// Marks a store's folder as damaged, in a way that survives a restart.
-#[derive(Clone)]
+/// Marks a store's folder as damaged, in a way that survives a restart. The default is for a store without a folder.
+#[derive(Clone, Default)]
 pub struct Condemn {
     dir: PathBuf,
     /// Whether an I/O error has occurred since the store was opened.
     refused: Arc<AtomicBool>,
-    _lock: Arc<File>,
+    _lock: Option<Arc<File>>,
 }
 
 impl Condemn {
@@ -115,7 +115,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 /// Opens a store with `open`. If it is damaged, it is set aside and a new one is opened in an empty folder.
 pub fn open<T>(dir: &Path, open: impl Fn(&Path, Condemn) -> Result<T, OpenError>) -> anyhow::Result<T> {
     let lock = lock(dir)?;
-    let condemn = Condemn { dir: dir.to_path_buf(), refused: Arc::default(), _lock: Arc::new(lock) };
+    let condemn = Condemn { dir: dir.to_path_buf(), refused: Arc::default(), _lock: Some(Arc::new(lock)) };
     if let Ok(why) = fs::read_to_string(dir.join(CONDEMNED)) {
         set_aside(dir, &why)?;
     }

@@ -354,12 +354,12 @@ impl Engine for Split {
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
         let cursor = self.cursor();
-        let rows = self.each_part(&cursor, (from, to), limit, |it, from, to, limit| it.scan(from, to, limit))?;
+        let rows = self.each_part(&cursor, (from, to), limit, Engine::scan)?;
         rows.into_iter().map(|(key, row)| self.resolve(&key, row).map(|value| (key, value))).collect()
     }
 
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Broken> {
-        self.each_part(&self.cursor(), (from, to), limit, |it, from, to, limit| it.keys(from, to, limit))
+        self.each_part(&self.cursor(), (from, to), limit, Engine::keys)
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {

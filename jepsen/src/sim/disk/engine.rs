@@ -1,9 +1,30 @@
-//! The applied state on a simulated disk.
+//! The applied state on a simulated disk: the main store and the history store, under the node's own `storage/split.rs`.
 
-use super::{Disk, Inner, Mount};
-use std::sync::MutexGuard;
-use tercet_core::records::{Broken, Records, RecordsMut, Row};
-use tercetd::storage::{Engine, GiveRows, RowRef};
+use super::{Commits, Disk, Inner, Mount};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use std::sync::{Arc, MutexGuard};
+use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
+use tercetd::storage::{Engine, GiveRows, RowRef, open_simulated};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    Main,
+    History,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Stores([MemoryRecords; 2]);
+
+impl Stores {
+    fn of(&mut self, part: Part) -> &mut MemoryRecords {
+        &mut self.0[part as usize]
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<u8>)> {
+        self.0.iter().flat_map(|store| &store.0)
+    }
+}
 
 impl Disk {
     /// Snapshots of this disk's state are sent in pieces of this size.
@@ -15,7 +36,7 @@ impl Disk {
     pub fn contains(&self, bytes: &[u8]) -> bool {
         let inner = self.lock();
         let entries = inner.written.entries.values().map(|(_, entry)| &entry[..]);
-        let mut all = entries.chain(inner.state.0.values().map(Vec::as_slice));
+        let mut all = entries.chain(inner.state.rows().map(|(_, value)| value.as_slice()));
         let finder = memchr::memmem::Finder::new(bytes);
         all.any(|stored| finder.find(stored).is_some())
     }
@@ -24,11 +45,36 @@ impl Disk {
     pub fn deleted_in_snapshots(&self) -> u64 {
         self.lock().deleted_in_snapshots
     }
+
+    pub fn commits(&self) -> Commits {
+        self.lock().commits
+    }
 }
 
 impl Mount {
+    /// Opens the applied state, which completes a write that a crash has interrupted.
+    pub fn engine(&self) -> anyhow::Result<Arc<dyn Engine>> {
+        self.disk.lock().last_commit = None;
+        let store = |part| Arc::new(Store { mount: self.clone(), part });
+        let engine = open_simulated(store(Part::Main), store(Part::History))?;
+        let mut inner = self.disk.lock();
+        inner.commits.redone += u64::from(inner.last_commit == Some(Part::History));
+        Ok(engine)
+    }
+}
+
+struct Store {
+    mount: Mount,
+    part: Part,
+}
+
+impl Store {
+    fn held(&self) -> Result<MutexGuard<'_, Inner>, Broken> {
+        self.mount.held().map_err(|error| Broken(error.to_string()))
+    }
+
     fn writable(&self) -> Result<MutexGuard<'_, Inner>, Broken> {
-        let mut inner = self.held().map_err(|error| Broken(error.to_string()))?;
+        let mut inner = self.held()?;
         let trouble = inner.trouble();
         if trouble.full || trouble.sync_fails {
             inner.losses.refused_writes += u64::from(trouble.full);
@@ -37,59 +83,81 @@ impl Mount {
         }
         Ok(inner)
     }
+
+    /// No other task can run between two commits, so the disk itself ends the process there.
+    fn begin_commit(&self) -> Result<MutexGuard<'_, Inner>, Broken> {
+        let mut inner = self.writable()?;
+        let is_second = inner.last_commit.replace(self.part) == Some(Part::Main) && self.part == Part::History;
+        inner.commits.begun += u64::from(is_second);
+        if is_second && inner.trouble().cuts_commit {
+            inner.troubles.retain(|_, trouble| !trouble.cuts_commit);
+            inner.losses.cut_commits += 1;
+            drop(inner);
+            self.mount.disk.crash();
+            return Err(Broken("the process died between two commits".into()));
+        }
+        Ok(inner)
+    }
 }
 
-impl Engine for Mount {
+fn change(store: &mut MemoryRecords, changes: &[RowRef<'_>]) {
+    for (key, value) in changes {
+        if value.is_empty() { store.delete(key.to_vec()) } else { store.put(key.to_vec(), value.to_vec()) }
+    }
+}
+
+impl Engine for Store {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
-        self.disk.lock().state.get(key)
+        self.mount.disk.lock().state.of(self.part).get(key)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        self.disk.lock().state.scan(from, to, limit)
+        self.mount.disk.lock().state.of(self.part).scan(from, to, limit)
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
-        self.writable()?.state.0.extend(rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())));
+        let rows = rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec()));
+        self.begin_commit()?.state.of(self.part).0.extend(rows);
         Ok(())
     }
 
     fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
-        let mut inner = self.writable()?;
-        for (key, value) in changes {
-            if value.is_empty() {
-                inner.state.delete(key.to_vec())
-            } else {
-                inner.state.put(key.to_vec(), value.to_vec())
-            }
-        }
+        change(self.begin_commit()?.state.of(self.part), changes);
         Ok(())
     }
 
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
+        // A crash in the middle of a snapshot costs a node its state, and the nodes of a cloud lose data one at a time.
+        self.held()?.last_commit = None;
         rows(&mut |rows| {
-            let mut inner = self.disk.lock();
-            let deleted =
-                rows.iter().filter(|(key, value)| value.is_empty() && inner.state.0.contains_key(*key)).count();
+            let inner = &mut *self.writable()?;
+            let store = inner.state.of(self.part);
+            let deleted = rows.iter().filter(|(key, value)| value.is_empty() && store.0.contains_key(*key)).count();
             inner.deleted_in_snapshots += deleted as u64;
-            drop(inner);
-            self.commit(rows)
+            change(store, rows);
+            Ok(())
         })
     }
 
     fn clear(&self) -> Result<(), Broken> {
-        self.held().map_err(|error| Broken(error.to_string()))?.state.0.clear();
+        self.held()?.state.of(self.part).0.clear();
         Ok(())
     }
 
     fn piece_bytes(&self) -> usize {
-        self.disk.lock().piece_bytes
+        self.mount.disk.lock().piece_bytes
     }
 
     fn size_bytes(&self) -> u64 {
-        self.disk.lock().state.0.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+        let mut inner = self.mount.disk.lock();
+        inner.state.of(self.part).0.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
     }
 
     fn blocks(&self) -> bool {
         false
+    }
+
+    fn hang(&self) -> Option<BoxFuture<'static, ()>> {
+        Some(self.mount.hang()?.boxed())
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 use bytes::Bytes;
-use tercetd::storage::Engine;
+use tercet_core::records::Prefix;
 
 fn entry(index: u64) -> Record {
     (Position { term: 1, node: 1, index }, Bytes::from(index.to_string()))
@@ -41,11 +41,12 @@ async fn what_a_sync_covered_survives_and_the_rest_survives_as_a_prefix() {
 async fn a_process_that_is_gone_changes_nothing_any_more() {
     let disk = disk(1);
     let old = disk.mount();
+    let engine = old.engine().unwrap();
     disk.crash();
     let _new = disk.mount();
     let (done, _) = told();
     assert!(old.append(vec![entry(0)], done).is_err());
-    assert!(Engine::write(&old, &[(&[1], &[1])]).is_err());
+    assert!(engine.write(&[(&[1], &[1])]).is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,4 +83,40 @@ async fn overlapping_troubles_of_a_disk_end_separately() {
         disk.take_trouble(fault);
     }
     assert_eq!(disk.losses(), Losses { refused_writes: 1, late_syncs: 2, ..Losses::default() });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_disk_takes_writes_and_completes_them_only_once_it_works_again() {
+    let disk = disk(1);
+    let mount = disk.mount();
+    let engine = mount.engine().unwrap();
+    disk.add_trouble(1, Trouble { hangs: true, ..Trouble::default() });
+    let (done, mut durable) = told();
+    mount.append(vec![entry(0)], done).unwrap();
+    let mut state = engine.hang().unwrap();
+    let long = Duration::from_secs(60);
+    assert!(tokio::time::timeout(long, &mut durable).await.is_err());
+    assert!(tokio::time::timeout(long, &mut state).await.is_err());
+    assert_eq!(mount.read(0, 1, usize::MAX).unwrap(), [entry(0)]);
+    disk.take_trouble(1);
+    state.await;
+    assert_eq!((durable.await, disk.losses().hung_writes), (Ok(true), 2));
+    assert!(engine.hang().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_start_completes_a_write_that_was_cut_between_its_two_commits() {
+    let disk = disk(1);
+    let keys = [Prefix::Objects, Prefix::Pages, Prefix::PayloadPages].map(|table| vec![table as u8, 1]);
+    let rows = |value: u8| keys.clone().map(|key| (key, vec![value]));
+    let mount = disk.mount();
+    let engine = mount.engine().unwrap();
+    engine.commit(&tercetd::storage::refs(&rows(1))).unwrap();
+    disk.add_trouble(1, Trouble { cuts_commit: true, ..Trouble::default() });
+    assert!(engine.commit(&tercetd::storage::refs(&rows(2))).is_err() && mount.is_gone());
+    assert_eq!(engine.get(&keys[1]), Ok(Some(vec![1])), "the history store is behind");
+    for _ in 0..2 {
+        assert_eq!(disk.mount().engine().unwrap().scan(&[], &[0xff], usize::MAX).unwrap(), rows(2));
+        assert_eq!(disk.commits(), Commits { begun: 2, redone: 1 });
+    }
 }

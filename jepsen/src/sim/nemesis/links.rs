@@ -115,7 +115,7 @@ impl Nemesis {
                     Fault::LossyLink => Condition { lost: 50 + random.below(300), ..Condition::default() },
                     _ => {
                         let delay = random.between(Duration::from_millis(50), Duration::from_millis(900));
-                        Condition { delay, jitter: delay, lost: 0 }
+                        Condition { delay, jitter: delay, ..Condition::default() }
                     }
                 };
                 self.cluster.network.slow(harm.number, &way, more);

@@ -1,6 +1,6 @@
 //! The two ends of a connection, and the port where a process dials and accepts.
 
-use super::{Network, Process, Wire};
+use super::{Network, Process, USER_TIMEOUT, Wire};
 use crate::lock;
 use crate::sim::lane::{Lane, Seat};
 use bytes::Bytes;
@@ -142,6 +142,8 @@ struct Travelling {
     slowed: bool,
     /// Whether it stands before a cut, and was counted there.
     held: bool,
+    /// Since when it is dropped for its size.
+    dropped: Option<Instant>,
 }
 
 struct Sink {
@@ -176,7 +178,7 @@ impl Sink {
                 }
                 hub.counted(&self.lane.from, &self.lane.to).lost += u64::from(losses > 0);
                 self.last_due = self.last_due.max(Instant::now() + delay);
-                Travelling { due: self.last_due, frame, slowed, held: false }
+                Travelling { due: self.last_due, frame, slowed, held: false, dropped: None }
             })
             .collect()
     }
@@ -234,6 +236,16 @@ impl Source {
                 self.network.hub().counted(&self.lane.from, &self.lane.to).held += 1;
             }
             changes.changed().await.ok()?;
+        }
+        // It is sent again and again, and holds up the small frames behind it, until the sender gives up the connection.
+        let (from, to) = (&self.lane.from, &self.lane.to);
+        while self.network.condition(from, to).max_bytes.is_some_and(|max| head.frame.len() > max) {
+            self.network.hub().counted(from, to).too_large += u64::from(head.dropped.is_none());
+            if head.dropped.get_or_insert_with(Instant::now).elapsed() >= USER_TIMEOUT {
+                self.broken.cancel();
+                std::future::pending::<()>().await;
+            }
+            tokio::time::sleep(RETRANSMIT).await;
         }
         let Travelling { frame, slowed, .. } = self.head.take()?;
         {

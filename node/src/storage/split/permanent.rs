@@ -7,7 +7,8 @@
 
 use super::{END, START, Split};
 use crate::storage::folder::OpenError;
-use crate::storage::{Engine, range, refs};
+use crate::storage::rewrite::has_room_for_copy;
+use crate::storage::{range, refs};
 use std::sync::PoisonError;
 use tercet_core::records::{Broken, Prefix, Row};
 
@@ -71,7 +72,7 @@ impl Split {
     pub(super) fn move_permanent(&self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Broken> {
         let mut next = Some(Vec::new());
         while let Some(from) = next.filter(|_| !is_cancelled()) {
-            if !self.main.has_room_for_copy() {
+            if !has_room_for_copy(&*self.main) {
                 tracing::info!("the disk is nearly full, so no rows move to the history store now");
                 break;
             }
@@ -111,7 +112,7 @@ impl Split {
     /// Reads one step's rows from the main store, and the key of the next row if there is one.
     fn rows_to_move(&self, from: &[u8]) -> Result<(Vec<Row>, Option<Vec<u8>>), Broken> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        for row in TABLES.iter().flat_map(|[start, end]| range(&self.main, from.max(&start[..]), end, READ_ROWS)) {
+        for row in TABLES.iter().flat_map(|[start, end]| range(&*self.main, from.max(&start[..]), end, READ_ROWS)) {
             let (key, value) = row?;
             if rows.len() == STEP_ROWS || bytes >= STEP_BYTES {
                 return Ok((rows, Some(key)));

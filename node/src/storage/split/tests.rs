@@ -268,7 +268,7 @@ fn later_scrubs_copy_no_billing_or_register_rows_and_still_remove_what_is_erasab
         let (engine, mut model) = unmoved(kind, &dir);
         assert_eq!(engine.scrub(&|| false), Ok(true));
         write_all_tables(&engine, &mut model, 2);
-        let in_main = BTreeSet::from_iter(all(&engine.main).unwrap().keys().map(|key| key[0]));
+        let in_main = BTreeSet::from_iter(all(&*engine.main).unwrap().keys().map(|key| key[0]));
         let moved = Vec::from_iter((1..START[0]).filter(|table| !in_main.contains(table)));
         assert_eq!(moved, b"$%016DMUVWZcfopr", "the list of moved tables is part of the stored format");
 

@@ -1,0 +1,39 @@
+//! A cloud that answers but makes no progress, in the simulation.
+
+use jepsen::checker::{Run, Verdict, sickness};
+use jepsen::history::What;
+use jepsen::sim::swarm::Fault;
+
+/// `SICKNESS_SEEDS=N` runs more seeds. `is_stopped` says that nothing can become SEALED under this fault.
+fn expect_service(fault: Fault, is_stopped: bool, seeds: u64) {
+    for seed in 0..std::env::var("SICKNESS_SEEDS").map_or(seeds, |seeds| seeds.parse().expect("a number")) {
+        let history = jepsen::sim::sickness::run(seed, fault);
+        let violations = Vec::from_iter(history.iter().filter(|it| matches!(it.what, What::Violated { .. })));
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        let run = Run::of(&history).expect("it begins with the record of its run");
+        assert_eq!(sickness::service_goes_on(&run), Verdict::Holds, "seed {seed}");
+        let noticed = sickness::is_noticed(&run);
+        assert!(noticed.holds() || (!is_stopped && !noticed.fails()), "seed {seed}: {noticed:?}");
+    }
+}
+
+#[test]
+fn a_leader_with_a_hung_disk_gives_way() {
+    expect_service(Fault::HungLeader, false, 1);
+}
+
+#[test]
+fn a_cloud_with_hung_disks_is_not_healthy_and_the_others_serve() {
+    expect_service(Fault::HungCloud, true, 1);
+}
+
+#[test]
+fn the_others_serve_beside_a_cloud_with_slow_disks() {
+    expect_service(Fault::SlowCloud, false, 1);
+}
+
+#[test]
+fn a_cloud_whose_links_drop_large_packets_is_not_healthy_and_the_others_serve() {
+    // One seed for each size of packets.
+    expect_service(Fault::LargePacketsDropped, true, 2);
+}
