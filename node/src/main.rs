@@ -165,7 +165,7 @@ Examples:
   tercetd rotate tls --all       all steps, through the nodes' API
   tercetd rotate token --all --config federation/cluster.toml
   tercetd rotate tls             show each node's state and the next step
-  tercetd rotate tls begin       then give ca/client.pem to all clients
+  tercetd rotate tls begin       then give ca/client.pem to older and idle clients
   tercetd rotate tls switch
   tercetd rotate tls finish
   tercetd rotate token begin --config federation/cluster.toml
@@ -174,7 +174,7 @@ Examples:
   tercetd rotate root --sign root-update.json --root-key azure.key
   tercetd rotate root --cloud gcp --signed root-update.json
 
-Run this where the cluster was created. With --all, nodes get their files through the API, signed with their cloud's root key, and make their own TLS keys. It waits once, while you give the new file to your clients, and continues where it was interrupted.
+Run this where the cluster was created. With --all, nodes get their files through the API, signed with their cloud's root key, and make their own TLS keys. It waits once, while you give the new file to your clients, and continues where it was interrupted. Devices, proxies and contexts that are in use learn a new authority by themselves, and the command stops if a device has not. It also replaces CA keys (ca/*.key) that are lost.
 
 Without --all, each step writes files next to cluster.toml, makes the nodes reload them, and prints what to copy to nodes on other machines. A step is refused until every node has loaded the one before, and can be repeated. For signing keys and tenant keys, see `tercet rotate`.
 
@@ -196,6 +196,7 @@ Examples:
   tercetd renew --cloud gcp --replace --plan
   tercetd renew --cloud gcp --replace --node gcp-4=10.4.0.1:7100,10.4.0.1:7200
   tercetd renew --cloud gcp --replace --signed root-update.json
+  tercetd renew --cloud gcp --replace --adopt aws    if only aws is intact
 
 If all three clouds lost their state, restore one backup into the cloud that it was taken from, and renew the other two without one. The backup is verified first, and a damaged one changes nothing.
 
