@@ -14,6 +14,7 @@ use crate::connection::one_cloud::OneCloud;
 use crate::connection::one_cloud::{Reply, ReplyError, believed};
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
+use crate::finality::sign::SaltRefusal;
 use futures::future::{BoxFuture, join_all};
 use hedge::{Ended, Observed, Round};
 use reqwest::{Method, Url};
@@ -120,6 +121,8 @@ pub struct Client {
     /// The batchers that combine concurrent event submissions.
     pub(crate) lanes: Arc<Lanes>,
     observed: Arc<Mutex<Observed>>,
+    /// While it is recent, batches of events carry their paths in place of a salt.
+    pub(crate) salt_refusal: Arc<SaltRefusal>,
     patience: Patience,
     born: Instant,
     /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
@@ -187,8 +190,8 @@ impl Client {
         let clouds = addresses.clouds();
         let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
         let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
-        let (lanes, observed) = Default::default();
-        Ok(Self { transport, addresses, lanes, observed, patience, born: Instant::now(), start })
+        let (lanes, observed, salt_refusal) = Default::default();
+        Ok(Self { transport, addresses, lanes, observed, salt_refusal, patience, born: Instant::now(), start })
     }
 
     /// The clouds with their current nodes. A later call may return other nodes.
@@ -599,6 +602,7 @@ pub(crate) mod tests {
             addresses: Arc::new(Addresses::fixed(clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect())),
             lanes: Arc::default(),
             observed: Arc::default(),
+            salt_refusal: Arc::default(),
             patience: Patience::interactive(Duration::from_secs(5)),
             born: Instant::now(),
             start: 2,

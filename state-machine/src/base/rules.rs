@@ -101,3 +101,6 @@ pub const AUDITED_QUARANTINE_SINCE: u32 = 9;
 pub const ERASED_MESSAGES_SINCE: u32 = 9;
 /// From this version of the register rules, a leader tells the other clouds when it has waited long for a commit.
 pub const WAITS_SINCE: u32 = 10;
+
+/// The version of the register rules that added the request that publishes messages under a salted batch signature.
+pub const SALTED_BATCHES_SINCE: u32 = 10;
