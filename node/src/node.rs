@@ -183,7 +183,7 @@ async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()
         // An error means that the sender is gone, and that is a reason to stop as well.
         let _ = http_stops.wait_for(|stop| *stop).await;
     };
-    let mut serving = tokio::spawn(http::serve(config.api, client_listener, api_tls, serving, http_stop));
+    let mut serving = tokio::spawn(http::serve_with(config.api, client_listener, api_tls, serving, http_stop));
     let members = open_members(&config, directory.clone())?;
     let network =
         TlsNetwork::start_among(directory.clone(), Some(members.clone()), certificates.clone(), peer_listener);

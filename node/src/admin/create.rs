@@ -3,7 +3,7 @@
 
 use super::certificates::Authorities;
 use super::context;
-use crate::config::{Address, ClusterFile, EngineKind, IDENTITY_FILE, Identity, RaftSection};
+use crate::config::{Address, ApiSection, ClusterFile, EngineKind, IDENTITY_FILE, Identity, RaftSection};
 use crate::env::Entropy;
 use crate::keys::{self, Pair, make_private_dir, make_signing_key, write_private, write_signing_key};
 use anyhow::{Context, Result, bail};
@@ -32,7 +32,6 @@ pub struct Template {
     pub quorum: u32,
     pub engine: EngineKind,
     pub raft: RaftSection,
-    pub api: crate::config::ApiSection,
     /// A node that is not named here gets free ports on a loopback address.
     pub addresses: BTreeMap<NodeId, Addresses>,
 }
@@ -68,7 +67,7 @@ impl Template {
         });
         let clouds = clouds.into_iter().collect::<Result<_>>()?;
         let (engine, raft) = (EngineKind::default(), RaftSection::default());
-        Ok(Self { clouds, quorum: 2, engine, raft, api: Default::default(), addresses: BTreeMap::new() })
+        Ok(Self { clouds, quorum: 2, engine, raft, addresses: BTreeMap::new() })
     }
 
     /// The clouds, weights, nodes and settings of a file, without its addresses.
@@ -83,8 +82,7 @@ impl Template {
         });
         let clouds = clouds.collect::<Result<_>>()?;
         let quorum = *file.federation.quorum.get_ref();
-        let (engine, raft, api) = (file.storage.engine, file.raft, file.api);
-        Ok(Self { clouds, quorum, engine, raft, api, addresses: BTreeMap::new() })
+        Ok(Self { clouds, quorum, engine: file.storage.engine, raft: file.raft, addresses: BTreeMap::new() })
     }
 }
 
@@ -110,6 +108,17 @@ pub fn create_at(
     dir: &Path,
     template: &Template,
     addresses: &BTreeMap<NodeId, Addresses<Address>>,
+    entropy: &dyn Entropy,
+) -> Result<()> {
+    create_with(dir, template, addresses, ApiSection::default(), entropy)
+}
+
+/// Like `create_at`, with these settings of the API.
+pub(super) fn create_with(
+    dir: &Path,
+    template: &Template,
+    addresses: &BTreeMap<NodeId, Addresses<Address>>,
+    api: ApiSection,
     entropy: &dyn Entropy,
 ) -> Result<()> {
     if dir.join(ROOTS).exists() || holds_state(dir) {
@@ -144,7 +153,7 @@ pub fn create_at(
             (&cloud.name, nodes.iter().map(|placed| (&placed.node, &placed.at.client)).collect())
         });
     context::write(dir, clouds)?;
-    write_private(&dir.join("cluster.toml"), cluster_toml(template, &placed).as_bytes())?;
+    write_private(&dir.join("cluster.toml"), cluster_toml(template, api, &placed).as_bytes())?;
     Ok(())
 }
 
@@ -254,7 +263,7 @@ pub(super) fn write_json<T: serde::Serialize>(path: &Path, value: &T) -> Result<
     Ok(write_private(path, &bytes)?)
 }
 
-fn cluster_toml(template: &Template, placed: &[Vec<Placed>]) -> String {
+fn cluster_toml(template: &Template, api: ApiSection, placed: &[Vec<Placed>]) -> String {
     let mut out = format!(
         "# Made by `tercetd`. One node by hand: tercetd run --config cluster.toml --node {}\n\n\
          [federation]\nquorum = {}\ngenesis = \"genesis.json\"\nopenings = \"openings.json\"\n",
@@ -279,7 +288,7 @@ fn cluster_toml(template: &Template, placed: &[Vec<Placed>]) -> String {
         "\n[storage]\nengine = \"{}\"\n\n[raft]\nheartbeat_ms = {heartbeat_ms}\nelection_min_ms = {election_min_ms}\nelection_max_ms = {election_max_ms}\n",
         template.engine.as_str()
     );
-    if let Some(connections) = template.api.connections_per_address {
+    if let Some(connections) = api.connections_per_address {
         let _ = write!(out, "\n[api]\nconnections_per_address = {connections}\n");
     }
     out

@@ -1,6 +1,6 @@
 //! `tercetd create`: creates a cluster whose nodes run on separate machines, and prints what to copy to each machine.
 
-use super::create::{Addresses, Template, create_at};
+use super::create::{Addresses, Template, create_with};
 use crate::config::{Address, ClusterFile, Host, NodeSection, node_dir};
 use crate::env::Entropy;
 use crate::keys::{CLIENT_CA, CLIENT_CERT, CLIENT_KEY, PEER_CA, PEER_CERT, PEER_KEY, admin_tokens};
@@ -27,7 +27,7 @@ pub fn create_for_machines(config: &Path, dir: &Path, entropy: &dyn Entropy) -> 
         (node.id.get_ref().clone(), Addresses { peer, client, listen: node.listen })
     });
     let addresses = addresses.collect();
-    create_at(dir, &Template::from_file(&file, None)?, &addresses, entropy)?;
+    create_with(dir, &Template::from_file(&file, None)?, &addresses, file.api, entropy)?;
     let first = &file.clouds[0].nodes[0];
     let (node, context) = (first.id.get_ref(), super::context::selecting(&dir.join("context.toml")));
     let send = piped(export(&made, first), ssh(first).arg(format!("{ACCEPT} && {}", enabling(node))));

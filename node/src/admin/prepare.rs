@@ -2,7 +2,7 @@
 //! node's configuration is valid, and its ports are free.
 
 use super::Options;
-use super::create::{Template, create};
+use super::create::{Template, create_with};
 use crate::config::{Address, CloudEntry, ClusterFile, Config, ConfigError, Directory, NodeEntry};
 use crate::env::Os;
 use crate::keys::make_private_dir;
@@ -84,12 +84,13 @@ pub fn prepare(options: &Options) -> Result<Cluster> {
     let making = lock(dir, "up.lock", FlockArg::LockExclusive)?;
     let made = !path.exists();
     if made {
+        let api = template.as_ref().map(|file| file.api).unwrap_or_default();
         let template = match &template {
             Some(file) => Template::from_file(file, options.nodes_per_cloud)?,
             None => Template::standard(options.nodes_per_cloud.unwrap_or(DEFAULT_NODES_PER_CLOUD))?,
         };
         check_names(&options.clouds, template.clouds.iter().map(|cloud| &cloud.name))?;
-        create(dir, &template, &Os)?;
+        create_with(dir, &template, &Default::default(), api, &Os)?;
     }
     if !made {
         check_same(&ClusterFile::read(&path)?, template.as_ref(), options, dir)?;

@@ -41,7 +41,9 @@ pub(super) async fn run(shared: &Shared) {
     let (begun, clouds, had_doubt) = (Instant::now(), shared.other_clouds(), may_be_copy(shared));
     let last_run = if had_doubt { shared.replica.last_run().ok().flatten() } else { None };
     while may_be_copy(shared) {
-        if last_run.is_some_and(|at| was_short(at, shared.env.wall.now(), begun.elapsed())) {
+        let is_short = last_run.is_some_and(|at| was_short(at, shared.env.wall.now(), begun.elapsed()));
+        // No clock outweighs another cloud's proof that this is a copy.
+        if is_short && matches!(shared.is_outdated(), Ok(false)) {
             tracing::info!("the clock was corrected, and by it this node was stopped for less than an hour");
             break;
         }

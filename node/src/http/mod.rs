@@ -23,6 +23,7 @@ mod waits;
 
 pub(crate) use resources::health::{CUT_OFF, REFUSING, SIGNING};
 pub use serve::serve;
+pub(crate) use serve::serve_with;
 
 use crate::config::Directory;
 use crate::env::Env;

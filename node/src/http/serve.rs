@@ -58,6 +58,16 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the API over TLS until `stop` resolves, with header timeouts and connection caps. The latest of the routers answers.
 pub async fn serve(
+    listener: TcpListener,
+    tls: Arc<rustls::ServerConfig>,
+    routers: signal::Receiver<axum::Router>,
+    stop: impl Future<Output = ()>,
+) -> io::Result<()> {
+    serve_with(ApiSection::default(), listener, tls, routers, stop).await
+}
+
+/// Like [`serve`], with these settings.
+pub(crate) async fn serve_with(
     settings: ApiSection,
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,

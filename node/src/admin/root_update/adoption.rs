@@ -5,6 +5,7 @@
 //! two of them recover side by side from the third.
 
 use super::Run;
+use super::draft::Draft;
 use super::survey::Survey;
 use crate::admin::access::send;
 use crate::admin::{renewing, tercetd};
@@ -80,6 +81,14 @@ impl Survey<'_> {
         }
     }
 
+    /// Like [`Self::only_intact`], unless that rests on the intact cloud's own word about a silent third cloud.
+    pub fn proven_only_intact(&self) -> Option<&CloudId> {
+        self.only_intact().filter(|intact| {
+            let third = self.third(intact);
+            self.convicted.contains(third) || self.answer_of(third).is_some()
+        })
+    }
+
     /// The cloud that is neither replaced nor `intact`.
     fn third(&self, intact: &CloudId) -> &CloudId {
         self.clouds.keys().find(|cloud| *cloud != intact).expect("two clouds are asked")
@@ -87,9 +96,11 @@ impl Survey<'_> {
 }
 
 impl Run<'_> {
-    /// Decides whose history is adopted, if any. `--force` stands for `--adopt` only where there is no other way out.
-    pub(super) fn choose_adopted(&mut self, begun_with: Option<&CloudId>) -> Result<()> {
-        let forced = self.survey.only_intact().filter(|_| self.request.force);
+    /// Decides whose history is adopted, if any. `--force` stands for `--adopt` only where there is no other way out, and never
+    /// turns an update that was begun without an adoption into one.
+    pub(super) fn choose_adopted(&mut self, stored: Option<&Draft>) -> Result<()> {
+        let begun_with = stored.and_then(|draft| draft.adopted.as_ref());
+        let forced = self.survey.proven_only_intact().filter(|_| self.request.force && stored.is_none());
         let adopted = self.request.adopt.or(begun_with).or(forced).cloned();
         ensure!(
             adopted.as_ref().is_none_or(|cloud| self.survey.clouds.contains_key(cloud)),

@@ -84,7 +84,7 @@ impl Request<'_> {
 impl Run<'_> {
     async fn run(mut self, entropy: &dyn Entropy) -> Result<String> {
         let (request, stored) = (self.request, self.stored_draft()?);
-        self.choose_adopted(stored.as_ref().and_then(|draft| draft.adopted.as_ref()))?;
+        self.choose_adopted(stored.as_ref())?;
         let signed = request.signed.map(|path| ToSign::read(path, self.roots.genesis())).transpose()?;
         if let Some(draft) = stored.as_ref().filter(|draft| is_published(&self.roots, &draft.update)) {
             if request.plan {
@@ -271,6 +271,15 @@ impl Run<'_> {
             };
             objections
                 .push(format!("the draft does not keep {lacking}, which appeared after it was written. {repair}"));
+        }
+        // A --force that is meant for an objection must not adopt a history as well.
+        if let Some(adopted) = self.survey.adopted.as_ref().filter(|_| self.request.adopt.is_none()) {
+            ensure!(
+                objections.is_empty(),
+                "{}. Nothing was changed. To override this, and to go on from the history of {adopted} alone, pass both --force \
+                 and --adopt {adopted}",
+                objections.join(";\n")
+            );
         }
         ensure!(
             force || objections.is_empty(),

@@ -265,6 +265,10 @@ impl<'a> Survey<'a> {
     /// Sends the update to all nodes, and waits until two clouds have committed it, or the adopted one has.
     pub async fn publish(&mut self, lists: &MemberLists, update: &RootUpdate) -> Result<()> {
         self.roots.follow(lists.root_updates.iter().cloned());
+        // A node refuses client authorities whose signers this update retires.
+        let mut lists = lists.clone();
+        lists.client_authorities.take_if(|it| !it.is_signed(&self.roots));
+        let lists = &lists;
         let (begun, fed, mut committed_at) = (Instant::now(), *self.roots.fed_id(), None);
         let has_committed = |answer: &RootStatus| answer.updates.iter().any(|it| it.hash(&fed) == update.hash(&fed));
         loop {
