@@ -1,5 +1,6 @@
 //! A cloud that answers but makes no progress, in the simulation.
 
+use jepsen::checker::sickness::Note;
 use jepsen::checker::{Run, Verdict, sickness};
 use jepsen::history::What;
 use jepsen::sim::swarm::Fault;
@@ -14,6 +15,12 @@ fn expect_service(fault: Fault, is_stopped: bool, seeds: u64) {
         assert_eq!(sickness::service_goes_on(&run), Verdict::Holds, "seed {seed}");
         let noticed = sickness::is_noticed(&run);
         assert!(noticed.holds() || (!is_stopped && !noticed.fails()), "seed {seed}: {noticed:?}");
+        if fault == Fault::SlowCloud {
+            // Events may still become SEALED, so the invariant does not demand this.
+            let notes = run.notes::<Note>(sickness::NAME).expect("they are readable");
+            let is_unhealthy = |note: &Note| matches!(note, Note::Verdict { is_healthy: false, .. });
+            assert!(notes.iter().any(|(_, note)| is_unhealthy(note)), "seed {seed}: every verdict is healthy");
+        }
     }
 }
 
@@ -28,7 +35,7 @@ fn a_cloud_with_hung_disks_is_not_healthy_and_the_others_serve() {
 }
 
 #[test]
-fn the_others_serve_beside_a_cloud_with_slow_disks() {
+fn a_cloud_with_slow_disks_is_not_healthy_and_the_others_serve() {
     expect_service(Fault::SlowCloud, false, 1);
 }
 

@@ -11,6 +11,7 @@ use tercet_core::alerts::Severity;
 /// The suffix of the local alert about another cloud that answers, but makes no progress.
 pub const STALLED: &str = "stalled";
 const HUNG_DISK: &str = "node.disk.stalled";
+const SLOW_DISK: &str = "node.disk.slow";
 
 /// The number of other clouds that see no progress at this cloud.
 fn witnesses(cloud: &str, active: &[&Alert]) -> usize {
@@ -36,16 +37,19 @@ pub fn assess(
             *health = CloudHealth::Down;
         }
     }
-    let has_hung_disk = |cloud: &str| {
-        active
-            .iter()
-            .any(|alert| alert.name == HUNG_DISK && alert.cloud.as_ref().is_some_and(|it| it.as_str() == cloud))
+    let has_alert = |cloud: &str, name: &str| {
+        active.iter().any(|alert| alert.name == name && alert.cloud.as_ref().is_some_and(|it| it.as_str() == cloud))
     };
     let mut reasons = Vec::from_iter(stale.map(|why| (Critical, format!("this node may be behind: {}", why.reason()))));
     reasons.extend(clouds.iter().filter_map(|(cloud, health)| match health {
         CloudHealth::Up => None,
         CloudHealth::Convicted => Some((Critical, format!("cloud {cloud} is convicted"))),
-        CloudHealth::Down if has_hung_disk(cloud) => Some((Degraded, format!("cloud {cloud} is down: a disk hangs"))),
+        CloudHealth::Down if has_alert(cloud, HUNG_DISK) => {
+            Some((Degraded, format!("cloud {cloud} is down: a disk hangs")))
+        }
+        CloudHealth::Down if has_alert(cloud, SLOW_DISK) => {
+            Some((Degraded, format!("cloud {cloud} is down: a disk is too slow")))
+        }
         CloudHealth::Down if witnesses(cloud, active) > 0 => {
             Some((Degraded, format!("cloud {cloud} is down: it answers, but makes no progress")))
         }
@@ -108,4 +112,5 @@ fn a_cloud_is_stalled_only_if_both_others_say_so() {
     assert_eq!(verdict(&[aws, aws]), "degraded: 2 high-severity alerts are active");
     assert_eq!(verdict(&[aws, azure]), "degraded: cloud gcp is down: it answers, but makes no progress");
     assert!(verdict(&[aws, azure, ("gcp", HUNG_DISK)]).starts_with("degraded: cloud gcp is down: a disk hangs"));
+    assert!(verdict(&[aws, azure, ("gcp", SLOW_DISK)]).starts_with("degraded: cloud gcp is down: a disk is too slow"));
 }

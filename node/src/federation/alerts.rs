@@ -80,6 +80,7 @@ fn own(shared: &Shared) -> Vec<LocalAlert> {
     alerts.set("node.disk", "low", Severity::High, low);
     let waits = *shared.replica.waits().borrow();
     alerts.set("node.disk", "stalled", Severity::High, waits.hung_disk());
+    alerts.set("node.disk", "slow", Severity::High, waits.slow_disk().filter(|_| waits.hung_disk().is_none()));
 
     for (member, silence) in shared.replica.heard() {
         // For a member that never answered this leader, the time counts from the first check.

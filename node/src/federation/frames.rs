@@ -177,7 +177,8 @@ pub enum Extension {
     /// From the server; without a body if it does not know the topic or cannot decode the request.
     Response { id: u64, body: Option<Bytes> },
     /// From the server: how long it has waited for its disk, and for its next commit. Zeros end a wait.
-    Waits { disk_ms: u32, commit_ms: u32 },
+    /// `is_slow` says that its disk keeps its commits slow.
+    Waits { disk_ms: u32, commit_ms: u32, is_slow: bool },
 }
 
 impl Extension {
@@ -187,7 +188,10 @@ impl Extension {
             Self::Request { id, topic, body } => (1, *id, topic, body),
             Self::Response { id, body: Some(body) } => (2, *id, "", body),
             Self::Response { id, body: None } => (3, *id, "", &[]),
-            Self::Waits { disk_ms, commit_ms } => (4, (u64::from(*disk_ms) << 32) | u64::from(*commit_ms), "", &[]),
+            Self::Waits { disk_ms, commit_ms, is_slow } => {
+                let body: &[u8] = if *is_slow { &[1] } else { &[] };
+                (4, (u64::from(*disk_ms) << 32) | u64::from(*commit_ms), "", body)
+            }
         };
         let mut frame = vec![EXTENSION, kind];
         frame.put_u64(number);
@@ -209,7 +213,7 @@ impl Extension {
             1 => Some(Self::Request { id, topic: String::from_utf8(topic.to_vec()).ok()?, body }),
             2 => Some(Self::Response { id, body: Some(body) }),
             3 => Some(Self::Response { id, body: None }),
-            4 => Some(Self::Waits { disk_ms: (id >> 32) as u32, commit_ms: id as u32 }),
+            4 => Some(Self::Waits { disk_ms: (id >> 32) as u32, commit_ms: id as u32, is_slow: !body.is_empty() }),
             _ => None,
         }
     }

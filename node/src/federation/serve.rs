@@ -142,7 +142,7 @@ impl Stream<'_> {
                 }
                 Ok(()) = own_waits.changed() => {
                     let now = *own_waits.borrow_and_update();
-                    let is_waiting = !now.commit.is_zero();
+                    let is_waiting = !now.commit.is_zero() || now.is_slow;
                     if std::mem::replace(&mut has_reported, is_waiting) || is_waiting {
                         self.report(now).await?;
                     }
@@ -184,7 +184,8 @@ impl Stream<'_> {
             return Ok(());
         }
         let [disk_ms, commit_ms] = [waits.disk, waits.commit].map(|it| it.as_millis().try_into().unwrap_or(u32::MAX));
-        self.sender.send_frame::<Reply>(&Frame::Extension(Extension::Waits { disk_ms, commit_ms })).await
+        let report = Extension::Waits { disk_ms, commit_ms, is_slow: waits.is_slow };
+        self.sender.send_frame::<Reply>(&Frame::Extension(report)).await
     }
 
     async fn welcome(&mut self) -> io::Result<()> {

@@ -21,6 +21,9 @@ const TICK: Duration = Duration::from_millis(500);
 const STALLED_AFTER: Duration = Duration::from_secs(8);
 /// How long a leader's report holds. The leader repeats it twice a second.
 const REPORT_LIFE: Duration = Duration::from_secs(2);
+/// How long a report of a slow disk holds; each slow commit repeats it. For as long after a slow commit of its own, a cloud calls no
+/// other slow, which covers the time that clouds on one disk need to see that it is fast again.
+const SLOW_LIFE: Duration = Duration::from_secs(10);
 /// A cloud is pinged after this time without progress, to tell whether it still answers.
 const PING_AFTER: Duration = Duration::from_secs(2);
 /// A cloud that has had no connection for this long is unreachable instead. It is longer than the pause between two dials.
@@ -30,6 +33,7 @@ const GONE_AFTER: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stall {
     Disk,
+    SlowDisk,
     Commit,
     Log,
 }
@@ -38,6 +42,7 @@ impl Stall {
     pub fn cause(self) -> &'static str {
         match self {
             Self::Disk => "its disk does not complete writes",
+            Self::SlowDisk => "its disk is too slow",
             Self::Commit => "it commits nothing",
             Self::Log => "the exchange of logs with it has stopped",
         }
@@ -46,6 +51,7 @@ impl Stall {
     fn advice(self) -> &'static str {
         match self {
             Self::Disk => "repair or replace that disk",
+            Self::SlowDisk => "relieve or replace that disk",
             Self::Commit => "check its nodes' disks and their network",
             Self::Log => "check that it signs (`tercet status`), and that the network passes large packets (MTU)",
         }
@@ -69,18 +75,26 @@ impl Signs {
     fn waits(&self) -> Waits {
         self.reported.filter(|(_, at)| at.elapsed() < REPORT_LIFE).map(|(waits, _)| waits).unwrap_or_default()
     }
+
+    fn is_slow(&self) -> bool {
+        self.reported.is_some_and(|(waits, at)| waits.is_slow && at.elapsed() < SLOW_LIFE)
+    }
 }
 
 impl Shared {
-    /// Why another cloud has made no progress for `limit`, if it has not. Only a hung disk counts before [`STALLED_AFTER`].
+    /// Why another cloud has made no progress for `limit`, if it has not. Only its disk counts before [`STALLED_AFTER`].
     pub(crate) fn stall_within(&self, cloud: &CloudId, limit: Duration) -> Option<Stall> {
-        let (waits, still) = self.peer_status.with(cloud, |peer| (peer.signs.waits(), peer.signs.still))?;
+        let (waits, is_slow, still) =
+            self.peer_status.with(cloud, |peer| (peer.signs.waits(), peer.signs.is_slow(), peer.signs.still))?;
         // Clouds that share a machine wait together, and none of them is to blame.
         let waits = if self.is_waiting() { Waits::default() } else { waits };
+        let was_slow_too = self.replica.waits().borrow().slow_at.is_some_and(|at| at.elapsed() < SLOW_LIFE);
+        let is_slow = is_slow && !was_slow_too && !self.is_waiting();
         let (for_disk, long) = (waits.disk.min(waits.commit), limit.max(STALLED_AFTER));
         match () {
             () if !for_disk.is_zero() && for_disk >= limit => Some(Stall::Disk),
             () if waits.commit >= long => Some(Stall::Commit),
+            () if is_slow => Some(Stall::SlowDisk),
             () => (still >= long).then_some(Stall::Log),
         }
     }
@@ -161,7 +175,7 @@ impl Watch {
             let seen = &mut peer.signs;
             let catches_up = std::mem::take(&mut seen.catches_up);
             seen.still = if is_still && !catches_up { seen.still + tick } else { Duration::ZERO };
-            (seen.still, seen.waits() != Waits::default())
+            (seen.still, seen.waits() != Waits::default() || seen.is_slow())
         });
         let (still, has_report) = counted.unwrap_or_default();
         if still >= PING_AFTER {

@@ -1,6 +1,9 @@
 //! Measures how long this node has waited for its disk, and a leader for its next commit. Any finished write or applied entry starts
 //! the wait again, so a node that is busy or catching up does not wait. Time is counted in ticks, so a process that was paused has not
 //! waited either. No timer runs while nothing is written.
+//!
+//! A leader also counts the commits for which its disk was slow. After a few, it writes empty entries until the disk is fast again, so
+//! that its judgement does not depend on the load.
 
 use super::group::Group;
 use super::{Replica, Shared};
@@ -10,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const TICK: Duration = Duration::from_millis(100);
 /// A shorter wait is published as none.
@@ -19,6 +22,17 @@ const MIN_WAIT: Duration = Duration::from_secs(1);
 const STEP_MS: u64 = 500;
 /// A node that has waited this long is not ready.
 pub(crate) const NOT_READY_AFTER: Duration = Duration::from_secs(5);
+/// A commit is slow if it waited this long for one write. A backlog or a busy processor does not cause that.
+const SLOW_COMMIT: Duration = Duration::from_millis(1_500);
+/// After this many slow commits in a row, a leader begins to write empty entries, and its disk counts as slow.
+const PROBE_AFTER: u32 = 2;
+const SLOW_AFTER: u32 = 4;
+/// The number of fast commits in a row that end a shorter series of slow ones, and that clear a slow disk. One sync may be applied in
+/// two steps, so one fast commit proves nothing.
+const SERIES_ENDS_AFTER: u32 = 2;
+const FAST_AFTER: u32 = 5;
+/// The shortest time between two empty entries.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Waits {
@@ -26,9 +40,48 @@ pub(crate) struct Waits {
     pub disk: Duration,
     /// On a leader, how long its log has had entries to apply, without one of them being applied.
     pub commit: Duration,
+    /// On a leader, whether its disk keeps its commits slow.
+    pub is_slow: bool,
+    /// When this leader's latest slow commit ended.
+    pub slow_at: Option<Instant>,
+}
+
+/// Counts a leader's slow and fast commits.
+#[derive(Default)]
+struct Pace {
+    /// The longest wait for the disk since the last commit.
+    longest: Duration,
+    slow: u32,
+    fast: u32,
+    slow_at: Option<Instant>,
+}
+
+impl Pace {
+    fn is_slow(&self) -> bool {
+        self.slow >= SLOW_AFTER
+    }
+
+    fn count_commit(&mut self) {
+        if std::mem::take(&mut self.longest) >= SLOW_COMMIT {
+            (self.slow, self.fast, self.slow_at) = (self.slow.saturating_add(1), 0, Some(Instant::now()));
+            return;
+        }
+        self.fast = self.fast.saturating_add(1);
+        let needed = if self.is_slow() { FAST_AFTER } else { SERIES_ENDS_AFTER };
+        if self.fast >= needed {
+            self.slow = 0;
+        }
+    }
 }
 
 impl Waits {
+    /// The text of the alert about a slow disk. The node stays ready, because it still works.
+    pub fn slow_disk(self) -> Option<String> {
+        self.is_slow.then(|| {
+            format!("this node's disk takes {SLOW_COMMIT:?} or more for each commit; relieve or replace the disk")
+        })
+    }
+
     /// Why this node is not ready, if its disk is the cause.
     pub fn hung_disk(self) -> Option<String> {
         let seconds = self.disk.as_secs();
@@ -91,7 +144,25 @@ impl Replica {
 
     /// Keeps [`Replica::waits`] current, and makes a leader whose disk hangs give way. Never ends.
     pub(crate) async fn measure_waits(&self) {
+        let (wants_probes, wanted) = watch::channel(false);
+        tokio::join!(self.count_waits(wants_probes), self.probe_disk(wanted));
+    }
+
+    /// Commits empty entries while `wanted` is set.
+    async fn probe_disk(&self, mut wanted: watch::Receiver<bool>) {
+        while wanted.wait_for(|is_wanted| *is_wanted).await.is_ok() {
+            let pause = sleep(PROBE_INTERVAL);
+            if let Some(raft) = self.inner.shared.raft.get() {
+                // It fails only if this node no longer leads.
+                let _ = Box::pin(raft.write_blank()).await;
+            }
+            pause.await;
+        }
+    }
+
+    async fn count_waits(&self, wants_probes: watch::Sender<bool>) {
         let (shared, mut waits) = (&self.inner.shared, Waits::default());
+        let (mut pace, mut counted) = (Pace::default(), 0);
         loop {
             let (disk, commit) = pending(shared);
             let is_calm = waits == Waits::default() && !*shared.gives_way.borrow();
@@ -104,7 +175,18 @@ impl Replica {
             let longer = |wait: Duration, is_stuck: bool| if is_stuck { wait + TICK } else { Duration::ZERO };
             waits.disk = longer(waits.disk, disk.is_some() && disk == now.0);
             waits.commit = longer(waits.commit, is_leader && commit.is_some() && commit == now.1);
-            let published = Waits { disk: rounded(waits.disk), commit: rounded(waits.commit) };
+            pace.longest = pace.longest.max(waits.disk.min(waits.commit));
+            let applied = *shared.store.applied.borrow();
+            if std::mem::replace(&mut counted, applied) != applied {
+                pace.count_commit();
+            }
+            if !is_leader {
+                pace = Pace::default();
+            }
+            let is_wanted = pace.slow >= PROBE_AFTER;
+            wants_probes.send_if_modified(|known| std::mem::replace(known, is_wanted) != is_wanted);
+            let (is_slow, slow_at) = (pace.is_slow(), pace.slow_at);
+            let published = Waits { disk: rounded(waits.disk), commit: rounded(waits.commit), is_slow, slow_at };
             shared.waits.send_if_modified(|known| std::mem::replace(known, published) != published);
             // On a slow disk, one finished write does not mean that Raft has stored the next vote.
             let knows_leader = shared.leadership.borrow().leader.is_some();

@@ -56,6 +56,7 @@ pub const GUIDE: &[&str] = &[
     "node.alert-limit",
     "node.certificates.invalid",
     "node.disk.low",
+    "node.disk.slow",
     "node.disk.stalled",
     "node.PLANE-certificate.expires",
     "node.raft-log.checkpoint-fails",

@@ -34,6 +34,9 @@ use tercet_core::rules::SALTED_BATCHES_SINCE;
 
 /// The timeout of a request, on top of the time that it may wait.
 const LIMIT: Duration = Duration::from_secs(5);
+/// The same for a consumer's request. It waits for up to three syncs at the home, and a receive that is given up still leases its
+/// messages. So this is nearly as long as a client waits for one attempt.
+const CONSUMER_LIMIT: Duration = Duration::from_secs(8);
 
 fn refusal(code: Code, detail: impl Into<String>) -> Failed {
     Rejection::Refused { code, detail: detail.into() }.into()
@@ -67,7 +70,7 @@ impl Task {
             Self::Do(request, _) if request.messages().is_some() => {
                 LIMIT + Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS)
             }
-            Self::Do(_, waiting) => LIMIT + waiting.poll.min(MAX_POLL),
+            Self::Do(_, waiting) => CONSUMER_LIMIT + waiting.poll.min(MAX_POLL),
             _ => LIMIT,
         }
     }

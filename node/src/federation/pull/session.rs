@@ -184,9 +184,9 @@ impl Session<'_> {
                 Some(_) => return Err(io::Error::other("an answer to another question")),
                 None => {}
             },
-            Extension::Waits { disk_ms, commit_ms } => {
+            Extension::Waits { disk_ms, commit_ms, is_slow } => {
                 let [disk, commit] = [disk_ms, commit_ms].map(|ms| Duration::from_millis(ms.into()));
-                let report = Some((Waits { disk, commit }, Instant::now()));
+                let report = Some((Waits { disk, commit, is_slow, slow_at: None }, Instant::now()));
                 self.shared.peer_status.update(&self.cloud, |peer| peer.signs.reported = report);
             }
             Extension::Request { .. } => {}

@@ -61,7 +61,7 @@ fn extension_frames_keep_their_bytes_and_a_short_one_is_not_read() {
     assert_eq!(&frame[..], b"\xe0\x01\0\0\0\0\0\0\0\x07\x03a/bx");
     assert!((0..frame.len() - 1).all(|end| Extension::decode(&frame.slice(..end)).is_none()));
     let responses = [None, Some(Bytes::new())].map(|body| Extension::Response { id: 7, body });
-    let waits = Extension::Waits { disk_ms: 1_500, commit_ms: u32::MAX };
+    let waits = Extension::Waits { disk_ms: 1_500, commit_ms: u32::MAX, is_slow: true };
     for message in [request, Extension::Version { rules: 6 }, waits].into_iter().chain(responses) {
         assert_eq!(Extension::decode(&message.encode()), Some(message));
     }

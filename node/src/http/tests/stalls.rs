@@ -1,11 +1,11 @@
-//! A cloud that answers but makes no progress is down, and one that is only slow is not.
+//! A cloud that answers but makes no progress is down, and so is one whose disk stays slow.
 
 use super::fixture::{CLOUDS, Clouds};
 use super::queues::{MESSAGES, QUEUE, declared};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tercet_core::wire::sha256;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const EVENTS: &str = "/v1/tenants/post/events";
 
@@ -18,6 +18,26 @@ impl Clouds {
 
     async fn home(&self) -> Value {
         self.get("aws-1", QUEUE).await.json()["home"].clone()
+    }
+
+    /// Lets these nodes complete their syncs only every two seconds, and leaves their disks held. With a prefix for their ids, events are
+    /// submitted there meanwhile.
+    async fn sync_slowly(&self, nodes: &[&str], syncs: u32, prefix: Option<&str>) {
+        nodes.iter().for_each(|node| self.nodes[*node].disk.hold());
+        for sync in 0..syncs {
+            let end = Instant::now() + Duration::from_secs(2);
+            if let Some(prefix) = prefix {
+                for node in nodes {
+                    let event = json!({ "id": format!("{prefix}-{node}-{sync}"), "payload": 1 });
+                    let _ = timeout(Duration::from_millis(100), self.post(node, EVENTS, &event)).await;
+                }
+            }
+            sleep_until(end).await;
+            for node in nodes {
+                self.nodes[*node].disk.end_syncs(Ok(()));
+                self.nodes[*node].disk.hold();
+            }
+        }
     }
 
     async fn until_all_are_well(&self) {
@@ -75,18 +95,39 @@ async fn a_cloud_behind_a_link_that_drops_large_packets_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cloud_whose_syncs_take_two_seconds_stays_up() {
+async fn a_cloud_whose_syncs_take_two_seconds_is_down_until_they_are_fast() {
     let clouds = declared("at-least-once").await;
-    let disk = &clouds.nodes["gcp-1"].disk;
+    clouds.sync_slowly(&["gcp-1"], 7, Some("e")).await;
+    // Nothing is submitted any more.
     for round in 0..30 {
-        disk.hold();
-        clouds.post("aws-1", EVENTS, &json!({ "id": format!("e{round}"), "payload": 1 })).await;
-        sleep(Duration::from_secs(2)).await;
-        clouds.get("gcp-1", "/readyz").await.expect(200);
-        disk.end_syncs(Ok(()));
-        assert_eq!(clouds.alerts("aws-1").await, [""; 0], "round {round}");
+        assert_eq!(clouds.home().await, "aws", "round {round}");
+        assert!(clouds.alerts("azure-1").await.contains(&"gcp.down".into()), "round {round}");
+        assert!(clouds.says("aws-1", "gcp.stalled").await.contains("too slow"), "round {round}");
+        clouds.sync_slowly(&["gcp-1"], 1, None).await;
     }
-    assert_eq!(clouds.home().await, "gcp");
+    clouds.get("gcp-1", "/readyz").await.expect(200);
+    clouds.nodes["gcp-1"].disk.end_syncs(Ok(()));
+    clouds.until_all_are_well().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_few_slow_syncs_leave_a_cloud_up() {
+    let clouds = declared("at-least-once").await;
+    for round in 0..5 {
+        clouds.sync_slowly(&["gcp-1"], 3, Some(&format!("e{round}"))).await;
+        clouds.nodes["gcp-1"].disk.end_syncs(Ok(()));
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!((clouds.home().await, clouds.alerts("aws-1").await), (json!("gcp"), Vec::new()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clouds_that_share_a_slow_disk_blame_nobody() {
+    let clouds = declared("at-least-once").await;
+    clouds.sync_slowly(&["aws-1", "azure-1", "gcp-1"], 8, Some("e")).await;
+    clouds.nodes.values().for_each(|node| node.disk.end_syncs(Ok(())));
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!((clouds.home().await, clouds.alerts("aws-1").await), (json!("gcp"), Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
