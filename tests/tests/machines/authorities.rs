@@ -14,14 +14,16 @@ fn advised(told: &str) -> &str {
 
 #[test]
 fn a_running_device_and_a_used_context_follow_and_an_absent_device_is_named() {
+    let Some([engine]) = tercet_tests::Engine::some::<1>() else { return };
     let machines = Machines::start(|_| {});
     let (_cli, root) = (machines.administer(), machines.root.path());
     let sh = |script: &str| shell(root, script);
     sh("for it in near far; do tercet --context made/context.toml device enrol $it --in aws --out $it; done
         mkdir -p laptop/ca; cp -p made/{context.toml,trust.json,admin.token} laptop; cp made/ca/client.pem laptop/ca")
     .unwrap();
-    let run_device = "exec tercet --context near/context.toml device run near --engine $PWD/none.sock";
-    let device = Process::start(bash(root, run_device));
+    let run_device =
+        format!("exec tercet --context near/context.toml device run near --engine {}", engine.socket().display());
+    let device = Process::start(bash(root, &run_device));
     let is_alive = "tercet --context made/context.toml device list > list; grep 'near.*alive' list";
     eventually("the device is alive", LIMIT, || sh(is_alive).map_err(|told| told + &device.output()));
 

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tercet::lock;
 use tercet::tenants::write_secret;
 use tercet_tests::cluster::read_context;
@@ -21,9 +21,12 @@ use tercet_tests::wait::{check, try_eventually};
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 use tokio::runtime::Runtime;
 
-/// How often a command that can be repeated runs at least, and at most for the plans.
+/// How often a command that can be repeated runs at least.
 const MIN_ROUNDS: usize = 4;
-const MAX_ROUNDS: usize = 60;
+/// It runs again for the plans, until this many rounds in a row have not advanced them.
+const MAX_IDLE_ROUNDS: usize = 20;
+/// The dashboard asks the clouds no more often than this.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Run {
     /// Ended before the cluster.
@@ -115,11 +118,11 @@ impl Run {
         let repeats = match step {
             Step::Command { repeats, .. } => *repeats,
             Step::Request { method, .. } => method == "GET",
-            _ => matches!(step, Step::Page(_)),
+            _ => matches!(step, Step::Pages(_)),
         };
-        let mut round = 0;
+        let (mut round, mut progress) = (0, (0, 0));
         loop {
-            lock(&self.shared.liar).begin();
+            lock(&self.shared.liar).begin(round == 0);
             let outcome = self.once(step, round);
             let sent = std::mem::take(&mut *lock(&self.shared.faults)).into_iter().take(2);
             let faults = Vec::from_iter(outcome.err().into_iter().chain(sent));
@@ -131,8 +134,16 @@ impl Run {
                 eprintln!("FAULT {}", self.faults.last().unwrap());
                 break;
             }
-            if !repeats || (round >= rounds && (round >= MAX_ROUNDS || !liar.has_more_for_this_command())) {
+            let left = liar.left_for_this_command();
+            if left != progress.0 {
+                progress = (left, round);
+            }
+            if !repeats || (round >= rounds && (left == 0 || round - progress.1 >= MAX_IDLE_ROUNDS)) {
                 break;
+            }
+            drop(liar);
+            if matches!(step, Step::Pages(_)) {
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         eprintln!("{:.1} s, {round} times: {step:.200?}", begun.elapsed().as_secs_f32());
@@ -159,10 +170,14 @@ impl Run {
                 }
                 outcome?;
             }
-            Step::Page(path) => {
-                let page = self.dashboard.get(path);
-                check(page.status != 500 && !page.text.contains(SHELL), || format!("{}: {}", page.status, page.text))?;
-                check(!is_forged(&page.text) || page.text.contains(self.liar), || page.text.clone())?;
+            Step::Pages(paths) => {
+                for path in paths.split(' ') {
+                    let page = self.dashboard.get(path.trim_start_matches('/'));
+                    check(page.status != 500 && !page.text.contains(SHELL), || {
+                        format!("{}: {}", page.status, page.text)
+                    })?;
+                    check(!is_forged(&page.text) || page.text.contains(self.liar), || page.text.clone())?;
+                }
             }
             Step::Action(query) => {
                 let plan = try_eventually(LIMIT, &mut || {
@@ -185,6 +200,7 @@ impl Run {
                 check(done.status.success() && (is_named || !is_forged(&said)), || said.to_string())?;
             }
             Step::Check { command, text, is_wanted } => try_eventually(LIMIT, &mut || {
+                lock(&self.shared.liar).begin(false);
                 let done = self.run(&format!("--cloud {} -o json {command}", self.honest));
                 let said: String = done.said().split_whitespace().collect();
                 let is_met = if *is_wanted { said.contains(text) } else { done.code == 0 && !said.contains(text) };
@@ -210,7 +226,8 @@ impl Run {
         };
         let may_fail = freedom == Freedom::NeedsLiar && names_liar && (1..=7).contains(&done.code);
         check(done.code == code || may_fail, || fault(&format!("exit code {}", done.code)))?;
-        let is_labelled = |line: &str| !is_forged(line) || line.contains(&format!("cloud {}", self.liar));
+        let labels = [format!("cloud {}", self.liar), format!("the answer of {}-", self.liar)];
+        let is_labelled = |line: &str| !is_forged(line) || labels.iter().any(|label| line.contains(label));
         check(names_liar || said.lines().all(is_labelled), || fault("a lie is shown without its cloud"))?;
         check(!printed_commands(&said).any(is_forged), || fault("a lie is in a printed command"))?;
         // The truth may have changed meanwhile.
@@ -289,9 +306,13 @@ impl Run {
     /// Each operation's plan is finished, unless a script says why not.
     pub fn check_plans(&mut self, excused: &[String]) {
         let liar = lock(&self.shared.liar);
+        eprintln!("answers: {:#?}", liar.answered);
         for operation in liar.unfinished().into_iter().filter(|it| !excused.contains(it)) {
-            let why =
-                if liar.answered.contains(&operation) { "repeat a command that uses it" } else { "no step uses it" };
+            let why = if liar.answered.contains_key(&operation) {
+                "repeat a command that uses it"
+            } else {
+                "no step uses it"
+            };
             self.faults.push(format!("not every field of {operation} was lied about: {why}"));
         }
     }
