@@ -57,7 +57,7 @@ pub struct Renew {
     /// Undo a renewal whose nodes have not started, or abandon a replacement that lacks signatures
     #[arg(long, conflicts_with_all = ["from_backup", "plan", "signed"])]
     cancel: bool,
-    /// Go on although the nodes' answers speak against it. With --replace, if only one cloud is intact, it stands for --adopt
+    /// Go on although the nodes' answers speak against it. With --replace, if a proven conviction leaves only one cloud intact, it stands for --adopt
     #[arg(long)]
     force: bool,
 }

@@ -96,7 +96,13 @@ pub struct StorageSection {
 #[serde(deny_unknown_fields)]
 pub struct ApiSection {
     /// How many client connections one address may hold. The default is a quarter of all.
+    #[serde(default, deserialize_with = "connections_per_address")]
     pub connections_per_address: Option<NonZeroUsize>,
+}
+
+fn connections_per_address<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<NonZeroUsize>, D::Error> {
+    let why = "api.connections_per_address must be a whole number of at least 1";
+    NonZeroUsize::deserialize(value).map(Some).map_err(|_| serde::de::Error::custom(why))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -37,6 +37,8 @@ fn a_running_device_and_a_used_context_follow_and_an_absent_device_is_named() {
     let far = "tercet --context far/context.toml get device far --timeout 4s";
     let told = sh(far).unwrap_err();
     assert!(told.contains("ca/client.pem") && told.contains("/far/ca.pem on this machine"), "{told}");
+    let told = sh("tercet --context far/context.toml status").unwrap_err();
+    assert!(told.contains("unknown: this context trusts no node's certificate"), "{told}");
     sh(&format!("cp made/ca/client.pem far/ca.pem; {far}")).unwrap();
 }
 

@@ -235,7 +235,8 @@ fn only_the_cluster_folder_decides_whether_a_rotation_is_unfinished() {
 
     // This node reports the same as in an unfinished rotation.
     sh("cp first.pub aws/admin.pub.previous").unwrap();
-    assert!(sh("tercetd rotate token --config made/cluster.toml").unwrap().contains("still accepts another token"));
+    let told = sh("tercetd rotate token --config made/cluster.toml").unwrap();
+    assert!(told.contains("still accepts another token") && told.contains("rotate token --all"), "{told}");
     assert!(sh(&format!("{rotate} --yes")).unwrap().contains("The rotation is complete"));
     assert_ne!(token(), second);
 }

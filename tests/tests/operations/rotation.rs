@@ -179,6 +179,7 @@ fn rotate_token(cluster: &Cluster, elsewhere: &[PathBuf]) {
     }
     let refusal = step(cluster, "token", "finish").unwrap_err();
     assert!(refusal.contains("account admin has the old token too"), "{refusal}");
+    assert!(!refusal.contains("--skip"), "{refusal}");
     assert_eq!(refusal.matches("tercet token list").count(), 1, "{refusal}");
     cluster.cli().run(&["token", "revoke", "first", "--account", "admin"]).ok();
     old_client.get(&url).send().ok();

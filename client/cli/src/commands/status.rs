@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeDetails, NodeLine};
-use tercet::{Client, Context};
+use tercet::{Client, ConnectionFault, Context};
 use tercet_api::alerts::Alert;
 use tercet_api::health::{AWAIT_ADVICE, replace_advice};
 use tercet_api::program::Program;
@@ -39,7 +39,8 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     );
     let unproven = confirm_convictions(&client, &context, &mut status).await;
     let alerts = alerts.alerts;
-    let verdict = client.verdict(&status, &alerts).await;
+    let is_distrusted = trusts_no_node(&status, &node_details);
+    let verdict = client.verdict(&status, &alerts).await.filter(|_| !is_distrusted);
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
         let counts_answered_by = counted_by(&status);
@@ -55,10 +56,11 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
             status,
         })?;
     } else {
+        let unknown = if is_distrusted { "unknown: this context trusts no node's certificate" } else { "" };
         let mut heading = output::fields(&[
             ("cluster", asked),
             ("federation", status.fed_id.clone().unwrap_or_default()),
-            ("verdict", verdict.map(|verdict| verdict.to_string()).unwrap_or_default()),
+            ("verdict", verdict.map_or_else(|| unknown.to_owned(), |verdict| verdict.to_string())),
             ("last backup", super::backup::status_line(&backups, status.clouds.len())),
         ]);
         if let Some(down) = &down {
@@ -90,6 +92,14 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
             None => "no node answers; is the cluster running? Start it with `tercetd up`".into(),
         },
     ))
+}
+
+/// Whether this client refuses the certificate of every node that listens. The cluster may be healthy all the same.
+pub fn trusts_no_node(status: &ClusterStatus, details: &BTreeMap<NodeId, NodeDetails>) -> bool {
+    use ConnectionFault::{BadCertificate, OtherAuthority, OtherHost};
+    let listening = status.clouds.iter().flat_map(|cloud| &cloud.nodes).filter(|node| node.listens);
+    let mut faults = listening.map(|node| details.get(&node.id).and_then(|it| it.fault)).peekable();
+    faults.peek().is_some() && faults.all(|fault| matches!(fault, Some(OtherAuthority | OtherHost | BadCertificate)))
 }
 
 /// Withdraws each conviction that rests on one cloud's word, and returns those clouds. Otherwise a liar could have an
@@ -213,7 +223,11 @@ fn draw(
         out.push_str(&cloud_line(cloud, &status.clouds));
         out.push('\n');
     }
-    out.push_str(&format!("\n{}\n", meaning(status, seen_down)));
+    let sentence = match trusts_no_node(status, details) {
+        true => paint(Colour::Yellow, "No node's certificate is trusted. Look at the nodes below."),
+        false => meaning(status, seen_down),
+    };
+    out.push_str(&format!("\n{sentence}\n"));
     for cloud in &status.clouds {
         let text = match (&cloud.cloud, cloud.awaits_successor()) {
             (name, true) => format!("{name} was replaced, and waits for its successor: {AWAIT_ADVICE}"),

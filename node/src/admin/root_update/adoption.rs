@@ -70,11 +70,7 @@ impl Survey<'_> {
             self.roots.first_epoch(cloud) > 0
                 && answers.any(|it| it.believe("that cloud was replaced, and does not answer").awaited.contains(cloud))
         };
-        let is_out = |cloud: &CloudId| match self.answer_of(cloud) {
-            _ if self.convicted.contains(cloud) => true,
-            Some(own) => own.as_ref().believe("the cloud says it about itself").is_recovering,
-            None => is_awaited(cloud),
-        };
+        let is_out = |cloud: &CloudId| self.votes(cloud).map_or_else(|| is_awaited(cloud), |votes| !votes);
         match Vec::from_iter(self.clouds.keys().filter(|cloud| !is_out(cloud)))[..] {
             [one] if self.convicted.contains(self.request.cloud) && self.answer_of(one).is_some() => Some(one),
             _ => None,
@@ -87,6 +83,22 @@ impl Survey<'_> {
             let third = self.third(intact);
             self.convicted.contains(third) || self.answer_of(third).is_some()
         })
+    }
+
+    /// Objects to an adoption while the third cloud works. That is its own word, so --force overrides it.
+    pub fn needless_adoption(&self) -> Option<String> {
+        let third = self.third(self.adopted.as_ref()?);
+        self.votes(third)?.then(|| {
+            format!("--adopt is not needed, because {third} answers as a working cloud and is not provably convicted; leave it out")
+        })
+    }
+
+    /// Whether the cloud can vote. `None` if it is silent, and not provably convicted.
+    fn votes(&self, cloud: &CloudId) -> Option<bool> {
+        if self.convicted.contains(cloud) {
+            return Some(false);
+        }
+        Some(!self.answer_of(cloud)?.as_ref().believe("the cloud says it about itself").is_recovering)
     }
 
     /// The cloud that is neither replaced nor `intact`.

@@ -380,7 +380,11 @@ impl Run<'_> {
             tercet.clone().words("secret reshare")
         );
         if update.successor.is_some() && self.survey.is_token_exposed().await {
-            steps += &format!("\n  {}", tercetd("rotate token --all", config));
+            steps += &format!(
+                "\n\nThe predecessor knew the cluster token, and its rotation stops while an account has it too. {} Then run:\n\n  {}",
+                super::rotate::REVOKE,
+                tercetd("rotate token --all", config)
+            );
         }
         Ok(format!("{steps}\n  {}", tercet.words("doctor")))
     }

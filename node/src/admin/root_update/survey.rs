@@ -153,6 +153,7 @@ impl<'a> Survey<'a> {
             return Err(Vec::from_iter(fatal).join(";\n"));
         }
         found.risks.extend(risks);
+        found.risks.extend(self.needless_adoption());
         let older = self.older_clients().await;
         if !older.is_empty() {
             let names = Vec::from_iter(BTreeSet::from_iter(older.iter().map(ToString::to_string))).join(", ");

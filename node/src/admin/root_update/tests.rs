@@ -129,6 +129,25 @@ async fn an_adoption_is_advised_only_after_a_proven_conviction_and_needs_only_th
 }
 
 #[tokio::test]
+async fn an_adoption_needs_force_while_the_third_cloud_works() {
+    let folder = Folder::new();
+    let (file, request) = (folder.file(), folder.request(true));
+    let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
+    for (is_recovering, is_convicted, objects) in [(false, false, true), (true, false, false), (false, true, false)] {
+        let answers = [(&aws, false), (&azure, is_recovering)].map(|(cloud, is_recovering)| {
+            let mut answer = RootStatus::default();
+            (answer.is_upgraded, answer.is_recovering) = (true, is_recovering);
+            Unverified::new(cloud, answer)
+        });
+        let mut survey = Survey::of(&file, &request, answers.into());
+        survey.adopted = Some(aws.clone());
+        survey.convicted.extend(is_convicted.then(|| azure.clone()));
+        let risks = survey.objections().await.unwrap().risks;
+        assert_eq!(risks.iter().any(|it| it.starts_with("--adopt is not needed")), objects, "{risks:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_adoption_needs_all_three_root_keys() {
     let folder = Folder::new();
     std::fs::remove_file(folder.key_file("gcp")).unwrap();

@@ -118,28 +118,33 @@ impl Run<'_> {
     /// Brings every node to `step`.
     async fn deliver(&self, step: Step, roots: &BTreeMap<&CloudId, SigningKey>) -> Result<()> {
         let (mut failures, mut down, mut must_revoke) = (String::new(), Vec::new(), false);
+        let mut has_other_cause = false;
         for (cloud, node) in self.nodes.iter().filter(|(_, node)| !self.args.skip.contains(node.id.get_ref())) {
-            match self.deliver_to(step, cloud, node, &roots[cloud], &mut must_revoke).await {
+            let mut names_account = false;
+            match self.deliver_to(step, cloud, node, &roots[cloud], &mut names_account).await {
                 Ok(false) => {}
                 Ok(true) => say!("  {}  updated", node.id.get_ref()),
                 Err(why) => {
+                    has_other_cause |= !names_account;
                     failures += &format!("\n  {}  {}", node.id.get_ref(), inert(&abridge(format!("{why:#}"))));
                     down.extend((!is_running(*node.client_addr.get_ref())).then_some(node.id.get_ref()));
                 }
             }
+            must_revoke |= names_account;
         }
         if must_revoke {
-            failures += &format!("\n\n{}", super::token::REVOKE);
+            failures += &format!("\n\n{}", super::REVOKE);
         }
         if !down.is_empty() {
             let command = self.args.repeated().options("--skip", down);
             failures += &format!("\n\nTo go on without the nodes that are down:\n\n  {command}");
         }
-        ensure!(
-            failures.is_empty(),
-            "the rotation has stopped, and the cluster keeps working. Correct these nodes and repeat the command, or pass --skip \
-             NODE for one that is down or whose certificate cannot be used:\n{failures}"
-        );
+        let advice = if has_other_cause {
+            "Correct these nodes and repeat the command, or pass --skip NODE for one that is down or whose certificate cannot be used"
+        } else {
+            "Revoke the account's token and repeat the command"
+        };
+        ensure!(failures.is_empty(), "the rotation has stopped, and the cluster keeps working. {advice}:\n{failures}");
         Ok(())
     }
 

@@ -23,6 +23,7 @@ use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::{Command, abridge, inert};
+pub(super) use token::REVOKE;
 
 /// What is rotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -159,6 +160,15 @@ struct Answer {
     previous_account: Option<String>,
 }
 
+/// Whether the nodes that are not skipped allow the next step, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Readiness {
+    Ready,
+    /// The only obstacle is that an account has the old token.
+    MustRevoke,
+    Lagging,
+}
+
 /// Takes one step, or shows the state, and returns what to tell the operator.
 pub fn rotate<'a>(args: &'a Rotate, entropy: &'a dyn Entropy) -> LocalBoxFuture<'a, Result<String>> {
     Box::pin(take_step(args, entropy))
@@ -202,8 +212,12 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
             Step::Finish => "No rotation is in progress.".to_owned(),
             _ => format!("A rotation is in progress; its last step was `{}`.", done.name()),
         };
-        let (report, _) = args.check(&file, &nodes, rotation, done).await?;
-        return Ok(format!("{state}\n\n{report}\n{}", args.next(rotation, done.next())));
+        let (report, readiness) = args.check(&file, &nodes, rotation, done).await?;
+        let next = match readiness {
+            Readiness::Lagging => args.catching_up(done),
+            Readiness::Ready | Readiness::MustRevoke => args.next(rotation, done.next()),
+        };
+        return Ok(format!("{state}\n\n{report}\n{next}"));
     };
     if step != done {
         if step != done.next() {
@@ -213,11 +227,14 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
                 args.next(rotation, done.next())
             );
         }
-        let (report, is_loaded) = args.check(&file, &nodes, rotation, done).await?;
-        if !is_loaded {
+        let (report, readiness) = args.check(&file, &nodes, rotation, done).await?;
+        if readiness != Readiness::Ready {
+            let advice = match readiness {
+                Readiness::MustRevoke => "Revoke the account's token first",
+                _ => "Correct these nodes, or pass --skip NODE for one that is down",
+            };
             bail!(
-                "not every node is ready for `{}`, so nothing was changed. Correct these nodes, or pass --skip NODE for one \
-                 that is down:\n\n{}",
+                "not every node is ready for `{}`, so nothing was changed. {advice}:\n\n{}",
                 step.name(),
                 report.trim_end()
             );
@@ -228,9 +245,9 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
         }
     }
     rotation.take(step, entropy)?;
-    let (report, is_loaded) = args.check(&file, &nodes, rotation, step).await?;
+    let (report, readiness) = args.check(&file, &nodes, rotation, step).await?;
     // The nodes have shown that this folder is no old copy, before the step or after it.
-    if let Some(clients) = clients.filter(|_| step != Step::Switch && (is_loaded || step != done)) {
+    if let Some(clients) = clients.filter(|_| step != Step::Switch && (readiness == Readiness::Ready || step != done)) {
         clients.announce().await?;
     }
     if (step, done) == (Step::Finish, Step::Finish) {
@@ -279,6 +296,18 @@ impl Rotate {
         format!("The next step {}:\n\n  {}", rotation.describe(step).0, self.command(step.name()))
     }
 
+    /// What to do while nodes lack the files of the last step.
+    fn catching_up(&self, done: Step) -> String {
+        format!(
+            "Not every node has loaded the files of `{}`, so `{}` would be refused. Start any node that is down. This sends the \
+             nodes their files, and goes on to the end of a rotation:\n\n  {}\n\nOr repeat the last step:\n\n  {}",
+            done.name(),
+            done.next().name(),
+            self.command("--all"),
+            self.command(done.name())
+        )
+    }
+
     fn command(&self, step: &'static str) -> Command {
         let subject = if self.subject == Subject::Tls { "tls" } else { "token" };
         let command = super::program("tercetd").words("rotate").words(subject).words(step);
@@ -315,20 +344,26 @@ impl Rotate {
         nodes: &[(&CloudId, &NodeSection)],
         rotation: &dyn Rotation,
         step: Step,
-    ) -> Result<(String, bool)> {
+    ) -> Result<(String, Readiness)> {
         let (access, tokens) = (Access::open(file)?, self.tokens(file.root())?);
         let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&access, cloud, node, &tokens))).await;
         let width = nodes.iter().map(|(_, node)| node.id.get_ref().as_str().len()).max().unwrap_or(0);
-        let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
+        let (mut report, mut copies, mut readiness) = (String::new(), String::new(), Readiness::Ready);
         let must_revoke = answers.iter().flatten().any(|answer| answer.previous_account.is_some());
         for ((_, node), answer) in nodes.iter().zip(answers) {
+            let cause = match &answer {
+                Ok(it) if it.previous_account.is_some() && it.accepts.contains(&ADMIN_TOKEN) => Readiness::MustRevoke,
+                _ => Readiness::Lagging,
+            };
             let lacks = match answer {
                 Ok(Answer { loaded: LoadedCredentials { error: Some(error), .. }, .. }) => Some(error),
                 Ok(answer) => rotation.lacks(step, &answer)?,
                 Err(why) => Some(why),
             };
             let id = node.id.get_ref();
-            is_loaded &= lacks.is_none() || self.skip.contains(id);
+            if lacks.is_some() && !self.skip.contains(id) {
+                readiness = readiness.max(cause);
+            }
             if lacks.is_some() && !is_local(node) {
                 copies += &format!("{}\n", rotation.copying(step, node));
             }
@@ -336,12 +371,12 @@ impl Rotate {
             report += &format!("  {:width$}  {state}\n", id.as_str());
         }
         if must_revoke {
-            report += &format!("\n{}\n", token::REVOKE);
+            report += &format!("\n{}\n", REVOKE);
         }
         if !copies.is_empty() {
             report += &format!("\nCopy the files to the nodes on other machines:\n\n{copies}");
         }
-        Ok((report, is_loaded))
+        Ok((report, readiness))
     }
 }
 

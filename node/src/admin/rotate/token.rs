@@ -13,7 +13,7 @@ use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::ids::{CloudId, FedId};
 
 /// What to do if an account has the old token. `tercetd up` gives it to admin, as `first`. The nodes do not report the name.
-pub(super) const REVOKE: &str = "Revoke the old token of that account: find its name with `tercet token list --account ACCOUNT`, and run \
+pub(in crate::admin) const REVOKE: &str = "Revoke the old token of that account: find its name with `tercet token list --account ACCOUNT`, and run \
     `tercet token revoke NAME --account ACCOUNT`. After `tercetd up`, that is `tercet token revoke first --account admin`.";
 
 /// The folder of `cluster.toml`, and its federation.
