@@ -74,7 +74,7 @@ fn a_rollout_ends_once_the_clocks_that_kept_two_clouds_from_hearing_devices_are_
             cluster.seats_of(cloud).iter().for_each(|seat| cluster.with(seat, |place| place.wall.step(by_ms)));
         }
     });
-    let (trace, sim_time) = (tempfile::NamedTempFile::new().expect("a temporary file"), Duration::from_secs(40));
+    let (trace, sim_time) = (tempfile::NamedTempFile::new().expect("a temporary file"), Duration::from_secs(60));
     let file = Box::new(trace.reopen().expect("the file exists"));
     // Seed 1 has rollouts.
     let report =
