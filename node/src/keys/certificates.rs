@@ -159,8 +159,8 @@ fn base_params(name: &str) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = OffsetDateTime::now_utc();
-    // Validity starts a day early, so that a node with a slow clock accepts a fresh certificate.
-    params.not_before = now - Duration::days(1);
+    // Validity starts long before. Otherwise a clock that is ahead during a rotation would lock every client out, also from the next rotation.
+    params.not_before = now - Duration::days(VALID_DAYS);
     params.not_after = now + Duration::days(VALID_DAYS);
     params
 }
