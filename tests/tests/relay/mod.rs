@@ -17,7 +17,7 @@ use tercet_tests::{Engine, programs};
 const LIMIT: Duration = Duration::from_secs(60);
 const SCRIPTS: [&str; 3] = ["commands", "device", "operations"];
 
-/// This one also repeats commands until every field of every answer has had each kind of lie.
+/// This one also repeats commands until each field of their answers has had each kind of lie; see `Run::check_plans`.
 #[test]
 fn nothing_that_aws_makes_up_is_signed_run_or_reported() {
     run("aws", true);
