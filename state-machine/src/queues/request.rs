@@ -51,7 +51,7 @@ pub enum Request {
         dead: bool,
     },
     /// Like `Publish`, under a salted batch signature. Only nodes that know
-    /// [`SALTED_BATCHES_SINCE`](crate::rules::SALTED_BATCHES_SINCE) can read it.
+    /// [`SALTED_BATCHES_SINCE`](crate::base::rules::SALTED_BATCHES_SINCE) can read it.
     PublishSalted {
         /// The messages to publish, at most `MAX_BATCH`. Each succeeds or fails on its own.
         messages: Vec<Content>,

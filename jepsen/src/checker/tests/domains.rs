@@ -44,7 +44,7 @@ fn only_invariants_about_absent_failures_hold_when_nothing_happened() {
     let healed = What::Healed { took_ms: 5, within_ms: 10, complete: true, missing: None };
     let judged = judge(vec![run_of(&[]), healed]);
     let held: Vec<&str> = judged.iter().filter(|it| it.verdict.holds()).map(|it| it.invariant).collect();
-    assert_eq!(held, [OF_CLOUDS[0].0, OF_CLOUDS[3].0, OF_CLOUDS[4].0]);
+    assert_eq!(held, [OF_CLOUDS[0].0, OF_CLOUDS[5].0, OF_CLOUDS[6].0]);
     assert!(!passed(&judged));
 }
 
