@@ -371,7 +371,7 @@ impl Rotate {
             report += &format!("  {:width$}  {state}\n", id.as_str());
         }
         if must_revoke {
-            report += &format!("\n{}\n", REVOKE);
+            report += &format!("\n{REVOKE}\n");
         }
         if !copies.is_empty() {
             report += &format!("\nCopy the files to the nodes on other machines:\n\n{copies}");
