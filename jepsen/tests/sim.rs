@@ -21,6 +21,7 @@ fn seeds_hold_every_invariant_and_run_twice_alike() {
     let told: Value = serde_json::from_str(&told).expect("JSON");
     assert_eq!(told["seeds"], 2);
     assert!(told["acknowledged"].as_u64() > Some(20), "{told}");
+    assert!(told["commitsAcrossStores"].as_u64() > Some(20), "{told}");
 }
 
 #[test]
@@ -73,7 +74,7 @@ fn a_rollout_ends_once_the_clocks_that_kept_two_clouds_from_hearing_devices_are_
             cluster.seats_of(cloud).iter().for_each(|seat| cluster.with(seat, |place| place.wall.step(by_ms)));
         }
     });
-    let (trace, sim_time) = (tempfile::NamedTempFile::new().expect("a temporary file"), Duration::from_secs(40));
+    let (trace, sim_time) = (tempfile::NamedTempFile::new().expect("a temporary file"), Duration::from_secs(60));
     let file = Box::new(trace.reopen().expect("the file exists"));
     // Seed 1 has rollouts.
     let report =

@@ -99,6 +99,8 @@ pub const AUDITED_QUARANTINE_SINCE: u32 = 9;
 /// From this version of the register rules, nodes scrub their files again after a queue message brought back the payload
 /// of an erased event.
 pub const ERASED_MESSAGES_SINCE: u32 = 9;
+/// From this version of the register rules, a leader tells the other clouds when it has waited long for a commit.
+pub const WAITS_SINCE: u32 = 10;
 
 /// The version of the register rules that added the request that publishes messages under a salted batch signature.
 pub const SALTED_BATCHES_SINCE: u32 = 10;

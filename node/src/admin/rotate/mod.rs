@@ -5,6 +5,7 @@
 //! alone say how far a rotation is, so an interrupted step can be repeated.
 
 mod all;
+mod clients;
 mod tls;
 mod token;
 
@@ -21,7 +22,8 @@ use std::path::{Path, PathBuf};
 use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
-use tercet_core::quote::{abridge, inert};
+use tercet_core::quote::{Command, abridge, inert};
+pub(super) use token::REVOKE;
 
 /// What is rotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -81,7 +83,10 @@ pub struct Rotate {
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
     config: PathBuf,
-    /// Go on without this node, which is down (repeatable); it needs the new files before it starts again
+    /// For TLS: go on although devices have not followed; they are shut out until they get the new ca/client.pem
+    #[arg(long)]
+    ignore_devices: bool,
+    /// Go on without this node, which is down, lost or to be replaced (repeatable); it needs the new files before it starts again
     #[arg(long, value_name = "NODE")]
     skip: Vec<NodeId>,
     /// For a token: it is this cloud's alone, because each cloud has its own. For a root key: its cloud
@@ -155,12 +160,22 @@ struct Answer {
     previous_account: Option<String>,
 }
 
+/// Whether the nodes that are not skipped allow the next step, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Readiness {
+    Ready,
+    /// The only obstacle is that an account has the old token.
+    MustRevoke,
+    Lagging,
+}
+
 /// Takes one step, or shows the state, and returns what to tell the operator.
 pub fn rotate<'a>(args: &'a Rotate, entropy: &'a dyn Entropy) -> LocalBoxFuture<'a, Result<String>> {
     Box::pin(take_step(args, entropy))
 }
 
 async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
+    ensure!(args.subject == Subject::Tls || !args.ignore_devices, "--ignore-devices is only for `tercetd rotate tls`");
     if args.subject == Subject::Root {
         return args.rotate_root(entropy).await;
     }
@@ -185,8 +200,11 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
             Box::new(token::Token(file.root(), genesis.fed_id()))
         }
     };
+    let clients = (args.subject == Subject::Tls).then_some(clients::Clients { args, file: &file, nodes: &nodes });
     if args.all {
-        return all::Run { args, file: &file, genesis, nodes: &nodes, rotation: &*rotation }.all(entropy).await;
+        return all::Run { args, file: &file, genesis, nodes: &nodes, rotation: &*rotation, clients }
+            .all(entropy)
+            .await;
     }
     let (rotation, done) = (&*rotation, rotation.done()?);
     let Some(step) = args.step else {
@@ -194,8 +212,12 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
             Step::Finish => "No rotation is in progress.".to_owned(),
             _ => format!("A rotation is in progress; its last step was `{}`.", done.name()),
         };
-        let (report, _) = args.check(&file, &nodes, rotation, done).await?;
-        return Ok(format!("{state}\n\n{report}\n{}", args.next(rotation, done.next())));
+        let (report, readiness) = args.check(&file, &nodes, rotation, done).await?;
+        let next = match readiness {
+            Readiness::Lagging => args.catching_up(done),
+            Readiness::Ready | Readiness::MustRevoke => args.next(rotation, done.next()),
+        };
+        return Ok(format!("{state}\n\n{report}\n{next}"));
     };
     if step != done {
         if step != done.next() {
@@ -205,18 +227,29 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
                 args.next(rotation, done.next())
             );
         }
-        let (report, is_loaded) = args.check(&file, &nodes, rotation, done).await?;
-        if !is_loaded {
+        let (report, readiness) = args.check(&file, &nodes, rotation, done).await?;
+        if readiness != Readiness::Ready {
+            let advice = match readiness {
+                Readiness::MustRevoke => "Revoke the account's token first",
+                _ => "Correct these nodes, or pass --skip NODE for one that is down",
+            };
             bail!(
-                "not every node is ready for `{}`, so nothing was changed. Correct these nodes, or pass --skip NODE for one \
-                 that is down:\n\n{}",
+                "not every node is ready for `{}`, so nothing was changed. {advice}:\n\n{}",
                 step.name(),
                 report.trim_end()
             );
         }
+        if let Some(clients) = clients.as_ref().filter(|_| step == Step::Switch) {
+            clients.announce().await?;
+            clients.await_devices().await?;
+        }
     }
     rotation.take(step, entropy)?;
-    let (report, _) = args.check(&file, &nodes, rotation, step).await?;
+    let (report, readiness) = args.check(&file, &nodes, rotation, step).await?;
+    // The nodes have shown that this folder is no old copy, before the step or after it.
+    if let Some(clients) = clients.filter(|_| step != Step::Switch && (readiness == Readiness::Ready || step != done)) {
+        clients.announce().await?;
+    }
     if (step, done) == (Step::Finish, Step::Finish) {
         return Ok(format!("No rotation is in progress.\n\n{}", report.trim_end()));
     }
@@ -239,7 +272,9 @@ impl Rotate {
             return root_update::cancel(config, cloud).await;
         }
         let (signed, plan, yes, force) = (signed.as_deref(), *plan, self.yes, *force);
-        Request { config, cloud, replace: false, nodes: &[], root_keys, signed, plan, yes, force }.run(entropy).await
+        Request { config, cloud, replace: false, adopt: None, nodes: &[], root_keys, signed, plan, yes, force }
+            .run(entropy)
+            .await
     }
 
     fn nodes<'a>(&self, file: &'a ClusterFile) -> Result<Vec<(&'a CloudId, &'a NodeSection)>> {
@@ -258,11 +293,33 @@ impl Rotate {
     }
 
     fn next(&self, rotation: &dyn Rotation, step: Step) -> String {
+        format!("The next step {}:\n\n  {}", rotation.describe(step).0, self.command(step.name()))
+    }
+
+    /// What to do while nodes lack the files of the last step.
+    fn catching_up(&self, done: Step) -> String {
+        format!(
+            "Not every node has loaded the files of `{}`, so `{}` would be refused. Start any node that is down. This sends the \
+             nodes their files, and goes on to the end of a rotation:\n\n  {}\n\nOr repeat the last step:\n\n  {}",
+            done.name(),
+            done.next().name(),
+            self.command("--all"),
+            self.command(done.name())
+        )
+    }
+
+    fn command(&self, step: &'static str) -> Command {
         let subject = if self.subject == Subject::Tls { "tls" } else { "token" };
-        let command = super::program("tercetd").words("rotate").words(subject).words(step.name());
+        let command = super::program("tercetd").words("rotate").words(subject).words(step);
         let command = command.path_option("--config", &self.config).options("--cloud", &self.cloud);
         let command = self.token_file.iter().fold(command, |command, file| command.path_option("--token-file", file));
-        format!("The next step {}:\n\n  {command}", rotation.describe(step).0)
+        command.options("--skip", &self.skip)
+    }
+
+    /// This command again. It has a step, or --all.
+    fn repeated(&self) -> Command {
+        let command = self.command(self.step.map_or(if self.yes { "--all --yes" } else { "--all" }, Step::name));
+        if self.ignore_devices { command.words("--ignore-devices") } else { command }
     }
 
     /// The tokens to try, each with the name of its file next to `cluster.toml`.
@@ -287,20 +344,26 @@ impl Rotate {
         nodes: &[(&CloudId, &NodeSection)],
         rotation: &dyn Rotation,
         step: Step,
-    ) -> Result<(String, bool)> {
+    ) -> Result<(String, Readiness)> {
         let (access, tokens) = (Access::open(file)?, self.tokens(file.root())?);
         let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&access, cloud, node, &tokens))).await;
         let width = nodes.iter().map(|(_, node)| node.id.get_ref().as_str().len()).max().unwrap_or(0);
-        let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
+        let (mut report, mut copies, mut readiness) = (String::new(), String::new(), Readiness::Ready);
         let must_revoke = answers.iter().flatten().any(|answer| answer.previous_account.is_some());
         for ((_, node), answer) in nodes.iter().zip(answers) {
+            let cause = match &answer {
+                Ok(it) if it.previous_account.is_some() && it.accepts.contains(&ADMIN_TOKEN) => Readiness::MustRevoke,
+                _ => Readiness::Lagging,
+            };
             let lacks = match answer {
                 Ok(Answer { loaded: LoadedCredentials { error: Some(error), .. }, .. }) => Some(error),
                 Ok(answer) => rotation.lacks(step, &answer)?,
                 Err(why) => Some(why),
             };
             let id = node.id.get_ref();
-            is_loaded &= lacks.is_none() || self.skip.contains(id);
+            if lacks.is_some() && !self.skip.contains(id) {
+                readiness = readiness.max(cause);
+            }
             if lacks.is_some() && !is_local(node) {
                 copies += &format!("{}\n", rotation.copying(step, node));
             }
@@ -308,12 +371,12 @@ impl Rotate {
             report += &format!("  {:width$}  {state}\n", id.as_str());
         }
         if must_revoke {
-            report += &format!("\n{}\n", token::REVOKE);
+            report += &format!("\n{REVOKE}\n");
         }
         if !copies.is_empty() {
             report += &format!("\nCopy the files to the nodes on other machines:\n\n{copies}");
         }
-        Ok((report, is_loaded))
+        Ok((report, readiness))
     }
 }
 
