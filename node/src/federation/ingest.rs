@@ -30,6 +30,8 @@ const LEAF_BYTES: usize = 256;
 pub(super) const MAX_RESULTS: usize = MAX_QUEUED + (MAX_PROPOSED + 1) * MAX_CHUNKS;
 /// Delay before retrying a proposal that the replica refused as overloaded.
 const OVERLOADED_RETRY: Duration = Duration::from_millis(20);
+/// The interval at which an outdated cloud checks whether its undecided messages have timed out.
+const OUTDATED_RETRY: Duration = Duration::from_millis(100);
 
 /// A verified piece: a chunk with the serial of its subscription, or loose bodies.
 pub(super) enum Piece {
@@ -88,12 +90,23 @@ pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Piece>, o
             }
             piece = next(&mut held, &mut queue), if room => {
                 let Some(piece) = piece else { return };
+                while would_decide_again(&shared) {
+                    tokio::time::sleep(OUTDATED_RETRY).await;
+                }
                 let batch = gather(piece, &mut held, &mut queue);
                 under_way += batch.bytes;
                 proposed.push_back(start(propose(shared.clone(), batch)).await);
             }
         }
     }
+}
+
+/// Whether the other clouds' votes could make an old copy of this cloud accept a message whose timeout it has reported. Such
+/// a copy can catch up with its own log and serve again, so its undecided messages must time out first. One that this
+/// cloud had accepted returns as a copy from another cloud.
+fn would_decide_again(shared: &Shared) -> bool {
+    matches!(shared.is_outdated(), Ok(true))
+        && matches!(shared.replica.read(|view| Ok(view.state.queues().awaits_any_quorum())), Ok(true))
 }
 
 async fn next(held: &mut Option<Piece>, queue: &mut mpsc::Receiver<Piece>) -> Option<Piece> {

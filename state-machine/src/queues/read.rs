@@ -145,6 +145,11 @@ impl Queues {
         Some(self.lines.get(name)?.find(key)?.stage)
     }
 
+    /// Whether a message of any queue awaits its quorum.
+    pub fn awaits_any_quorum(&self) -> bool {
+        self.lines.values().any(|line| !line.at(Stage::Voting).is_empty())
+    }
+
     pub fn message(&self, records: &dyn Records, name: &QueueName, key: Key) -> Result<Option<Shown>, Broken> {
         if let Some(held) = self.lines.get(name).and_then(|line| line.find(key)) {
             return show(records, name, held).map(Some);
