@@ -166,7 +166,7 @@ pub async fn online(
             Err(failure) => failure,
         };
         codes.push(failure.code.min(NO_QUORUM));
-        failed.push(format!("{cloud}: {}", failure.message));
+        failed.push(format!("cloud {cloud}: {}", failure.message));
     }
     let clouds = Vec::from_iter(proven.iter().map(|(cloud, ..)| cloud.clone()));
     let is_enough = only.is_some() || trust.genesis.is_quorum(trust.genesis.set(&clouds));

@@ -126,7 +126,7 @@ pub async fn walk_a_cloud<T>(
     clouds.retain(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud));
     clouds.sort_by_key(|cloud| (claims.iter().all(|claim| claim.1 != **cloud), *cloud != client.preferred()));
     let mut failures = Vec::<(&CloudId, Failure)>::new();
-    let told = |(cloud, failure): &(&CloudId, Failure)| format!("{cloud}: {}", failure.message);
+    let told = |(cloud, failure): &(&CloudId, Failure)| format!("cloud {cloud}: {}", failure.message);
     for cloud in clouds {
         match async { read(Walk::start(cluster, cloud, &snapshot).await?).await }.await {
             Ok(value) => {
