@@ -138,6 +138,8 @@ impl Probes {
         while let Some(Ok((subject, outcome, asked, took))) = self.under_way.try_join_next() {
             if let Some(streak) = self.known.get_mut(&subject) {
                 streak.record(outcome, asked, took);
+                // Every answer of a cloud came over the network.
+                streak.was_reached |= outcome.is_some() && matches!(subject, Subject::Cloud(_));
             }
         }
         let mut due: Vec<_> =
@@ -250,6 +252,7 @@ pub fn known(is_up: bool) -> Asking {
 mod tests {
     use super::*;
     use crate::controllers::TICK;
+    use tercet_core::ids::CloudId;
     use tercet_core::traffic::{Health, Timing};
 
     /// Probes a replica for some rounds. Returns after how long this cloud wanted it down, if it did.
@@ -279,6 +282,17 @@ mod tests {
             let took = down_after(&mut probes, 20, false).await.unwrap();
             assert!(took <= Duration::from_millis(3_500), "{took:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cloud_that_falls_silent_is_down_as_soon_as_a_machine() {
+        let (mut probes, subject) = (Probes::default(), Subject::Cloud(CloudId::new("aws").unwrap()));
+        for round in 0..12 {
+            let asking: Asking = if round < 5 { known(true) } else { Box::pin(std::future::pending()) };
+            probes.run(BTreeMap::from([(subject.clone(), asking)]));
+            tokio::time::sleep(TICK).await;
+        }
+        assert!(probes.probed(&subject).unwrap().failures >= TRIES);
     }
 
     #[test]
