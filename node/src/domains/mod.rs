@@ -14,6 +14,7 @@ pub(crate) mod register_heights;
 pub(crate) mod root_updates;
 pub(crate) mod services;
 pub(crate) mod traffic;
+pub(crate) mod values;
 
 use crate::controllers::{Controller, Controllers, Factory, Wakeup};
 use crate::federation::frames::{Answer, Question};
@@ -79,6 +80,7 @@ impl Hooks for Domains {
             leader::method::<queues::ToLeader>(shared.clone()),
             leader::method::<register_heights::AskHeights>(shared.clone()),
             leader::method::<services::device_addresses::Observe>(shared.clone()),
+            leader::method::<values::AskReadIndex>(shared.clone()),
         ]
     }
 

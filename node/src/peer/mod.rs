@@ -91,10 +91,12 @@ pub enum Method {
     Heights = 40,
     /// A follower tells the leader whether a device's heartbeat came from the address that it claims.
     DeviceAddress = 41,
+    /// A follower asks the leader which log index a read of values must wait for.
+    ReadIndex = 42,
 }
 
 impl Method {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -115,6 +117,7 @@ impl Method {
         Self::NotACopy,
         Self::Heights,
         Self::DeviceAddress,
+        Self::ReadIndex,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {
@@ -141,7 +144,7 @@ impl Slots {
     fn of(&self, method: Method) -> Arc<Semaphore> {
         let slots = match method {
             Method::Propose => &self.proposals,
-            Method::Queue | Method::Heights | Method::DeviceAddress => &self.forwarded,
+            Method::Queue | Method::Heights | Method::DeviceAddress | Method::ReadIndex => &self.forwarded,
             Method::RaftSnapshot => &self.snapshots,
             _ => &self.others,
         };

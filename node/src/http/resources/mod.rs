@@ -49,6 +49,7 @@ pub mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod traffic;
+pub mod values;
 pub mod view;
 pub mod watch;
 
@@ -104,5 +105,6 @@ pub fn routes() -> Routes {
         .and(status::routes())
         .and(tenants::routes())
         .and(traffic::routes())
+        .and(values::routes())
         .and(watch::routes())
 }

@@ -1,11 +1,12 @@
 //! The routes of the register: objects, their history, and changes. A node reads from its own cloud's copy, which may be stale. A caller
-//! gets the same answer for an object or change that it may not see as for one that does not exist.
+//! gets the same answer for an object or change that it may not see as for one that does not exist. Values differ in both (`values.rs`).
 
 pub mod admit;
 
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::metrics::{Measure, Number};
 use super::traffic::own_route_versions;
+use super::values;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;
@@ -38,6 +39,7 @@ use tercet_core::register::{self, Progress};
 use tercet_core::rejection::Code;
 use tercet_core::tenants::TenantSignature;
 use tercet_core::traffic::ROUTE;
+use tercet_core::values::VALUE;
 use tokio::time::{Instant, timeout_at};
 use utoipa::IntoParams;
 
@@ -48,9 +50,9 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 pub fn routes() -> Routes {
     routes![
         put(Account, ChangeOutcome): [BadSignature, ChangeConflict, ChangeVoid, Forbidden, InUse, MissingReference, NotFound, QuotaExceeded, TooLarge],
-        list(Account),
-        get(Account): [NotFound],
-        history(Account): [NotFound],
+        list(Account): [NoLeader],
+        get(Account): [Forbidden, NoLeader, NotFound],
+        history(Account): [Forbidden, NoLeader, NotFound],
         change(Account, ChangeOutcome): [ChangeConflict, ChangeVoid, Forbidden, InUse, MissingReference, NotFound, TooLarge],
     ]
     .measure(measure)
@@ -289,6 +291,9 @@ pub async fn list(
 ) -> Result<Json<Objects>, Problem> {
     let limit = page_size(search.limit)?;
     let mut after = search.after.as_deref().map(read_name).transpose()?;
+    if search.kind.as_deref() == Some(VALUE) {
+        values::expect_current(&context).await?;
+    }
     let (mut found, mut whys) = (Vec::new(), Whys::new());
     // Reading one object beyond the limit shows whether there is a next page. Hidden and deleted objects do not count.
     loop {
@@ -325,7 +330,9 @@ pub async fn get(
     caller: Caller,
     Params((kind, name)): Params<(String, String)>,
 ) -> Result<Json<Shown>, Problem> {
-    let id = expect_seen(&context, &caller, ObjectId::new(kind, name))?;
+    let id = ObjectId::new(kind, name);
+    values::prepare_read(&context, &caller, &id).await?;
+    let id = expect_seen(&context, &caller, id)?;
     let found = context.api.replica.read(|view| {
         let object = register::object(view.records, &id)?;
         object.map(|object| shown(&view, &mut Whys::new(), &id, object)).transpose()
@@ -347,7 +354,9 @@ pub async fn history(
     Params((kind, name)): Params<(String, String)>,
     Search(search): Search<HistorySearch>,
 ) -> Result<Json<Objects>, Problem> {
-    let (id, limit) = (expect_seen(&context, &caller, ObjectId::new(kind, name))?, page_size(search.limit)?);
+    let id = ObjectId::new(kind, name);
+    values::prepare_read(&context, &caller, &id).await?;
+    let (id, limit) = (expect_seen(&context, &caller, id)?, page_size(search.limit)?);
     let found = context.api.replica.read(|view| {
         let versions = match id.kind == ROUTE && !caller.sees(&id) {
             true => own_route_versions(&view, &caller, &id, limit)?,

@@ -3,6 +3,7 @@
 //!
 //! This node may lag behind a grant. A refusal is therefore final only once a quorum of clouds is known to be no further ahead.
 
+use super::super::values::expect_current;
 use super::super::{dry_runs, secrets};
 use super::height;
 use crate::domains::register_heights::{self, Heights};
@@ -20,6 +21,7 @@ use tercet_core::records::Broken;
 use tercet_core::register::change::{self, Change};
 use tercet_core::register::{self, MAX_WAIT_MS, Progress, SECRETS, values};
 use tercet_core::rejection::Code;
+use tercet_core::values::VALUE;
 use tokio::time::{Instant, timeout};
 
 /// The most changes of one account that wait in this cloud. Administrators have no such limit, so they can always revoke an account.
@@ -60,6 +62,10 @@ impl Submitted {
         if let Some(verdict) = self.stored_verdict(context)? {
             verdict?;
         } else if self.judge(context).is_err() {
+            // A node that lags would report a conflict with the version that the author has just read.
+            if self.change.operations.iter().any(|operation| operation.kind == VALUE) {
+                expect_current(context).await?;
+            }
             let is_current = catch_up(context).await?;
             self.judge(context).map_err(|refusal| if is_current { refusal } else { unconfirmed(context, refusal) })?;
         }
