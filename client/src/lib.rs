@@ -57,7 +57,7 @@ pub use cluster::{backups, status};
 pub use connection::compat::ConnectionFault;
 pub use connection::{agreed, client, context, error, http, one_cloud};
 pub use context::Context;
-pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic};
+pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic, values};
 pub use error::Error;
 pub use finality::{contents, events, evidence, exports, import, sign, verify, watch};
 pub use one_cloud::{OneCloud, Reply, ReplyError};

@@ -22,6 +22,7 @@ mod request;
 mod roles;
 mod server;
 mod usage;
+mod values;
 
 pub use listener::Listener;
 pub use server::{Options, Proxy};

@@ -10,6 +10,7 @@ const EVENT: &str = "id! source payload:any payloadBase64 contentType supersedes
 const RECEIPT: &str = "tenant id source contentHash hash originCloud level new:boolean answeredBy";
 const SUBMIT: &str = "wait timeoutMs:integer";
 const CHANGE: &str = "plan:boolean why version:integer";
+const WRITTEN: &str = "name! version:integer! changed:boolean!";
 const TENURE: &str = "session! fencingToken:integer! validForMs:integer! leaseMs:integer! grant!";
 
 #[rustfmt::skip]
@@ -22,6 +23,10 @@ const OPERATIONS: &[Operation] = &[
     ["put", "/v1/objects/{kind}/{name}", "Create or update an object; the body has its fields", CHANGE, "*", "changes:array"],
     ["delete", "/v1/objects/{kind}/{name}", "Delete an object", CHANGE, "", "changes:array"],
     ["post", "/v1/objects", "Change several objects atomically", CHANGE, "objects:array!", "changes:array"],
+    ["get", "/v1/tenants/{tenant}/values", "Read the values under a prefix", "prefix timeoutMs:integer", "", "values:array!"],
+    ["get", "/v1/tenants/{tenant}/values/{name}", "Read a value", "timeoutMs:integer", "", "name! version:integer! text!"],
+    ["put", "/v1/tenants/{tenant}/values/{name}", "Write a value", "timeoutMs:integer", "text! version:integer force:boolean", WRITTEN],
+    ["delete", "/v1/tenants/{tenant}/values/{name}", "Delete a value", "version:integer timeoutMs:integer", "", WRITTEN],
     ["post", "/v1/provision_sla_service", "Declare devices and place a service", "plan:boolean",
         "service_id! tier! available_devices:array service_config:any", ""],
     ["post", "/v1/queues/{tenant}/{queue}/messages", "Publish a message, or an array of them", "copied:boolean",

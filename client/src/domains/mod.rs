@@ -9,3 +9,4 @@ pub mod services;
 pub mod tenants;
 pub mod tokens;
 pub mod traffic;
+pub mod values;
