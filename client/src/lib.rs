@@ -18,7 +18,7 @@
 //! | Connect and handle errors | [`context`], [`client`], [`one_cloud`], [`error`]; [`http`] for a route that has no method |
 //! | Submit and read events | [`events`], [`sign`], [`import`], [`contents`], [`watch`] |
 //! | Fetch and verify proofs | [`verify`], [`exports`], [`evidence`], [`audit_log`] |
-//! | Hold a role (leader election) | [`leases`], [`agent`] |
+//! | Hold a role (leader election) | [`leases`], [`statuses`], [`agent`] |
 //! | Publish and consume messages | [`queues`] |
 //! | Read and change declared objects | [`objects`], [`plan`], [`agreed`], [`secrets`], [`pricing`] |
 //! | Observe services, and balance load | [`services`], [`logs`], [`traffic`], [`picker`] |
@@ -57,7 +57,7 @@ pub use cluster::{backups, status};
 pub use connection::compat::ConnectionFault;
 pub use connection::{agreed, client, context, error, http, one_cloud};
 pub use context::Context;
-pub use domains::{leases, logs, picker, secrets, services, tenants, tokens, traffic, values};
+pub use domains::{leases, logs, picker, secrets, services, statuses, tenants, tokens, traffic, values};
 pub use error::Error;
 pub use finality::{contents, events, evidence, exports, import, sign, verify, watch};
 pub use one_cloud::{OneCloud, Reply, ReplyError};

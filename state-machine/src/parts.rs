@@ -166,6 +166,7 @@ domains! {
     Erasure: erasure, erasure::Command, Clouds, erasure::Erasure;
     Backups: backups, backups::Command, Clients;
     Members: members, Box<members::Command>, Clouds;
+    Statuses: statuses, Box<statuses::Command>, Clients;
 }
 
 macro_rules! kinds {

@@ -43,6 +43,12 @@ const OPERATIONS: &[Operation] = &[
     ["post", "/v1/tenants/{tenant}/roles/{name}/acquire", "Campaign for a role", "", "candidate! waitMs:integer", TENURE],
     ["post", "/v1/tenants/{tenant}/roles/{name}/renew", "Keep a role", "", "session!", TENURE],
     ["post", "/v1/tenants/{tenant}/roles/{name}/release", "Give a role up", "", "session!", ""],
+    ["get", "/v1/tenants/{tenant}/roles/{name}/statuses", "List the candidates' statuses", "timeoutMs:integer", "",
+        "statuses:array! lastHolder:any"],
+    ["delete", "/v1/tenants/{tenant}/roles/{name}/statuses", "Remove all statuses", "timeoutMs:integer", "", "version:integer!"],
+    ["put", "/v1/tenants/{tenant}/roles/{name}/statuses/{candidate}", "Publish a status", "timeoutMs:integer",
+        "status:any! ttlMs:integer! fencingToken:integer", "version:integer!"],
+    ["delete", "/v1/tenants/{tenant}/roles/{name}/statuses/{candidate}", "Withdraw a status", "timeoutMs:integer", "", "version:integer!"],
     ["get", "/livez", "Succeed whenever the proxy runs", "", "", "status!"],
     ["get", "/metrics", "Get the proxy's metrics, as OpenMetrics text", "", "", ""],
 ];

@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::error::Failure;
 use crate::listener::Listener;
 use crate::request::{buffer, discard};
-use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, usage, values};
+use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, statuses, usage, values};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
@@ -67,6 +67,7 @@ impl Proxy {
             .merge(reads::routes())
             .merge(usage::routes())
             .merge(values::routes())
+            .merge(statuses::routes(&self.cluster))
             .merge(queues::routes(&self.cluster))
             .merge(roles::routes(&self.cluster))
             .route("/openapi.json", axum::routing::get(async || axum::Json(openapi::document())))

@@ -6,6 +6,7 @@ pub mod logs;
 pub mod picker;
 pub mod secrets;
 pub mod services;
+pub mod statuses;
 pub mod tenants;
 pub mod tokens;
 pub mod traffic;

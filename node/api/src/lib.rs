@@ -57,6 +57,8 @@ pub mod services;
 pub mod signers;
 pub mod snapshots;
 pub mod status;
+#[doc(hidden)]
+pub mod statuses;
 pub mod tenants;
 pub mod traffic;
 pub mod unverified;

@@ -62,6 +62,7 @@ pub enum Prefix {
     /// The table of the boot and sequence numbers of each agent's latest signed report, which prevent replays.
     ReportCounters = b'&',
     DeploymentSignatures = b'^',
+    RoleStatuses = 0x87,
 
     // Services
     ProbeMinutes = b'N',

@@ -30,6 +30,7 @@ pub mod domain {
     pub const AGENT_REQUEST: &str = "tercet/v1/agent-request";
     pub const DEPLOYMENT: &str = "tercet/v1/deployment";
     pub const LEASE_GRANT: &str = "tercet/v1/lease-grant";
+    pub const ROLE_STATUS: &str = "tercet/v1/role-status";
     pub const CUT: &str = "tercet/v1/cut";
     pub const DECISION: &str = "tercet/v1/decision";
     pub const OBJECT: &str = "tercet/v1/object";

@@ -16,6 +16,8 @@ pub mod secrets;
 pub mod services;
 #[doc(hidden)]
 pub mod sets;
+#[doc(hidden)]
+pub mod statuses;
 pub mod tenants;
 #[doc(hidden)]
 pub mod traffic;

@@ -47,6 +47,7 @@ pub mod services;
 pub mod signers;
 pub mod snapshots;
 pub mod status;
+pub mod statuses;
 pub mod tenants;
 pub mod traffic;
 pub mod values;
@@ -103,6 +104,7 @@ pub fn routes() -> Routes {
         .and(signers::routes())
         .and(snapshots::routes())
         .and(status::routes())
+        .and(statuses::routes())
         .and(tenants::routes())
         .and(traffic::routes())
         .and(values::routes())
