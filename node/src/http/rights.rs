@@ -32,7 +32,7 @@ pub enum Access {
     Public,
     /// Any account. The handler shows and changes only what the [`Caller`]'s rights allow.
     Account,
-    /// Accounts with at least this right in the `{tenant}` of the path.
+    /// Accounts with at least this right in the `{tenant}` of the path, or on the role or the values that the request names.
     Viewer,
     Operator,
     TenantAdmin,
@@ -47,6 +47,12 @@ pub enum Access {
 struct TenantSearch {
     tenant: Option<TenantId>,
     lease: Option<String>,
+}
+
+#[derive(serde::Deserialize)]
+struct PrefixSearch {
+    #[serde(default)]
+    prefix: String,
 }
 
 /// The kind of state that a route's answer contains.
@@ -109,6 +115,11 @@ impl Policy {
                 {
                     return Some(Demand::Account);
                 }
+                if access == Access::LeaderViewer
+                    && let Some(TenantSearch { tenant: Some(tenant), lease: Some(role) }) = &search
+                {
+                    return Some(Demand::Object(ObjectId::new("role", format!("{tenant}/{role}")), Right::Viewer));
+                }
                 let tenant = search.and_then(|search| search.tenant);
                 return Some(tenant.map_or(Demand::AllTenants, |tenant| Demand::Tenant(tenant, Right::Viewer)));
             }
@@ -117,10 +128,22 @@ impl Policy {
             Some(Access::TenantAdmin) => Right::TenantAdmin,
         };
         let params = RawPathParams::from_request_parts(parts, &()).await;
-        let named = params.iter().flatten().find(|(name, _)| *name == "tenant");
+        let param = |wanted: &str| params.iter().flatten().find(|(name, _)| *name == wanted).map(|(_, value)| value);
         // The handler refuses an invalid tenant name.
-        let tenant = named.and_then(|(_, name)| TenantId::new(name).ok());
-        Some(tenant.map_or(Demand::Account, |tenant| Demand::Tenant(tenant, right)))
+        let Some(tenant) = param("tenant").and_then(|name| TenantId::new(name).ok()) else {
+            return Some(Demand::Account);
+        };
+        let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
+        let below = Vec::from_iter(route.strip_prefix("/v1/tenants/{tenant}/").unwrap_or_default().split('/'));
+        let object = |kind: &str, name: &str| Demand::Object(ObjectId::new(kind, format!("{tenant}/{name}")), right);
+        let narrow = match below[..] {
+            _ if right > Right::Operator => None,
+            ["roles" | "leases", "{name}", ..] => param("name").map(|name| object("role", name)),
+            // A right that covers the prefix covers every name that begins with it.
+            ["values"] => Query::<PrefixSearch>::try_from_uri(&parts.uri).ok().map(|it| object("value", &it.prefix)),
+            _ => None,
+        };
+        Some(narrow.unwrap_or(Demand::Tenant(tenant, right)))
     }
 }
 
@@ -129,6 +152,8 @@ impl Policy {
 pub enum Demand {
     Account,
     Tenant(TenantId, Right),
+    /// The viewer or operator right on an object, or in its tenant.
+    Object(ObjectId, Right),
     AllTenants,
 }
 
@@ -152,6 +177,9 @@ impl Caller {
         let lacking = match demand {
             Demand::Account => return Ok(()),
             Demand::Tenant(tenant, right) if self.may(tenant, *right) => return Ok(()),
+            Demand::Object(id, right) if self.may_on(id, *right) => return Ok(()),
+            Demand::Object(_, Right::Viewer) => "the viewer right on that tenant, or on that part of it",
+            Demand::Object(..) => "the operator right on that tenant, or on that part of it",
             Demand::Tenant(_, Right::Viewer) => "the viewer right on that tenant",
             Demand::Tenant(_, Right::Operator) => "the operator right on that tenant",
             Demand::Tenant(_, Right::TenantAdmin) => "the tenant-admin right on that tenant",
@@ -167,6 +195,12 @@ impl Caller {
             Self::Administrator(_) => true,
             Self::Account(known) => !tenant.is_reserved() && known.1.right(tenant) >= Some(right),
         }
+    }
+
+    /// Whether the caller has this right on an object of a tenant, or in that whole tenant.
+    pub fn may_on(&self, id: &ObjectId, right: Right) -> bool {
+        let Self::Account(known) = self else { return true };
+        id.in_tenant().is_ok_and(|(tenant, _)| !tenant.is_reserved()) && known.1.right_on(id) >= Some(right)
     }
 
     /// The account whose token the caller used, for recording in histories; `None` if the token belongs to no account.
@@ -188,7 +222,7 @@ impl Caller {
             ADMINISTRATORS | kind::HARDWARE_ROOT => true,
             ACCOUNT => id.name == known.0.as_str(),
             "tenant" => TenantId::new(&id.name).is_ok_and(|tenant| self.may(&tenant, Right::Viewer)),
-            _ => id.in_tenant().is_ok_and(|(tenant, _)| self.may(&tenant, Right::Viewer)),
+            _ => self.may_on(id, Right::Viewer),
         }
     }
 

@@ -104,3 +104,5 @@ pub const WAITS_SINCE: u32 = 10;
 
 /// The version of the register rules that added the request that publishes messages under a salted batch signature.
 pub const SALTED_BATCHES_SINCE: u32 = 10;
+/// The version of the register rules that added an account's rights on one role, and on the values under a prefix.
+pub const OBJECT_RIGHTS_SINCE: u32 = 10;

@@ -2,9 +2,10 @@
 //! all clouds have the same ones, and a grant or revocation takes effect at its position in the log.
 
 use super::tokens::{self, PublicToken};
-use crate::base::declared::{Needs, ObjectId};
-use crate::base::ids::{Hash, TenantId};
+use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId};
+use crate::base::ids::{Hash, LeaseId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::rules::OBJECT_RIGHTS_SINCE;
 use crate::base::signature::PublicKey;
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
@@ -22,6 +23,8 @@ pub const MAX_ADMINISTRATORS: usize = 64;
 pub const KEY_OF: &str = "key-of-";
 /// The wildcard that grants a right in all tenants.
 pub const ALL_TENANTS: &str = "*";
+const ROLE: &str = "role";
+const VALUE: &str = "value";
 
 /// The object kind of accounts.
 pub const ACCOUNT: &str = "account";
@@ -76,7 +79,7 @@ pub struct Token {
 pub struct Account {
     /// The keys that may sign the account's changes. A key belongs to only one account.
     pub keys: BTreeSet<PublicKey>,
-    /// The account's rights, by tenant name or [`ALL_TENANTS`].
+    /// The account's rights, by tenant name, [`ALL_TENANTS`], `role:TENANT/NAME` or `value:TENANT/PREFIX*`.
     pub rights: BTreeMap<String, Right>,
     /// The account's tokens, by name. A token that is a signing key has a second entry, named [`KEY_OF`] plus the
     /// token's hash, whose `hash` field holds the public key. That entry counts only while the token exists. A separate
@@ -122,6 +125,24 @@ impl Account {
         self.rights.get(tenant.as_str()).max(self.rights.get(ALL_TENANTS)).copied()
     }
 
+    /// The account's right on an object of a tenant: the higher of its right in that tenant, and one that names the object.
+    pub fn right_on(&self, id: &ObjectId) -> Option<Right> {
+        let in_tenant = self.right(&id.in_tenant().ok()?.0);
+        if ![ROLE, VALUE].contains(&id.kind.as_str()) {
+            return in_tenant;
+        }
+        let matches = |(kind, name): (&str, &str)| {
+            kind == id.kind && name.strip_suffix('*').map_or(name == id.name, |prefix| id.name.starts_with(prefix))
+        };
+        let named = self.rights.iter().filter(|(target, _)| target.split_once(':').is_some_and(matches));
+        named.map(|(_, right)| *right).max().max(in_tenant)
+    }
+
+    /// Whether the account is at least an operator of one whole tenant.
+    pub fn operates_a_tenant(&self) -> bool {
+        self.rights.iter().any(|(target, right)| !target.contains(':') && *right >= Right::Operator)
+    }
+
     /// The account's tokens by name, without the extra entries of `tokens` that store tokens' public keys.
     pub fn named_tokens(&self) -> impl Iterator<Item = (&String, &Token)> {
         self.tokens.iter().filter(|(name, _)| token_of_key_entry(name).is_none())
@@ -161,7 +182,7 @@ impl Account {
         existed
     }
 
-    pub(super) fn needs(&self) -> Result<Needs, String> {
+    pub(super) fn needs(&self, rules: u32) -> Result<Needs, String> {
         let named = self.named_tokens().count();
         if self.keys.len().max(named).max(self.tokens.len() - named) > MAX_CREDENTIALS {
             return Err(format!(
@@ -171,12 +192,37 @@ impl Account {
         if self.rights.len() > MAX_RIGHTS {
             return Err(format!("an account may have rights in at most {MAX_RIGHTS} named tenants; use `*` for all"));
         }
-        let tenants = self.rights.keys().filter(|tenant| *tenant != ALL_TENANTS);
-        let objects = tenants.map(|tenant| ObjectId::new("tenant", tenant)).collect();
+        let needed = |(target, right): (&String, &Right)| match target.split_once(':') {
+            Some((kind, name)) if rules >= OBJECT_RIGHTS_SINCE => {
+                needed_by_right(ObjectId::new(kind, name), *right).map_err(|why| format!("rights: {target:?}: {why}"))
+            }
+            // Older programs take any text for the name of a tenant, and refuse it as missing.
+            _ => Ok(ObjectId::new("tenant", target)),
+        };
+        let named = self.rights.iter().filter(|(target, _)| *target != ALL_TENANTS);
+        let objects = named.map(needed).collect::<Result<_, String>>()?;
         // A token can take two entries: one for its hash and one for its public key. Older versions of Tercet count
         // both against the limit of tokens, so an account whose entries exceed that limit needs newer register rules.
         let since = if self.tokens.len() > MAX_CREDENTIALS { tokens::SINCE } else { 0 };
         Ok(Needs { objects, since, ..Needs::default() })
+    }
+}
+
+/// Checks a right on a role or on values, and returns the object that must exist for it.
+fn needed_by_right(target: ObjectId, right: Right) -> Result<ObjectId, String> {
+    if right > Right::Operator {
+        return Err("the right on a role or on values must be viewer or operator".into());
+    }
+    let (tenant, name) = target.in_tenant()?;
+    let is_prefix = |text: &str| {
+        target.name.len() <= MAX_NAME_BYTES + 1
+            && !text.starts_with('/')
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte))
+    };
+    match target.kind.as_str() {
+        ROLE if LeaseId::new(name).is_ok() => Ok(target),
+        VALUE if name.strip_suffix('*').is_some_and(is_prefix) => Ok(ObjectId::new("tenant", tenant.as_str())),
+        _ => Err("write `role:TENANT/NAME`, or `value:TENANT/PREFIX*` with the beginning of a value's name".into()),
     }
 }
 

@@ -189,7 +189,7 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
         Some(_) if at.kinds.since(&id.kind) > Some(at.rules) => {
             Err(format!("{:?} is no kind of objects that all clouds support; upgrade them", id.kind))
         }
-        Some(spec) => needs(at.kinds, &id, spec).and_then(|needs| match needs.since <= at.rules {
+        Some(spec) => needs(at.kinds, &id, spec, at.rules).and_then(|needs| match needs.since <= at.rules {
             true => Ok(needs),
             false => Err("it uses a field that not all clouds support; upgrade them".into()),
         }),
@@ -237,11 +237,11 @@ fn conflict(id: &ObjectId, there: Option<&Object>) -> String {
 }
 
 /// The dependencies of an object, or the reason why its spec is invalid.
-pub(super) fn needs(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
+pub(super) fn needs(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> Result<Needs, String> {
     match id.kind.as_str() {
         ACCOUNT => {
             AccountId::new(&id.name).map_err(|error| error.to_string())?;
-            parse_spec::<Account>(spec)?.needs()
+            parse_spec::<Account>(spec)?.needs(rules)
         }
         ADMINISTRATORS => singleton(id, CLUSTER).and_then(|_| parse_spec::<Named>(spec)?.needs()),
         _ => kinds.needs(id, spec),
@@ -269,6 +269,9 @@ fn check_references(
                     "set it first with `{}`",
                     Command::new("tercet secret set").arg(&needed.name).words("--file -")
                 ),
+                false if id.kind == ACCOUNT && needed.name.contains(':') => {
+                    "for rights on a role or on values, upgrade every node first".into()
+                }
                 false => "declare it first or in the same file".into(),
             };
             return refuse(Code::MissingReference, format!("{id} names {needed}, which does not exist; {advice}"));

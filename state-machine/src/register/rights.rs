@@ -141,6 +141,7 @@ impl Author {
             // The change's author may write a `route` object in a DNS zone that is shared with the author's tenant.
             // `authorize` has checked who owns the route.
             _ if !self.granted(records, id)?.is_empty() => true,
+            (Writers::Operators, _) if self.has_only_on(id, right) => true,
             _ => needs.tenant.as_ref().is_some_and(|tenant| self.has(tenant, right)) || self.keeps_own_rights(id, spec),
         };
         if !may_write {
@@ -186,10 +187,17 @@ impl Author {
         self.account.as_ref().is_some_and(|(_, account)| account.right(tenant) >= Some(right))
     }
 
-    /// Whether the object `id` is the account of the change's author, or belongs to a tenant in which the author has
-    /// `right`.
+    /// Whether the author has `right` on this role or value, without having it in the whole tenant.
+    fn has_only_on(&self, id: &ObjectId, right: Right) -> bool {
+        self.account.as_ref().is_some_and(|(_, account)| account.right_on(id) >= Some(right))
+            && tenant_of(id).is_some_and(|tenant| !self.has(&tenant, right))
+    }
+
+    /// Whether the object `id` is the account of the change's author, or the author has `right` on it or in its tenant.
     fn covers(&self, id: &ObjectId, right: Right) -> bool {
-        self.own_account(id).is_some() || tenant_of(id).is_some_and(|tenant| self.has(&tenant, right))
+        self.own_account(id).is_some()
+            || tenant_of(id).is_some_and(|tenant| self.has(&tenant, right))
+            || self.has_only_on(id, right)
     }
 
     fn own_account(&self, id: &ObjectId) -> Option<&Account> {

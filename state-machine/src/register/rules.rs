@@ -75,7 +75,7 @@ pub(super) fn can_parse(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u3
 /// An object's tenant, references and permitted writers, as a release of Tercet that knows the register rules up to
 /// version `rules` determines them. Returns `None` if that release would consider the object invalid.
 pub(super) fn needs_under(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> Option<Needs> {
-    let needs = execute::needs(kinds, id, spec).ok()?;
+    let needs = execute::needs(kinds, id, spec, rules).ok()?;
     (needs.since.max(kinds.since(&id.kind).unwrap_or(0)) <= rules.max(VALIDATED_SINCE)).then_some(needs)
 }
 

@@ -43,7 +43,7 @@ const ACCOUNT: Kind =
             Field::new(
                 "rights",
                 Map(&Choice(&["viewer", "operator", "tenant-admin"])),
-                "Its right in each tenant, or in `*` for all.",
+                "Its right in each tenant, in `*` for all, on `role:TENANT/NAME`, or on `value:TENANT/PREFIX*`.",
             ),
             Field::new("keys", List(&Text), "The public keys that sign its changes.").generated().example(KEY),
             Field::new("tokens", Map(&Table(TOKEN)), "Its bearer tokens, by name. `tercet token create` adds one."),
@@ -123,7 +123,12 @@ fn unsigned_has_no_keys(spec: &mut Spec) {
 /// Two spellings of one tenant are left for the register to refuse.
 fn lower_case_tenants(spec: &mut Spec) {
     let Some(Value::Object(rights)) = spec.get_mut("rights") else { return };
-    let lower: Spec = rights.iter().map(|(tenant, right)| (tenant.to_lowercase(), right.clone())).collect();
+    // The names of values are case-sensitive.
+    let lower = |target: &str| {
+        let (tenant, name) = target.split_at(target.find('/').unwrap_or(target.len()));
+        tenant.to_lowercase() + name
+    };
+    let lower: Spec = rights.iter().map(|(target, right)| (lower(target), right.clone())).collect();
     if lower.len() == rights.len() {
         *rights = lower;
     }

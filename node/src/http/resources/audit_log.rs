@@ -18,7 +18,6 @@ use std::time::Duration;
 use tercet_api::audit_log::{AuditLogEntry, AuditLogPage, Cursor, CutMade, MAX_PAGE, RESUME_FROM};
 use tercet_api::erasure::AuditLogListing;
 use tercet_api::schemas::Name;
-use tercet_core::accounts::Right;
 use tercet_core::audit;
 use tercet_core::erasure::Cause;
 use tercet_core::ids::TenantId;
@@ -161,7 +160,7 @@ pub async fn cut(
     headers: HeaderMap,
 ) -> Result<Json<CutMade>, Problem> {
     if let Caller::Account(known) = &caller
-        && !known.1.rights.values().any(|right| *right >= Right::Operator)
+        && !known.1.operates_a_tenant()
     {
         let detail = format!("account {} is not an operator of any tenant; `tercet whoami` lists its rights", known.0);
         return Err(Problem::new(Code::Forbidden, detail));
