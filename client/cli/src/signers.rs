@@ -123,6 +123,11 @@ pub fn add_to_trust_file(context: &Context, keys: impl IntoIterator<Item = Openi
     trust.merge(keys);
     let is_changed = trust != context.trust_file()?;
     let Some(path) = context.trust.as_ref().filter(|_| is_changed) else { return Ok(false) };
+    if let Some(mut file) = context.access_file()? {
+        file.set_trust(&trust);
+        file.write(false)?;
+        return Ok(true);
+    }
     let json = serde_json::to_string_pretty(&trust).expect("a trust bundle has string keys") + "\n";
     let written = files::replace(path, json.as_bytes(), Readers::Anybody);
     written.map(|()| true).map_err(|error| Failure::new(OTHER, format!("cannot write {}: {error}", path.display())))

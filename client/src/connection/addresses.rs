@@ -1,5 +1,5 @@
 //! The nodes that a client asks. It begins with the context's, and follows the clouds' member lists: each answer names the lists that its node
-//! holds, and the client fetches newer ones. They are kept in `members.json` beside the context, so the next program starts from them.
+//! holds, and the client fetches newer ones. They are kept in `members.json` in the state folder, so the next program starts from them.
 //!
 //! With a trust bundle, a list needs the signature of its cloud's root key in force, and root updates are followed and stored with the lists.
 //! Without one, only a cloud's own nodes are believed, and nothing is stored. Once such a client hears of a root update, it fetches the
@@ -119,6 +119,11 @@ impl Addresses {
         (lists, nodes)
     }
 
+    /// What this client has adopted so far.
+    pub fn lists(&self) -> MemberLists {
+        lock(&self.known).lists.clone()
+    }
+
     pub fn clouds(&self) -> &[Cloud] {
         &self.latest().clouds
     }
@@ -162,9 +167,11 @@ impl Addresses {
     pub fn read_file(&self) -> bool {
         let Some(context) = &self.context else { return false };
         let has_new_roots = context.trust_file().is_ok_and(|trust| self.trust(&trust));
+        let packed = context.access_file().ok().and_then(|file| file?.member_lists());
+        let has_new_lists = packed.is_some_and(|lists| self.adopt(lists, None));
         let mut stored = context.stored_lists();
         let authorities = stored.client_authorities.take().filter(|_| context.trust.is_some());
-        let is_newer = self.adopt(stored, None) || has_new_roots;
+        let is_newer = self.adopt(stored, None) || has_new_roots || has_new_lists;
         let Known { roots, lists, stored_authorities, .. } = &mut *lock(&self.known);
         if *stored_authorities != authorities {
             *stored_authorities = authorities.filter(|it| roots.as_ref().is_some_and(|roots| it.was_signed(roots)));
@@ -181,7 +188,7 @@ impl Addresses {
         self.adopt(offered, None)
     }
 
-    /// Adopts what a node of `sender` sent, and stores it if the context's directory is writable.
+    /// Adopts what a node of `sender` sent, and stores it if the state folder is writable.
     fn take(&self, mut offered: MemberLists, sender: &CloudId) {
         self.read_file();
         let authorities = offered.client_authorities.take();
@@ -192,10 +199,15 @@ impl Addresses {
         };
         if (has_new_lists || has_new_authorities)
             && let Some(context) = self.context.as_ref().filter(|context| context.trust.is_some())
-            && let path = context.folder().join(LISTS_FILE)
-            && let Err(error) = replace(&path, &lock(&self.known).lists.to_file(), Readers::Anybody)
+            && let Err(error) = context.state_folder().map_err(std::io::Error::other).and_then(|folder| {
+                replace(&folder.join(LISTS_FILE), &lock(&self.known).lists.to_file(), Readers::Anybody)
+            })
         {
-            tracing::debug!("cannot store the member lists in {}: {error}", path.display());
+            if context.is_access_file() {
+                tracing::warn!("a restart will forget the new members, roots and authorities: {error}");
+            } else {
+                tracing::debug!("cannot store the member lists beside {}: {error}", context.path.display());
+            }
         }
         // Only what can be read back counts as stored.
         if has_new_authorities {

@@ -1,5 +1,6 @@
 //! Explains TLS certificate errors from a node: what is wrong with the certificate, and how to fix it.
 
+use crate::connection::context::AccessFile;
 use rustls::CertificateError as Bad;
 use rustls::pki_types::UnixTime;
 use std::error::Error;
@@ -61,6 +62,10 @@ fn describe(bad: &Bad, ca: Option<&Path>) -> String {
                 .to_owned()
         }
         // A rotated authority keeps the name of the old one, so a missed rotation shows up as a bad signature.
+        Bad::BadSignature if ca.is_some_and(|path| AccessFile::read(path).is_ok()) => format!(
+            "{OTHER_AUTHORITY}; after `tercetd rotate tls`, an administrator updates this access file with \
+             `tercet account create NAME --context-out FILE`"
+        ),
         Bad::BadSignature => format!(
             "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to {}, \
              or the current certificates to the node",

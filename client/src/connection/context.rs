@@ -1,7 +1,15 @@
 //! Finds and reads `context.toml`, which names the clouds, the certificate authority and the key files. `tercetd up` writes it; this
 //! module never does. A token or key file that other users can read is rejected, because it must be considered compromised.
+//!
+//! An access file, which `tercet account create --context-out` writes, is a context that holds all of that itself.
 
-use serde::Deserialize;
+mod access_file;
+
+#[doc(hidden)]
+pub use access_file::AccessFile;
+pub use access_file::STATE_ENV;
+
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::certificate::TrustBundle;
@@ -17,6 +25,7 @@ pub const DEFAULT_PATH: &str = ".tercet/context.toml";
 pub const ENV: &str = "TERCET_CONTEXT";
 /// The largest file that a context refers to, in bytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
+const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
 /// Why a context, or a file that it names, cannot be used.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -51,7 +60,7 @@ pub enum ContextError {
 }
 
 /// One node and the address of its client listener.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeAddress {
     /// The node's name, such as `aws-1`.
@@ -61,7 +70,7 @@ pub struct NodeAddress {
 }
 
 /// One cloud and its nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CloudAddress {
     /// The cloud's name, which is unique in a context.
@@ -81,7 +90,8 @@ struct File {
     clouds: Vec<CloudAddress>,
 }
 
-/// A parsed context file. All paths are resolved, and no secret is loaded yet.
+/// A parsed context file. All paths are resolved, and no secret is loaded yet. For an access file, `ca`, `token_file` and
+/// `trust` are the file's own path, so read them through the methods.
 #[derive(Debug, Clone)]
 pub struct Context {
     /// The path of the context file.
@@ -117,7 +127,10 @@ impl Context {
     /// Reads the context file at this path.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let text = text(path, read_bounded(path)?)?;
-        let file: File = toml::from_str(&text).map_err(|error| invalid(path, error))?;
+        let file: File = match toml::from_str(&text) {
+            Err(_) if AccessFile::resembles(&text) => return AccessFile::read(path)?.into_context(),
+            parsed => parsed.map_err(|error| invalid(path, error))?,
+        };
         check(&file.clouds).map_err(|why| invalid(path, why))?;
         let folder = path.parent().unwrap_or(Path::new(""));
         Ok(Self {
@@ -136,6 +149,27 @@ impl Context {
         self.path.parent().unwrap_or(Path::new(""))
     }
 
+    /// The folder for the members, root updates and authorities that clients learn, and for the proxy's files. It is the context's
+    /// own folder. For an access file, it is [`STATE_ENV`], else below `~/.local/state` or the temporary folder, and is created.
+    pub fn state_folder(&self) -> Result<PathBuf, ContextError> {
+        self.access_file()?.map_or_else(|| Ok(self.folder().to_owned()), |file| file.state_folder())
+    }
+
+    /// Whether the context holds its credentials itself.
+    pub fn is_access_file(&self) -> bool {
+        self.ca == self.path && self.path.file_name().is_some()
+    }
+
+    #[doc(hidden)]
+    pub fn access_file(&self) -> Result<Option<AccessFile>, ContextError> {
+        self.access_file_at(&self.path)
+    }
+
+    /// Reads the access file, unless `path` names a separate file.
+    pub(crate) fn access_file_at(&self, path: &Path) -> Result<Option<AccessFile>, ContextError> {
+        (self.is_access_file() && path == self.path).then(|| AccessFile::read(path)).transpose()
+    }
+
     /// Reads the certificate authorities of the nodes, as PEM. Newer ones that clients have stored beside the context replace
     /// those in the file, if a quorum of root keys has signed them.
     pub fn ca_pem(&self) -> Result<Vec<u8>, ContextError> {
@@ -146,14 +180,13 @@ impl Context {
 
     /// Reads the CA file alone.
     pub(crate) fn ca_file(&self) -> Result<Vec<u8>, ContextError> {
-        const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-        let bytes = read_bounded(&self.ca)?;
+        let bytes = self.access_file()?.map_or_else(|| read_bounded(&self.ca), |file| Ok(file.ca.into_bytes()))?;
         match tercet_core::text::decode(&bytes) {
-            Ok(pem) if pem.contains(BEGIN) => Ok(pem.into_owned().into_bytes()),
+            Ok(pem) if pem.contains(PEM_BEGIN) => Ok(pem.into_owned().into_bytes()),
             // Reject the file here. Otherwise every node would seem to belong to another cluster.
             _ => {
                 let why =
-                    format!("it contains no PEM certificate; export it in PEM format, which has the line {BEGIN}");
+                    format!("it contains no PEM certificate; export it in PEM format, which has the line {PEM_BEGIN}");
                 Err(invalid(&self.ca, why))
             }
         }
@@ -162,7 +195,7 @@ impl Context {
     /// Reads the API token from the token file.
     pub fn token(&self) -> Result<String, ContextError> {
         let path = &self.token_file;
-        let text = text(path, read_secret(path)?)?;
+        let text = self.access_file_at(path)?.map_or_else(|| text(path, read_secret(path)?), |file| Ok(file.token))?;
         let token = text.trim();
         if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
             return Err(invalid(path, "it does not hold a token"));
@@ -183,10 +216,10 @@ impl Context {
         trust.merge(self.stored_lists().root_updates.iter().map(Opening::from));
     }
 
-    /// The member lists and root updates beside the context, unverified. A missing or damaged file counts as empty,
+    /// The member lists and root updates in the state folder, unverified. A missing or damaged file counts as empty,
     /// because clients fetch its contents again.
     pub(crate) fn stored_lists(&self) -> MemberLists {
-        let bytes = read_bounded(&self.folder().join(LISTS_FILE)).unwrap_or_default();
+        let bytes = self.state_folder().and_then(|folder| read_bounded(&folder.join(LISTS_FILE))).unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
@@ -195,7 +228,7 @@ impl Context {
         let Some(path) = &self.trust else {
             return Err(invalid(&self.path, "it names no trust bundle; add trust = \"trust.json\""));
         };
-        read_json(path, read_bounded(path)?)
+        self.access_file_at(path)?.map_or_else(|| read_json(path, read_bounded(path)?), |file| file.trust_bundle())
     }
 
     /// The paths of a tenant's key and of its description.
@@ -210,6 +243,9 @@ impl Context {
 
     /// The tenant's signing key, or `None` if the tenant was made without signatures.
     pub fn signing_key(&self, tenant: &TenantId) -> Result<Option<SigningKey>, ContextError> {
+        if let Some(key) = self.access_file()?.and_then(|file| file.tenant_key(tenant)) {
+            return key;
+        }
         let (key, description) = self.tenant_files(tenant);
         if key.exists() {
             return read_signing_key(&key).map(Some);
@@ -228,11 +264,14 @@ impl Context {
 
 /// Reads an Ed25519 seed: 64 hexadecimal digits.
 pub fn read_signing_key(path: &Path) -> Result<SigningKey, ContextError> {
+    parse_seed(&text(path, read_secret(path)?)?)
+        .ok_or_else(|| invalid(path, "a key file must contain one Ed25519 seed as 64 hexadecimal digits"))
+}
+
+fn parse_seed(digits: &str) -> Option<SigningKey> {
     let mut seed = [0; 32];
-    let text = text(path, read_secret(path)?)?;
-    hex::decode_to_slice(text.trim(), &mut seed)
-        .map_err(|_| invalid(path, "a key file must contain one Ed25519 seed as 64 hexadecimal digits"))?;
-    Ok(SigningKey::from_seed(&seed))
+    hex::decode_to_slice(digits.trim(), &mut seed).ok()?;
+    Some(SigningKey::from_seed(&seed))
 }
 
 fn check(clouds: &[CloudAddress]) -> Result<(), String> {

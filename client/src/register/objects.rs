@@ -78,7 +78,8 @@ impl Author {
             );
             return Err(Error::Invalid(why));
         }
-        Ok(Self::new(context.trust_bundle()?.genesis.fed_id(), read_signing_key(&path)?))
+        let key = context.access_file_at(&path)?.map_or_else(|| read_signing_key(&path), |file| file.account_key())?;
+        Ok(Self::new(context.trust_bundle()?.genesis.fed_id(), key))
     }
 
     /// The public key of the account.
@@ -122,10 +123,11 @@ impl Author {
     }
 }
 
-/// The path of the account's key: the given one, else the environment's, else the default beside the context.
+/// The path of the account's key: the given one, else the environment's, else the access file or the default beside the context.
 pub fn key_path(context: &Context, given: Option<&Path>) -> PathBuf {
     let named = given.map(Path::to_owned).or_else(|| std::env::var_os(KEY_ENV).map(PathBuf::from));
-    named.filter(|path| !path.as_os_str().is_empty()).unwrap_or_else(|| context.folder().join(KEY_FILE))
+    let default = || if context.is_access_file() { context.path.clone() } else { context.folder().join(KEY_FILE) };
+    named.filter(|path| !path.as_os_str().is_empty()).unwrap_or_else(default)
 }
 
 /// Deserializes an object's spec. The error names the object.

@@ -33,13 +33,13 @@ Routes:
   POST /v1/provision_sla_service                 declare devices and place a service on them
   GET  /livez, /metrics, /openapi.json           the proxy itself")]
 pub struct Proxy {
-    /// The Unix socket to listen on [default: proxy.sock next to the context]
+    /// The Unix socket to listen on [default: proxy.sock next to the context, or in an access file's $TERCET_STATE_DIR]
     #[arg(long, value_name = "FILE", conflicts_with = "listen")]
     socket: Option<PathBuf>,
     /// Listen on this loopback address instead, and require a token
     #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = tercet::loopback::parse_listen)]
     listen: Option<SocketAddr>,
-    /// The token that callers must send. A missing file is created [default: proxy.token next to the context]
+    /// The token that callers must send. A missing file is created [default: proxy.token in the folder of the default socket]
     #[arg(long, value_name = "FILE", requires = "listen")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -59,7 +59,8 @@ pub async fn run(globals: &Globals, command: Proxy) -> Result<(), Failure> {
     let proxy = tercet_proxy::Proxy::new(context.clone(), options)?;
     // The path of a socket must be short, so it is relative where it can be.
     let here = std::env::current_dir().ok().filter(|here| here.parent().is_some());
-    let folder = here.and_then(|here| context.folder().strip_prefix(here).ok()).unwrap_or(context.folder());
+    let state = context.state_folder()?;
+    let folder = here.and_then(|here| state.strip_prefix(here).ok()).unwrap_or(&state);
     let (listener, shown, text) = if let Some(address) = command.listen {
         let token_file = command.token_file.unwrap_or_else(|| folder.join("proxy.token"));
         let listener = Listener::loopback(address, &context, &token_file).await?;

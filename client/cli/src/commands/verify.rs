@@ -157,7 +157,8 @@ fn named_trust_bundle(
         Err(ContextError::NotFound(_)) => return Ok(None),
         context => context?,
     };
-    let Some(mut trust) = context.trust.as_deref().map(read).transpose()? else { return Ok(None) };
+    let packed = context.access_file()?.map(|file| read_trust(file.trust.as_bytes(), pinned).map_err(refuse));
+    let Some(mut trust) = packed.or_else(|| context.trust.as_deref().map(read)).transpose()? else { return Ok(None) };
     context.add_root_updates(&mut trust);
     Ok(Some(trust))
 }

@@ -1,14 +1,19 @@
 //! `tercet account create`.
 
+use super::access_file::Output;
+use crate::declared::accounts::read;
 use crate::declared::file::{Entry, fields_of};
 use crate::declared::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use crate::declared::plan::Step;
 use crate::declared::{ChangeArgs, Cluster, Plan, carry_out, command_for};
-use crate::exit::{Failure, REFUSED};
+use crate::exit::{Failure, NO_QUORUM, REFUSED, USAGE};
 use crate::session::Globals;
 use clap::Args;
 use serde_json::{Map, Value, json};
-use tercet_core::accounts::AccountId;
+use std::path::PathBuf;
+use tercet::Agreed;
+use tercet_api::objects::Object;
+use tercet_core::accounts::{Account, AccountId};
 use tercet_core::declared::ObjectId;
 
 #[derive(Debug, Args)]
@@ -16,10 +21,14 @@ use tercet_core::declared::ObjectId;
   tercet account create ann --right shop=tenant-admin
   tercet account create auditor --right '*=viewer'
   tercet account create bob --administrator
+  tercet account create pg --role shop/pg --values shop/patroni/pg/ --context-out pg.toml
 
 The key is written to accounts/NAME.key next to the context. Give that file to its owner, who saves it as account.key next to their \
 context.toml or names it in TERCET_ACCOUNT_KEY. The rights are viewer, operator and tenant-admin; each includes the ones before it. Use \
-`tercet apply` to change the rights of an existing account.")]
+`tercet apply` to change the rights of an existing account.
+
+--context-out writes one file instead, with all that a program needs: `tercet --context pg.toml proxy`. It can be mounted as a read-only \
+secret. Repeat the command to update the addresses and public keys in that file.")]
 pub struct Create {
     /// The account's name
     #[arg(value_name = "NAME")]
@@ -27,6 +36,15 @@ pub struct Create {
     /// A right in one tenant, or in all (*); may be repeated
     #[arg(long = "right", value_name = "TENANT=RIGHT", value_parser = parse_right)]
     rights: Vec<(String, String)>,
+    /// Let it campaign for this role, and publish and read the role's statuses; may be repeated
+    #[arg(long = "role", value_name = "TENANT/ROLE", conflicts_with = "administrator")]
+    roles: Vec<String>,
+    /// Let it read and write the values whose names begin with this; may be repeated
+    #[arg(long, value_name = "TENANT/PREFIX", conflicts_with = "administrator")]
+    values: Vec<String>,
+    /// Write an access file: a complete context, with the account's key and a token
+    #[arg(long, value_name = "FILE")]
+    context_out: Option<PathBuf>,
     /// Make it a cluster administrator, effective once every cloud has seen the change
     #[arg(long)]
     administrator: bool,
@@ -41,28 +59,85 @@ fn parse_right(text: &str) -> Result<(String, String), String> {
 
 pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let after = cluster.height().await?;
-    let mut steps = Vec::new();
-    let rights: Map<String, Value> =
-        command.rights.iter().map(|(tenant, right)| (tenant.clone(), json!(right))).collect();
+    let mut plan = Plan { after: cluster.height().await?, ..Plan::default() };
     let id = ObjectId::new(ACCOUNT, command.name.as_str());
     let there = cluster.object(&id).await?;
-    if there.as_ref().is_some_and(|there| there.spec.is_some()) {
-        let get = command_for("tercet get", ACCOUNT, &id.name);
-        let why = format!("{id} exists; `{get}` shows it, and `tercet apply` changes it");
-        return Err(Failure::new(REFUSED, why));
+    let (mut spec, mut output) = (json!({ "rights": command.all_rights(&cluster)? }), None);
+    if let Some(path) = &command.context_out {
+        let mut holder = Account::default();
+        output.insert(Output::open(&cluster, path, &command.name).await?).add_credentials(&mut holder)?;
+        (spec["keys"], spec["tokens"]) = (json!(holder.keys), json!(holder.tokens));
     }
-    let mut put = |id: ObjectId, spec: Value, there| {
-        let fields = fields_of(spec.as_object().cloned().unwrap_or_default());
-        let step = Step::put(&Entry { id, line: 0, version: None, fields }, there);
-        step.map(|step| steps.extend(step)).map_err(|wrong| Failure::usage(wrong.why))
+    let step = put(id.clone(), &spec, there.clone().filter(|there| there.spec.is_none()))?;
+    let wanted = json!(step.as_ref().and_then(|step| step.after.as_ref()));
+    let mut account: Account = serde_json::from_value(wanted).map_err(|error| Failure::usage(error.to_string()))?;
+    let mut administrates = command.administrator;
+    if let Some(there) = there.as_ref().filter(|there| there.spec.is_some()) {
+        let (wanted, held) = (account.rights, read::<Account>(there)?);
+        administrates = cluster.administrators().await?.contains(&command.name);
+        let is_same = (wanted.is_empty() || wanted == held.rights) && (administrates || !command.administrator);
+        let has_file = output.as_ref().map(|output| output.belongs_to(&held));
+        if !is_same || has_file != Some(true) {
+            return Err(exists(&id, has_file == Some(false)));
+        }
+        (account, plan.unchanged) = (held, 1);
+    } else {
+        plan.steps.extend(step);
+        if command.administrator {
+            let id = ObjectId::new(ADMINISTRATORS, CLUSTER);
+            let mut accounts = cluster.administrators().await?;
+            accounts.push(command.name.clone());
+            plan.steps.extend(put(id.clone(), &json!({ "accounts": accounts }), cluster.object(&id).await?)?);
+        }
+    }
+    let Some(mut output) = output else { return carry_out(&cluster, &command.change, plan).await };
+    let path = output.path.display();
+    match cluster.check_credentials(&plan, false).await {
+        Err(failure) if failure.code == REFUSED && !output.is_new => {
+            let why = format!("the credentials in {path} were revoked with {id}; delete that file, or name a new one");
+            return Err(Failure::new(REFUSED, why));
+        }
+        checked => checked?,
+    }
+    if command.change.plan {
+        return carry_out(&cluster, &command.change, plan).await;
+    }
+    // The file comes first, so that no account exists whose credentials are lost.
+    output.write(&cluster, &account, administrates).await?;
+    let done = carry_out(&cluster, &command.change, plan).await;
+    if !done.as_ref().is_err_and(|failure| [USAGE, REFUSED, NO_QUORUM].contains(&failure.code)) {
+        tercet::tell!("wrote {path} (secret, keep it)");
+    } else if output.is_new {
+        let _ = std::fs::remove_file(output.path);
+    }
+    done
+}
+
+impl Create {
+    fn all_rights(&self, cluster: &Cluster<'_>) -> Result<Map<String, Value>, Failure> {
+        let mut rights = Map::from_iter(self.rights.iter().map(|(tenant, right)| (tenant.clone(), json!(right))));
+        for role in &self.roles {
+            rights.insert(format!("role:{}", cluster.id("role", Some(role))?.name), json!("operator"));
+        }
+        for prefix in &self.values {
+            rights.insert(format!("value:{}*", prefix.trim_end_matches('*')), json!("operator"));
+        }
+        Ok(rights)
+    }
+}
+
+fn put(id: ObjectId, spec: &Value, there: Option<Agreed<Object>>) -> Result<Option<Step>, Failure> {
+    let fields = fields_of(spec.as_object().cloned().unwrap_or_default());
+    Step::put(&Entry { id, line: 0, version: None, fields }, there).map_err(|wrong| Failure::usage(wrong.why))
+}
+
+fn exists(id: &ObjectId, has_other_credentials: bool) -> Failure {
+    let (get, delete) = (command_for("tercet get", ACCOUNT, &id.name), command_for("tercet delete", ACCOUNT, &id.name));
+    let why = match has_other_credentials {
+        true => {
+            format!("{id} exists with other credentials; choose another name, or revoke them first with `{delete}`")
+        }
+        false => format!("{id} exists; `{get}` shows it, and `tercet apply` changes it"),
     };
-    put(id, json!({ "rights": rights }), there)?;
-    if command.administrator {
-        let id = ObjectId::new(ADMINISTRATORS, CLUSTER);
-        let mut accounts = cluster.administrators().await?;
-        accounts.push(command.name.clone());
-        put(id.clone(), json!({ "accounts": accounts }), cluster.object(&id).await?)?;
-    }
-    carry_out(&cluster, &command.change, Plan { steps, after, ..Plan::default() }).await
+    Failure::new(REFUSED, why)
 }

@@ -1,5 +1,6 @@
 //! `tercet account`.
 
+mod access_file;
 mod create;
 pub mod list;
 mod recover;
@@ -11,7 +12,7 @@ use clap::Subcommand;
 /// Manage accounts and their rights (RBAC)
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create an account with a new key
+    /// Create an account with a new key, or with an access file for a program
     Create(create::Create),
     /// Create or recover an administrator with the root keys of two clouds
     Recover(recover::Recover),

@@ -120,7 +120,8 @@ fn pack(
     let text = crate::declared::file::text_of(&context.path)?;
     let mut own: toml::Table =
         text.parse().map_err(|error| Failure::usage(format!("{}: {error}", context.path.display())))?;
-    own.remove("tenant_key");
+    // The other keys name or hold the administrator's credentials.
+    own.retain(|key, _| key == "tenant" || key == "clouds");
     own.extend(
         [("ca", "ca.pem"), ("token_file", "token"), ("trust", "trust.json")]
             .map(|(key, file)| (key.into(), file.into())),

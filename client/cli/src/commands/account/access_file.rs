@@ -1,0 +1,84 @@
+//! The file that `tercet account create --context-out` writes.
+
+use crate::declared::Cluster;
+use crate::exit::{Failure, REFUSED};
+use std::path::Path;
+use tercet::context::{AccessFile, ContextError};
+use tercet_core::accounts::{ALL_TENANTS, Account, AccountId, Right};
+use tercet_core::ids::TenantId;
+use tercet_core::register::tokens::PublicToken;
+use tercet_core::time::WallMillis;
+
+/// The name of the file's token in its account.
+const TOKEN: &str = "access-file";
+
+/// An access file that is about to be written.
+pub struct Output<'a> {
+    pub path: &'a Path,
+    pub is_new: bool,
+    file: AccessFile,
+}
+
+impl<'a> Output<'a> {
+    /// Generates credentials, or reuses those in the file, so that an interrupted command can be repeated.
+    pub async fn open(cluster: &Cluster<'_>, path: &'a Path, name: &AccountId) -> Result<Self, Failure> {
+        if path == Path::new("-") {
+            return Err(Failure::usage("--context-out needs the name of a file, which you keep for later updates"));
+        }
+        if !path.exists() {
+            let file = AccessFile::new(path, name.clone(), cluster.new_token().await?.0);
+            return Ok(Self { path, is_new: true, file });
+        }
+        let genesis = cluster.context.trust_bundle()?.genesis;
+        match AccessFile::read(path) {
+            Ok(file) if file.account == *name && file.trust_bundle()?.genesis == genesis => {
+                Ok(Self { path, is_new: false, file })
+            }
+            Ok(_) | Err(ContextError::Invalid { .. }) => {
+                let why = format!("is not an access file of account {name} in this cluster; name a new file");
+                Err(Failure::new(REFUSED, format!("{} exists, and {why}", path.display())))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub fn add_credentials(&self, account: &mut Account) -> Result<(), Failure> {
+        account.keys.insert(self.file.account_key()?.public());
+        account.add_token(TOKEN, &PublicToken::of(&self.file.token), WallMillis(0));
+        Ok(())
+    }
+
+    /// Whether the file's key and token are this account's.
+    pub fn belongs_to(&self, account: &Account) -> bool {
+        let hash = PublicToken::of(&self.file.token).hash;
+        self.file.account_key().is_ok_and(|key| account.keys.contains(&key.public()))
+            && account.named_tokens().any(|(_, token)| token.hash == hash)
+    }
+
+    /// Writes the file. It gets a tenant's signing key only if the account may submit that tenant's events.
+    pub async fn write(
+        &mut self,
+        cluster: &Cluster<'_>,
+        account: &Account,
+        administrates: bool,
+    ) -> Result<(), Failure> {
+        let (context, file) = (&cluster.context, &mut self.file);
+        file.refresh(context, &cluster.client).await?;
+        let tenant_of = |target: &String| TenantId::new(target.rsplit(':').next()?.split('/').next()?).ok();
+        let mut tenants = Vec::from_iter(account.rights.keys().filter_map(tenant_of));
+        if administrates || account.rights.contains_key(ALL_TENANTS) {
+            tenants.extend(context.tenant.clone());
+        }
+        file.tenant = file.tenant.take().or_else(|| tenants.first().cloned());
+        for tenant in tenants.into_iter().filter(|it| administrates || account.right(it) >= Some(Right::Operator)) {
+            match context.signing_key(&tenant) {
+                Err(ContextError::NoTenantKey { path, .. }) => tercet::tell!(
+                    "warning: {} is missing, so the key that signs events of tenant {tenant} is not added",
+                    path.display()
+                ),
+                key => file.set_tenant_key(tenant, key?.as_ref()),
+            }
+        }
+        Ok(file.write(self.is_new)?)
+    }
+}
