@@ -35,7 +35,7 @@ const TURN: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct Author {
     fed: FedId,
-    key: SigningKey,
+    pub(crate) key: SigningKey,
     /// Clouds' root keys, which together can act as an administrator.
     roots: Vec<(CloudId, SigningKey)>,
 }

@@ -106,3 +106,5 @@ pub const WAITS_SINCE: u32 = 10;
 pub const SALTED_BATCHES_SINCE: u32 = 10;
 /// The version of the register rules that added an account's rights on one role, and on the values under a prefix.
 pub const OBJECT_RIGHTS_SINCE: u32 = 10;
+/// The version of the register rules that added the command that stores the statuses of a role's candidates.
+pub const STATUSES_SINCE: u32 = 10;

@@ -30,6 +30,7 @@ Routes:
   POST /v1/queues/TENANT/QUEUE/messages          publish; add :receive, :acknowledge, :give-back or :extend
   POST /v1/tenants/TENANT/roles/NAME/acquire     become the leader; then /renew and /release
   GET  /v1/tenants/TENANT/roles/NAME             who leads; add /watch to wait for a change
+  GET  /v1/tenants/TENANT/roles/NAME/statuses    the candidates' statuses; PUT or DELETE /CANDIDATE
   POST /v1/provision_sla_service                 declare devices and place a service on them
   GET  /livez, /metrics, /openapi.json           the proxy itself")]
 pub struct Proxy {
