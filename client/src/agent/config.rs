@@ -21,6 +21,7 @@ const MAX_IMAGE_BYTES: usize = 255;
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The agent's id, as registered with `tercet agent create`. It holds roles under this name.
+    #[serde(deserialize_with = "HolderId::deserialize_plain")]
     pub id: HolderId,
     /// The interval between the agent's heartbeat reports to the clouds when nothing changes.
     #[serde(default = "five_seconds", deserialize_with = "duration::deserialize")]

@@ -2,7 +2,7 @@
 //! `tercet_core::agents::Report`.
 
 #[cfg(feature = "schemas")]
-use crate::schemas::{AgentStatus, Name, ScopeName, SecretHex, StandingFor};
+use crate::schemas::{AgentStatus, HolderName, Name, ScopeName, SecretHex, StandingFor};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::agents::{
@@ -90,12 +90,12 @@ pub struct Leader {
     #[cfg_attr(feature = "schemas", schema(value_type = Name))]
     pub cloud: CloudId,
     /// The candidate that has this cloud's unexpired vote.
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HolderName>))]
     pub leader: Option<HolderId>,
     pub fencing_token: Option<u64>,
     pub lease_duration_ms: u32,
     pub frozen: bool,
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HolderName>))]
     pub preferred_holder: Option<HolderId>,
     /// The candidate that would be elected if the role were free now.
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]

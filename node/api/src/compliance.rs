@@ -16,6 +16,7 @@ use tercet_core::time::WallMillis;
 pub struct RequestReport {
     /// The replica or proxy that counted them. The figures of different sources are added up.
     #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    #[serde(deserialize_with = "HolderId::deserialize_plain")]
     pub source: HolderId,
     /// Any time in that minute, as Unix time in milliseconds.
     #[cfg_attr(feature = "schemas", schema(value_type = u64))]

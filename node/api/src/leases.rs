@@ -1,7 +1,7 @@
 //! Request and response types for roles: settings, claims, votes and status.
 
 #[cfg(feature = "schemas")]
-use crate::schemas::{EpochHex, GrantText, KeyHex, LeaseChange, Name, ScopeName, SignatureHex};
+use crate::schemas::{EpochHex, GrantText, HolderName, KeyHex, LeaseChange, Name, ScopeName, SignatureHex};
 use serde::{Deserialize, Serialize};
 use tercet_core::ids::{CloudId, EpochId, HolderId, LeaseId, NodeId, TenantId};
 use tercet_core::leases::{Asked, Change, Claim, Grant, Look, Release, Scope, SignedClaim, SignedVote, Spec, Vote};
@@ -21,7 +21,7 @@ pub struct LeaseRequest {
     pub duration_ms: u32,
     /// The candidate that gets the first chance when the role is free.
     #[serde(default)]
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HolderName>))]
     pub preferred: Option<HolderId>,
     /// While frozen, only the current holder gets a vote.
     #[serde(default)]
@@ -49,7 +49,7 @@ pub struct Lease {
     pub scope: Scope,
     pub lease_duration_ms: u32,
     /// The candidate that has this cloud's unexpired vote.
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HolderName>))]
     pub holder_identity: Option<HolderId>,
     pub fencing_token: Option<u64>,
     /// When that tenure began, by the wall clock of the cloud that voted first.
@@ -58,7 +58,7 @@ pub struct Lease {
     pub renew_time: Option<String>,
     /// How often the role changed hands, as far as this cloud was shown.
     pub lease_transitions: u64,
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HolderName>))]
     pub preferred_holder: Option<HolderId>,
     pub frozen: bool,
     /// This cloud's latest vote, whether or not it still holds.
@@ -73,7 +73,7 @@ pub struct Lease {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LeaseVote {
-    #[cfg_attr(feature = "schemas", schema(value_type = Name))]
+    #[cfg_attr(feature = "schemas", schema(value_type = HolderName))]
     pub holder: HolderId,
     pub token: u64,
     pub renewal: u64,
@@ -108,7 +108,7 @@ pub struct LeaseHistory {
 pub struct ClaimRequest {
     pub token: u64,
     pub renewal: u64,
-    #[cfg_attr(feature = "schemas", schema(value_type = Name))]
+    #[cfg_attr(feature = "schemas", schema(value_type = HolderName))]
     pub holder: HolderId,
     /// The public key of the candidate's process.
     #[cfg_attr(feature = "schemas", schema(value_type = KeyHex))]
@@ -153,7 +153,7 @@ pub struct ReleaseRequest {
     pub session: PublicKey,
     /// The successor. All other candidates must still wait for the lease to expire.
     #[serde(default)]
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<HolderName>))]
     pub to: Option<HolderId>,
     #[cfg_attr(feature = "schemas", schema(value_type = SignatureHex))]
     pub signature: Signature,

@@ -34,8 +34,10 @@ macro_rules! texts {
 }
 
 texts! {
-    /// The name of a cloud (at most 32 characters), a node (48), a tenant, a role, or a role holder.
+    /// The name of a cloud (at most 32 characters), a node (48), a tenant, a role, or an agent.
     Name: "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$", (1, 64), "shop";
+    /// The name of a role's candidate or holder. It may be a host name.
+    HolderName: "^[A-Za-z0-9_][A-Za-z0-9._-]*$", (1, 64), "db1.example.com";
     /// At most 256 bytes without control characters, and neither `.` nor `..`.
     EventId: "^[^\\u0000-\\u001f\\u007f-\\u009f]+$", (1, 256), "order-17";
     /// The CloudEvents source, at most 256 bytes; empty for events of the plain form.
@@ -108,7 +110,7 @@ pub struct Extras {
     pub leader: Option<Name>,
     pub leader_url: Option<String>,
     /// With `lease_held`: who has this cloud's vote.
-    pub holder: Option<Name>,
+    pub holder: Option<HolderName>,
     /// With `stale_token`: the least token of a new tenure.
     pub least_token: Option<u64>,
     /// With `overloaded`: what the header Retry-After says, in seconds.
@@ -237,14 +239,14 @@ pub enum LeaseNews {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseChanged {
-    pub preferred: Option<Name>,
+    pub preferred: Option<HolderName>,
     pub frozen: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LeaseAcquired {
-    pub holder: Name,
+    pub holder: HolderName,
     pub token: u64,
     pub acquired_at: u64,
     /// `first`, `expired` or `released`.
@@ -256,9 +258,9 @@ pub struct LeaseAcquired {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseReleased {
-    pub holder: Name,
+    pub holder: HolderName,
     pub token: u64,
-    pub to: Option<Name>,
+    pub to: Option<HolderName>,
 }
 
 /// Two holders showed a grant with one token: a cloud voted twice.
@@ -266,8 +268,8 @@ pub struct LeaseReleased {
 #[serde(deny_unknown_fields)]
 pub struct LeaseSplitBrain {
     pub token: u64,
-    pub holder: Name,
-    pub other: Name,
+    pub holder: HolderName,
+    pub other: HolderName,
 }
 
 /// An agent's candidacy for one role, with its progress.

@@ -92,7 +92,9 @@ impl Limits {
     fn refuses(&self, command: &Command) -> bool {
         let votes = match command {
             Command::Events(_) | Command::Queues(_) => true,
-            Command::Leases(command) => matches!(**command, leases::Command::Vote { .. }),
+            Command::Leases(command) => {
+                matches!(**command, leases::Command::Vote { .. } | leases::Command::Claim { .. })
+            }
             _ => false,
         };
         votes && self.no_events.load(Ordering::Relaxed)

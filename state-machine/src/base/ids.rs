@@ -35,8 +35,12 @@ pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Orderin
 }
 
 /// Defines a validated type for a human-chosen name, as in `name_id!(/** Its doc. */ QueueId, "queue", 64)`.
+/// A fourth argument names the constructor for parsing and decoding, if that is not `new`.
 macro_rules! name_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
+        name_id!($(#[$doc])* $name, $what, $max, new);
+    };
+    ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr, $parse:ident) => {
         $(#[$doc])*
         // The name's bytes are stored inline, because ids are copied and compared constantly. The zero padding sorts
         // below every character, so the arrays sort like the texts.
@@ -96,7 +100,7 @@ macro_rules! name_id {
         impl std::str::FromStr for $name {
             type Err = $crate::base::ids::InvalidId;
             fn from_str(value: &str) -> Result<Self, $crate::base::ids::InvalidId> {
-                Self::new(value)
+                Self::$parse(value)
             }
         }
         impl serde::Serialize for $name {
@@ -115,7 +119,7 @@ macro_rules! name_id {
                     }
 
                     fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<$name, E> {
-                        $name::new(value).map_err(E::custom)
+                        $name::$parse(value).map_err(E::custom)
                     }
                 }
                 d.deserialize_str(Text)
@@ -149,8 +153,35 @@ name_id!(
 );
 name_id!(
     /// The name of a role's holder or candidate: an agent, a process or a person.
-    HolderId, "holder", 64
+    ///
+    /// Parsing and decoding accept host names. `new` accepts only plain names, which agents and other objects have.
+    HolderId, "holder", 64, host
 );
+impl HolderId {
+    /// Validates a candidate's name, which may be a host name such as `pg_1` or `DB1.example.com`.
+    pub fn host(value: &str) -> Result<Self, InvalidId> {
+        let is_valid = (1..=Self::MAX_BYTES).contains(&value.len())
+            && value.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+            && !value.starts_with(['.', '-']);
+        if !is_valid {
+            let rule = "use 1 to 64 letters, digits, '.', '_' and '-', not starting with '.' or '-'";
+            return Err(InvalidId::new("holder", value, rule));
+        }
+        let mut bytes = [0; Self::MAX_BYTES];
+        bytes[..value.len()].copy_from_slice(value.as_bytes());
+        Ok(Self { bytes, len: value.len() as u8 })
+    }
+
+    /// Whether `new` accepts this name. Programs before rules 10 can decode no other.
+    pub fn is_plain(&self) -> bool {
+        Self::new(self.as_str()).is_ok()
+    }
+
+    /// Decodes a field that must have a plain name.
+    pub fn deserialize_plain<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        Self::new(String::deserialize(d)?).map_err(serde::de::Error::custom)
+    }
+}
 
 /// The key of an event within its tenant: the CloudEvents pair (source, id). In the plain JSON form the source may be
 /// empty.

@@ -84,7 +84,7 @@ impl LeaseModel {
     /// A decided claim is applied, and the vote reaches whoever asked if that one still waits for it.
     pub(super) fn vote(&self, world: &mut World, entry: &Entry, heard: bool) {
         let (claim, waited_out) = (entry.claim.claim.clone(), entry.waited_out);
-        let command = leases::Command::Vote { claim, waited_out, voted_at: WallMillis(0) };
+        let command = leases::Command::Claim { claim, waited_out, voted_at: WallMillis(0) };
         self.apply(world, entry.cloud, command);
         let vote = self.lease(world, entry.cloud).vote.filter(|vote| vote.claim == entry.claim.claim);
         if let Some(vote) = vote.filter(|_| heard) {

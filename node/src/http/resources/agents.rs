@@ -100,6 +100,7 @@ pub async fn put(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<AgentAnswer>, Problem> {
+    let id = HolderId::new(id.as_str())?;
     let request: AgentRequest = read_json(&headers, body, MAX_AGENT_BODY_BYTES).await?;
     // The register has the same rule: a tenant's account may not change an agent that a device uses, because the device
     // serves all tenants and the agent's secret authenticates it.

@@ -21,11 +21,12 @@ use tercet_api::leases::{
     ClaimRequest, GrantRequest, Lease, LeaseAnswer as Answer, LeaseHistory, LeaseRequest, LeaseVote,
 };
 use tercet_api::leases::{Leases, ReleaseRequest, Released, VoteAnswer};
-use tercet_api::schemas::{IdempotencyKey, Name};
+use tercet_api::schemas::{HolderName, IdempotencyKey, KeyHex, Name};
 use tercet_core::command::Command;
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::leases::{self, Asked, Grant};
 use tercet_core::rejection::{Code, Rejection};
+use tercet_core::signature::PublicKey;
 use utoipa::IntoParams;
 
 /// The largest request body, which fits a grant in base64 plus the other fields.
@@ -98,12 +99,15 @@ fn measure(registry: &mut Registry, noun: &'static str) -> Measure {
 }
 
 /// `?candidate=`: the candidate that `freeInMs` is computed for.
-#[derive(Debug, Deserialize, IntoParams)]
+#[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct CandidateSearch {
-    #[param(value_type = Option<Name>)]
+    #[param(value_type = Option<HolderName>)]
     candidate: Option<HolderId>,
+    /// A holder's session key. `freeInMs` is 0 if it may move to `leastToken`, after a cloud was renewed.
+    #[param(value_type = Option<KeyHex>)]
+    session: Option<PublicKey>,
 }
 
 /// `?limit=`
@@ -157,13 +161,29 @@ impl Context {
         &self,
         tenant: TenantId,
         lease: LeaseId,
-        candidate: Option<HolderId>,
+        CandidateSearch { candidate, session }: CandidateSearch,
     ) -> Result<Json<Answer>, Problem> {
+        self.expect_decodable(candidate.as_ref()).await?;
         let answer = self.api.federation.look_at_lease(tenant, lease, candidate).await;
         match answer.map_err(|error| self.refused(error))? {
-            LeaseAnswer::Status(status) => Ok(Json(Answer { lease: view(*status) })),
+            LeaseAnswer::Status(mut status) => {
+                if session.is_some_and(|session| status.lease.may_move(&session, status.look.least_token))
+                    && self.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await
+                {
+                    status.look.free_in_ms = Some(0);
+                }
+                Ok(Json(Answer { lease: view(*status) }))
+            }
             other => Err(refusal(other)),
         }
+    }
+
+    /// Keeps a host name out of the Raft log while a node could not decode it.
+    async fn expect_decodable(&self, name: Option<&HolderId>) -> Result<(), Problem> {
+        if name.is_none_or(HolderId::is_plain) || self.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await {
+            return Ok(());
+        }
+        Err(Problem::older_node())
     }
 }
 
@@ -197,6 +217,7 @@ pub async fn put(
     body: Body,
 ) -> Result<Json<Answer>, Problem> {
     let request: LeaseRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
+    context.expect_decodable(request.preferred.as_ref()).await?;
     let spec = request.spec(tenant.clone(), name.clone());
     // The request's unverified `by` is used only if the token belongs to no account.
     let by = caller.account(&context)?.map(|account| account.to_string()).or(request.by);
@@ -204,7 +225,7 @@ pub async fn put(
     asked.check().map_err(Problem::invalid)?;
     let request_id = context.request_id(&headers, ("lease", &tenant, &name), (&spec, &asked.by, &asked.why))?;
     context.commit(request_id, Command::Leases(Box::new(leases::Command::Put(spec, asked)))).await?;
-    context.lease(tenant, name, None).await
+    context.lease(tenant, name, CandidateSearch::default()).await
 }
 
 /// Lists a tenant's roles on this cloud.
@@ -238,7 +259,7 @@ pub async fn get(
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     Search(search): Search<CandidateSearch>,
 ) -> Result<Json<Answer>, Problem> {
-    context.lease(tenant, name, search.candidate).await
+    context.lease(tenant, name, search).await
 }
 
 /// Returns a role's history, as far as this node has applied it.
@@ -284,6 +305,7 @@ pub async fn vote(
     body: Body,
 ) -> Result<Json<VoteAnswer>, Problem> {
     let request: ClaimRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
+    context.expect_decodable(Some(&request.holder)).await?;
     let answer = context.api.federation.vote_on_lease(request.claim(tenant, lease)).await;
     match answer.map_err(|error| context.refused(error))? {
         LeaseAnswer::Voted(signed) => Ok(Json(VoteAnswer::from(*signed))),
@@ -308,6 +330,7 @@ pub async fn release(
     body: Body,
 ) -> Result<Json<Released>, Problem> {
     let request: ReleaseRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
+    context.expect_decodable(request.to.as_ref()).await?;
     let release = request.release(tenant, lease);
     if release.verify(&context.fed).is_err() {
         return Err(Problem::new(Code::BadSignature, "the release is not signed by the session that it names"));
@@ -344,6 +367,11 @@ pub async fn show(
         );
         return Err(refused(detail));
     }
-    context.commit(None, Command::Leases(Box::new(leases::Command::Show(grant, context.api.env.wall.now())))).await?;
-    context.lease(tenant, name, None).await
+    context.expect_decodable(Some(&grant.claim.holder)).await?;
+    let known = context.api.replica.read(|view| view.state.lease(view.records, &tenant, &name))?;
+    let is_move = known.and_then(|lease| lease.tenure).is_some_and(|tenure| tenure.is_moved_by(&grant.claim))
+        && context.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await;
+    let command = if is_move { leases::Command::ShowMove } else { leases::Command::Show };
+    context.commit(None, Command::Leases(Box::new(command(grant, context.api.env.wall.now())))).await?;
+    context.lease(tenant, name, CandidateSearch::default()).await
 }

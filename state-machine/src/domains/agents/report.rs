@@ -48,6 +48,7 @@ pub struct Report {
     /// The tenant that owns the agent.
     pub tenant: TenantId,
     /// The agent's name within its tenant, under which it also holds roles.
+    #[serde(deserialize_with = "HolderId::deserialize_plain")]
     pub agent: HolderId,
     /// A counter that increases with each start of the agent.
     pub boot: u64,

@@ -1,6 +1,7 @@
 //! Applies votes on lease claims. A cloud votes once per key and never for two tenures at once: a vote for a new tenure
 //! needs a higher fencing token, and the previous tenure must be released or expired (`judge.rs`).
 
+use super::judge::Rules;
 use super::{
     Asked, Ballot, Because, Change, Claim, Command, Fact, Grant, Lease, MAX_DURATION_MS, MAX_HISTORY, MAX_LEASES,
     MIN_DURATION_MS, Release, Scope as Voters, Spec, Tenure, Vote, What, ledger,
@@ -27,11 +28,15 @@ pub(crate) fn apply(mut scope: Scope<'_, Fact>, command: &Command) -> Answer<Opt
     match command {
         Command::Put(spec, asked) => put(scope, spec, asked)?,
         Command::Vote { claim, waited_out, voted_at } => {
-            return vote(scope, claim, *waited_out, *voted_at).map(|vote| Some(Box::new(vote)));
+            return vote(scope, claim, *waited_out, *voted_at, Rules::Original).map(|vote| Some(Box::new(vote)));
+        }
+        Command::Claim { claim, waited_out, voted_at } => {
+            return vote(scope, claim, *waited_out, *voted_at, Rules::Current).map(|vote| Some(Box::new(vote)));
         }
         Command::Release(release, at) => take_release(scope, release, *at, None)?,
         Command::Abandon(release, at) => take_release(scope, release, *at, Some(super::ABANDONED))?,
-        Command::Show(grant, at) => show(scope, grant, *at)?,
+        Command::Show(grant, at) => show(scope, grant, *at, Rules::Original)?,
+        Command::ShowMove(grant, at) => show(scope, grant, *at, Rules::Current)?,
         Command::Declare { tenant, lease, scope: voters, duration_ms, ledger, asked } => {
             let (preferred, frozen) = match known(scope.records, tenant, lease)? {
                 Some(Lease { spec, .. }) => (spec.preferred, spec.frozen),
@@ -103,9 +108,15 @@ fn put(scope: &mut Scope<'_, Fact>, spec: &Spec, asked: &Asked) -> Answer {
     Ok(())
 }
 
-fn vote(scope: &mut Scope<'_, Fact>, claim: &Claim, waited_out: Option<Ballot>, voted_at: WallMillis) -> Answer<Vote> {
+fn vote(
+    scope: &mut Scope<'_, Fact>,
+    claim: &Claim,
+    waited_out: Option<Ballot>,
+    voted_at: WallMillis,
+    rules: Rules,
+) -> Answer<Vote> {
     let mut lease = expect(scope, &claim.tenant, &claim.lease)?;
-    lease.admits(&scope.cloud, claim, waited_out)?;
+    lease.admits(&scope.cloud, claim, waited_out, rules)?;
     if scope.rights.is_witness(scope.records, &claim.tenant, &claim.holder)? {
         return Err(Rejection::Witness(claim.holder.clone()).into());
     }
@@ -157,7 +168,7 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis, 
 
 /// Records the current holder from a grant. A second grant with the same fencing token for another holder or process is
 /// reported as split brain (PROTOCOL.md section 14, "A Byzantine cloud").
-fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
+fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis, rules: Rules) -> Answer {
     let claim = &grant.claim;
     let mut lease = expect(scope, &claim.tenant, &claim.lease)?;
     let known = lease.tenure.clone();
@@ -190,9 +201,11 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
         keep(scope, &lease);
         return Ok(());
     }
+    let has_moved =
+        rules == Rules::Current && known.as_ref().is_some_and(|known| known.is_moved_by(claim) && now < known.ends);
     let because = match &known {
         None => Because::First,
-        Some(known) if known.released => Because::Released,
+        Some(known) if known.released || has_moved => Because::Released,
         Some(_) => Because::Expired,
     };
     let vacant_ms = known.as_ref().map(|known| now.0.saturating_sub(known.ends.0));
@@ -216,7 +229,7 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     let (holder, token) = (claim.holder.clone(), claim.token);
     let acquired_at = granted.acquired_at;
     let what = What::Acquired { holder: holder.clone(), token, acquired_at, because, vacant_ms };
-    change(scope, &mut lease, Asked::by(&holder, at), what);
+    change(scope, &mut lease, Asked { why: has_moved.then(|| super::MOVED.into()), ..Asked::by(&holder, at) }, what);
     let Claim { tenant, lease: name, .. } = claim.clone();
     scope.tell(Fact::LeaseAcquired { tenant, lease: name, token, holder, vacant_ms });
     keep(scope, &lease);

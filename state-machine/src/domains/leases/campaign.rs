@@ -3,8 +3,8 @@
 //! suspended.
 
 use super::{
-    Claim, Grant, NotVoted, Release, Scope, SignedClaim, SignedVote, Spec, TOKEN_SPREAD, TOKENS_BETWEEN_RENEWALS,
-    token_floor,
+    Ballot, Claim, Grant, MIN_DURATION_MS, NotVoted, Release, Scope, SignedClaim, SignedVote, Spec, TOKEN_SPREAD,
+    TOKENS_BETWEEN_RENEWALS, is_of_later_epoch, token_floor,
 };
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, HolderId};
@@ -62,6 +62,8 @@ pub struct Campaign {
     /// The latest claim and the time at which it was sent. Only votes for this claim count.
     round: Option<Round>,
     held: Option<(Grant, Duration)>,
+    /// The deadline of the process that this one succeeds, after [`Campaign::resume`].
+    inherited: Duration,
 }
 
 #[derive(Clone)]
@@ -79,7 +81,7 @@ impl Campaign {
     /// Starts a campaign for a lease. `key` must be new for each campaign, because the key distinguishes this process
     /// from others with the same holder name.
     pub fn new(genesis: Genesis, openings: Vec<Opening>, spec: Spec, holder: HolderId, key: SigningKey) -> Self {
-        Self { genesis, openings, spec, holder, key, token: 1, round: None, held: None }
+        Self { genesis, openings, spec, holder, key, token: 1, round: None, held: None, inherited: Duration::ZERO }
     }
 
     /// The settings of the role that this process competes for.
@@ -173,7 +175,20 @@ impl Campaign {
     /// sends the claim (PROTOCOL.md section 14, "Time"), or the holder could act after the clouds consider the lease
     /// expired.
     pub fn ask(&mut self, now: Duration) -> SignedClaim {
+        self.ask_for(now, self.spec.duration_ms)
+    }
+
+    /// Like [`Campaign::ask`], for a duration up to the role's lease. A cloud waits only for its latest vote, so the
+    /// claim is lengthened to cover what is left of earlier grants.
+    pub fn ask_for(&mut self, now: Duration, duration_ms: u32) -> SignedClaim {
+        let left_ms = self.deadline().saturating_sub(now).as_nanos().div_ceil(1_000_000);
+        let duration_ms = duration_ms.max(u32::try_from(left_ms).unwrap_or(u32::MAX));
         let renewal = self.round.as_ref().map_or(0, |round| round.claim.renewal + 1);
+        let claim = self.begin_round(now, renewal, duration_ms.max(MIN_DURATION_MS).min(self.spec.duration_ms));
+        claim.sign(&self.genesis.fed_id(), &self.key)
+    }
+
+    fn begin_round(&mut self, asked_at: Duration, renewal: u64, duration_ms: u32) -> Claim {
         let claim = Claim {
             tenant: self.spec.tenant.clone(),
             lease: self.spec.lease.clone(),
@@ -181,10 +196,39 @@ impl Campaign {
             renewal,
             holder: self.holder.clone(),
             session: self.key.public(),
-            duration_ms: self.spec.duration_ms,
+            duration_ms,
         };
-        self.round = Some(Round { asked_at: now, claim: claim.clone(), votes: BTreeMap::new() });
-        claim.sign(&self.genesis.fed_id(), &self.key)
+        self.round = Some(Round { asked_at, claim: claim.clone(), votes: BTreeMap::new() });
+        claim
+    }
+
+    /// Continues the tenure of an ended process that had the same key and clock. That process must have signed no
+    /// claim after `last`, none that lasts beyond `deadline`, and no release. The lease is held after the next grant.
+    pub fn resume(&mut self, last: Ballot, deadline: Duration) {
+        (self.token, self.inherited) = (last.token, deadline);
+        self.begin_round(Duration::ZERO, last.renewal, 0);
+    }
+
+    /// The latest claim, unless it was released.
+    pub fn claim(&self) -> Option<&Claim> {
+        self.round.as_ref().map(|round| &round.claim)
+    }
+
+    /// The time until which anyone may be acting on this session's grants, including those from before a restart.
+    pub fn deadline(&self) -> Duration {
+        self.until().unwrap_or_default().max(self.inherited)
+    }
+
+    /// Moves the next renewal to a fencing token of a later epoch, for which a renewed cloud can vote. There is no way
+    /// back, so enough clouds for a grant must be ready to give this session the same token. Returns whether it moved.
+    pub fn move_token(&mut self, looks: &[Look]) -> bool {
+        let ready = || looks.iter().filter(|look| look.free_in_ms == Some(0));
+        let agreed = ready().map(|look| look.least_token).find(|token| {
+            let clouds = ready().filter(|look| look.least_token == *token).map(|look| &look.cloud);
+            is_of_later_epoch(*token, self.token) && self.spec.scope.is_met(&self.genesis, &clouds.collect())
+        });
+        self.token = agreed.unwrap_or(self.token);
+        agreed.is_some()
     }
 
     /// Verifies and counts a vote for the latest claim. A vote for an earlier claim is refused: its cloud started the
@@ -207,7 +251,7 @@ impl Campaign {
             let grant = Grant { claim: round.claim.clone(), scope: self.spec.scope.clone(), votes };
             // The lease's duration counts from before the claim was sent, and so from before any cloud started its
             // expiry timer.
-            let until = round.asked_at + Duration::from_millis(u64::from(self.spec.duration_ms));
+            let until = round.asked_at + Duration::from_millis(u64::from(round.claim.duration_ms));
             self.held = Some((grant, until));
         }
         Ok(())
@@ -244,7 +288,7 @@ impl Campaign {
     /// must already have stopped acting, because the clouds may vote for a successor at once.
     pub fn release(&mut self, to: Option<HolderId>) -> Option<Release> {
         let round = self.round.take()?;
-        self.held = None;
+        (self.held, self.inherited) = (None, Duration::ZERO);
         self.token = round.claim.token.saturating_add(1);
         Some(Release::sign(&self.genesis.fed_id(), &round.claim, to, &self.key))
     }

@@ -3,12 +3,20 @@
 //! vote whose expiry it observed.
 
 use super::{
-    Ballot, Claim, Election, Lease, Look, Scope, TOKEN_SPREAD, TOKENS_BETWEEN_RENEWALS, token_floor, wait_for,
+    Ballot, Claim, Election, Lease, Look, MIN_DURATION_MS, Scope, TOKEN_SPREAD, TOKENS_BETWEEN_RENEWALS, token_floor,
 };
 use crate::base::ids::HolderId;
 use crate::base::rejection::Rejection;
 use crate::domains::scope::Cloud;
 use std::time::Duration;
+
+/// The rules under which a claim is judged. An old Raft entry must get the answer that it got at first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rules {
+    /// Before `CLAIMS_SINCE`: every claim is for the whole lease, and no holder moves to a new token.
+    Original,
+    Current,
+}
 
 impl Lease {
     /// Tells a candidate when it may claim the lease, and with which fencing token. `known_for` is the time since the
@@ -24,7 +32,7 @@ impl Lease {
         let never = elsewhere || self.spec.frozen || !cloud.may_vote;
         let left = match self.is_free_for(candidate) {
             true => Duration::ZERO,
-            false => (wait_for(self.spec.duration_ms) + self.rank_delay(candidate, election)).saturating_sub(known_for),
+            false => (self.wait() + self.rank_delay(candidate, election)).saturating_sub(known_for),
         };
         // Round up, because a candidate that claims too early is refused and has to retry.
         let left = left.as_nanos().div_ceil(1_000_000) as u64;
@@ -37,7 +45,7 @@ impl Lease {
     pub fn judge(&self, cloud: &Cloud<'_>, claim: &Claim, known_for: Duration) -> Result<Option<Ballot>, Rejection> {
         let left = self.left(known_for);
         let waited_out = if left.is_zero() { self.ballot() } else { None };
-        self.admits(cloud, claim, waited_out)?;
+        self.admits(cloud, claim, waited_out, Rules::Current)?;
         // The first vote on a lease also waits for the lease's duration plus the clock drift margin (PROTOCOL.md
         // section 14, "Voting"). The cloud may have lost its state, and the holder of a forgotten vote may still be
         // acting.
@@ -49,7 +57,13 @@ impl Lease {
 
     /// Checks a claim against the rules of PROTOCOL.md section 14, "Voting". `waited_out` is the vote that the Raft
     /// leader saw expire.
-    pub(super) fn admits(&self, cloud: &Cloud<'_>, claim: &Claim, waited_out: Option<Ballot>) -> Result<(), Rejection> {
+    pub(super) fn admits(
+        &self,
+        cloud: &Cloud<'_>,
+        claim: &Claim,
+        waited_out: Option<Ballot>,
+        rules: Rules,
+    ) -> Result<(), Rejection> {
         if !cloud.may_vote {
             return Err(Rejection::EpochNotOpen);
         }
@@ -62,10 +76,10 @@ impl Lease {
                 spec.lease
             )));
         }
-        // Refuse a claim whose duration differs from the lease's. A cloud computes its wait before it votes for a
-        // successor from the lease's duration (PROTOCOL.md section 14, "Time"), so a holder that claimed a longer one
-        // would still be acting when its successor gets a vote.
-        if claim.duration_ms != spec.duration_ms {
+        // A cloud that has forgotten its vote waits for the lease's duration (PROTOCOL.md section 14, "Time"), so a
+        // holder that claimed a longer one would still be acting when its successor gets a vote.
+        let shortest = if rules == Rules::Current { MIN_DURATION_MS } else { spec.duration_ms };
+        if !(shortest..=spec.duration_ms).contains(&claim.duration_ms) {
             let (asked, is) = (claim.duration_ms, spec.duration_ms);
             return Err(Rejection::BadLease(format!("{} lasts {is} ms, but the claim asks for {asked}", spec.lease)));
         }
@@ -73,7 +87,9 @@ impl Lease {
         if let Some(vote) = known.filter(|vote| vote.claim.is_of_tenure(claim)) {
             // The tenure that has this cloud's vote may renew without waiting. A released tenure cannot be resumed,
             // because its successor may already be acting (PROTOCOL.md section 14, "Voting").
-            if claim.renewal >= vote.claim.renewal && self.released.is_none() {
+            // A vote for the same renewal with another duration would convict this cloud.
+            let is_repeated = (claim.renewal, claim.duration_ms) == (vote.claim.renewal, vote.claim.duration_ms);
+            if (claim.renewal > vote.claim.renewal || is_repeated) && self.released.is_none() {
                 return Ok(());
             }
             return Err(Rejection::StaleToken { lease: spec.lease.clone(), least: self.least_token(cloud) });
@@ -100,6 +116,9 @@ impl Lease {
                 "token {} of {} is too far ahead of the tokens that this cloud knows; a new tenure may use {least}",
                 claim.token, spec.lease
             )));
+        }
+        if rules == Rules::Current && self.may_move(&claim.session, claim.token) {
+            return Ok(());
         }
         if spec.frozen {
             return Err(Rejection::LeaseFrozen(spec.lease.clone()));

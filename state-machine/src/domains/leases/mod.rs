@@ -17,7 +17,7 @@ mod ledger;
 mod waits;
 
 pub use crate::base::limits::MAX_LEASES;
-pub use crate::base::rules::ABANDON_SINCE;
+pub use crate::base::rules::{ABANDON_SINCE, CLAIMS_SINCE};
 pub(crate) use apply::{all, apply, drop_votes, find, history};
 pub use bytes::{CLAIM_BYTES, MAX_GRANT_BYTES};
 pub use campaign::{Campaign, Look, Plan, Unusable};
@@ -359,7 +359,15 @@ pub enum Command {
     /// Releases a role on behalf of a holder that has stopped answering. The role's history gives [`ABANDONED`] as the
     /// reason.
     Abandon(Release, WallMillis),
+    /// Like `Vote`, under the rules of [`CLAIMS_SINCE`]: the claim may be shorter than the lease, or move its holder to
+    /// a new fencing token.
+    Claim { claim: Claim, waited_out: Option<Ballot>, voted_at: WallMillis },
+    /// Like `Show`, but the history records a holder's move to a new fencing token as such, and not as a failover.
+    ShowMove(Grant, WallMillis),
 }
+
+/// The reason that a role's history gives for a tenure that continues the previous one.
+pub const MOVED: &str = "the holder moved to a new token after a cloud was renewed";
 
 /// The reason that a role's history gives when the role was released on behalf of a holder that stopped answering.
 pub const ABANDONED: &str = "the program did not renew it in time";
@@ -460,6 +468,11 @@ fn token_floor(numbers: impl Iterator<Item = u32>) -> u64 {
     numbers.map(u64::from).sum::<u64>().saturating_mul(TOKENS_BETWEEN_RENEWALS)
 }
 
+/// Whether some cloud began a new epoch between two fencing tokens.
+fn is_of_later_epoch(token: u64, earlier: u64) -> bool {
+    token / TOKENS_BETWEEN_RENEWALS > earlier / TOKENS_BETWEEN_RENEWALS
+}
+
 impl Claim {
     /// The claim's fencing token and renewal number.
     pub fn ballot(&self) -> Ballot {
@@ -503,6 +516,11 @@ impl Release {
 }
 
 impl Tenure {
+    /// Whether the claim continues this tenure under a fencing token of a later epoch.
+    pub fn is_moved_by(&self, claim: &Claim) -> bool {
+        !self.released && self.session == claim.session && is_of_later_epoch(claim.token, self.token)
+    }
+
     /// Whether the claim belongs to this tenure.
     pub fn is_of(&self, claim: &Claim) -> bool {
         (self.token, &self.holder, self.session) == (claim.token, &claim.holder, claim.session)
@@ -531,7 +549,20 @@ impl Lease {
     /// The time until this cloud's latest vote on the role expires, so that the cloud may vote for another holder.
     /// `known_for` is the time since the Raft leader first saw that vote.
     pub fn left(&self, known_for: Duration) -> Duration {
-        wait_for(self.spec.duration_ms).saturating_sub(known_for)
+        self.wait().saturating_sub(known_for)
+    }
+
+    /// How long the latest vote binds this cloud. A holder's latest claim covers all its earlier grants
+    /// ([`Campaign::ask_for`]). A forgotten vote may have been for the whole lease.
+    fn wait(&self) -> Duration {
+        wait_for(self.vote.as_ref().map_or(self.spec.duration_ms, |vote| vote.claim.duration_ms))
+    }
+
+    /// Whether this session has the cloud's vote under a fencing token of an earlier epoch than `token`. It may then
+    /// move to `token` without waiting, because the wait protects only that session.
+    pub fn may_move(&self, session: &PublicKey, token: u64) -> bool {
+        let vote = self.vote.as_ref().filter(|_| self.released.is_none());
+        vote.is_some_and(|vote| vote.claim.session == *session && is_of_later_epoch(token, vote.claim.token))
     }
 
     /// The fencing token and renewal number of this cloud's latest vote.

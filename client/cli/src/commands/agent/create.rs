@@ -32,7 +32,7 @@ the options. To replace both files, delete ID.json first; options that you do no
 `tercet apply` does. Without an account key it registers the agent on each cloud separately; run it again if a cloud was unreachable.")]
 pub struct Create {
     /// The agent's id
-    #[arg(value_name = "ID")]
+    #[arg(value_name = "ID", value_parser = |name: &str| HolderId::new(name))]
     id: HolderId,
     /// Election priority: among candidates with the same epoch, the highest weight leads [default: 1]
     #[arg(long, value_name = "N")]

@@ -27,7 +27,7 @@ Declares the device, its agent, and the account device-NAME. With the folder's c
 `tercet delete enrolment NAME` revokes the enrolment. Enrolling a device again replaces its token.")]
 pub struct Enrol {
     /// The device's name
-    #[arg(value_name = "DEVICE")]
+    #[arg(value_name = "DEVICE", value_parser = |name: &str| HolderId::new(name))]
     device: HolderId,
     /// The cloud that the device belongs to
     #[arg(long = "in", value_name = "CLOUD")]
