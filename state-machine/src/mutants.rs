@@ -159,6 +159,7 @@ planted! {
     MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";
     LastWriterWins, Core, "state-machine/src/register/execute.rs", "a change is made although its object has another version by now";
+    StaleValueRead, Simulation, "node/src/domains/values.rs", "a node answers a read of values without a read barrier, even after a renewal";
     RightsNotChecked, Core, "state-machine/src/register/rights.rs", "an account changes what its rights do not cover";
     PassedOverCounts, Model, "state-machine/src/register/order.rs", "a link is in force through clouds that passed it over";
     LatestVoteAlone, Core, "state-machine/src/register/order.rs", "only a cloud's latest vote says what it passed over";

@@ -337,6 +337,7 @@ kinds! {
         queues::forget::QueueRetentionSpec;
         backups::PolicySpec;
         crate::base::roots::RootUpdate;
+        values::ValueSpec;
     }
 }
 
@@ -350,6 +351,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: secrets::RESHARE, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: traffic::CHALLENGE, most: traffic::MAX_CHALLENGES, is_per_tenant: true },
+    Limit { kind: values::VALUE, most: values::MAX_VALUES, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
     Limit { kind: backups::BACKUP_POLICY, most: backups::MAX_POLICIES, is_per_tenant: false },
     Limit { kind: billing::BILL, most: billing::MAX_BILLS, is_per_tenant: false },

@@ -62,6 +62,7 @@ pub mod statuses;
 pub mod tenants;
 pub mod traffic;
 pub mod unverified;
+pub mod values;
 #[doc(hidden)]
 pub mod verdict;
 pub mod watch;

@@ -93,6 +93,7 @@ codes! {
     StaleToken            "stale_token"             409   REFUSED     FINAL  NOTHING  "The fencing token is stale";
     TenantFixed           "tenant_fixed"            409   REFUSED     FINAL  NOTHING  "This part of a tenant never changes";
     TimeoutExceeded       "timeout_exceeded"        409   NO_QUORUM   FINAL  NOTHING  "The message got no quorum in time";
+    TooFrequent           "too_frequent"            429   REFUSED     FINAL  NOTHING  "The write exceeds a rate limit";
     TooLarge              "too_large"               422   REFUSED     FINAL  NOTHING  "The command exceeds a limit";
     Unauthenticated       "unauthenticated"         401   REFUSED     FINAL  NOTHING  "A valid bearer token is needed";
     UnknownAgent          "unknown_agent"           404   REFUSED     FINAL  NOTHING  "The agent is unknown";

@@ -126,6 +126,12 @@ pub(crate) trait Objects {
     /// The spec of an earlier version of an object.
     fn version(&self, id: &ObjectId, number: u64) -> Result<Option<Vec<u8>>, Broken>;
 
+    /// The number of an object's latest stored version, which may be its deletion, or 0 if it never existed.
+    fn latest_version(&self, id: &ObjectId) -> Result<u64, Broken>;
+
+    /// The time of the block that wrote a stored version of an object.
+    fn written_at(&self, id: &ObjectId, number: u64) -> Result<Option<WallMillis>, Broken>;
+
     /// The state machine's key-value store as it was before the register change that is being validated, for a check
     /// that needs an object's history.
     fn stored(&self) -> &dyn Records;

@@ -108,3 +108,5 @@ pub const SALTED_BATCHES_SINCE: u32 = 10;
 pub const OBJECT_RIGHTS_SINCE: u32 = 10;
 /// The version of the register rules that added the command that stores the statuses of a role's candidates.
 pub const STATUSES_SINCE: u32 = 10;
+/// The version of the register rules that added the `value` kind.
+pub const VALUES_SINCE: u32 = 10;

@@ -21,3 +21,5 @@ pub mod statuses;
 pub mod tenants;
 #[doc(hidden)]
 pub mod traffic;
+#[doc(hidden)]
+pub mod values;

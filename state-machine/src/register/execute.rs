@@ -103,6 +103,14 @@ impl Objects for After<'_> {
         Ok(super::version(self.records, id, number)?.and_then(|object| object.spec))
     }
 
+    fn latest_version(&self, id: &ObjectId) -> Result<u64, Broken> {
+        Ok(super::object(self.records, id)?.map_or(0, |object| object.version))
+    }
+
+    fn written_at(&self, id: &ObjectId, number: u64) -> Result<Option<WallMillis>, Broken> {
+        Ok(super::version(self.records, id, number)?.map(|object| object.time))
+    }
+
     fn stored(&self) -> &dyn Records {
         self.records
     }

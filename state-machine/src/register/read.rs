@@ -2,12 +2,12 @@
 
 use super::apply::own;
 use super::change::{self, Change};
-use super::link::{Link, Place};
+use super::link::{self, Link, Place};
 use super::motion::Motion;
 use super::objects::{
     LINKS, NEEDED, OBJECTS, OUTCOMES, Object, Outcome, UNDO, VERSIONS, key, key_of_link, key_of_need,
 };
-use super::{CHANGES, MOTIONS, Register, SECRETS, SYSTEM, accounts, rights};
+use super::{CHANGES, MAX_JUMP, MOTIONS, Register, SECRETS, SYSTEM, accounts, rights};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::genesis::Genesis;
@@ -59,6 +59,34 @@ impl Register {
     /// Whether this cloud has executed no block yet, or has heard of a higher one than it has executed.
     pub fn may_be_behind(&self) -> bool {
         self.recent.is_empty() || self.index.heard.keys().next_back() > Some(&self.head().place.number)
+    }
+
+    /// Whether this cloud may have executed more blocks before it was renewed than it has now (ordering.md, "Reads of values").
+    pub fn may_have_forgotten(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
+        if !ledger.may_vote() {
+            return Ok(true);
+        }
+        let (head, floor) = (self.head().place.number, ledger.cloud().renewals_floor());
+        if head >= floor || ledger.opening(&ledger.me).is_none_or(|opening| opening.number == 0) {
+            return Ok(false);
+        }
+        if ledger.lacks_history(records)? {
+            return Ok(true);
+        }
+        // The votes from before the renewal are back. If a later block was in force, a child of the head has a quorum among them.
+        let links = own(super::LINKS);
+        let bases = ((head >> 32)..(floor >> 32)).map(|renewals| head.max(renewals << 32));
+        for number in bases.flat_map(|base| base + 1..=base + MAX_JUMP) {
+            let Some(tag) = ledger.tag(&links, &link::key(number)) else { return Ok(true) };
+            let Some(record) = ledger.seen(records, &tag)? else { continue };
+            for first in record.votes.iter() {
+                let alike = record.votes.iter().filter(|it| it.vote.content == first.vote.content);
+                if ledger.genesis.is_quorum(ledger.genesis.set(alike.map(|it| &it.cloud))) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// The last executed block.
@@ -174,7 +202,26 @@ pub fn objects(
     limit: usize,
 ) -> Result<Vec<(ObjectId, Object)>, Broken> {
     let prefix = kind.map_or_else(Vec::new, |kind| [kind.as_bytes(), &[0]].concat());
-    let found = OBJECTS.starting(records, &prefix, after.map(key).as_deref(), limit)?;
+    scan(records, &prefix, after, limit)
+}
+
+/// Like [`objects()`], for the objects of one kind whose names begin with `prefix.name`.
+pub fn objects_under(
+    records: &dyn Records,
+    prefix: &ObjectId,
+    after: Option<&ObjectId>,
+    limit: usize,
+) -> Result<Vec<(ObjectId, Object)>, Broken> {
+    scan(records, &[prefix.kind.as_bytes(), &[0], prefix.name.as_bytes()].concat(), after, limit)
+}
+
+fn scan(
+    records: &dyn Records,
+    prefix: &[u8],
+    after: Option<&ObjectId>,
+    limit: usize,
+) -> Result<Vec<(ObjectId, Object)>, Broken> {
+    let found = OBJECTS.starting(records, prefix, after.map(key).as_deref(), limit)?;
     let named = |(key, object): (Vec<u8>, Object)| {
         let text = String::from_utf8(key).map_err(|_| Broken("the key of an object is no text".into()))?;
         let mut parts = text.split('\0');

@@ -28,6 +28,7 @@ mod tests;
 mod traffic;
 pub mod units;
 mod value;
+mod values;
 
 pub use effects::Transition;
 pub use field::{Field, Type};
@@ -57,6 +58,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         services::KINDS,
         traffic::KINDS,
         queues::KINDS,
+        values::KINDS,
         billing::KINDS,
         erasure::KINDS,
         bills::KINDS,
