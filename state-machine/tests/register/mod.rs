@@ -25,6 +25,7 @@ mod secrets;
 mod tiers;
 mod traffic;
 mod upgrade;
+mod values;
 mod waiting;
 mod weights;
 

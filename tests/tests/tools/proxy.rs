@@ -1,5 +1,7 @@
 //! `tercet proxy`, called as a program in another language would: with plain HTTP over a socket.
 
+mod values;
+
 use crate::tools::context_with;
 use serde_json::{Value, json};
 use std::io::{Read, Write};

@@ -1,0 +1,93 @@
+//! Values: their writers and limits, and when a renewed cloud may serve them.
+
+use super::cluster::{Cluster, Put, Value, account, learn};
+use super::*;
+use tercet_core::rules::VALUES_SINCE;
+use tercet_core::values::{BURST, BURST_WINDOW_MS, MAX_TEXT_BYTES, THROTTLED_INTERVAL_MS};
+
+const SYNC: &str = "shop/pg_1/sync";
+
+fn value<'a>(name: &'a str, text: &str) -> [Put<'a>; 1] {
+    [("value", name, json!({ "text": text }))]
+}
+
+#[test]
+fn operators_write_values_of_valid_names_and_sizes_once_the_rules_have_them() {
+    let mut cluster = Cluster::before_upgrade();
+    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, VALUES_SINCE - 1));
+    cluster.refuses("ann", &value(SYNC, "a"), Code::InvalidRequest, "upgrade");
+    cluster.upgrade();
+    cluster
+        .must("ann", &[("account", "bob", account(&["bob"], &[], &json!({ "shop": "operator", "bank": "viewer" })))]);
+    cluster.must("bob", &value(SYNC, &"x".repeat(MAX_TEXT_BYTES)));
+    cluster.refuses("bob", &value(SYNC, &"x".repeat(MAX_TEXT_BYTES + 1)), Code::TooLarge, "the limit is 32768");
+    cluster.refuses("bob", &value("bank/sync", "a"), Code::Forbidden, "operator right");
+    for name in ["shop/", "shop/a//b", "shop/a/../b", "shop/a b", "shop/a\0"] {
+        cluster.refuses("bob", &value(name, "a"), Code::InvalidRequest, "letters");
+    }
+}
+
+#[test]
+fn a_late_write_fails_after_any_newer_version_even_with_the_same_text() {
+    let mut cluster = Cluster::upgraded();
+    cluster.must("ann", &value(SYNC, "a"));
+    for (is_deleted, version) in [(false, 2), (true, 4)] {
+        let late = cluster.0.change("ann", "aws", &value(SYNC, "late"));
+        if is_deleted {
+            cluster.must("ann", &[("value", SYNC, Value::Null)]);
+        }
+        cluster.must("ann", &value(SYNC, "a"));
+        let late = cluster.0.submit("gcp", "ann", &late);
+        cluster.0.settle(&NAMES);
+        assert_eq!(cluster.0.refusal("aws", &late).unwrap().code(), Code::ChangeConflict);
+        assert_eq!(cluster.0.object("aws", "value", SYNC).unwrap().version, version);
+    }
+}
+
+#[test]
+fn a_burst_throttles_only_that_value_and_never_a_forced_version_or_a_deletion() {
+    let mut cluster = Cluster::upgraded();
+    let write = value(SYNC, "a");
+    (0..BURST).for_each(|_| cluster.must("ann", &write));
+    cluster.refuses("ann", &write, Code::TooFrequent, "one every 5 s");
+    cluster.must("ann", &value("shop/other", "a"));
+
+    let forced = [("value", SYNC, json!({ "force": BURST + 1 }))];
+    cluster.must("ann", &forced);
+    cluster.refuses("ann", &forced, Code::TooFrequent, "");
+    cluster.must("ann", &[("value", SYNC, Value::Null)]);
+    cluster.refuses("ann", &write, Code::TooFrequent, "");
+
+    cluster.0.clouds.passed += THROTTLED_INTERVAL_MS;
+    cluster.must("ann", &write);
+    cluster.refuses("ann", &write, Code::TooFrequent, "");
+    cluster.0.clouds.passed += BURST_WINDOW_MS;
+    (0..3).for_each(|_| cluster.must("ann", &write));
+}
+
+#[test]
+fn a_renewed_cloud_abstains_until_it_has_executed_what_it_acknowledged() {
+    let abstains = |register: &Register, at: &str| {
+        let (cloud, state) = &register.clouds.clouds[at];
+        state.register().may_have_forgotten(state, &cloud.records).unwrap()
+    };
+    let mut register = Cluster::upgraded().0;
+    let change = register.change("ann", "aws", &value(SYNC, "a"));
+    register.submit("aws", "ann", &change);
+    register.settle(&["aws", "gcp"]);
+    register.clouds.lose("gcp");
+    learn(&mut register, "gcp", register::RULES);
+    assert!(abstains(&register, "gcp"));
+
+    let content = change.content();
+    register.clouds.withheld = register.clouds.clouds["aws"].1.tag(&content.tenant, &content.key);
+    register.clouds.reopen("gcp");
+    NAMES.iter().for_each(|at| register.clouds.introduce_all(at));
+    register.clouds.exchange(&NAMES);
+    assert!(register.clouds.clouds["gcp"].1.may_vote() && register.object("gcp", "value", SYNC).is_none());
+    assert_eq!(NAMES.map(|at| abstains(&register, at)), [false, false, true]);
+
+    register.clouds.withheld = None;
+    register.settle(&NAMES);
+    assert!(register.object("gcp", "value", SYNC).is_some() && !abstains(&register, "gcp"));
+}
