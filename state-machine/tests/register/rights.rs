@@ -1,6 +1,6 @@
 //! What tenant administrators and enrolled devices may change.
 
-use super::cluster::{Cluster, Value, account, agent};
+use super::cluster::{Cluster, Value, account, agent, learn, role};
 use super::*;
 
 const ONLY: &str = "only a cluster administrator may";
@@ -112,4 +112,41 @@ fn a_change_that_names_an_unknown_secret_blocks_no_other() {
         assert_eq!(register.refusal("gcp", &change), None);
     }
     assert_eq!(register.progress("gcp", &stuck), Some(Progress::Waiting));
+}
+
+#[test]
+fn a_right_on_a_role_and_a_prefix_changes_only_those_values() {
+    let mut cluster = Cluster::upgraded();
+    let rights = json!({"role:shop/pg": "operator", "value:shop/pg/*": "operator", "value:shop/all/*": "viewer"});
+    cluster.must("ann", &[("role", "shop/pg", role()), ("account", "pg", account(&["pg"], &[], &rights))]);
+    let text = || json!({"text": "a"});
+    cluster.must("pg", &[("value", "shop/pg/sync", text())]);
+    cluster.must("pg", &[("value", "shop/pg/sync", Value::Null)]);
+    cluster.must("ann", &[("value", "shop/all/x", text())]);
+    for put in [
+        ("value", "shop/pg2/sync", text()),
+        ("value", "shop/pg", text()),
+        ("value", "bank/pg/sync", text()),
+        ("value", "shop/all/x", Value::Null),
+        ("role", "shop/pg", Value::Null),
+        ("agent", "shop/pg", agent()),
+        ("account", "pg", account(&["pg"], &[], &json!({"value:shop/*": "operator"}))),
+    ] {
+        cluster.refuses("pg", &[put], Code::Forbidden, "pg may not change");
+    }
+}
+
+#[test]
+fn a_right_on_an_object_needs_rules_10_and_a_valid_target() {
+    let mut cluster = Cluster::before_upgrade();
+    let with = |target: &str, right: &str| [("account", "pg", account(&["pg"], &[], &json!({ target: right })))];
+    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 9));
+    cluster.refuses("ann", &with("value:shop/*", "operator"), Code::MissingReference, "upgrade every node");
+    cluster.upgrade();
+    for target in ["role:shop/*", "role:pg", "value:shop/pg", "value:shop*", "value:*/pg*", "secret:shop/db"] {
+        cluster.refuses("ann", &with(target, "viewer"), Code::InvalidRequest, target);
+    }
+    cluster.refuses("ann", &with("value:shop/*", "tenant-admin"), Code::InvalidRequest, "viewer or operator");
+    cluster.refuses("ann", &with("role:shop/typo", "operator"), Code::MissingReference, "role shop/typo");
+    cluster.must("ann", &with("value:shop/*", "operator"));
 }

@@ -1,5 +1,6 @@
 //! Replacing a cloud or a root key, with real processes.
 
+mod access_file;
 mod combinations;
 mod in_turn;
 mod load;

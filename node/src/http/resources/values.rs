@@ -24,7 +24,7 @@ use utoipa::IntoParams;
 const PAGE: usize = 64;
 
 pub fn routes() -> Routes {
-    routes![list(AnyRight): [NoLeader, TooLarge]]
+    routes![list(Viewer): [NoLeader, TooLarge]]
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
