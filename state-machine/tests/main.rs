@@ -24,5 +24,6 @@ mod roles;
 mod rollouts;
 mod root_updates;
 mod scenarios;
+mod statuses;
 mod support;
 mod vectors;

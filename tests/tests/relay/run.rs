@@ -141,7 +141,7 @@ impl Run {
     fn repeat(&mut self, step: &Step, round: &mut usize) -> Result<(), String> {
         let repeats = match step {
             Step::Command { repeats, .. } => *repeats,
-            Step::Request { method, .. } => method == "GET",
+            Step::Request { method, path, .. } => method == "GET" || path.contains("/statuses"),
             _ => matches!(step, Step::Pages(_)),
         };
         lock(&self.shared.liar).current.clear();

@@ -1,5 +1,6 @@
 //! `tercet proxy`, called as a program in another language would: with plain HTTP over a socket.
 
+mod statuses;
 mod values;
 
 use crate::tools::context_with;
@@ -33,7 +34,10 @@ struct Reply {
 
 impl Sidecar {
     fn start(cli: &Cli, options: &[&str]) -> Self {
-        let process = cli.start(&[&["proxy", "-o", "json"], options].concat());
+        Self::listening(cli.start(&[&["proxy", "-o", "json"], options].concat()))
+    }
+
+    fn listening(process: Process) -> Self {
         let listens = eventually("the proxy listens", LIMIT, || {
             serde_json::from_str::<Value>(&process.output()).map_err(|_| process.output())
         });

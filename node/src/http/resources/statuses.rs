@@ -1,6 +1,7 @@
 //! The statuses of a role's candidates. Clients write to every cloud and merge the clouds' lists, so clouds never
 //! exchange statuses.
 
+use crate::domains::values::read_barrier;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, read_json};
@@ -44,7 +45,13 @@ struct Current {
     now: Millis,
 }
 
-fn current(context: &Context, tenant: &TenantId, role: &LeaseId) -> Result<Current, Problem> {
+async fn current(context: &Context, tenant: &TenantId, role: &LeaseId) -> Result<Current, Problem> {
+    // A cloud that is still catching up would judge keys by old accounts.
+    if !read_barrier(&context.api.federation.shared).await.unwrap_or(false) {
+        let detail =
+            format!("cloud {} has no leader or has not caught up; retry, or see `tercet status`", context.cloud);
+        return Err(Problem::new(Code::NoLeader, detail));
+    }
     let found = context.api.replica.read(|view| {
         let Some(lease) = view.state.lease(view.records, tenant, role)? else { return Ok(None) };
         let (mut stored, mut revoked) = (Stored::of(view.records, tenant, role)?, Vec::new());
@@ -77,8 +84,7 @@ pub async fn list(
     State(context): State<Arc<Context>>,
     Params((tenant, role)): Params<(TenantId, LeaseId)>,
 ) -> Result<Json<StatusEntries>, Problem> {
-    context.api.replica.read_barrier().await.map_err(|error| context.refused(error))?;
-    let Current { stored, now, .. } = current(&context, &tenant, &role)?;
+    let Current { stored, now, .. } = current(&context, &tenant, &role).await?;
     Ok(Json(StatusEntries { entries: stored.entries(now) }))
 }
 
@@ -107,8 +113,7 @@ pub async fn write(
     if !context.api.federation.all_nodes_know(STATUSES_SINCE).await {
         return Err(Problem::invalid("some nodes of this cloud may not support statuses; upgrade and start them all"));
     }
-    context.api.replica.read_barrier().await.map_err(|error| context.refused(error))?;
-    let Current { mut stored, revoked, highest_token, now } = current(&context, &tenant, &role)?;
+    let Current { mut stored, revoked, highest_token, now } = current(&context, &tenant, &role).await?;
     if !context.api.replica.read(|view| may_publish(&view, &tenant, &role, &update.key))? {
         let detail = format!("key {} belongs to no account that may campaign for role {tenant}/{role}", update.key);
         return Err(Problem::new(Code::Forbidden, detail));
