@@ -21,6 +21,7 @@ mod reads;
 mod request;
 mod roles;
 mod server;
+mod sessions;
 mod statuses;
 mod usage;
 mod values;

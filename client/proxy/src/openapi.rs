@@ -10,7 +10,7 @@ const EVENT: &str = "id! source payload:any payloadBase64 contentType supersedes
 const RECEIPT: &str = "tenant id source contentHash hash originCloud level new:boolean answeredBy";
 const SUBMIT: &str = "wait timeoutMs:integer";
 const CHANGE: &str = "plan:boolean why version:integer";
-const WRITTEN: &str = "name! version:integer! changed:boolean!";
+const WRITTEN: &str = "name! version:integer! changed:boolean! state! leaseMs:integer!";
 const TENURE: &str = "session! fencingToken:integer! validForMs:integer! leaseMs:integer! grant!";
 
 #[rustfmt::skip]
@@ -39,10 +39,15 @@ const OPERATIONS: &[Operation] = &[
         "receipts:array! leaseMs:integer", ""],
     ["get", "/v1/tenants/{tenant}/roles/{name}", "Tell who leads, as one cloud knows it", "", "", "leader:any fencingToken:any"],
     ["get", "/v1/tenants/{tenant}/roles/{name}/watch", "Wait until another holder leads, or nobody",
-        "fencingToken:integer waitMs:integer", "", "leader:any fencingToken:integer! changed:boolean!"],
+        "fencingToken:integer waitMs:integer", "", "leader:any fencingToken:integer! changed:boolean! state! leaseMs:integer!"],
     ["post", "/v1/tenants/{tenant}/roles/{name}/acquire", "Campaign for a role", "", "candidate! waitMs:integer", TENURE],
     ["post", "/v1/tenants/{tenant}/roles/{name}/renew", "Keep a role", "", "session!", TENURE],
     ["post", "/v1/tenants/{tenant}/roles/{name}/release", "Give a role up", "", "session!", ""],
+    ["post", "/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/acquire", "Renew a named session's role, or campaign for it", "",
+        "durationMs:integer waitMs:integer", TENURE],
+    ["post", "/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/renew", "Renew a named session's role at the clouds", "",
+        "durationMs:integer waitMs:integer", TENURE],
+    ["post", "/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/release", "Give a named session's role up", "", "grant", "released:boolean!"],
     ["get", "/v1/tenants/{tenant}/roles/{name}/statuses", "List the candidates' statuses", "timeoutMs:integer", "",
         "statuses:array! lastHolder:any"],
     ["delete", "/v1/tenants/{tenant}/roles/{name}/statuses", "Remove all statuses", "timeoutMs:integer", "", "version:integer!"],

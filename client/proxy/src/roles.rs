@@ -20,21 +20,23 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
-use tercet::leases::{Candidate, Held, Views, Waiting, boottime};
+use tercet::leases::{Candidate, Held, RoleState, Waiting, boottime};
 use tercet::{loopback, tell};
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
-use tercet_core::leases::ABANDONED;
+use tercet_core::leases::{ABANDONED, Grant};
 use tercet_core::rejection::Code;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The most roles that one proxy holds.
-const MAX_SESSIONS: usize = 1024;
+pub const MAX_SESSIONS: usize = 1024;
 /// How long `acquire` waits by default.
-const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+pub const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 /// How long `watch` waits by default, and between two questions to the clouds.
 const DEFAULT_WATCH: Duration = Duration::from_secs(30);
-const WATCH_PAUSE: Duration = Duration::from_millis(250);
+const WATCH_PAUSE: Duration = Duration::from_millis(200);
+/// How long the last question of `watch` may outlast the wait.
+const WATCH_OVERRUN: Duration = Duration::from_secs(3);
 /// This fraction of the lease is not promised to the program, in case its clock runs slower.
 const MARGIN_DIVISOR: u32 = 20;
 
@@ -59,13 +61,25 @@ struct Session {
 /// The answer to `acquire` and `renew`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Tenure {
+pub struct Tenure {
     session: String,
     fencing_token: u64,
     valid_for_ms: u64,
     lease_ms: u64,
     /// The clouds' signed votes, for a resource that verifies them itself.
     grant: String,
+}
+
+impl Tenure {
+    pub fn new(session: &str, grant: &Grant, valid_for: Duration, lease: Duration) -> Self {
+        Self {
+            session: session.to_owned(),
+            fencing_token: grant.claim.token,
+            valid_for_ms: valid_for.as_millis() as u64,
+            lease_ms: lease.as_millis() as u64,
+            grant: grant.to_text(),
+        }
+    }
 }
 
 pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
@@ -90,13 +104,7 @@ impl Session {
         let lease = self.held.duration();
         let valid_for = self.held.left().min(lease).saturating_sub(lease / MARGIN_DIVISOR);
         self.heard = boottime();
-        Some(Tenure {
-            session: id.to_owned(),
-            fencing_token: grant.claim.token,
-            valid_for_ms: valid_for.as_millis() as u64,
-            lease_ms: lease.as_millis() as u64,
-            grant: grant.to_text(),
-        })
+        Some(Tenure::new(id, &grant, valid_for, lease))
     }
 
     /// Returns the lease, for the caller to release.
@@ -129,18 +137,29 @@ async fn watch(
     Search(search): Search<WatchSearch>,
 ) -> Result<Response, Failure> {
     let (client, deadline) = (&roles.cluster.client, Instant::now() + request::wait(search.wait_ms, DEFAULT_WATCH));
-    let clouds = client.clouds().len();
     loop {
-        let (views, is_late) = (Views::ask(client, &tenant, &name).await?, Instant::now() >= deadline);
-        let (leader, token) = views.holder(clouds).map_or((None, 0), |(holder, token)| (Some(holder), token));
-        let changed = search.fencing_token != Some(token);
-        match views.unknown(clouds).or_else(|| views.unconfirmed(clouds)) {
-            Some(error) if is_late || search.fencing_token.is_none() => return Err(error.into()),
-            None if is_late || changed => {
-                return Ok(Proof::Quorum.json(json!({ "leader": leader, "fencingToken": token, "changed": changed })));
+        let read = timeout_at(deadline + WATCH_OVERRUN, RoleState::read(client, &tenant, &name)).await;
+        let silent = |_| Failure::new(Code::NoLeader, format!("too few clouds say who holds role {tenant}/{name}"));
+        let is_late = Instant::now() >= deadline;
+        match read.map_err(silent)? {
+            Ok((state, lease)) => {
+                let (state, leader, token) = match state {
+                    RoleState::Held(holder, token) => ("held", Some(holder), token),
+                    RoleState::Free => ("free", None, 0),
+                    RoleState::Starting => ("starting", None, 0),
+                };
+                let changed = search.fencing_token != Some(token);
+                if is_late || changed {
+                    return Ok(Proof::Quorum.json(json!({
+                        "state": state, "leader": leader, "fencingToken": token, "changed": changed,
+                        "leaseMs": lease.as_millis() as u64,
+                    })));
+                }
             }
-            _ => sleep(WATCH_PAUSE).await,
+            Err(tercet::Error::NoQuorum(_)) if !is_late && search.fencing_token.is_some() => {}
+            Err(error) => return Err(error.into()),
         }
+        sleep(WATCH_PAUSE).await;
     }
 }
 

@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::error::Failure;
 use crate::listener::Listener;
 use crate::request::{buffer, discard};
-use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, statuses, usage, values};
+use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, sessions, statuses, usage, values};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
@@ -57,7 +57,7 @@ impl Proxy {
     }
 
     /// Serves until the future is dropped. Roles are not released then, because their programs may act until their deadlines.
-    pub async fn serve(self, listener: Listener) {
+    pub async fn serve(self, listener: Listener, session_folder: PathBuf) {
         let loopback =
             listener.credentials().map(|(address, token)| Loopback { guard: Guard::new(address), token: token.into() });
         let router = Router::new()
@@ -70,6 +70,7 @@ impl Proxy {
             .merge(statuses::routes(&self.cluster))
             .merge(queues::routes(&self.cluster))
             .merge(roles::routes(&self.cluster))
+            .merge(sessions::routes(&self.cluster, session_folder))
             .route("/openapi.json", axum::routing::get(async || axum::Json(openapi::document())))
             .fallback(unknown_route)
             .method_not_allowed_fallback(unknown_method)

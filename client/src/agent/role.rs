@@ -282,7 +282,7 @@ impl Role {
     async fn promote(&self, held: &Held) -> Result<(), String> {
         let grant = held.check().map_err(|lost| lost.to_string())?;
         let folder = &self.tenure.folder;
-        let written = Promoted::begin(folder, grant.claim.token).and_then(|()| grant::write(folder, &grant));
+        let written = Promoted::begin(folder, held.first_token).and_then(|()| grant::write(folder, &grant));
         written.map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
         if let Some(deployed) = &self.deployed {
             deployed.catch_up(&grant, held.duration() / 4).await;
@@ -384,7 +384,8 @@ impl Role {
     /// lease before the lease expires.
     async fn watchdog(&self, held: &Held) -> Option<Watchdog> {
         let left = held.left().saturating_sub(held.duration() / 8);
-        Watchdog::start(&self.tenure, held.check().ok()?.claim.token, left).await
+        held.check().ok()?;
+        Watchdog::start(&self.tenure, held.first_token, left).await
     }
 
     /// Keeps the `grant` file current for containers and hooks. Returns once the watchdog process has begun to end the
@@ -394,10 +395,14 @@ impl Role {
         loop {
             sleep(CHECK_INTERVAL.min(held.duration() / 8)).await;
             let Ok(grant) = held.check() else { continue };
-            if Promoted::left(folder).is_ok_and(|left| left != grant.claim.token.to_string()) {
+            if Promoted::left(folder).is_ok_and(|left| left != held.first_token.to_string()) {
                 return;
             }
             let _ = grant::write(folder, &grant);
+            // The fencing token rises after a cloud is renewed.
+            self.shared.update_standing(&self.config.name, |standing| {
+                standing.owns.iter_mut().for_each(|owned| owned.token = grant.claim.token);
+            });
         }
     }
 

@@ -110,3 +110,6 @@ pub const OBJECT_RIGHTS_SINCE: u32 = 10;
 pub const STATUSES_SINCE: u32 = 10;
 /// The version of the register rules that added the `value` kind.
 pub const VALUES_SINCE: u32 = 10;
+/// The version of the register rules that added claims below a role's lease, host names as candidates, and a holder's
+/// move to a new fencing token.
+pub const CLAIMS_SINCE: u32 = 10;

@@ -29,6 +29,7 @@ Routes:
   POST /v1/objects                               change several objects at once
   POST /v1/queues/TENANT/QUEUE/messages          publish; add :receive, :acknowledge, :give-back or :extend
   POST /v1/tenants/TENANT/roles/NAME/acquire     become the leader; then /renew and /release
+  POST …/roles/NAME/sessions/CANDIDATE/acquire   the same, with a tenure that survives restarts
   GET  /v1/tenants/TENANT/roles/NAME             who leads; add /watch to wait for a change
   GET  /v1/tenants/TENANT/roles/NAME/statuses    the candidates' statuses; PUT or DELETE /CANDIDATE
   POST /v1/provision_sla_service                 declare devices and place a service on them
@@ -43,6 +44,9 @@ pub struct Proxy {
     /// The token that callers must send. A missing file is created [default: proxy.token in the folder of the default socket]
     #[arg(long, value_name = "FILE", requires = "listen")]
     token_file: Option<PathBuf>,
+    /// The folder for the files of named sessions [default: proxy.sessions in the folder of the socket, or of the default socket]
+    #[arg(long, value_name = "DIR")]
+    sessions: Option<PathBuf>,
     #[command(flatten)]
     account: AccountArgs,
 }
@@ -62,6 +66,8 @@ pub async fn run(globals: &Globals, command: Proxy) -> Result<(), Failure> {
     let here = std::env::current_dir().ok().filter(|here| here.parent().is_some());
     let state = context.state_folder()?;
     let folder = here.and_then(|here| state.strip_prefix(here).ok()).unwrap_or(&state);
+    let beside = command.socket.as_deref().and_then(std::path::Path::parent).unwrap_or(folder);
+    let sessions = command.sessions.unwrap_or_else(|| beside.join("proxy.sessions"));
     let (listener, shown, text) = if let Some(address) = command.listen {
         let token_file = command.token_file.unwrap_or_else(|| folder.join("proxy.token"));
         let listener = Listener::loopback(address, &context, &token_file).await?;
@@ -75,7 +81,7 @@ pub async fn run(globals: &Globals, command: Proxy) -> Result<(), Failure> {
     };
     output::print(&if globals.is_json() { shown.to_string() } else { format!("listening on {text}") })?;
     tokio::select! {
-        () = proxy.serve(listener) => {}
+        () = proxy.serve(listener, sessions) => {}
         () = stopped() => {}
     }
     Ok(())

@@ -17,7 +17,7 @@ pub use tercet_api::leases::{Lease as LeaseView, LeaseVote as VoteView};
 use tercet_core::agents::{Agent, AgentSecret, Candidate, Report, Standing};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{CloudId, FedId, Hash, HolderId, LeaseId, TenantId};
-use tercet_core::leases::{Asked, Change, Grant, Release, SignedClaim, SignedVote, Spec};
+use tercet_core::leases::{Asked, Change, Claim, Grant, Release, SignedClaim, SignedVote, Spec};
 
 /// A call is resent if it has no answer after an eighth of its timeout. Time is short: renewal starts after a third of
 /// the lease's duration, and the holder's workload is stopped after three quarters.
@@ -77,6 +77,17 @@ impl OneCloud {
         patience: Patience,
     ) -> Reply<LeaseView> {
         let call = call(Method::GET, tenant, &[lease.as_str()]).query_if("candidate", candidate);
+        self.read_lease(call, tenant, lease, patience).await
+    }
+
+    /// Like [`OneCloud::lease`], but the lease is also free if the claim's session may move to a new fencing token.
+    pub(super) async fn lease_for(&self, claim: &Claim, patience: Patience) -> Reply<LeaseView> {
+        let call = call(Method::GET, &claim.tenant, &[claim.lease.as_str()]);
+        let call = call.query("candidate", &claim.holder).query("session", claim.session);
+        self.read_lease(call, &claim.tenant, &claim.lease, patience).await
+    }
+
+    async fn read_lease(&self, call: Call, tenant: &TenantId, lease: &LeaseId, patience: Patience) -> Reply<LeaseView> {
         let answer = self.send_soon(call, patience).await?;
         let cloud = answer.cloud().clone();
         Ok(answer.try_map(|answer| {

@@ -1,6 +1,11 @@
 //! Leader election from the candidate's side: acquires a lease and renews it. The pure `Campaign` makes the decisions; this module adds
 //! the clock, the requests and the waiting. An unresponsive cloud never delays a quorum of the others.
 
+mod session;
+mod session_file;
+
+pub use session::{Session, SessionError};
+
 use super::{LeaseView, boottime};
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::Error;
@@ -8,8 +13,9 @@ use crate::connection::one_cloud::{OneCloud, ReplyError};
 use crate::lock;
 use futures::future::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
+use session_file::SessionFile;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::certificate::TrustBundle;
@@ -28,6 +34,11 @@ const POLL_GRACE: Duration = Duration::from_millis(50);
 /// The maximum backoff after too few clouds answered, and the minimum backoff after a split vote.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(500);
 const SPLIT_PAUSE: Duration = Duration::from_millis(50);
+/// After a cloud has refused a first claim, the others get this long plus a round trip, because a silent one would settle nothing.
+const SPLIT_GRACE: Duration = Duration::from_millis(200);
+/// The longest pause after a split vote, in round trips. It and the grace double with each split in a row, up to this many times.
+const SPLIT_ROUND_TRIPS: u32 = 4;
+const MAX_SPLIT_DOUBLINGS: u32 = 8;
 /// The timeout for sending a grant or a release to a cloud.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a release waits for requests that are still showing the grant to clouds. A cloud that never sees the
@@ -74,8 +85,13 @@ struct Shared {
     campaign: Mutex<Campaign>,
     voters: Vec<CloudId>,
     duration: Duration,
+    /// The duration that claims ask for. Only a [`Session`] sets it below the lease.
+    wanted_ms: AtomicU32,
+    file: Option<SessionFile>,
     /// The clouds that still have to be shown the grant.
     unaware: Mutex<BTreeSet<CloudId>>,
+    /// The fencing token of the grant that was shown last.
+    shown: AtomicU64,
     /// Each request that is showing the grant holds a receiver, so that a release can wait for those requests.
     showing: watch::Sender<()>,
     /// The errors of the latest vote requests. A read-only token can poll a lease, so only a vote request reveals the
@@ -91,8 +107,10 @@ struct Shared {
 #[error("the lease is lost: it could not be renewed in time")]
 pub struct Lost;
 
-/// A held lease. It is renewed in the background until this value is released or dropped.
+/// A held lease. It is renewed in the background until this value is released or dropped. Its fencing token rises after a cloud is renewed.
 pub struct Held {
+    /// The fencing token with which the lease was acquired.
+    pub(crate) first_token: u64,
     shared: Arc<Shared>,
     renewing: JoinHandle<()>,
 }
@@ -113,7 +131,12 @@ impl Candidate {
         holder: HolderId,
     ) -> Result<Self, Error> {
         let spec = spec(&client, &tenant, &lease).await?;
-        let seed: [u8; 32] = crate::random();
+        Ok(Self::of(client, trust, spec, holder, None))
+    }
+
+    fn of(client: Arc<Client>, trust: TrustBundle, spec: Spec, holder: HolderId, file: Option<SessionFile>) -> Self {
+        let seed: [u8; 32] = file.as_ref().map_or_else(crate::random, |file| file.seed);
+        let (tenant, lease, wanted_ms) = (spec.tenant.clone(), spec.lease.clone(), spec.duration_ms.into());
         let duration = Duration::from_millis(u64::from(spec.duration_ms));
         let (genesis, openings) = (trust.genesis.clone(), trust.openings.clone());
         let is_strict = spec.scope == tercet_core::leases::Scope::Strict;
@@ -125,14 +148,17 @@ impl Candidate {
             voters: campaign.voters(),
             campaign: Mutex::new(campaign),
             duration,
+            wanted_ms,
+            file,
             unaware: Mutex::default(),
+            shown: AtomicU64::default(),
             showing: watch::Sender::new(()),
             refusals: Mutex::default(),
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
         let (waiting, is_forbidden, apart_since) = Default::default();
-        Ok(Self { shared: Arc::new(shared), waiting, holder, tenant, lease, is_strict, is_forbidden, apart_since })
+        Self { shared: Arc::new(shared), waiting, holder, tenant, lease, is_strict, is_forbidden, apart_since }
     }
 
     /// Subscribes to the reason for which `acquire` is currently waiting.
@@ -169,30 +195,32 @@ impl Candidate {
                 }
             }
         }
-        // Reset the reason for waiting, so that subscribers are notified if it recurs in the next `acquire`.
-        self.set_waiting(Waiting::Turn);
-        lock(&self.shared.unaware).extend(self.shared.voters.iter().cloned());
-        self.shared.announce_grant();
+        let first_token = self.shared.campaign().last_token().unwrap_or_default();
         let renewing = tokio::spawn(renew(self.shared.clone()));
-        Ok(Held { shared: self.shared.clone(), renewing })
+        Ok(Held { first_token, shared: self.shared.clone(), renewing })
     }
 
     /// Returns once enough clouds have voted for this candidate. Each poll stores its reason for waiting in `found`.
     async fn win(&self, found: &mut Option<Waiting>) {
-        let mut grace = POLL_GRACE;
+        let (mut grace, mut splits) = (POLL_GRACE, 0);
         loop {
-            let (plan, waiting) = self.poll_voters(&mut grace).await;
+            let (plan, waiting, ready) = self.poll_voters(&mut grace).await;
             *found = Some(waiting.clone());
+            let backoff = 1_u32 << MAX_SPLIT_DOUBLINGS.min(splits);
             let pause = match plan {
-                Plan::Ask if self.shared.round().await => return,
+                Plan::Ask if self.shared.round(&ready, SPLIT_GRACE * backoff).await => break,
                 Plan::Ask => {
                     let refusals = std::mem::take(&mut *lock(&self.shared.refusals));
                     if let Some(why) = self.shared.forbidden(&refusals) {
                         self.is_forbidden.store(true, Relaxed);
                         self.set_waiting(Waiting::Clouds(why));
                     }
+                    let sent = Instant::now();
                     self.shared.send_release(None, false).await;
-                    random(SPLIT_PAUSE.max(self.shared.duration / 2))
+                    splits += 1;
+                    random(
+                        (sent.elapsed().max(SPLIT_PAUSE) * SPLIT_ROUND_TRIPS * backoff).min(self.shared.duration / 2),
+                    )
                 }
                 Plan::Wait(wait) => {
                     self.set_waiting(waiting);
@@ -205,6 +233,9 @@ impl Candidate {
             };
             tokio::time::sleep(pause).await;
         }
+        // Reset the reason for waiting, so that subscribers are notified if it recurs in the next `acquire`.
+        self.set_waiting(Waiting::Turn);
+        self.shared.announce_grant();
     }
 
     /// Builds the error for a failed `acquire` from the last reason for waiting.
@@ -227,8 +258,8 @@ impl Candidate {
     }
 
     /// Polls all voters for the lease's state. Returns as soon as enough are ready to vote, or `grace` after enough
-    /// have answered that the candidate must wait.
-    async fn poll_voters(&self, grace: &mut Duration) -> (Plan, Waiting) {
+    /// have answered that the candidate must wait. The last result has the clouds that are ready.
+    async fn poll_voters(&self, grace: &mut Duration) -> (Plan, Waiting, Vec<CloudId>) {
         let Self { shared, tenant, lease, holder, .. } = self;
         let patience = Patience::once(POLL_TIMEOUT.min(shared.duration));
         let ask = |cloud| async move { shared.client.only(cloud).lease(tenant, lease, Some(holder), patience).await };
@@ -271,7 +302,7 @@ impl Candidate {
                 Waiting::Clouds(forbidden.or(why).unwrap_or_else(|| otherwise.to_owned()))
             }
         };
-        (plan, waiting)
+        (plan, waiting, looks.into_iter().filter(|it| it.free_in_ms == Some(0)).map(|it| it.cloud).collect())
     }
 
     /// Plans with clouds whose fencing tokens are close. A claim with a Byzantine cloud's far higher token would raise the minimum of
@@ -340,15 +371,24 @@ impl Shared {
 
     /// Sends one claim to all voters, and returns whether it was granted. Returns once enough have voted, all have
     /// answered, or the next claim is due. Late votes still count until the next claim is sent.
-    async fn round(self: &Arc<Self>) -> bool {
-        let until = Instant::now() + self.duration / Campaign::RENEWALS;
-        let signed = Arc::new(self.campaign().ask(boottime()));
+    ///
+    /// `ready` has the clouds that offered their votes for a first claim. If one of them gives none, the rest get only `grace`.
+    async fn round(self: &Arc<Self>, ready: &[CloudId], grace: Duration) -> bool {
+        let (begun, now) = (Instant::now(), boottime());
+        let signed = Arc::new(self.campaign().ask_for(now, self.wanted_ms.load(Relaxed)));
+        let duration = Duration::from_millis(signed.claim.duration_ms.into());
+        if self.file.as_ref().is_some_and(|file| !file.reserve(signed.claim.ballot(), now + duration)) {
+            return false;
+        }
+        let mut until = begun + duration / Campaign::RENEWALS;
         let (answered, mut answers) = mpsc::unbounded_channel();
         for cloud in self.voters.clone() {
             let (shared, signed, answered) = (self.clone(), signed.clone(), answered.clone());
             tokio::spawn(async move {
                 let voter = shared.client.only(&cloud);
-                match voter.vote_on_lease(&signed, shared.duration).await {
+                let answer = voter.vote_on_lease(&signed, shared.duration).await;
+                let failed = answer.is_err().then(|| cloud.clone());
+                match answer {
                     Ok(vote) => {
                         let vote = vote.believe("`Campaign::hear` counts a vote only if its signatures verify");
                         shared.follow_root_updates();
@@ -368,21 +408,49 @@ impl Shared {
                         tracing::debug!(%cloud, %error, "no vote");
                         if has_code(&error, "stale_token") {
                             lock(&shared.unaware).insert(cloud.clone());
+                            tokio::spawn(shared.clone().move_token());
                         }
                         lock(&shared.refusals).insert(cloud, error);
                     }
                 }
                 // The send fails harmlessly if the round has already ended.
-                let _ = answered.send(());
+                let _ = answered.send(failed);
             });
         }
         drop(answered);
-        while let Ok(Some(())) = timeout_at(until, answers.recv()).await {
+        while let Ok(Some(failed)) = timeout_at(until, answers.recv()).await {
             if self.campaign().is_granted() {
                 return true;
             }
+            if failed.is_some_and(|cloud| ready.contains(&cloud)) {
+                until = until.min(Instant::now() + begun.elapsed() + grace);
+            }
         }
         self.campaign().is_granted()
+    }
+
+    /// Sends one renewal, and returns whether it was granted.
+    async fn renew(self: &Arc<Self>) -> bool {
+        let is_granted = self.round(&[], Duration::ZERO).await;
+        self.announce_grant();
+        is_granted
+    }
+
+    /// Moves a holder's next renewal to a new fencing token if a cloud was renewed, because that cloud cannot vote for the old one.
+    async fn move_token(self: Arc<Self>) {
+        let Some(claim) = self.campaign().holds(boottime()).map(|grant| grant.claim.clone()) else { return };
+        let (client, claim, mut looks) = (&self.client, &claim, Vec::new());
+        let mut asked = FuturesUnordered::new();
+        for cloud in &self.voters {
+            asked.push(async move { client.only(cloud).lease_for(claim, Patience::once(POLL_TIMEOUT)).await });
+        }
+        while let Some(answer) = asked.next().await {
+            let Ok(view) = answer else { continue };
+            looks.push(view.believe("a holder moves only to a token on which enough voters agree").look());
+            if self.campaign().move_token(&looks) {
+                return;
+            }
+        }
     }
 
     /// Fetches new epochs and signer sets. It prefers to ask `cloud` itself, because the other clouds may not know its
@@ -415,6 +483,9 @@ impl Shared {
     fn announce_grant(self: &Arc<Self>) {
         let grant = self.campaign().holds(boottime()).cloned();
         let Some(grant) = grant.map(Arc::new) else { return };
+        if self.shown.swap(grant.claim.token, Relaxed) != grant.claim.token {
+            lock(&self.unaware).extend(self.voters.iter().cloned());
+        }
         for cloud in std::mem::take(&mut *lock(&self.unaware)) {
             let (shared, grant, showing) = (self.clone(), grant.clone(), self.showing.subscribe());
             tokio::spawn(async move {
@@ -430,6 +501,10 @@ impl Shared {
     /// to get a grant, or when all requests have ended or timed out.
     async fn send_release(self: &Arc<Self>, to: Option<HolderId>, is_abandoned: bool) {
         let Some(release) = self.campaign().release(to) else { return };
+        // A restarted process must not resume a tenure whose release may still be on its way.
+        if self.file.as_ref().is_some_and(|file| !file.clear()) {
+            return;
+        }
         let release: Arc<Release> = Arc::new(release);
         *lock(&self.released) = Some(release.clone());
         let (confirm, mut confirmations) = mpsc::unbounded_channel();
@@ -463,10 +538,9 @@ async fn renew(shared: Arc<Shared>) {
         if shared.campaign().holds(boottime()).is_none() {
             return;
         }
-        if shared.round().await {
+        if shared.renew().await {
             shared.renewed.send_replace(());
         }
-        shared.announce_grant();
     }
 }
 

@@ -9,11 +9,13 @@ mod candidate;
 mod clock;
 mod fenced;
 mod handover;
+mod state;
 mod views;
 
 pub use api::{AgentView, LeaderView, LeaseView, VoteView};
-pub use candidate::{Candidate, Held, Lost, Waiting};
+pub use candidate::{Candidate, Held, Lost, Session, SessionError, Waiting};
 pub use clock::boottime;
 pub use fenced::{FencedResource, NotAdmitted};
 pub use handover::{Handover, HandoverReport, expect_caught_up};
+pub use state::RoleState;
 pub use views::{Ballot, Holder, Views};

@@ -40,7 +40,7 @@ pub type Ballot<'a> = (&'a Scope, Option<(&'a HolderId, u64)>);
 pub enum Holder<'a> {
     /// The holder and its fencing token.
     Held(&'a HolderId, u64),
-    /// Enough clouds have answered, and no candidate has enough of their unexpired votes.
+    /// Enough clouds have answered, and no candidate has enough unexpired votes, even with those of the silent clouds.
     Vacant,
     /// Too few of the clouds that vote on the role have answered, or they disagree on its scope.
     Unknown,
@@ -52,11 +52,13 @@ impl<'a> Holder<'a> {
     pub fn of(scope: &Scope, clouds: usize, votes: &[(&CloudId, Option<(&'a HolderId, u64)>)]) -> Self {
         let needed = votes_needed(scope, clouds);
         let votes = BTreeMap::from_iter(votes.iter().copied().filter(|(cloud, _)| is_voter(scope, cloud)));
-        let mut named = votes.values().copied().flatten();
-        match named.find(|named| votes.values().filter(|vote| **vote == Some(*named)).count() >= needed) {
-            Some((holder, token)) => Self::Held(holder, token),
-            None if votes.len() >= needed => Self::Vacant,
-            None => Self::Unknown,
+        let count = |named: &(&HolderId, u64)| votes.values().filter(|vote| **vote == Some(*named)).count();
+        let silent = clouds.saturating_sub(votes.len());
+        match votes.values().copied().flatten().max_by_key(count) {
+            Some(named) if count(&named) >= needed => Self::Held(named.0, named.1),
+            Some(named) if count(&named) + silent >= needed => Self::Unknown,
+            _ if votes.len() >= needed => Self::Vacant,
+            _ => Self::Unknown,
         }
     }
 
@@ -73,6 +75,24 @@ impl Views {
     /// Asks all clouds about a role, and fails if none of them returns it, or if a quorum refuses. Once enough have answered, the
     /// others get only a short grace period.
     pub async fn ask(client: &Client, tenant: &TenantId, lease: &LeaseId) -> Result<Self, Error> {
+        let grace = |this: &Self| {
+            let differ =
+                |same: fn(&LeaseView, &LeaseView) -> bool| !this.views.windows(2).all(|it| same(&it[0], &it[1]));
+            let is_held = this.holder(client.clouds().len()).is_some();
+            let is_disputed =
+                differ(|a, b| a.spec() == b.spec()) || (!is_held && differ(|a, b| ballot(a) == ballot(b)));
+            if is_disputed { DISPUTE_GRACE } else { GRACE }
+        };
+        Self::ask_with(client, tenant, lease, grace).await
+    }
+
+    /// Like [`Views::ask`]. `grace` chooses the wait for the remaining clouds from the answers so far.
+    pub(super) async fn ask_with(
+        client: &Client,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        grace: impl Fn(&Self) -> Duration,
+    ) -> Result<Self, Error> {
         let (patience, clouds, mut this) = (client.patience(), client.clouds().len(), Self::default());
         let mut errors = Vec::new();
         let answers = client.gather_for(
@@ -89,14 +109,10 @@ impl Views {
                         errors.push(error);
                     }
                 }
-                let differ =
-                    |same: fn(&LeaseView, &LeaseView) -> bool| !this.views.windows(2).all(|it| same(&it[0], &it[1]));
-                match Holder::among(clouds, &this.answers()) {
-                    Holder::Unknown => client.refusal_among(&errors).map(|_| DISPUTE_GRACE),
-                    Holder::Vacant if differ(|a, b| ballot(a) == ballot(b)) => Some(DISPUTE_GRACE),
-                    _ if differ(|a, b| a.spec() == b.spec()) => Some(DISPUTE_GRACE),
-                    _ => Some(GRACE),
+                if this.has_enough(clouds, |_| true) {
+                    return Some(grace(&this));
                 }
+                client.refusal_among(&errors).map(|_| DISPUTE_GRACE)
             },
         );
         answers.await;
@@ -248,6 +264,14 @@ impl Views {
         let alone = || format!("only {cloud} answers, and two clouds must agree on the scope of role {name}");
         let is_confirmed = confirmed_scope(clouds, &self.answers()).is_some();
         (!is_confirmed).then(|| Error::NoQuorum(self.disputed_scope().unwrap_or_else(alone)))
+    }
+
+    /// Whether the scope is confirmed, and the clouds whose views pass `test` would suffice for a grant.
+    pub(super) fn has_enough(&self, clouds: usize, test: impl Fn(&LeaseView) -> bool) -> bool {
+        confirmed_scope(clouds, &self.answers()).is_some_and(|scope| {
+            let voters = self.views.iter().filter(|view| view.scope == *scope && is_voter(scope, &view.cloud));
+            voters.filter(|view| test(view)).count() >= votes_needed(scope, clouds)
+        })
     }
 
     fn disputed_scope(&self) -> Option<String> {
@@ -408,7 +432,8 @@ mod tests {
             (["aws cloud:gcp eve", "azure cloud:gcp -", "gcp cloud:gcp ann"], "ann"),
             (["aws cloud:gcp eve", "azure cloud:gcp -", "silent"], "unknown"),
             (["aws global eve, aws global eve", "azure global -", "gcp global -"], "vacant"),
-            (["aws global eve, gcp global eve", "azure global -", "silent"], "vacant"),
+            (["aws global eve, gcp global eve", "azure global -", "silent"], "unknown"),
+            (["aws global -", "azure global -", "silent"], "vacant"),
             (["aws cloud:aws ann", "", "silent"], "ann"),
         ] {
             let views = listed(said);

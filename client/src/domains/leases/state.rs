@@ -1,0 +1,65 @@
+//! A quorum read of a role, for programs that must tell a free role from one whose holder is unknown.
+
+use super::{LeaseView, Views};
+use crate::connection::client::Client;
+use crate::connection::error::Error;
+use std::time::Duration;
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
+use tokio::time::{Instant, sleep_until};
+
+/// The wait for the last cloud in each attempt. It starts short, because votes differ for a moment at every change of holder, and a
+/// silent cloud must not delay a failover.
+const GRACES: [Duration; 4] =
+    [Duration::from_millis(100), Duration::from_millis(200), Duration::from_millis(700), Duration::from_secs(2)];
+
+/// What enough clouds for a grant say about a role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RoleState {
+    /// The holder and its fencing token.
+    Held(HolderId, u64),
+    /// They have no unexpired vote.
+    Free,
+    /// They name no holder, but not all have waited the one lease that precedes a cloud's first vote. Reading starts that wait.
+    Starting,
+}
+
+impl RoleState {
+    /// Returns the role's state and the duration of its lease. It fails if the clouds still disagree after 3 s.
+    pub async fn read(client: &Client, tenant: &TenantId, role: &LeaseId) -> Result<(Self, Duration), Error> {
+        let (clouds, mut why) = (client.clouds().len(), None);
+        for grace in GRACES {
+            let next = Instant::now() + grace;
+            let views = Views::ask_with(client, tenant, role, |_| grace).await?;
+            if let Some(found) = Self::of(&views, clouds).zip(lease(&views, clouds)) {
+                return Ok(found);
+            }
+            why = views.unknown(clouds).or_else(|| views.unconfirmed(clouds));
+            if !views.has_enough(clouds, |_| true) {
+                break;
+            }
+            sleep_until(next).await;
+        }
+        Err(why.unwrap_or_else(|| Error::NoQuorum(format!("the clouds disagree on who holds role {role}; ask again"))))
+    }
+
+    fn of(views: &Views, clouds: usize) -> Option<Self> {
+        let is_starting = |view: &LeaseView| view.vote.is_none() && view.free_in_ms != Some(0) && !view.frozen;
+        let is_idle = |view: &LeaseView| view.holder_identity.is_none();
+        if let Some((holder, token)) = views.holder(clouds) {
+            return Some(Self::Held(holder.clone(), token));
+        }
+        if views.has_enough(clouds, |view| is_idle(view) && !is_starting(view)) {
+            return Some(Self::Free);
+        }
+        // A renewed cloud may have forgotten that it voted for the holder that another cloud names.
+        let is_unclaimed = views.views.iter().all(is_idle);
+        views.has_enough(clouds, |view| is_unclaimed || is_starting(view)).then_some(Self::Starting)
+    }
+}
+
+/// The lease's duration, if enough clouds agree on it and on the scope.
+fn lease(views: &Views, clouds: usize) -> Option<Duration> {
+    let mut said = views.views.iter().map(|view| view.lease_duration_ms);
+    let agreed = said.find(|ms| views.has_enough(clouds, |view| view.lease_duration_ms == *ms))?;
+    Some(Duration::from_millis(agreed.into()))
+}
