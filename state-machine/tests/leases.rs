@@ -132,6 +132,9 @@ struct World {
     waits: Vec<Waits>,
     campaigns: Vec<Campaign>,
     begun: u8,
+    /// The latest deadline of any grant to each candidate, until it releases the lease or restarts.
+    promised: [Duration; CANDIDATES],
+    wanted_ms: u32,
     true_us: u64,
     messages: Vec<Message>,
     grants: Vec<Grant>,
@@ -169,6 +172,8 @@ impl World {
             clouds,
             lease: spec(scope).lease,
             clocks,
+            promised: Default::default(),
+            wanted_ms: LASTS_MS,
             waits: (0..3).map(|_| Waits::default()).collect(),
             campaigns: Vec::new(),
             begun: 0,
@@ -213,7 +218,7 @@ impl World {
         let known_for = self.known_for(cloud);
         let (claim, lease) = (signed.claim.clone(), self.lease(cloud));
         let waited_out = self.clouds.clouds[NAMES[cloud]].1.judge_claim(&lease, &claim, known_for).ok()?;
-        Some(leases::Command::Vote { claim, waited_out, voted_at: WallMillis(self.true_us) })
+        Some(leases::Command::Claim { claim, waited_out, voted_at: WallMillis(self.true_us) })
     }
 
     fn vote(&mut self, cloud: usize, signed: &SignedClaim) -> Option<SignedVote> {
@@ -238,6 +243,7 @@ impl World {
     fn hear(&mut self, who: usize, vote: SignedVote) {
         // A vote for another claim of this name, or of its predecessor, is refused.
         let _ = self.campaigns[who].hear(vote);
+        self.promised[who] = self.promised[who].max(self.campaigns[who].until().unwrap_or_default());
         let now = self.boottime(who);
         let Some(grant) = self.campaigns[who].holds(now) else { return };
         grant.verify(&self.clouds.genesis, &self.clouds.openings).expect("what is held verifies");
@@ -265,9 +271,17 @@ impl World {
             if self.campaigns[who].plan(&looks) != Plan::Ask {
                 return;
             }
+        } else {
+            // A holder moves to a new epoch's token without checking that the clouds are ready. That must be safe too.
+            let look = |cloud: &usize| {
+                let state = &self.clouds.clouds[NAMES[*cloud]].1;
+                state.look(&self.lease(*cloud), None, &Election::default(), Duration::MAX)
+            };
+            let looks = Vec::from_iter(reached.iter().map(look));
+            self.campaigns[who].move_token(&looks);
         }
         let now = self.boottime(who);
-        let signed = self.campaigns[who].ask(now);
+        let signed = self.campaigns[who].ask_for(now, self.wanted_ms);
         for cloud in reached {
             if let Some(vote) = self.vote(cloud, &signed) {
                 self.hear(who, vote);
@@ -327,7 +341,7 @@ impl World {
             Step::Round { who, reach } => self.round(who, reach),
             Step::Ask { who } => {
                 let now = self.boottime(who);
-                let signed = self.campaigns[who].ask(now);
+                let signed = self.campaigns[who].ask_for(now, self.wanted_ms);
                 self.messages.extend((0..3).map(|cloud| Message::Claim { cloud, signed: signed.clone() }));
             }
             Step::Arrive { which } => self.arrive(which),
@@ -336,12 +350,15 @@ impl World {
             }
             Step::Lose { .. } => {}
             Step::Release { who, to } => {
+                self.promised[who] = Duration::ZERO;
                 if let Some(release) = self.campaigns[who].release(to.map(holder)) {
                     let release = |cloud| Message::Release { cloud, release: release.clone() };
                     self.messages.extend((0..3).map(release));
                 }
             }
-            Step::Restart { who } => self.campaigns[who] = self.campaign(who, scope),
+            Step::Restart { who } => {
+                (self.campaigns[who], self.promised[who]) = (self.campaign(who, scope), Duration::ZERO)
+            }
             Step::Elect { cloud } => self.waits[cloud] = Waits::default(),
             Step::Show { which, cloud } if !self.grants.is_empty() => {
                 let grant = self.grants[which % self.grants.len()].clone();
@@ -356,8 +373,11 @@ impl World {
             }
             Step::Renew { cloud } => self.renew(scope, cloud),
         }
-        let holders: Vec<usize> =
-            (0..CANDIDATES).filter(|who| self.campaigns[*who].holds(self.boottime(*who)).is_some()).collect();
+        let acts = |who: &usize| {
+            let now = self.boottime(*who);
+            now < self.promised[*who] || self.campaigns[*who].holds(now).is_some()
+        };
+        let holders: Vec<usize> = (0..CANDIDATES).filter(acts).collect();
         assert!(holders.len() <= 1, "{holders:?} hold {} at one moment", self.lease);
     }
 
@@ -374,7 +394,8 @@ fn run(scope: &str, clocks: Vec<Clock>, steps: &[Step]) -> usize {
         world.known_for(cloud);
     }
     world.step(scope, &Step::Pass(1_100));
-    for step in steps {
+    for (step, divisor) in steps.iter().zip([1, 5, 1, 2].into_iter().cycle()) {
+        world.wanted_ms = LASTS_MS / divisor;
         world.step(scope, step);
     }
     world.tenures()

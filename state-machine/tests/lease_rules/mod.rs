@@ -1,5 +1,6 @@
 //! How a cloud responds to claims, releases and grants, with one test per rule.
 
+mod claims;
 mod history;
 
 use crate::clouds::{Clouds, NAMES, id};

@@ -3,6 +3,8 @@
 mod statuses;
 mod values;
 
+mod sessions;
+
 use crate::tools::context_with;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
@@ -307,7 +309,8 @@ fn a_watch_answers_when_the_holder_changes(proxy: &Sidecar) {
         let watched = scope.spawn(|| watch("fencingToken=0"));
         let tenure = proxy.post("tenants/default/roles/lead/acquire", json!({ "candidate": "b", "waitMs": 30_000 }));
         let token = tenure.ok("quorum")["fencingToken"].take();
-        assert_eq!(watched.join().unwrap(), json!({ "leader": "b", "fencingToken": token, "changed": true }));
+        let held = json!({ "state": "held", "leader": "b", "fencingToken": token, "changed": true, "leaseMs": 3000 });
+        assert_eq!(watched.join().unwrap(), held);
     });
 }
 
@@ -372,6 +375,7 @@ fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {
         proxy.post("queues/default/jobs/messages:receive", ""),
         proxy.call("PUT", "objects/role/open/r", json!({})),
         proxy.post("tenants/default/roles/lead/acquire", json!({ "candidate": "vic" })),
+        proxy.post("tenants/default/roles/lead/sessions/vic/acquire", ""),
     ] {
         refused.refused("forbidden", "");
     }

@@ -202,10 +202,16 @@ impl Candidate {
 
     /// Returns once enough clouds have voted for this candidate. Each poll stores its reason for waiting in `found`.
     async fn win(&self, found: &mut Option<Waiting>) {
-        let (mut grace, mut splits) = (POLL_GRACE, 0);
+        let (mut grace, mut splits, mut split_at) = (POLL_GRACE, 0, Instant::now());
         loop {
             let (plan, waiting, ready) = self.poll_voters(&mut grace).await;
-            *found = Some(waiting.clone());
+            *found = Some(match plan {
+                Plan::Ask => Waiting::Clouds("their votes have not arrived in time".into()),
+                _ => waiting.clone(),
+            });
+            if split_at.elapsed() > 2 * self.shared.duration {
+                splits = 0;
+            }
             let backoff = 1_u32 << MAX_SPLIT_DOUBLINGS.min(splits);
             let pause = match plan {
                 Plan::Ask if self.shared.round(&ready, SPLIT_GRACE * backoff).await => break,
@@ -215,11 +221,17 @@ impl Candidate {
                         self.is_forbidden.store(true, Relaxed);
                         self.set_waiting(Waiting::Clouds(why));
                     }
-                    let sent = Instant::now();
+                    if refusals.values().any(|error| has_code(error, "lease_held") || has_code(error, "stale_token")) {
+                        *found = Some(Waiting::Turn);
+                    } else if let Some(error) = refusals.values().next() {
+                        *found = Some(Waiting::Clouds(error.to_string()));
+                    }
+                    split_at = Instant::now();
                     self.shared.send_release(None, false).await;
                     splits += 1;
                     random(
-                        (sent.elapsed().max(SPLIT_PAUSE) * SPLIT_ROUND_TRIPS * backoff).min(self.shared.duration / 2),
+                        (split_at.elapsed().max(SPLIT_PAUSE) * SPLIT_ROUND_TRIPS * backoff)
+                            .min(self.shared.duration / 2),
                     )
                 }
                 Plan::Wait(wait) => {

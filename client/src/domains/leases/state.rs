@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep_until};
 /// silent cloud must not delay a failover.
 const GRACES: [Duration; 4] =
     [Duration::from_millis(100), Duration::from_millis(200), Duration::from_millis(700), Duration::from_secs(2)];
+/// The same once that cloud cannot change the result. It only saves its connection.
+const DECIDED_GRACE: Duration = Duration::from_millis(10);
 
 /// What enough clouds for a grant say about a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +31,11 @@ impl RoleState {
         let (clouds, mut why) = (client.clouds().len(), None);
         for grace in GRACES {
             let next = Instant::now() + grace;
-            let views = Views::ask_with(client, tenant, role, |_| grace).await?;
+            let wait = |views: &Views| match Self::of(views, clouds).zip(lease(views, clouds)) {
+                Some((Self::Held(..) | Self::Free, _)) => DECIDED_GRACE,
+                _ => grace,
+            };
+            let views = Views::ask_with(client, tenant, role, wait).await?;
             if let Some(found) = Self::of(&views, clouds).zip(lease(&views, clouds)) {
                 return Ok(found);
             }
