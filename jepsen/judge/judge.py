@@ -4,7 +4,7 @@
     judge.py TRUST FOLDER    TRUST is a trust bundle (JSON). In FOLDER every *.certificate and
                              *.evidence is judged; a JSON list goes to standard output
 
-The verifier is docs/vectors/check.py, written from the protocol's text: no line of it is shared with
+The verifier is tercet.verify in client/python, written from the protocol's text: no line of it is shared with
 the product that issued what is judged here.
 """
 import json

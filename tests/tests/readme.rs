@@ -25,7 +25,7 @@ const GUIDES: [&str; 12] = [
     "docs/erasure.md",
 ];
 /// Commands that build, install or start a cluster. The test has done that already.
-const SKIPPED: [&str; 4] = ["cargo ", "packaging/", "sudo ", "tercetd up"];
+const SKIPPED: [&str; 5] = ["cargo ", "packaging/", "pip ", "sudo ", "tercetd up"];
 /// Time limit of one script. Some examples poll, and would otherwise never end.
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -57,6 +57,7 @@ fn run(script: &str, expected: &[&str]) {
     bash.args(["-c", &format!("exec 2>&1\nset -euo pipefail\n{script}\n")])
         .current_dir(&folder)
         .env("PATH", format!("{}:{}", programs::folder().display(), std::env::var("PATH").unwrap()))
+        .env("PYTHONPATH", root().join("client/python/src"))
         .env("no_proxy", "127.0.0.1")
         .env_remove("TERCET_CONTEXT")
         .env_remove("TERCET_ACCOUNT_KEY");
@@ -138,6 +139,8 @@ fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
     let expected = [
         "{'amount': 19.99}",
         "sending to ann@example.com",
+        "version=2, text='Sale'",
+        "proven: default order-1",
         "host-c leads with token",
         "host-d leads with token",
         "stop acting",

@@ -58,6 +58,7 @@ needs! {
     Podman: "Install Podman (.ci/setup).",
     Promtool: "Install promtool (.ci/setup).",
     Python: "Install python3.",
+    PythonTools: "Install client/python and its requirements-dev.txt (.ci/setup).",
     Registry: "Install docker-registry (.ci/setup).",
     Root: "Run as root.",
     SharedData: "Set TERCET_TEST_DATA to the absolute path of the third-party data files.",

@@ -1,0 +1,16 @@
+"""The payload of an event or a message: `bytes` are kept exactly, and anything else is JSON."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any
+
+
+def encode(payload: object) -> dict[str, object]:
+    if isinstance(payload, bytes):
+        return {"payloadBase64": base64.b64encode(payload).decode(), "contentType": "application/octet-stream"}
+    return {"payload": payload}
+
+
+def decode(answer: dict[str, Any]) -> Any:
+    return base64.b64decode(answer["payloadBase64"]) if "payloadBase64" in answer else answer.get("payload")

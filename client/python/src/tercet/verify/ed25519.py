@@ -1,0 +1,66 @@
+"""Strict Ed25519 verification (RFC 8032, section 5.1). It handles no secrets, so it need not run in constant time."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import cast
+
+Point = tuple[int, int, int, int]
+
+P = 2**255 - 19
+L = 2**252 + 27742317777372353535851937790883648493
+D = -121665 * pow(121666, P - 2, P) % P
+SQRT_M1 = pow(2, (P - 1) // 4, P)
+IDENTITY = (0, 1, 1, 0)
+
+
+def add(a: Point, b: Point) -> Point:
+    s, t = (a[1] - a[0]) * (b[1] - b[0]) % P, (a[1] + a[0]) * (b[1] + b[0]) % P
+    u, v = 2 * a[3] * b[3] * D % P, 2 * a[2] * b[2] % P
+    e, f, g, h = t - s, v - u, v + u, t + s
+    return e * f % P, g * h % P, f * g % P, e * h % P
+
+
+def multiply(scalar: int, point: Point) -> Point:
+    out = IDENTITY
+    while scalar:
+        if scalar & 1:
+            out = add(out, point)
+        point = add(point, point)
+        scalar >>= 1
+    return out
+
+
+def same(a: Point, b: Point) -> bool:
+    return (a[0] * b[2] - b[0] * a[2]) % P == 0 and (a[1] * b[2] - b[1] * a[2]) % P == 0
+
+
+def decompress(data: bytes) -> Point | None:
+    y = int.from_bytes(data, "little")
+    sign, y = y >> 255, y & (2**255 - 1)
+    if len(data) != 32 or y >= P:
+        return None
+    square = (y * y - 1) * pow(D * y * y + 1, P - 2, P) % P
+    x = pow(square, (P + 3) // 8, P)
+    if (x * x - square) % P:
+        x = x * SQRT_M1 % P
+    if (x * x - square) % P or (x == 0 and sign):
+        return None
+    if x & 1 != sign:
+        x = P - x
+    return x, y, 1, x * y % P
+
+
+BASE = cast(Point, decompress((4 * pow(5, P - 2, P) % P).to_bytes(32, "little")))
+
+
+def small_order(point: Point) -> bool:
+    return same(multiply(8, point), IDENTITY)
+
+
+def ed25519_verify(key: bytes, message: bytes, signature: bytes) -> bool:
+    a, r, s = decompress(key), decompress(signature[:32]), int.from_bytes(signature[32:], "little")
+    if len(signature) != 64 or a is None or r is None or s >= L or small_order(a) or small_order(r):
+        return False
+    h = int.from_bytes(hashlib.sha512(signature[:32] + key + message).digest(), "little") % L
+    return same(multiply(s, BASE), add(r, multiply(h, a)))

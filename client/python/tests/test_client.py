@@ -1,0 +1,89 @@
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+import pytest
+from conftest import Proxy, eventually, unique
+
+from tercet import Client, Conflict, Error, verify
+
+
+def test_an_event_is_read_back_and_its_certificate_verifies_offline(client: Client) -> None:
+    id = unique() + "/ä ?#"
+    receipt = client.events.submit(id, {"amount": 5}, source="/shop")
+    event = client.events.get(id, source="/shop")
+    assert (event.payload, event.content_hash) == ({"amount": 5}, receipt.content_hash)
+    with pytest.raises(Error) as refused:
+        client.events.submit(id, {"amount": 6}, source="/shop")
+    assert (refused.value.code, refused.value.retryable) == ("id_reuse", False)
+
+    trust = verify.load_trust(Path(os.environ["TERCET_CONTEXT"]).with_name("trust.json"))
+    certificate = client.events.certificate(id, source="/shop")
+    proven = verify.certificate(certificate, trust)
+    assert (proven.source, proven.id, proven.payload) == ("/shop", id, b'{"amount":5}')
+    for forged in (certificate.replace(b'"amount":5', b'"amount":6'), certificate[:-1], b""):
+        with pytest.raises(verify.Refused):
+            verify.certificate(forged, trust)
+
+
+def test_bytes_are_kept_exactly(client: Client) -> None:
+    receipt = client.events.submit(unique(), b"\0\xff")
+    assert client.events.get(receipt.id).payload == b"\0\xff"
+
+
+def test_a_value_is_swapped_only_at_its_version(client: Client) -> None:
+    name = unique() + "/a"
+    assert client.values.get(name) is None
+    first = client.values.put(name, "1", version=0)
+    second = client.values.put(name, "2", version=first.version)
+    with pytest.raises(Conflict):
+        client.values.put(name, "3", version=first.version)
+    assert client.values.list(name[:-1]) == [second]
+    assert client.values.delete(name, version=second.version)
+    assert not client.values.delete(name)
+
+
+def test_a_message_that_is_given_back_is_delivered_again(client: Client) -> None:
+    name = unique()
+    client.call("PUT", f"/v1/objects/queue/default/{name}", {"home": "aws", "lease": "60s"})
+    queue = client.queue(name)
+    queue.publish("job", b"\0\xff", group="g", ttl=600)
+    [first] = queue.receive(wait=20)
+    queue.extend(first, 120)
+    queue.give_back(first, delay=0)
+    [second] = queue.receive(wait=20)
+    assert (second.id, second.payload, second.deliveries) == ("job", b"\0\xff", 2)
+    queue.acknowledge(second)
+    assert queue.receive() == []
+
+
+def test_a_loop_that_hangs_loses_the_role_and_goes_on_with_a_higher_token(client: Client) -> None:
+    role = client.role(unique())
+    client.call("PUT", f"/v1/objects/role/default/{role.name}", {"lease": "3s"})
+    a, b = role.lead("host_a"), role.lead("b.example.com")
+    first, second = next(a), next(b)
+    assert first.remaining() == 0
+    b.close()
+    assert first.fencing_token < second.fencing_token < next(a).fencing_token
+    a.close()
+
+
+def test_a_loop_raises_for_a_role_that_does_not_exist(client: Client) -> None:
+    with pytest.raises(Error) as refused:
+        next(client.role("misspelled").lead("a"))
+    assert refused.value.code == "unknown_lease"
+
+
+def test_a_port_needs_the_token(tmp_path: Path) -> None:
+    proxy = Proxy(tmp_path, "--listen", "127.0.0.1:0", "--token-file", str(tmp_path / "token"))
+    try:
+        eventually(lambda: proxy.log.read_text().endswith("\n"))
+        url = re.findall("http://[0-9.:]+", proxy.log.read_text())[0]
+        assert Client(url, token=(tmp_path / "token").read_text()).values.list(unique()) == []
+        with pytest.raises(Error) as refused:
+            Client(url).values.list()
+        assert refused.value.code == "unauthenticated"
+    finally:
+        proxy.kill()
