@@ -19,6 +19,7 @@ mod objects;
 mod operations;
 mod outage;
 mod package;
+mod patroni;
 mod python;
 mod queues;
 mod readme;
