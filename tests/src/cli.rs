@@ -49,6 +49,15 @@ impl Cli {
         self.run(&all).ok().json()
     }
 
+    /// The JSON of `role show`. While one cloud is silent and the other two differ, the holder is unknown, and null.
+    pub fn role(&self, name: &str) -> Value {
+        let ran = self.run(&["role", "show", name, "-o", "json"]);
+        match serde_json::Deserializer::from_slice(&ran.stdout).into_iter::<Value>().next() {
+            Some(Ok(shown)) if ran.code == 4 && shown["clouds"][1].is_object() => shown,
+            _ => ran.ok().json(),
+        }
+    }
+
     /// Starts a command that runs beside the test.
     pub fn start(&self, arguments: &[&str]) -> Process {
         Process::start(self.command(arguments))

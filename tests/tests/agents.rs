@@ -149,7 +149,7 @@ impl Agents {
     fn settled_after(&self, before: u64) -> (usize, u64) {
         let mut found = (0, 0);
         eventually("one agent holds the role and its container serves", LIMIT, || {
-            let shown = self.cluster.cli().json(&["role", "show", "primary"]);
+            let shown = self.cluster.cli().role("primary");
             let holder = (0..3).find(|at| shown["holderIdentity"] == name(*at).as_str());
             let (holder, token) = holder.zip(shown["fencingToken"].as_u64()).ok_or_else(|| shown.to_string())?;
             check(token > before, || format!("still token {token}"))?;
@@ -367,7 +367,7 @@ fn a_planned_handover_under_load_fails_no_request() {
         let to = (now + 1) % 3;
         // A cloud notes the release only of a tenure that it knows, and the third one may join at a renewal.
         eventually("all clouds have voted for the holder", LIMIT, || {
-            let shown = agents.cluster.cli().json(&["role", "show", "primary"]);
+            let shown = agents.cluster.cli().role("primary");
             let is_for_it = |vote: &Value| vote["token"] == shown["fencingToken"] && vote["holder"] == name(now);
             check((0..3).all(|at| is_for_it(&shown["clouds"][at]["vote"])), || shown.to_string())
         });
@@ -430,7 +430,7 @@ fn a_deployment_lasts_and_a_leader_on_the_same_engine_adopts_the_container() {
     };
     let until_served = |port: u16, by: usize, agent: &Process| {
         eventually("the leader's container serves with its token", LIMIT, || {
-            let (shown, answer) = (cli.json(&["role", "show", "primary"]), get(port));
+            let (shown, answer) = (cli.role("primary"), get(port));
             let serves = answer == Ok(format!("web {}", shown["fencingToken"]));
             check(serves && shown["holderIdentity"] == name(by), || format!("{answer:?} {shown} {}", agent.output()))
         });

@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const LEASE: &str = "10s";
 
 fn show(cluster: &Cluster) -> Value {
-    cluster.cli().json(&["role", "show", "primary"])
+    cluster.cli().role("primary")
 }
 
 fn wait_for_holder(cluster: &Cluster, holder: &str) -> Value {
