@@ -16,9 +16,8 @@ use tercet_api::schemas::{KeyHex, Name};
 use tercet_api::statuses::{StatusEntries, StatusEntry, StatusPublisher};
 use tercet_core::accounts::{self, Right};
 use tercet_core::command::Command;
-use tercet_core::declared::{Declared, ObjectId};
+use tercet_core::declared::ObjectId;
 use tercet_core::ids::{LeaseId, TenantId};
-use tercet_core::leases::RoleSpec;
 use tercet_core::records::Broken;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::signature::PublicKey;
@@ -70,7 +69,7 @@ async fn current(context: &Context, tenant: &TenantId, role: &LeaseId) -> Result
 /// Whether the key belongs to an account that may campaign for the role.
 fn may_publish(view: &View<'_>, tenant: &TenantId, role: &LeaseId, key: &PublicKey) -> Result<bool, Broken> {
     let Some((name, account)) = accounts::by_key(view.records, key)? else { return Ok(false) };
-    Ok(account.right_on(&ObjectId::new(RoleSpec::KIND, format!("{tenant}/{role}"))) >= Some(Right::Operator)
+    Ok(account.right_on(&ObjectId::new("role", format!("{tenant}/{role}"))) >= Some(Right::Operator)
         || accounts::administrators(view.records)?.at(view.state.register().sealed()).contains(&name))
 }
 

@@ -95,7 +95,7 @@ fn a_flood_is_refused_before_it_is_sent(cluster: &Cluster) {
 }
 
 fn context(cluster: &Cluster) -> tercet::Context {
-    tercet::Context::load(&cluster.data_dir().join("context.toml")).unwrap()
+    tercet::Context::read(&cluster.data_dir().join("context.toml")).unwrap()
 }
 
 fn put(proxy: &Sidecar, candidate: &str, body: Value) -> Reply {
