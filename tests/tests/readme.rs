@@ -10,7 +10,7 @@ use tercet_tests::process::Process;
 use tercet_tests::{Cluster, programs};
 
 /// Guides whose examples run in this order on one cluster.
-const GUIDES: [&str; 12] = [
+const GUIDES: [&str; 13] = [
     "docs/events.md",
     "docs/roles.md",
     "docs/tenants.md",
@@ -23,6 +23,7 @@ const GUIDES: [&str; 12] = [
     "docs/queues.md",
     "docs/audit.md",
     "docs/erasure.md",
+    "docs/values.md",
 ];
 /// Commands that build, install or start a cluster. The test has done that already.
 const SKIPPED: [&str; 5] = ["cargo ", "packaging/", "pip ", "sudo ", "tercetd up"];
