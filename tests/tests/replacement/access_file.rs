@@ -45,6 +45,11 @@ fn the_command_can_be_corrected_and_repeated(cluster: &Cluster) {
          export TERCET_CONTEXT=web.toml TERCET_STATE_DIR=web
          tercet event submit --id e --payload 1 --wait sealed; tercet event certificate e --out e.cert; tercet verify e.cert",
     );
+    succeeds(
+        cluster,
+        r#"echo 'account = [{ name = "web", rights.default = "viewer" }]' > viewer.toml; tercet apply -f viewer.toml
+           tercet account create web --context-out web.toml; test $(grep -cf .tercet/tenants/default.key web.toml) = 0"#,
+    );
 }
 
 fn it_reaches_only_its_role_and_its_values(cluster: &Cluster) {

@@ -106,6 +106,10 @@ impl AccessFile {
         self.tenant_keys.insert(tenant, key.map_or_else(|| UNSIGNED.into(), |key| hex::encode(key.seed())));
     }
 
+    pub fn retain_tenant_keys(&mut self, keeps: impl Fn(&TenantId) -> bool) {
+        self.tenant_keys.retain(|tenant, _| keeps(tenant));
+    }
+
     /// Writes the file with mode 600. A new one never replaces another file.
     pub fn write(&self, is_new: bool) -> Result<(), Error> {
         let text = HEADER.to_owned() + &toml::to_string(self).expect("it has only strings, lists and tables");

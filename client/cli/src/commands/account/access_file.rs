@@ -70,7 +70,9 @@ impl<'a> Output<'a> {
             tenants.extend(context.tenant.clone());
         }
         file.tenant = file.tenant.take().or_else(|| tenants.first().cloned());
-        for tenant in tenants.into_iter().filter(|it| administrates || account.right(it) >= Some(Right::Operator)) {
+        let may_submit = |tenant: &TenantId| administrates || account.right(tenant) >= Some(Right::Operator);
+        file.retain_tenant_keys(may_submit);
+        for tenant in tenants.into_iter().filter(may_submit) {
             match context.signing_key(&tenant) {
                 Err(ContextError::NoTenantKey { path, .. }) => tercet::tell!(
                     "warning: {} is missing, so the key that signs events of tenant {tenant} is not added",
