@@ -149,6 +149,18 @@ def test_a_winner_releases_the_role_if_sync_changed_since_its_read(start: Start,
     assert b.attempt_to_acquire_leader()
 
 
+def test_neither_a_restart_nor_a_lost_release_skips_the_check_of_sync(start: Start) -> None:
+    a, b = start(A), start(B)
+    assert a.write_sync_state(A, None, 0)
+    with unanswered("POST", "/release"):
+        with pytest.raises(DCSError):
+            b.attempt_to_acquire_leader()
+        cluster = b.get_cluster()
+        with pytest.raises(DCSError):
+            b.update_leader(cluster, None)
+    assert not start(B).update_leader(cluster, None)
+
+
 def test_patroni_reads_nothing_until_a_late_write_of_sync_is_stopped(start: Start) -> None:
     a = start(A)
     with unanswered("PUT", "sync") as held:

@@ -135,7 +135,7 @@ class Tercet(AbstractDCS):
         try:
             yield
         except Error as error:
-            advice = f"; run `tercet role create {self._role_id} --lease {self._ttl}s`"
+            advice = f"; run `tercet role create {self._role_id} --lease 60s`, or more for a longer ttl"
             raise self._failure(f"cannot {action}: {error}{advice if error.code == 'unknown_lease' else ''}") from None
 
     @contextmanager
@@ -145,9 +145,7 @@ class Tercet(AbstractDCS):
 
     def _require_lease(self, lease: float, ttl: int) -> None:
         if ttl > lease:
-            raise self._failure(
-                f"ttl {ttl} exceeds the lease of role {self._role_id}, {lease:g} s; raise the lease or lower ttl"
-            )
+            raise self._failure(f"ttl {ttl} exceeds the lease of role {self._role_id}, {lease:g} s; lower ttl")
 
     # Reading
 
@@ -176,7 +174,6 @@ class Tercet(AbstractDCS):
             sync = self._keys.read(client, self._SYNC)
             if sync.text != ABSENT:
                 self._keys.doubt(self._SYNC, sync.version)
-        self._is_first_read = False
         # These two say who may be promoted, so Patroni must not act on them while they can still change.
         self._keys.settle(client, (self._SYNC, self._FAILSAFE))
         values = self._keys.read_all(client)
@@ -185,9 +182,18 @@ class Tercet(AbstractDCS):
         self._thread.sync_version = int(cluster.sync.version or 0)
         if self._thread.renews and leader.name != self._name:
             self._tenure = None
-        if self._member is None:
-            self._member = next((dict(it.data) for it in cluster.members if it.name == self._name), None)
+        if self._is_first_read:
+            self._is_first_read = False
+            self._resume(cluster)
         return cluster
+
+    def _resume(self, cluster: Cluster) -> None:
+        self._member = next((dict(it.data) for it in cluster.members if it.name == self._name), None)
+        was_promoted = self._member and self._member.get("role") in ("primary", "standby_leader")
+        is_eligible = cluster.sync.is_empty or cluster.sync.matches(self._name, check_leader=True)
+        if cluster.leader_name == self._name and not (was_promoted or is_eligible):
+            # The process before this one may have died between its win and the check of `sync`, so fail that check.
+            self._campaign_sync = 0
 
     def _is_absent(self, value: Value) -> bool:
         return value.text in (ABSENT, self._bootstrap_claim)
