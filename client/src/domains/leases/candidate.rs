@@ -392,6 +392,7 @@ impl Shared {
         if self.file.as_ref().is_some_and(|file| !file.reserve(signed.claim.ballot(), now + duration)) {
             return false;
         }
+        lock(&self.refusals).clear();
         let mut until = begun + duration / Campaign::RENEWALS;
         let (answered, mut answers) = mpsc::unbounded_channel();
         for cloud in self.voters.clone() {
@@ -399,7 +400,7 @@ impl Shared {
             tokio::spawn(async move {
                 let voter = shared.client.only(&cloud);
                 let answer = voter.vote_on_lease(&signed, shared.duration).await;
-                let failed = answer.is_err().then(|| cloud.clone());
+                let failed = answer.as_ref().is_err_and(|error| !has_code(error, "forbidden")).then(|| cloud.clone());
                 match answer {
                     Ok(vote) => {
                         let vote = vote.believe("`Campaign::hear` counts a vote only if its signatures verify");
