@@ -13,6 +13,8 @@ const GRACES: [Duration; 4] =
     [Duration::from_millis(100), Duration::from_millis(200), Duration::from_millis(700), Duration::from_secs(2)];
 /// The same once that cloud cannot change the result. It only saves its connection.
 const DECIDED_GRACE: Duration = Duration::from_millis(10);
+/// The same for a new role, so that the read also starts the wait of a distant cloud.
+const STARTING_GRACE: Duration = Duration::from_millis(700);
 
 /// What enough clouds for a grant say about a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +35,8 @@ impl RoleState {
             let next = Instant::now() + grace;
             let wait = |views: &Views| match Self::of(views, clouds).zip(lease(views, clouds)) {
                 Some((Self::Held(..) | Self::Free, _)) => DECIDED_GRACE,
-                _ => grace,
+                Some((Self::Starting, _)) => grace.max(STARTING_GRACE),
+                None => grace,
             };
             let views = Views::ask_with(client, tenant, role, wait).await?;
             if let Some(found) = Self::of(&views, clouds).zip(lease(&views, clouds)) {
