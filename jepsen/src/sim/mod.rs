@@ -19,6 +19,7 @@ pub mod port;
 pub mod restores;
 pub mod run;
 pub mod sickness;
+pub mod stale_reads;
 mod succession;
 pub mod summary;
 pub mod swarm;

@@ -31,7 +31,7 @@ const OBJECTS: usize = 3;
 /// Between two changes at one cloud.
 const PAUSE: Duration = Duration::from_secs(4);
 /// How long one request waits until its change is in force.
-const WAIT_MS: u64 = 1_000;
+pub(super) const WAIT_MS: u64 = 1_000;
 const SENDS_AFTER_HEALING: usize = 5;
 
 /// What somebody learnt of a change.
@@ -243,7 +243,7 @@ pub(super) fn key() -> SigningKey {
 }
 
 /// A change that the root keys of all clouds want, with secrets that it names.
-fn request(
+pub(super) fn request(
     world: &World,
     after: u64,
     nonce: RequestId,
