@@ -115,6 +115,7 @@ fn it_follows_the_cluster(cluster: &mut Cluster) {
     learns("aws-2");
 
     // A quorum now needs the new node, whose keys the new root key has signed.
+    cluster.reconnect();
     cluster.kill("gcp-1");
     let run = format!("{PROGRAM} role run pg --candidate a -- true");
     eventually("it holds its role", LIMIT, || shell(cluster, &run));
