@@ -108,6 +108,7 @@ fn it_follows_the_cluster(cluster: &mut Cluster) {
     learns("clientAuthorities");
     succeeds(cluster, "tercetd rotate tls switch; tercetd rotate tls finish; tercetd rotate root --cloud aws --yes");
     learns("rootUpdates");
+    fails(cluster, "TERCET_STATE_DIR=empty tercet --context pg.toml whoami", "--context-out");
     let joined = succeeds(cluster, "tercetd join local --node aws-2");
     let add = joined.lines().find_map(|line| line.split_once(" member add ")).expect("it prints the next step").1;
     let _node = start(cluster, "exec tercetd run --node aws-2");
@@ -121,10 +122,10 @@ fn it_follows_the_cluster(cluster: &mut Cluster) {
     eventually("it holds its role", LIMIT, || shell(cluster, &run));
     succeeds(cluster, "cmp pg.toml secret/pg.toml; test $(find secret -type f) = secret/..1/pg.toml");
 
-    fails(cluster, &format!("rm -r state; {PROGRAM} whoami --cloud azure --timeout 5s"), "--context-out");
+    // An updated file needs no state.
     succeeds(
         cluster,
         "tercet account create pg --context-out pg.toml; mv secret/..1/pg.toml old; cp -p pg.toml secret/..1",
     );
-    succeeds(cluster, &format!("{PROGRAM} whoami"));
+    succeeds(cluster, &format!("rm -r state; {PROGRAM} whoami"));
 }
