@@ -17,7 +17,7 @@ import pytest
 
 from tercet import Client
 
-LEASE = 20
+LEASE = 30
 
 
 def unique() -> str:

@@ -28,7 +28,7 @@ Start = Callable[..., AbstractDCS]
 @pytest.fixture
 def start(client: Client, proxy: Proxy, scope: str) -> Iterator[Start]:
     def start(name: str, **settings: object) -> AbstractDCS:
-        config = {"name": name, "scope": scope, "ttl": LEASE, "retry_timeout": 9, "tercet": {"proxy": proxy.socket}}
+        config = {"name": name, "scope": scope, "ttl": LEASE, "tercet": {"proxy": proxy.socket}}
         dcs = get_dcs(config | settings)
         dcs.get_cluster()
         return dcs
@@ -113,7 +113,7 @@ def test_a_member_waits_for_a_new_role_but_patronictl_does_not(start: Start, cli
     with pytest.raises(DCSError, match="first election"):
         start(A, namespace="/prod/", scope=name + "_X")
     assert not start(A, namespace="/prod/", scope=name + "_X", patronictl=True).get_cluster()
-    with pytest.raises(DCSError, match=f"tercet role create default/{name} "):
+    with pytest.raises(DCSError, match=f"tercet role create {name} --tenant default "):
         start(A, scope=name)
 
 
@@ -205,9 +205,11 @@ def test_a_bootstrap_goes_on_after_a_lost_answer_and_can_be_cancelled(start: Sta
 
 def test_a_ttl_above_the_lease_and_a_password_are_refused(start: Start) -> None:
     a = start(A)
-    for config in ({"ttl": LEASE + 1}, {}, {"ttl": LEASE, "password": "x"}):
+    for config in ({"ttl": LEASE + 1}, {"ttl": LEASE, "password": "x"}):
         assert not a.set_config_value(json.dumps(config))
     assert a.set_config_value(json.dumps({"ttl": LEASE})) and a.take_leader()
+    with pytest.raises(DCSError, match="contains a password"):
+        start("ctl", patronictl=True).set_config_value('{"password": "x"}')
     a.set_ttl(LEASE + 1)
     assert not a.initialize()
     with pytest.raises(DCSError, match="exceeds the lease"):
@@ -215,14 +217,15 @@ def test_a_ttl_above_the_lease_and_a_password_are_refused(start: Start) -> None:
 
 
 def test_a_leader_whose_requests_all_hang_learns_of_it_before_its_lease_ends(start: Start) -> None:
-    a, clock = start(A), [roles.now()]
+    a = start(A)
+    assert a.take_leader()
+    clock = [roles.now()]
 
     def hang(transport: Transport, *_: object, wait: float = 0) -> bytes:
         if not wait:  # Otherwise it is the watcher of another test.
             clock.append(transport.timeout)
         raise Error("proxy_unreachable", "timed out", retryable=True, outcome_unknown=True)
 
-    assert a.take_leader()
     with patch.object(Transport, "send", hang), patch.object(roles, "now", lambda: sum(clock)):
         a.write_leader_optime(1)
         a.write_failsafe({A: "url"})

@@ -15,6 +15,8 @@ logger = logging.getLogger(__name__)
 
 CAMPAIGN_SECONDS = 30
 RETRY_SECONDS = 0.5
+# How long after its `waitMs` the proxy still waits for the clouds.
+WATCH_OVERRUN_MS = 3000
 # The codes which say that the caller does not hold the role, as opposed to not knowing.
 NOT_HELD = ("lease_held", "lease_frozen", "stale_token")
 
@@ -106,7 +108,7 @@ class Role:
 
     def leader(self) -> Leader:
         """Says who leads. Never act as the leader on this answer."""
-        return self._watch(0, waitMs=self._transport.proxy_timeout_ms)
+        return self._watch(0, waitMs=max(0, self._transport.proxy_timeout_ms - WATCH_OVERRUN_MS))
 
     def watch(self, fencing_token: int, *, wait: float = 30) -> Leader:
         """Like `leader`, but first waits up to `wait` for another token than this one. 0 stands for no leader."""

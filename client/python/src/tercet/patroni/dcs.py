@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
+from click import ClickException
 from patroni.config import Config
 from patroni.dcs import (
     AbstractDCS,
@@ -51,8 +52,12 @@ MAX_STATUS_TTL_SECONDS = 3600
 BOOTSTRAPPING = "bootstrapping "
 
 
-class TercetError(DCSError):
-    """The state of the cluster is unknown."""
+class TercetError(DCSError, ClickException):
+    """The state of the cluster is unknown. `patronictl` prints a `ClickException` without a traceback."""
+
+    def __init__(self, message: str) -> None:
+        DCSError.__init__(self, message)
+        ClickException.__init__(self, message)
 
 
 class _ThreadState(threading.local):
@@ -116,13 +121,17 @@ class Tercet(AbstractDCS):
 
     def _retry(self, operation: Callable[[Budget], T]) -> T:
         """Repeats an operation within its budget, because its failure demotes the primary."""
-        client = self._budget()
+        client, first = self._budget(), None
         while True:
             try:
                 return operation(client)
             except Error as error:
-                if not error.retryable or client().timeout <= 2 * MIN_TIMEOUT_SECONDS:
+                if not error.retryable:
                     raise
+                # The first error names the cause; the last one is often a mere timeout.
+                first = first or error
+                if client().timeout <= 2 * MIN_TIMEOUT_SECONDS:
+                    raise first from None
                 time.sleep(MIN_TIMEOUT_SECONDS)
 
     def _failure(self, message: str) -> TercetError:
@@ -135,7 +144,7 @@ class Tercet(AbstractDCS):
         try:
             yield
         except Error as error:
-            advice = f"; run `tercet role create {self._role_id} --lease 60s`, or more for a longer ttl"
+            advice = f"; run `tercet role create {self._role} --tenant {self._client.tenant} --lease 60s`"
             raise self._failure(f"cannot {action}: {error}{advice if error.code == 'unknown_lease' else ''}") from None
 
     @contextmanager
@@ -330,7 +339,8 @@ class Tercet(AbstractDCS):
         return bool(self._write(self._INITIALIZE, ABSENT, force=True))
 
     def set_config_value(self, value: str, version: int | None = None) -> bool:
-        with self._logging_failure("write config"):
+        # `patronictl` would report False as a concurrent change.
+        with (self._trying if self._ctl else self._logging_failure)("write config"):
             if PASSWORD.search(value):
                 raise self._failure(
                     "the dynamic configuration contains a password, which every cloud could read forever; "
