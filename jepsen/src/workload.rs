@@ -17,7 +17,9 @@ macro_rules! workloads {
     };
 }
 
-workloads!(events, leases, objects, values, audit, billing, placements, queues, traffic, rollouts, erasure, rotation);
+workloads!(
+    events, leases, objects, values, statuses, audit, billing, placements, queues, traffic, rollouts, erasure, rotation
+);
 
 /// What an operator does at a cloud that knows the tenants.
 pub async fn prepare(port: &dyn Port, cloud: &str) -> Result<(), String> {

@@ -32,7 +32,7 @@ use tercet_core::values::VALUE;
 use tokio::time::{sleep, timeout};
 
 pub const NAME: &str = "values";
-const TENANT: &str = "store";
+pub(super) const TENANT: &str = "store";
 const CONFLICT: &str = "change_conflict";
 const CLIENTS: u64 = 3;
 /// The mean pause between two operations of a client.
