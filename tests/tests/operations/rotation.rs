@@ -79,6 +79,20 @@ fn every_key_is_rotated_under_load_without_a_failed_request() {
     assert!(finished.contains("still accepts") && finished.contains(&accepted), "{finished}");
 }
 
+#[test]
+fn of_several_rotations_of_a_tenant_key_at_once_one_succeeds_and_can_be_finished() {
+    let cluster = Cluster::small();
+    let mut codes = std::thread::scope(|scope| {
+        let clis = [(); 3].map(|()| cluster.cli());
+        let runs = clis.map(|cli| scope.spawn(move || cli.run(&["rotate", "tenant-key"]).code));
+        runs.map(|run| run.join().unwrap())
+    });
+    codes.sort_unstable();
+    assert_eq!(codes, [0, 3, 3]);
+    let finished = cluster.cli().run(&["rotate", "tenant-key", "--finish", "--force"]).ok().text();
+    assert!(!finished.contains("still accepts"), "{finished}");
+}
+
 async fn submit_until_failure(client: Arc<Client>, signer: Signer, sealed: Arc<AtomicU64>) -> String {
     loop {
         let number = sealed.load(SeqCst);

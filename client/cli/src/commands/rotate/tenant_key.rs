@@ -14,6 +14,7 @@ use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet::context::read_signing_key;
@@ -74,6 +75,12 @@ pub async fn run(globals: &Globals, command: &TenantKey) -> Result<(), Failure> 
         path.push(format!(".{ending}"));
         PathBuf::from(path)
     });
+    // A second command would store the first one's new key as the previous one, and the old key would never be removed.
+    let lock = File::open(&current);
+    if matches!(lock.as_ref().map(File::try_lock), Ok(Err(TryLockError::WouldBlock))) {
+        let why = format!("another command is rotating the key of tenant {tenant}; wait until it ends");
+        return Err(Failure::new(REFUSED, why));
+    }
     let rotation = Rotation { cluster, command, tenant, next, current, previous };
     if command.finish { rotation.finish().await } else { rotation.begin().await }
 }
