@@ -307,7 +307,10 @@ impl Client {
                         pause = pause.into_iter().chain(wanted).min();
                         // Prefer a refusal as the reported error: it explains more than a cloud that does not answer.
                         let refused = last.as_ref().is_some_and(|(_, last): &(CloudId, Miss)| last.problem.is_some());
-                        if !refused || miss.problem.is_some() {
+                        // So does a certificate that cannot be used.
+                        let explains_less =
+                            !miss.listened && !miss.untrusted && last.as_ref().is_some_and(|(_, last)| last.untrusted);
+                        if !(refused || explains_less) || miss.problem.is_some() {
                             last = Some((cloud.name.clone(), miss));
                         }
                     }

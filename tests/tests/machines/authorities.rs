@@ -1,6 +1,7 @@
 //! New TLS authorities: clients follow them, and the root keys are enough to make them.
 
 use super::{LIMIT, Machines, bash, run, shell};
+use tercet_tests::config::address;
 use tercet_tests::eventually;
 use tercet_tests::process::Process;
 
@@ -64,4 +65,27 @@ fn the_root_keys_renew_a_lost_cloud_although_the_authorities_keys_are_lost() {
         let done = cli.run(&["event", "submit", "--id", "e", "--payload", "1", "--wait", "sealed", "--timeout", "4s"]);
         if done.code == 0 { Ok(()) } else { Err(done.stderr) }
     });
+}
+
+#[test]
+fn a_client_and_a_node_that_missed_a_rotation_are_told_what_to_copy() {
+    let mut machines = Machines::start(|_| {});
+    let (_cli, root) = (machines.administer(), machines.root.path().to_owned());
+    let sh = |script: &str| shell(&root, script);
+    machines.nodes[2].stop();
+    sh(&format!("cp -a made idle; tercetd rotate tls --all --yes --skip gcp-1 {CONFIG}")).unwrap();
+
+    eventually("the error names the CA file although gcp is down", LIMIT, || {
+        let told = sh("tercet --context idle/context.toml whoami").unwrap_err();
+        if told.contains("idle/ca/client.pem on this machine") { Ok(()) } else { Err(told) }
+    });
+
+    // Only a node on another machine gets a command. Nothing connects to this address.
+    let peer = address(&machines.config, "gcp-1", "peer_addr");
+    sh(&format!("sed -i 's/{peer}/gcp.invalid:7100/' made/cluster.toml")).unwrap();
+    let told = sh(&format!("tercetd rotate tls {CONFIG}")).unwrap();
+    let pack = told.lines().find_map(|line| line.strip_suffix('\\')).unwrap_or_else(|| panic!("{told}"));
+    sh(&format!("{pack} tercetd join accept --data-dir gcp")).unwrap();
+    machines.nodes[2] = run(&machines.folder("gcp"), "gcp-1");
+    eventually("gcp is trusted again", LIMIT, || sh("tercet --context made/context.toml whoami --cloud gcp"));
 }

@@ -355,6 +355,9 @@ impl Rotate {
                 Ok(it) if it.previous_account.is_some() && it.accepts.contains(&ADMIN_TOKEN) => Readiness::MustRevoke,
                 _ => Readiness::Lagging,
             };
+            // A node that does not answer may have been skipped, and then lacks the certificates of `switch` too.
+            let may_lack_certificates = self.subject == Subject::Tls && step == Step::Finish && answer.is_err();
+            let files_of = if may_lack_certificates { Step::Switch } else { step };
             let lacks = match answer {
                 Ok(Answer { loaded: LoadedCredentials { error: Some(error), .. }, .. }) => Some(error),
                 Ok(answer) => rotation.lacks(step, &answer)?,
@@ -365,7 +368,7 @@ impl Rotate {
                 readiness = readiness.max(cause);
             }
             if lacks.is_some() && !is_local(node) {
-                copies += &format!("{}\n", rotation.copying(step, node));
+                copies += &format!("{}\n", rotation.copying(files_of, node));
             }
             let state = lacks.map_or_else(|| "up to date".into(), |why| inert(&abridge(why)));
             report += &format!("  {:width$}  {state}\n", id.as_str());
