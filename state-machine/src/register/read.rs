@@ -79,7 +79,7 @@ impl Register {
         for number in bases.flat_map(|base| base + 1..=base + MAX_JUMP) {
             let Some(tag) = ledger.tag(&links, &link::key(number)) else { return Ok(true) };
             let Some(record) = ledger.seen(records, &tag)? else { continue };
-            for first in record.votes.iter() {
+            for first in &record.votes {
                 let alike = record.votes.iter().filter(|it| it.vote.content == first.vote.content);
                 if ledger.genesis.is_quorum(ledger.genesis.set(alike.map(|it| &it.cloud))) {
                     return Ok(true);
