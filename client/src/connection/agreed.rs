@@ -311,7 +311,10 @@ impl<T> Undecided<T> {
 
     /// The most informative error, for the case that no cloud has answered.
     pub fn silence(self) -> Error {
-        let errors = self.0.into_iter().filter_map(|(cloud, latest)| Some((cloud, Error::from(latest?.err()?))));
+        let mut errors = Vec::from_iter(self.0.into_iter().filter_map(|(cloud, latest)| Some((cloud, latest?.err()?))));
+        // The last of equal errors is chosen, and a certificate that cannot be used explains more than a cloud that is down.
+        errors.sort_by_key(|(_, error)| error.is_untrusted);
+        let errors = errors.into_iter().map(|(cloud, error)| (cloud, Error::from(error)));
         match errors.max_by_key(|(_, error)| (error.outcome() == Outcome::Unknown, error.code().is_some())) {
             Some((cloud, Error::NoQuorum(why))) => {
                 Error::NoQuorum(why.replacen(&format!("no node of cloud {cloud}"), "no node of any cloud", 1))

@@ -545,7 +545,10 @@ fn give_up(
             true => "see `tercet status`.",
             false => "is it running? Start it with `tercetd up`, or see `tercet status`.",
         };
-        return Error::NoQuorum(format!("{whom} (tried for {waited}); {advice} Last error: {why}")).into();
+        let text = format!("{whom} (tried for {waited}); {advice} Last error: {why}");
+        let mut error = ReplyError::from(Error::NoQuorum(text));
+        error.is_untrusted = untrusted;
+        return error;
     }
     match problem {
         Some((cloud, problem)) if problem.code == "not_leader" => {

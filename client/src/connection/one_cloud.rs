@@ -215,6 +215,8 @@ pub struct ReplyError {
     /// The cloud that refused, or whose answer could not be used.
     cloud: Option<CloudId>,
     is_certain: bool,
+    /// Whether a node showed a certificate that cannot be used.
+    pub(super) is_untrusted: bool,
 }
 
 impl ReplyError {
@@ -277,20 +279,21 @@ impl ReplyError {
     pub(crate) fn confirmed<'a>(self, others: impl IntoIterator<Item = &'a Self>) -> Self {
         let is_same = others.into_iter().any(|other| other.refusal().is_some() && other.refusal() == self.refusal());
         let cloud = self.cloud.clone();
-        Self { error: if is_same { self.error } else { self.into() }, cloud, is_certain: true }
+        Self { error: if is_same { self.error } else { self.into() }, cloud, is_certain: true, is_untrusted: false }
     }
 }
 
 impl From<Error> for ReplyError {
     fn from(error: Error) -> Self {
-        Self { error, cloud: None, is_certain: true }
+        Self { error, cloud: None, is_certain: true, is_untrusted: false }
     }
 }
 
 impl From<Unverified<Error>> for ReplyError {
     fn from(error: Unverified<Error>) -> Self {
         let cloud = Some(error.cloud().clone());
-        Self { error: error.believe("a `ReplyError` keeps it as one cloud's word"), cloud, is_certain: false }
+        let error = error.believe("a `ReplyError` keeps it as one cloud's word");
+        Self { error, cloud, is_certain: false, is_untrusted: false }
     }
 }
 
