@@ -237,6 +237,14 @@ def test_a_leader_whose_requests_all_hang_learns_of_it_before_its_lease_ends(sta
     assert sum(clock[1:]) < LEASE
 
 
+def test_the_leaders_position_is_published_even_if_its_slots_do_not_fit(start: Start) -> None:
+    a = start(A)
+    assert a.take_leader() and a.update_leader(a.get_cluster(), 100, slots={"one": 1})
+    assert a.get_cluster().status.slots == {"one": 1}
+    assert a.update_leader(a.get_cluster(), 200, slots={f"slot_{n}": n for n in range(2000)})
+    assert a.get_cluster().status.last_lsn == 200
+
+
 def test_a_long_history_keeps_its_newest_timelines(start: Start) -> None:
     a = start(A)
     assert a.set_history_value(json.dumps([[n, n, "no recovery target specified"] for n in range(1, 2000)]))

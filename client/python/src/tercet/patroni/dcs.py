@@ -47,6 +47,7 @@ INHERITED = {"namespace", "name", "scope", "loop_wait", "patronictl", "ttl", "re
 # The end of a lease is kept for stopping PostgreSQL.
 DEMOTION_SECONDS = 2
 MIN_TIMEOUT_SECONDS = 0.3
+MAX_STATUS_BYTES = 16384
 MAX_STATUS_TTL_SECONDS = 3600
 # Starts the text of `initialize` while a member creates the database.
 BOOTSTRAPPING = "bootstrapping "
@@ -296,7 +297,11 @@ class Tercet(AbstractDCS):
         return True
 
     def _write_status(self, value: str) -> bool:
-        tenure, status = self._tenure, {"member": self._member, "status": json.loads(value)}
+        tenure, positions = self._tenure, json.loads(value)
+        status = {"member": self._member, "status": positions}
+        # `maximum_lag_on_failover` needs the leader's position, so that is published even if the slots do not fit.
+        if len(json.dumps(status)) > MAX_STATUS_BYTES and positions.pop("slots", None):
+            logger.error("standbys cannot advance their slots: the positions exceed %d bytes", MAX_STATUS_BYTES)
         return tenure is not None and self._publish(self._write_budget(), status, tenure.fencing_token)
 
     def _write_leader_optime(self, last_lsn: str) -> bool:
