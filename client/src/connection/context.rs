@@ -1,7 +1,7 @@
 //! Finds and reads `context.toml`, which names the clouds, the certificate authority and the key files. `tercetd up` writes it; this
 //! module never does. A token or key file that other users can read is rejected, because it must be considered compromised.
 //!
-//! An access file, which `tercet account create --context-out` writes, is a context that holds all of that itself.
+//! An access file, which `tercet account create NAME --context-out FILE` writes, is a context that holds all of that itself.
 
 mod access_file;
 

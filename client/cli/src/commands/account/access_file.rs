@@ -1,4 +1,4 @@
-//! The file that `tercet account create --context-out` writes.
+//! The file that `tercet account create NAME --context-out FILE` writes.
 
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
