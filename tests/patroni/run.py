@@ -37,6 +37,8 @@ def inject(database: Database, names: list[str], rounds: int) -> None:
         primary, gap = survive(database, primary, FAULTS[name])
         gaps[name].append(gap)
         say(f"{name}: no commit for {gap:.1f} s; {primary.name} has all {len(database.writer.writes)} rows")
+    if rounds == 1:
+        return
     for name, seconds in gaps.items():
         say(f"{name}: median {statistics.median(seconds):.1f} s, from {min(seconds):.1f} to {max(seconds):.1f} s")
 
