@@ -117,6 +117,15 @@ fn opens_whole(example: &Path) {
         if said("objects.json").to_string().contains("default/salted") {
             assert_eq!(cli.json(&["queue", "consume", "default/salted", "--count", "1"])["payload"], 1);
         }
+        if said("objects.json").to_string().contains("shop/pg/sync") {
+            for cloud in CLOUDS {
+                let url = format!("{}/v1/tenants/shop/roles/leader/statuses", cluster.url(&format!("{cloud}-1")));
+                eventually("the last holder's status is kept", LIMIT, || {
+                    let listed = cluster.api().get(&url).send().json();
+                    check(listed["entries"][0]["update"]["status"] == "4711", || format!("{cloud}: {listed}"))
+                });
+            }
+        }
         if dir.join("example.backup").exists() {
             cli.run(&["backup", "verify", &dir.join("example.backup").display().to_string()]).ok();
             for cloud in CLOUDS {
