@@ -113,8 +113,9 @@ def test_a_member_waits_for_a_new_role_but_patronictl_does_not(start: Start, cli
     with pytest.raises(DCSError, match="first election"):
         start(A, namespace="/prod/", scope=name + "_X")
     assert not start(A, namespace="/prod/", scope=name + "_X", patronictl=True).get_cluster()
-    with pytest.raises(DCSError, match=f"tercet role create {name} --tenant default "):
+    with pytest.raises(DCSError, match=f"tercet role create {name} --tenant default --lease ") as refusal:
         start(A, scope=name)
+    assert str(refusal.value).count("role create") == 1
 
 
 def test_the_leader_survives_a_restart_of_patroni_and_the_proxy(start: Start, proxy: Proxy) -> None:
@@ -214,6 +215,13 @@ def test_a_ttl_above_the_lease_and_a_password_are_refused(start: Start) -> None:
     assert not a.initialize()
     with pytest.raises(DCSError, match="exceeds the lease"):
         a.update_leader(a.get_cluster(), None)
+
+
+def test_patronictl_names_the_cause_of_a_refused_write(start: Start) -> None:
+    config = json.dumps({"comment": "x" * MAX_TEXT_BYTES})
+    assert not start(A).set_config_value(config)
+    with pytest.raises(DCSError, match="too_large"):
+        start("ctl", patronictl=True).set_config_value(config)
 
 
 def test_a_leader_whose_requests_all_hang_learns_of_it_before_its_lease_ends(start: Start) -> None:

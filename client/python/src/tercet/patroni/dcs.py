@@ -1,7 +1,7 @@
 """Patroni's `AbstractDCS`: `leader` is a role, `members` and `status` are its statuses, and the other keys are values.
 
 Patroni demotes a primary at once if a claim returns False, but tries failsafe mode first after a `DCSError`. So a claim
-returns False only if the clouds refused it. Writes never raise, because Patroni also calls them while it shuts down.
+returns False only if the clouds refused it. A member's writes never raise, because it also writes during shutdown.
 """
 
 from __future__ import annotations
@@ -145,8 +145,12 @@ class Tercet(AbstractDCS):
         try:
             yield
         except Error as error:
-            advice = f"; run `tercet role create {self._role} --tenant {self._client.tenant} --lease 60s`"
-            raise self._failure(f"cannot {action}: {error}{advice if error.code == 'unknown_lease' else ''}") from None
+            cause = str(error)
+            if error.code == "unknown_lease":
+                # The proxy's advice omits the lease, which cannot be changed later.
+                command = f"tercet role create {self._role} --tenant {self._client.tenant} --lease 60s"
+                cause = f"its role does not exist; check scope and tercet.tenant, or run `{command}`"
+            raise self._failure(f"cannot {action}: {cause}") from None
 
     @contextmanager
     def _logging_failure(self, action: str) -> Iterator[None]:
@@ -318,13 +322,17 @@ class Tercet(AbstractDCS):
     # Values
 
     def _write(self, key: str, text: str, version: int | None = None, force: bool = False) -> int:
-        """Returns the new version, or 0 after a failure."""
-        with self._logging_failure(f"write {key}"):
-            return self._keys.write(self._write_budget(), key, text, version, force)
-        if self._ctl:  # It has no next loop.
+        """Returns the new version, or 0 after a failure. Raises in `patronictl`, which takes 0 for a conflict."""
+        try:
+            with self._trying(f"write {key}"):
+                return self._keys.write(self._write_budget(), key, text, version, force)
+        except TercetError:
+            if not self._ctl:
+                return 0
+            # `patronictl` has no next loop.
             with self._logging_failure(f"stop the write of {key}, which may still take effect"):
                 self._keys.settle(self._budget())
-        return 0
+            raise
 
     def initialize(self, create_new: bool = True, sysid: str = "") -> bool:
         with self._logging_failure("initialize the cluster"):
