@@ -22,6 +22,9 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 const MAX_DELAY_MS: u64 = 20;
+/// Logs wait for a device's next poll, so the client's second request could overtake the liar every time. Honest clouds answer this much later.
+const LOGS_DELAY_MS: u64 = 2_000;
+const LOGS: &str = "POST /v1/tenants/{tenant}/services/{name}/logs";
 /// Requests that may carry a cloud's false receipt or cursor, or that check its false message at another cloud. Nothing in them is signed.
 const OPAQUE: [&str; 5] = [":acknowledge", ":extend", ":give-back", "/logs", "/levels"];
 
@@ -114,7 +117,8 @@ async fn answer(State(relay): State<Arc<Relay>>, request: Request) -> Response {
     }
     let Ok(mut body) = real.bytes().await else { return broken() };
     if !relay.is_liar {
-        tokio::time::sleep(Duration::from_millis(fastrand::u64(..MAX_DELAY_MS))).await;
+        let delay_ms = if operation == LOGS { LOGS_DELAY_MS } else { fastrand::u64(..MAX_DELAY_MS) };
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     } else if matches!(lie, Lie::HangUp { .. }) {
         return broken();
     } else if status.is_success() {
