@@ -2,6 +2,7 @@
 
 use crate::replacement::{LIMIT, fails, shell, start, succeeds};
 use tercet_needs::Need;
+use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{Cluster, eventually};
 
@@ -22,7 +23,7 @@ fn a_limited_program_runs_from_one_file_through_rotations_and_restarts() {
     );
     it_reaches_only_its_role_and_its_values(&cluster);
     others_may_read_it_only_on_a_read_only_mount(&cluster);
-    it_follows_the_cluster(&mut cluster);
+    let _new_node = it_follows_the_cluster(&mut cluster);
 
     succeeds(&cluster, "tercet delete account pg");
     fails(&cluster, CREATE, "were revoked");
@@ -99,8 +100,8 @@ fn others_may_read_it_only_on_a_read_only_mount(cluster: &Cluster) {
     succeeds(cluster, "chmod 400 secret/pg.toml");
 }
 
-/// Each command is a restart of the program.
-fn it_follows_the_cluster(cluster: &mut Cluster) {
+/// Each command is a restart of the program. Returns the node that replaced aws-1.
+fn it_follows_the_cluster(cluster: &mut Cluster) -> Process {
     let learns = |text: &str| {
         eventually(text, LIMIT, || shell(cluster, &format!("{PROGRAM} whoami; grep -q {text} state/members.json")))
     };
@@ -111,7 +112,7 @@ fn it_follows_the_cluster(cluster: &mut Cluster) {
     fails(cluster, "TERCET_STATE_DIR=empty tercet --context pg.toml whoami", "--context-out");
     let joined = succeeds(cluster, "tercetd join local --node aws-2");
     let add = joined.lines().find_map(|line| line.split_once(" member add ")).expect("it prints the next step").1;
-    let _node = start(cluster, "exec tercetd run --node aws-2");
+    let node = start(cluster, "exec tercetd run --node aws-2");
     eventually("aws-2 replaces aws-1", LIMIT, || shell(cluster, &format!("tercet member replace aws-1 {add}")));
     learns("aws-2");
 
@@ -128,4 +129,5 @@ fn it_follows_the_cluster(cluster: &mut Cluster) {
         "tercet account create pg --context-out pg.toml; mv secret/..1/pg.toml old; cp -p pg.toml secret/..1",
     );
     succeeds(cluster, &format!("rm -r state; {PROGRAM} whoami"));
+    node
 }
