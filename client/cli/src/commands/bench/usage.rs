@@ -14,6 +14,7 @@ use tercet::Client;
 use tercet::client::Route;
 use tercet::events::{BatchItem, Wait};
 use tercet::objects::{Author, Draft};
+use tercet::one_cloud::OneCloud;
 use tercet::sign::Signer;
 use tercet_api::objects::Standing;
 use tercet_bench::usage::Usage;
@@ -85,15 +86,14 @@ pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
 
     tercet::tell!("declaring {} customers, and adding the plain events to the audit log", grouped(customers));
     bench.declare(&author).await?;
-    let cloud = bench.client.one_cloud(&Route::Any);
-    drop(cloud.wait_until_metered().await?);
+    bench.client.count_usage().await?;
 
     let begun = Instant::now();
     let mut memory = bench.send("usage", args.events).await?;
-    let metering = super::measured(cloud.wait_until_metered().await)?;
+    bench.client.count_usage().await?;
     let rate = args.events as f64 / begun.elapsed().as_secs_f64();
     memory.extend(bench.memory());
-    let counted = metering.meters.iter().find(|meter| meter.name == bench.name).map_or(0, |meter| meter.events);
+    let counted = bench.counted().await?;
     if counted != args.events {
         return Err(Failure::new(OTHER, format!("{} events were sent, but {counted} were counted", args.events)));
     }
@@ -192,6 +192,15 @@ impl Bench {
             }
         }
         Ok(())
+    }
+
+    /// The number of events that this run's meter has counted.
+    async fn counted(&self) -> Result<u64, Failure> {
+        let read = |cloud: OneCloud| async move {
+            let meters = cloud.metering().await?.map(|metering| metering.meters);
+            Ok(meters.map(|meters| meters.iter().find(|meter| meter.name == self.name).map_or(0, |meter| meter.events)))
+        };
+        Ok(*self.client.quorum("the counted usage", read).await?)
     }
 
     /// The times of requests for a customer's quantity and charge so far, in order.
