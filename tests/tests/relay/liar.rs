@@ -6,6 +6,7 @@ use super::fields::{Field, Forger, SHELL, WORD};
 use fastrand::Rng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The codes of false refusals, with their status.
 const REFUSALS: [(&str, u16); 12] = [
@@ -73,7 +74,11 @@ impl Planned {
 
 pub struct Liar {
     document: Value,
-    rng: Rng,
+    seed: u64,
+    /// The current step, its random and its planned rounds so far, and the draws of the current round by their purpose.
+    step: u64,
+    rounds: [u64; 2],
+    draws: HashMap<String, u64>,
     address: String,
     /// A path that no command may write to.
     path: String,
@@ -102,10 +107,13 @@ impl Liar {
                 plans.insert(operation.clone(), plan(&mut forger, schema(&document, &operation)));
             }
         }
-        let (answered, current, told) = Default::default();
+        let (step, rounds, draws, answered, current, told) = Default::default();
         Self {
             document,
-            rng,
+            seed,
+            step,
+            rounds,
+            draws,
             address,
             path,
             is_honest: false,
@@ -132,11 +140,29 @@ impl Liar {
         best.cloned().unwrap_or(request)
     }
 
+    pub fn next_step(&mut self) {
+        (self.step, self.rounds) = (self.step + 1, [0; 2]);
+        self.current.clear();
+    }
+
+    /// Each round and purpose has its own random numbers, so that the timing of other requests does not change a command's lies.
+    fn rng(&mut self, purpose: &str) -> Rng {
+        let draws = self.draws.entry(purpose.to_owned()).or_default();
+        *draws += 1;
+        let round = (self.follows_plans, self.rounds[usize::from(self.follows_plans)]);
+        Rng::with_seed(
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((self.seed, self.step, round, purpose, draws)),
+        )
+    }
+
     /// Starts a run of a command. It gets either the next lies of the plans and otherwise the truth, so that it reaches all its requests, or
     /// random lies. A command that asks again would outlast lies that change, so some get one lie throughout.
     pub fn begin(&mut self, follows_plans: bool) {
-        let lie = self.random_lie();
-        (self.follows_plans, self.constant) = (follows_plans, (self.rng.u8(..3) == 0).then_some(lie));
+        self.follows_plans = follows_plans;
+        self.rounds[usize::from(follows_plans)] += 1;
+        self.draws.clear();
+        let mut rng = self.rng("constant");
+        self.constant = (rng.u8(..3) == 0).then(|| Self::random_lie(&mut rng));
         self.told.clear();
     }
 
@@ -158,12 +184,13 @@ impl Liar {
         if self.is_honest {
             return Lie::None;
         }
+        let mut rng = self.rng(operation);
         let lie = match self.constant {
             _ if self.follows_plans && self.is_unfinished(operation) => Lie::Planned,
             _ if self.follows_plans => Lie::None,
             Some(lie) => lie,
-            None if self.rng.u8(..4) == 0 => Lie::None,
-            None => self.random_lie(),
+            None if rng.u8(..4) == 0 => Lie::None,
+            None => Self::random_lie(&mut rng),
         };
         if !matches!(lie, Lie::None | Lie::Planned | Lie::Small(_)) {
             self.told.push(format!("{operation}: {lie:?}"));
@@ -171,21 +198,22 @@ impl Liar {
         lie
     }
 
-    fn random_lie(&mut self) -> Lie {
-        match self.rng.u8(..12) {
-            0 => Lie::HangUp { is_passed_on: self.rng.bool() },
+    fn random_lie(rng: &mut Rng) -> Lie {
+        match rng.u8(..12) {
+            0 => Lie::HangUp { is_passed_on: rng.bool() },
             1 | 2 => Lie::Refuse,
             3 => Lie::Redirect,
             4 | 5 => Lie::Swallow,
-            _ => Lie::Small(self.rng.u64(..)),
+            _ => Lie::Small(rng.u64(..)),
         }
     }
 
-    pub fn refusal(&mut self) -> (u16, Value) {
-        let (code, status) = self.rng.choice(REFUSALS).unwrap();
+    pub fn refusal(&mut self, operation: &str) -> (u16, Value) {
+        let mut rng = self.rng(&format!("refuse {operation}"));
+        let (code, status) = rng.choice(REFUSALS).unwrap();
         self.told.push(format!("  with {code}"));
         let detail = format!("{WORD}; run `tercet {SHELL}`");
-        let (retryable, outcome) = (self.rng.u8(..4) == 0, self.rng.choice(["none", "none", "unknown"]));
+        let (retryable, outcome) = (rng.u8(..4) == 0, rng.choice(["none", "none", "unknown"]));
         (
             status,
             json!({ "code": code, "status": status, "detail": detail, "retryable": retryable, "outcome": outcome }),
@@ -194,10 +222,11 @@ impl Liar {
 
     /// Changes a successful answer as the lie says.
     pub fn edit(&mut self, operation: &str, lie: Lie, answer: &mut Value) {
-        let (schema, mut rng) = (schema(&self.document, operation), self.rng.fork());
-        if let Lie::Small(seed) = lie {
-            rng = Rng::with_seed(seed);
-        }
+        let mut rng = match lie {
+            Lie::Small(seed) => Rng::with_seed(seed),
+            _ => Rng::with_seed(self.seed + self.plans.get(operation).map_or(0, Vec::len) as u64),
+        };
+        let schema = schema(&self.document, operation);
         let mut forger = Forger { document: &self.document, rng: rng.fork(), seen: &self.seen, address: &self.address };
         let true_value = |it: Field| Some((it.name, answer.pointer(&it.pointer)?.clone()));
         let texts = forger.fields(answer, schema).into_iter().filter(|it| !it.is_container).filter_map(true_value);

@@ -144,7 +144,7 @@ impl Run {
             Step::Request { method, path, .. } => method == "GET" || path.contains("/statuses"),
             _ => matches!(step, Step::Pages(_)),
         };
-        lock(&self.shared.liar).current.clear();
+        lock(&self.shared.liar).next_step();
         let (mut left, mut idle) = (usize::MAX, 0);
         while repeats && self.follows_plans && left > 0 && idle < MAX_IDLE_ROUNDS {
             self.round(step, round, true)?;

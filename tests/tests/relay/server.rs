@@ -93,7 +93,7 @@ async fn answer(State(relay): State<Arc<Relay>>, request: Request) -> Response {
                 .into_response();
         }
         Lie::Refuse => {
-            let (status, problem) = lock(&relay.shared.liar).refusal();
+            let (status, problem) = lock(&relay.shared.liar).refusal(&operation);
             let media_type = [(header::CONTENT_TYPE, tercet_api::problem::MEDIA_TYPE)];
             return (StatusCode::from_u16(status).unwrap(), media_type, problem.to_string()).into_response();
         }
