@@ -4,6 +4,7 @@ use super::fixture::{Clouds, json_request};
 use super::listed;
 use super::rights::declare;
 use serde_json::json;
+use tercet_core::signature::SigningKey;
 
 async fn with_role() -> Clouds {
     let clouds = Clouds::three(1).await;
@@ -18,9 +19,10 @@ async fn the_routes_of_roles_have_the_same_rights_under_both_names() {
     let (clouds, mut routes) = (with_role().await, listed());
     assert!(routes.iter().all(|(_, path)| !path.contains("/leases")), "only the current names are described");
     routes.retain(|(_, path)| path.contains("/roles"));
-    assert_eq!(routes.len(), 9, "{routes:?}");
+    assert_eq!(routes.len(), 12, "{routes:?}");
+    let key = SigningKey::from_seed(&[1; 32]).public().to_string();
     for (method, pattern) in routes {
-        let path = pattern.replace("{tenant}", "left").replace("{name}", "db");
+        let path = pattern.replace("{tenant}", "left").replace("{name}", "db").replace("{key}", &key);
         let status = async |token: &str, path: &str| {
             let mut call = json_request(method.as_str(), path, &json!({ "unknown": true }));
             call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
