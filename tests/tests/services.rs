@@ -74,6 +74,11 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
         until_containers(&engines, CONTAINER, [1, 1, 1, 0]);
     };
     runs_on_the_cheapest();
+    eventually("the list of services counts its replicas", LIMIT, || {
+        let listed = String::from_utf8(cli.run(&["service", "list"]).stdout).unwrap();
+        check(listed.contains("shop/checkout") && listed.contains("3 of 3"), || listed.clone())
+    });
+    assert_eq!(cli.json(&["service", "list"])["services"][0]["name"], "shop/checkout");
 
     // Whoever wants something that does not keep the tier is refused, whoever it is.
     let wrong = "placement = [{ name = \"shop/checkout\", devices = [\"nyc-1\"] }]";

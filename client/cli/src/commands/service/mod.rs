@@ -3,6 +3,7 @@
 pub mod advice;
 mod compliance;
 pub mod fleet;
+mod list;
 mod logs;
 mod picture;
 mod place;
@@ -10,6 +11,7 @@ mod plan;
 mod provision;
 pub mod reports;
 mod requests;
+mod reset_volumes;
 mod restart;
 pub mod rollout;
 mod show;
@@ -25,6 +27,8 @@ pub enum Command {
     Plan(plan::Plan),
     /// Move services to the best available devices
     Place(place::Place),
+    /// List the services, with how many of their replicas run
+    List(list::List),
     /// Show each service's replicas, their state, and the failures it survives
     Show(show::Show),
     /// Show the output of a service's containers
@@ -33,6 +37,8 @@ pub enum Command {
     Rollout(rollout::Follow),
     /// Replace a service's containers, one at a time
     Restart(restart::Restart),
+    /// Start a replica whose volumes have vanished with empty ones
+    ResetVolumes(reset_volumes::Args),
     /// Declare a service, and wait until it is placed
     Provision(provision::Provision),
     /// Show latency, uptime, errors and diversity of a service, against its tier
@@ -51,6 +57,8 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Logs(command) => logs::run(globals, &command).await,
         Command::Rollout(command) => rollout::run(globals, &command).await,
         Command::Restart(command) => restart::run(globals, &command).await,
+        Command::ResetVolumes(command) => reset_volumes::run(globals, &command).await,
+        Command::List(list::List {}) => list::run(globals).await,
         Command::Show(command) => show::run(globals, &command).await,
     }
 }

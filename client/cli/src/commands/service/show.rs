@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 /// How many rollouts are read at a time.
 const AT_ONCE: usize = 16;
-const NONE_DECLARED: &str = "no service is declared; see `tercet service provision --help`";
+pub const NONE_DECLARED: &str = "no service is declared; see `tercet service provision --help`";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -111,14 +111,21 @@ fn fields(definition: &ServiceDefinition) -> String {
         ("image", definition.image.clone()),
         ("replicas", definition.replicas.map(|count| count.to_string())),
         ("command", Some(definition.command.join(" "))),
+        ("entrypoint", Some(definition.entrypoint.join(" "))),
+        ("user", definition.user.clone()),
         ("release", Some(definition.release.join(" "))),
+        ("release_volumes", definition.release_volumes.then(|| "true".into())),
+        ("after", Some(list(definition.after.iter().cloned().collect()))),
+        ("files", Some(list(definition.files.keys().cloned().collect()))),
         ("env", Some(list(definition.env.clone()))),
         ("network", definition.network.clone()),
         ("ports", Some(list(definition.ports.iter().map(ToString::to_string).collect()))),
         ("probe", definition.probe.clone().map(String::from)),
+        ("probe_command", Some(definition.probe_command.join(" "))),
         ("liveness", definition.liveness.clone().map(String::from)),
         ("probe_host", definition.probe_host.clone()),
         ("memory", definition.memory_bytes.map(size)),
+        ("shm_size", definition.shm_size_bytes.map(size)),
         ("cpu", definition.cpu_milli.map(|milli| (f64::from(milli) / 1000.0).to_string())),
         ("volumes", Some(list(definition.volumes.iter().cloned().map(String::from).collect()))),
         ("disposable_volumes", Some(list(definition.disposable_volumes.iter().cloned().collect()))),
@@ -134,6 +141,8 @@ fn fields(definition: &ServiceDefinition) -> String {
         ("deadline", time(definition.deadline_ms)),
         ("deployers", Some(list(definition.deployers.iter().cloned().collect()))),
         ("role", definition.role.clone()),
+        ("campaign", definition.campaign.map(|campaigner| output::text(&json!(campaigner)))),
+        ("position_command", Some(definition.position_command.join(" "))),
         (
             "compliance_requirements",
             Some(list(definition.compliance_requirements.iter().map(ToString::to_string).collect())),
