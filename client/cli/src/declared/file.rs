@@ -20,6 +20,9 @@ const MAX_BYTES: u64 = 128 << 20;
 
 pub const NOTHING_DECLARED: &str = "nothing is declared here; write for example `[[tenant]]` and `name = \"shop\"`";
 
+const COMPOSE_FILE: &str = "this is a Docker Compose file, which Tercet does not read; declare each of its services as a \
+                            `[[service]]`, with the table of equivalents in docs/from-compose.md";
+
 /// An error in a configuration file, with its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wrong {
@@ -195,6 +198,9 @@ fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
         return list(root, 1)?.into_iter().map(|raw| printed(raw, &line)).collect();
     }
     let members: Members<'_> = read_json(root.get(), 1)?;
+    if let Some(services) = members.get("services").filter(|services| is_compose(services)) {
+        return Err(Wrong::new(line(services), COMPOSE_FILE));
+    }
     if members.contains_key("kind") {
         return Ok(vec![printed(root, &line)?]);
     }
@@ -214,6 +220,13 @@ fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
         }
     }
     Ok(entries)
+}
+
+/// Whether the value of `services` maps names to definitions, as in Compose. Tercet has a list there, or one service, whose `name` is
+/// a string.
+fn is_compose(services: &RawValue) -> bool {
+    let members = serde_json::from_str::<Members<'_>>(services.get()).unwrap_or_default();
+    !members.is_empty() && members.values().all(|service| service.get().starts_with('{'))
 }
 
 /// Checks JSON with the canonical parser, which gives better errors than serde_json and refuses duplicate names. A text
@@ -374,6 +387,20 @@ accounts = ["ann"]
         let lines: Vec<usize> = parse(TOML).unwrap().iter().map(|entry| entry.line).collect();
         assert_eq!(lines, [3, 6, 10, 15]);
         assert_eq!(parse(json).unwrap()[2].fields["lease"].line, 4);
+    }
+
+    #[test]
+    fn a_compose_file_is_recognised_by_its_content_and_a_service_of_tercet_is_not_taken_for_one() {
+        for text in [
+            "services:\n  web:\n    image: nginx\n",
+            "version: '3.8'\nname: shop\nservices:\n  name:\n    build: .\nvolumes:\n  data:\n",
+            r#"{"networks": {"default": {}}, "services": {"web": {"image": "nginx"}}}"#,
+        ] {
+            assert_eq!(parse(text).expect_err(text).why, COMPOSE_FILE);
+        }
+        for text in ["services:\n- name: shop/web\n", "services:\n  name: shop/web\n  secrets: {KEY: key}\n"] {
+            assert_eq!(parse(text).unwrap()[0].id.to_string(), "service shop/web");
+        }
     }
 
     #[test]
