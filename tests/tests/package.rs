@@ -26,12 +26,22 @@ fn the_archive_and_the_debian_package_run_a_cluster_where_they_are_unpacked() {
     works(&unpacked, &folder.path().join("second"));
 }
 
+#[test]
+fn the_device_unit_starts_after_the_engine_always_restarts_and_stops_only_the_agent() {
+    let unit = Vec::from_iter(include_str!("../../packaging/systemd/tercet-device@.service").lines());
+    assert!(unit.iter().any(|line| line.starts_with("After=") && line.contains("docker.service")));
+    for setting in ["Restart=always", "StartLimitIntervalSec=0", "KillMode=process"] {
+        assert!(unit.contains(&setting), "{setting} is missing");
+    }
+}
+
 /// Has everything that belongs to it, and does the main job: an event becomes SEALED.
 fn works(root: &Path, data: &Path) {
     for part in [
         "lib/systemd/system/tercetd@.service",
         "lib/systemd/system/tercet-backup@.service",
         "lib/systemd/system/tercet-backup@.timer",
+        "lib/systemd/system/tercet-device@.service",
         "share/man/man1/tercet.1.gz",
         "share/man/man1/tercetd.1.gz",
         "share/bash-completion/completions/tercet",
