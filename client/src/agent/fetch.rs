@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::TenantId;
 use tercet_core::services::Revision;
+use tercet_core::services::rollout::released_service;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -72,13 +73,26 @@ pub async fn attempt(
     former: Option<&str>,
 ) -> Result<Resolved, String> {
     let secrets = host.secrets.resolve(service, revision).await?;
+    let fetch = image(host, tenant, revision, former, secrets.registry.as_deref());
+    host.images.keep_fetched(host.engine(), released_service(service).unwrap_or(service), fetch).await?;
+    Ok(secrets)
+}
+
+/// Makes sure that the engine has the revision's image, if it names one. Returns the image's name or id.
+async fn image(
+    host: &Host,
+    tenant: &TenantId,
+    revision: &Revision,
+    former: Option<&str>,
+    auth: Option<&str>,
+) -> Result<Option<String>, String> {
     if let Some(id) = former
         && host.engine().image_id(id).await?.is_some()
     {
-        return Ok(secrets);
+        return Ok(Some(id.to_owned()));
     }
     if let Some(image) = &revision.definition.image {
-        host.images.fetch(host.engine(), tenant, image, secrets.registry.as_deref()).await?;
+        host.images.fetch(host.engine(), tenant, image, auth).await?;
     }
-    Ok(secrets)
+    Ok(revision.definition.image.clone())
 }

@@ -9,13 +9,14 @@ use super::probe::Prober;
 use super::secrets::Secrets;
 use super::{EngineError, Shared};
 use crate::connection::error::Error;
+use crate::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tercet_api::agents::report_keys;
 use tercet_core::agents::Standing;
 use tercet_core::services::rollout::released_service;
 use tercet_core::services::status::DeviceStatus;
-use tercet_core::services::{DeviceId, Phase, ReplicaStatus};
+use tercet_core::services::{DeviceId, Phase, ReplicaStatus, volume_service};
 use tokio::sync::watch;
 
 pub struct Host {
@@ -28,17 +29,20 @@ pub struct Host {
     pub prober: Prober,
     pub counter: Arc<Mutex<Counter>>,
     pub status: watch::Sender<DeviceStatus>,
+    /// The replication position of each replica that has one.
+    positions: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Host {
     pub fn new(shared: Arc<Shared>, device: DeviceId, containers: Containers) -> Result<Self, Error> {
         let secrets = Arc::new(Secrets::new(shared.clone(), device.clone()));
         Ok(Self {
-            images: Images::new(containers.images.clone(), &shared.state_dir),
+            images: Images::new(containers.images.clone(), &shared.state_dir).sharing_engine(containers.shares_engine),
             logs: Arc::new(Logs::new(secrets.clone(), &shared.state_dir)),
             prober: Prober::new()?,
             counter: Arc::default(),
             status: watch::Sender::default(),
+            positions: Mutex::default(),
             shared,
             device,
             containers,
@@ -77,16 +81,27 @@ impl Host {
         });
     }
 
-    /// Copies the replicas' states into the agent's heartbeat report, because nodes of older versions read only that
-    /// report. It says whether each replica is healthy, and why a failed one failed.
+    /// Sets the replication position by which the clouds rank a replica for its service's role.
+    pub fn set_position(&self, service: &str, position: Option<u64>) {
+        let before = match position {
+            Some(position) => lock(&self.positions).insert(service.to_owned(), position),
+            None => lock(&self.positions).remove(service),
+        };
+        if before != position {
+            self.update_heartbeat(&self.status.borrow().replicas);
+        }
+    }
+
+    /// Copies the replicas' states into the agent's heartbeat report, which elections and nodes of older versions read.
+    /// It says whether each replica is healthy, its position, and why a failed one failed.
     fn update_heartbeat(&self, replicas: &BTreeMap<String, ReplicaStatus>) {
         let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());
         let services: Vec<&str> =
-            replicas.keys().map(String::as_str).filter(|it| released_service(it).is_none()).collect();
+            replicas.keys().map(String::as_str).filter(|it| released_service(it).or(volume_service(it)).is_none()).collect();
         for (lease, name) in report_keys(&services) {
             let ReplicaStatus { phase, error, .. } = &replicas[name];
-            let ready = *phase == Phase::Healthy;
-            standing.insert(lease.clone(), Standing { lease: lease.clone(), epoch: 0, ready, owns: None });
+            let (ready, epoch) = (*phase == Phase::Healthy, lock(&self.positions).get(name).copied().unwrap_or(0));
+            standing.insert(lease.clone(), Standing { lease: lease.clone(), epoch, ready, owns: None });
             let has_failed = matches!(phase, Phase::Unhealthy | Phase::Failed);
             unready.extend(error.clone().filter(|_| has_failed).map(|why| (lease, why)));
         }

@@ -2,11 +2,16 @@
 //!
 //! An engine lets anyone run an image that it has. So the agent records which tenants have pulled an image that needed
 //! credentials, and any other tenant must pull that image again, with credentials of its own.
+//!
+//! The agent also removes the images that it pulled, once no service needs them (`retention.rs`).
+
+mod retention;
 
 use super::archive;
 use super::engine::{Engine, Named};
 use super::socket::{Call, read};
 use reqwest::Method;
+use retention::Retention;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,12 +39,58 @@ pub struct Images {
     /// Serializes the loading of image archives. A load may repoint image tags and then restores them, so two loads
     /// must not overlap.
     loading: Mutex<()>,
+    /// `None` if other devices use the same engine, because their services may need any image.
+    retention: Option<Retention>,
 }
 
 impl Images {
     pub fn new(archives: Option<PathBuf>, state_dir: &Path) -> Self {
         let (pulls, private) = (state_dir.join(".pulls"), state_dir.join(".private-images"));
-        Self { archives, pulls, private, loading: Mutex::default() }
+        Self { archives, pulls, private, loading: Mutex::default(), retention: Some(Retention::open(state_dir)) }
+    }
+
+    /// With a shared engine, no image is ever removed.
+    #[must_use]
+    pub fn sharing_engine(self, is_shared: bool) -> Self {
+        Self { retention: self.retention.filter(|_| !is_shared), ..self }
+    }
+
+    /// Runs `fetch`, which returns the name or the id of an image that the engine then has, and keeps that image for the service.
+    /// No image is removed meanwhile.
+    pub async fn keep_fetched(
+        &self,
+        engine: &Engine,
+        service: &str,
+        fetch: impl Future<Output = Result<Option<String>, String>>,
+    ) -> Result<(), String> {
+        let Some(retention) = &self.retention else { return fetch.await.map(drop) };
+        let _no_sweep = retention.fetching.read().await;
+        if let Some(image) = fetch.await?
+            && let Some(id) = engine.image_id(&image).await?
+        {
+            retention.note_fetched(service, &id);
+        }
+        Ok(())
+    }
+
+    /// Notes the image of the service's stable revision, and removes the images that are no longer needed. It asks the engine nothing
+    /// while the image stays the same and no sweep is due.
+    pub async fn keep_stable(&self, engine: &Engine, service: &str, image: &str) {
+        let Some(retention) = &self.retention else { return };
+        if !retention.is_stable(service, image) {
+            match engine.image_id(image).await {
+                Ok(id) => retention.note_stable(service, image, id),
+                Err(why) => return tracing::warn!("cannot look up the image of {service}: {why}"),
+            }
+        }
+        retention.sweep_if_due(engine).await;
+    }
+
+    /// Removes the images that only this service needed. It has left the device.
+    pub async fn forget(&self, engine: &Engine, service: &str) {
+        let Some(retention) = &self.retention else { return };
+        retention.forget(service);
+        retention.sweep_if_due(engine).await;
     }
 
     /// Makes sure that the container engine has the image and that the tenant may run it. `auth` is the header with the
@@ -90,7 +141,10 @@ impl Images {
             self.prune(engine).await?;
             write(&pending, image)?;
         }
-        let pulled = engine.pull(image, auth).await;
+        let pulled = match &self.retention {
+            Some(retention) => retention.pull(engine, image, auth).await,
+            None => engine.pull(image, auth).await,
+        };
         let is_recorded = match &pulled {
             Ok(id) if auth.is_some() || !self.is_allowed(engine, tenant, id).await? => {
                 write(&self.record(id).join(tenant.as_str()), "")?;
