@@ -119,11 +119,11 @@ fn a_challenge_counts_as_served_only_once_the_external_name_server_has_it() {
 }
 
 #[test]
-fn the_manuals_scripts_get_a_certificate_from_pebble_and_each_renewal_becomes_a_version_of_its_secret() {
+fn the_manuals_scripts_get_a_certificate_from_pebble_and_renew_its_secret_even_while_a_cloud_is_down() {
     if tercet_needs::Need::Acme.lacks("pebble") || tercet_needs::Need::Acme.lacks("lego") {
         return;
     }
-    let shop = Shop::start();
+    let mut shop = Shop::start();
     let (data, folder) = (shop.cluster.data_dir(), shop.cluster.scratch());
     // Pebble borrows a node's TLS certificate, so it listens on that node's address.
     let (node, listen) = (data.join("nodes/aws-1"), format!("{}:{}", CLOUDS[0].1, free_port()));
@@ -145,13 +145,16 @@ fn the_manuals_scripts_get_a_certificate_from_pebble_and_each_renewal_becomes_a_
     // A name and its wildcard are two challenges for one record name.
     let renew = format!(
         "LEGO_CA_CERTIFICATES={} EXEC_POLLING_INTERVAL=1 ./renew --server https://{listen}/dir --dns.resolvers {dns} \
-         --dns.disable-cp --domains '*.www.shop.example'",
+         --domains '*.www.shop.example'",
         data.join("ca/client.pem").display()
     );
     assert!(shop.run(0, &renew).contains("secret shop/tls is at version 1"));
     assert!(!shop.run(0, &renew).contains("secret shop/tls"), "a certificate that is not due starts no rollout");
     let due = "sed -i 's/verb=renew/verb=\"renew --days 9999 --no-random-sleep\"/' renew";
     assert!(shop.run(0, &format!("{due} && {renew}")).contains("secret shop/tls is at version 2"));
+    shop.cluster.kill_cloud("azure");
+    let renewed = shop.run(0, &renew);
+    assert!(renewed.contains("secret shop/tls is at version 3") && !renewed.contains("stored whole"), "{renewed}");
     let stored = std::fs::read_to_string(folder.join("stored.pem")).unwrap();
     assert!(stored.contains("BEGIN CERTIFICATE") && stored.contains("PRIVATE KEY"));
     assert_eq!(shop.cluster.cli().json(&["get", "challenge"])["objects"], json!([]));
