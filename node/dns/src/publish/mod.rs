@@ -47,6 +47,17 @@ pub trait Publisher: Send + Sync + Display {
     fn serial_found(&self) -> Option<u64> {
         None
     }
+
+    /// Whether the server accepts an update before it answers with it.
+    fn propagates(&self) -> bool {
+        false
+    }
+
+    /// Waits until the server answers with `_serial`, which `publish` has succeeded with. That may take minutes, and `publish` may be
+    /// called meanwhile. Call again after an error.
+    fn wait_until_in_sync(&self, _serial: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 enum Failure {

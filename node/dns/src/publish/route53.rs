@@ -6,7 +6,7 @@ use super::reconcile::{Compared, Reconciler, Session};
 use super::sigv4::{self, Credentials};
 use super::{Failure, Publisher, in_time};
 use crate::Zone;
-use crate::content::{name, plain};
+use crate::content::{MARKER, name, plain};
 use crate::value::{Value, are_equal_addresses};
 use futures::future::BoxFuture;
 use hickory_proto::rr::{RData, RecordType};
@@ -18,6 +18,7 @@ use std::error::Error;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const MAX_WEIGHT: u64 = 255;
@@ -31,6 +32,11 @@ const MAX_BATCH_CHARS: usize = 32_000;
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 /// A throttled request is repeated after each of these pauses.
 const THROTTLED_PAUSES_MS: [u64; 3] = [250, 1_000, 4_000];
+/// How often the status of a pending change is read.
+const SYNC_POLL: Duration = Duration::from_secs(3);
+/// The label below the marker that a publisher writes to get a change of its own. Nobody reads the record.
+const SYNC_LABEL: &str = "_sync";
+const SYNC_TTL_S: u32 = 60;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,6 +54,8 @@ pub struct Route53 {
     url: Url,
     client: Client,
     reconciler: Reconciler,
+    /// A serial, and the id of a change that completed it or came after it.
+    change: Mutex<Option<(u64, String)>>,
 }
 
 impl Publisher for Route53 {
@@ -69,6 +77,19 @@ impl Publisher for Route53 {
 
     fn serial_found(&self) -> Option<u64> {
         self.reconciler.serial_found()
+    }
+
+    fn propagates(&self) -> bool {
+        true
+    }
+
+    fn wait_until_in_sync(&self, serial: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.follow_change(serial).await.map_err(|failure| match failure {
+                Failure::TooLarge(why) | Failure::Refused(why) | Failure::Other(why) => why,
+                Failure::Overtaken | Failure::Conflict => "Route 53 refused the change".to_owned(),
+            })
+        })
     }
 }
 
@@ -95,7 +116,8 @@ impl Route53 {
         // Plain HTTP is only for loopback. For anything else, HTTPS_PROXY and NO_PROXY apply.
         let client = if url.scheme() == "http" { client.tls_certs_only([]).no_proxy() } else { client };
         let reconciler = Reconciler::new(entry.zone.clone(), RECONCILE_INTERVAL);
-        let route53 = Self { entry, url, reconciler, client: client.build().map_err(causes)? };
+        let route53 =
+            Self { entry, url, reconciler, change: Mutex::default(), client: client.build().map_err(causes)? };
         route53.credentials()?;
         Ok(route53)
     }
@@ -141,10 +163,59 @@ impl Route53 {
         Ok(found)
     }
 
+    async fn follow_change(&self, serial: u64) -> Result<(), Failure> {
+        let own = self.change().clone().filter(|(written, _)| *written >= serial);
+        let id = match own {
+            Some((_, id)) => id,
+            None => self.write_sync_record(serial).await?,
+        };
+        let mut url = self.url.clone();
+        url.set_path(&format!("/2013-04-01/change/{}", id.trim_start_matches("/change/")));
+        loop {
+            match field(&self.call_at(&url, Method::GET, "").await?, "Status").as_deref() {
+                Some("INSYNC") => return Ok(()),
+                Some("PENDING") => {}
+                _ => return Err(format!("the reply has no status of the change {id}").into()),
+            }
+            tokio::time::sleep(SYNC_POLL).await;
+        }
+    }
+
+    /// Only the publisher that won the race knows the id of its change. The others make a later change, and follow that. It leaves
+    /// the marker alone, so that it cannot overtake a failover.
+    async fn write_sync_record(&self, serial: u64) -> Result<String, Failure> {
+        let key = (name(&format!("{SYNC_LABEL}.{MARKER}.{}", self.entry.zone))?, RecordType::TXT);
+        let reply = self.upsert(&Set::new(&key, &[Value::txt(&serial.to_string())], SYNC_TTL_S)).await?;
+        Ok(self.note_change(serial, &reply).ok_or_else(|| "the reply has no id of a change".to_owned())?)
+    }
+
+    /// Remembers the id in the reply to a change, and returns it.
+    fn note_change(&self, serial: u64, reply: &str) -> Option<String> {
+        let id = field(reply, "Id")?;
+        *self.change() = Some((serial, id.clone()));
+        Some(id)
+    }
+
+    fn change(&self) -> MutexGuard<'_, Option<(u64, String)>> {
+        self.change.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn upsert(&self, set: &Set) -> Result<String, Failure> {
+        let change = format!("<Change><Action>UPSERT</Action>{}</Change>", set.xml());
+        self.call(Method::POST, "", &change_request(&change)).await
+    }
+
+    /// Calls the API for the hosted zone's record sets.
     async fn call(&self, method: Method, query: &str, body: &str) -> Result<String, Failure> {
+        let mut url = self.url.clone();
+        url.set_query(Some(query).filter(|query| !query.is_empty()));
+        self.call_at(&url, method, body).await
+    }
+
+    async fn call_at(&self, url: &Url, method: Method, body: &str) -> Result<String, Failure> {
         let mut pauses = THROTTLED_PAUSES_MS.into_iter();
         loop {
-            let (status, xml) = in_time(self.request(&method, query, body)).await?;
+            let (status, xml) = in_time(self.request(&method, url, body)).await?;
             if status.is_success() {
                 return Ok(xml);
             }
@@ -158,12 +229,10 @@ impl Route53 {
     }
 
     #[allow(clippy::disallowed_methods, reason = "Route 53 is no cloud of the cluster")]
-    async fn request(&self, method: &Method, query: &str, body: &str) -> Result<(StatusCode, String), String> {
-        let mut url = self.url.clone();
-        url.set_query(Some(query).filter(|query| !query.is_empty()));
+    async fn request(&self, method: &Method, url: &Url, body: &str) -> Result<(StatusCode, String), String> {
         let region = self.entry.region.as_deref().unwrap_or("us-east-1");
-        let headers = self.credentials()?.sign(region, method, &url, body);
-        let request = self.client.request(method.clone(), url).header("content-type", "application/xml");
+        let headers = self.credentials()?.sign(region, method, url, body);
+        let request = self.client.request(method.clone(), url.clone()).header("content-type", "application/xml");
         let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         let (mut reply, mut bytes) = (request.body(body.to_owned()).send().await.map_err(causes)?, Vec::new());
         while let Some(chunk) = reply.chunk().await.map_err(causes)? {
@@ -234,7 +303,10 @@ impl Session for HostedZone<'_> {
         }
         let marker = Set::new(&(plan.marker_name.clone(), RecordType::TXT), &values, plan.ttl);
         match self.api.call(Method::POST, "", &self.batch(plan, keys, &marker)?).await {
-            Ok(_) => {
+            Ok(reply) => {
+                if !new.partial {
+                    self.api.note_change(plan.serial, &reply);
+                }
                 self.marker = Some(Listed { xml: marker.xml(), set: marker });
                 Ok(())
             }
@@ -271,10 +343,7 @@ impl HostedZone<'_> {
                  marker; shorten it, or split the zone"
             )));
         }
-        Ok(format!(
-            "<ChangeResourceRecordSetsRequest xmlns=\"https://route53.amazonaws.com/doc/2013-04-01/\">\
-             <ChangeBatch><Changes>{xml}</Changes></ChangeBatch></ChangeResourceRecordSetsRequest>"
-        ))
+        Ok(change_request(&xml))
     }
 
     fn sets(&self, key: &Key) -> Vec<&Listed> {
@@ -355,6 +424,13 @@ impl Set {
     }
 }
 
+fn change_request(changes: &str) -> String {
+    format!(
+        "<ChangeResourceRecordSetsRequest xmlns=\"https://route53.amazonaws.com/doc/2013-04-01/\">\
+         <ChangeBatch><Changes>{changes}</Changes></ChangeBatch></ChangeResourceRecordSetsRequest>"
+    )
+}
+
 fn place((owner, kind): &Key) -> (String, String) {
     (plain(owner), kind.to_string())
 }
@@ -397,6 +473,12 @@ fn spelled(value: &Value) -> String {
 /// Joins the quoted parts of a TXT value. It does not handle escapes, which a marker never has.
 fn unquoted(text: &str) -> String {
     text.split('"').skip(1).step_by(2).collect()
+}
+
+/// The text of a reply's first element of this name.
+fn field(xml: &str, tag: &str) -> Option<String> {
+    let document = Document::parse(xml).ok()?;
+    text(document.root(), tag).map(str::to_owned)
 }
 
 fn text<'a>(within: Node<'a, '_>, tag: &str) -> Option<&'a str> {

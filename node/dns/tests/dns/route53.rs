@@ -2,11 +2,14 @@ use crate::{LATER_RECORDS, PATIENCE, Process, host, says, zone};
 use reqwest::{Client, Method};
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tempfile::TempDir;
 use tercet_dns::{Publisher, Zone, publishers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 
 const POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Resource":"*",
     "Action":["route53:ListResourceRecordSets","route53:ChangeResourceRecordSets"]}]}"#;
@@ -229,4 +232,48 @@ async fn a_failover_lists_only_the_names_that_change() {
     assert_eq!(*requests.lock().unwrap(), ["GET", "GET", "POST"], "marker, www");
     let all = moto.all().await;
     assert!(all.contains(">192.0.2.2<") && !all.contains(">192.0.2.1<"), "{all}");
+}
+
+#[tokio::test]
+async fn a_publisher_follows_its_own_change_and_one_that_lost_the_race_makes_a_later_one() {
+    let Some(moto) = Moto::start().await else { return };
+    let wanted = zone(1, &[], &[host("www", &[("192.0.2.1", 1)])]);
+    for expected in [&["GET"][..], &["POST", "GET"][..]] {
+        let (publisher, requests) = moto.counted().await;
+        publisher.publish(&wanted).await.unwrap();
+        requests.lock().unwrap().clear();
+        publisher.wait_until_in_sync(1).await.unwrap();
+        assert_eq!(*requests.lock().unwrap(), expected);
+    }
+    says(&moto.all().await, &["_sync._tercet.shop.test", "\"serial=1 A:www\""]);
+}
+
+/// moto reports every change as INSYNC at once, so this has a server of its own.
+#[tokio::test]
+async fn a_change_is_waited_for_while_it_is_pending() {
+    let (server, folder) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(folder.path().join("aws"), "[default]\naws_access_key_id = a\naws_secret_access_key = b\n").unwrap();
+    let text = format!(
+        "[[route53]]\nzone = 'shop.test'\nhosted_zone_id = 'Z1'\ncredentials_file = 'aws'\nendpoint = 'http://{}'",
+        server.local_addr().unwrap()
+    );
+    let (publisher, is_in_sync) =
+        (publishers(&text, folder.path()).unwrap().remove(0), Arc::new(AtomicBool::new(false)));
+    let told = Arc::clone(&is_in_sync);
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = server.accept().await {
+            let mut start = [0; 26];
+            client.read_exact(&mut start).await.unwrap();
+            let is_done = start == *b"GET /2013-04-01/change/C1 " && told.load(Ordering::SeqCst);
+            let status = if is_done { "INSYNC" } else { "PENDING" };
+            let body = format!("<ChangeInfo><Id>/change/C1</Id><Status>{status}</Status></ChangeInfo>");
+            let reply = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            client.write_all(reply.as_bytes()).await.unwrap();
+            let _ = client.read_to_end(&mut Vec::new()).await;
+        }
+    });
+    let mut waiting = publisher.wait_until_in_sync(1);
+    assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
+    is_in_sync.store(true, Ordering::SeqCst);
+    timeout(PATIENCE, waiting).await.unwrap().unwrap();
 }

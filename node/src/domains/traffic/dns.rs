@@ -207,16 +207,22 @@ impl Publishers {
         let name = publisher.to_string();
         let new = || Arc::new(Alert::new(self.shared.replica.local_alerts(), format!("dns.{name}"), "unpublished"));
         let (alert, zones) = (self.server_alerts.entry(name.clone()).or_insert_with(new).clone(), self.zones.clone());
+        let (publisher, shared) = (self.published.track(publisher), self.shared.clone());
+        let tracked = publisher.clone();
         let report = move |result: Result<(), String>| {
+            let result = result.and_then(|()| tracked.check_propagation());
             alert.set(result.err().map(|why| format!("publishing zone {name} fails: {why}")));
         };
-        let (publisher, shared) = (self.published.track(publisher), self.shared.clone());
         let confirm = move |serial: u64| {
             let shared = shared.clone();
             async move { confirm::is_confirmed(&shared, serial).await }
         };
         AbortOnDropHandle::new(tokio::spawn(async move {
-            keep_published_confirmed(&*publisher, zones, Some(confirm), report).await;
+            tokio::select! {
+                biased;
+                () = keep_published_confirmed(&*publisher, zones, Some(confirm), report) => {}
+                never = publisher.follow_propagation() => match never {},
+            }
         }))
     }
 }
