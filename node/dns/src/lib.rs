@@ -32,6 +32,9 @@ pub struct Zone {
     pub name_servers: Vec<String>,
     pub records: Vec<Record>,
     pub hosts: Vec<Host>,
+    /// Whether a host leads to a primary alone, and so has no answers during a failover. Publishers then lower the time for which
+    /// resolvers cache their server's negative answers to `ttl`.
+    pub has_primary_route: bool,
 }
 
 impl Zone {
@@ -44,8 +47,8 @@ impl Zone {
     /// Like [`Zone::check`], for a zone that has only these records, each as its absolute name, its type and its value.
     pub fn check_records(name: &str, records: impl Iterator<Item = (String, String, String)>) -> Result<(), String> {
         let records = records.map(|(name, kind, value)| Record { name, kind: kind.to_uppercase(), value }).collect();
-        let (serial, ttl, name_servers, hosts) = Default::default();
-        Self { name: name.into(), records, serial, ttl, name_servers, hosts }.check()
+        let (serial, ttl, name_servers, hosts, has_primary_route) = Default::default();
+        Self { name: name.into(), records, serial, ttl, name_servers, hosts, has_primary_route }.check()
     }
 
     /// Everything that is left out when the zone is served or published, including the records that a host hides.

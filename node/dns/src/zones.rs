@@ -23,6 +23,7 @@ pub fn zones_of(traffic: &Traffic, height: u64) -> Vec<Zone> {
             name_servers,
             records: records.collect(),
             hosts: Vec::new(),
+            has_primary_route: traffic.primary_hosts().iter().any(|host| traffic.zone_of(host) == Some(name.as_str())),
         };
         zones.insert(name.as_str(), zone);
     }

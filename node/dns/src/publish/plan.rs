@@ -22,6 +22,8 @@ pub struct Plan {
     pub ttl: u32,
     pub sets: BTreeMap<Key, Vec<Value>>,
     pub serial: u64,
+    /// Whether resolvers must cache a negative answer for at most `ttl`.
+    pub limits_negative_ttl: bool,
 }
 
 #[derive(Clone, Default, PartialEq)]
@@ -50,7 +52,7 @@ impl Plan {
             }
         }
         let marker_name = name(&format!("{MARKER}.{}", zone.name))?;
-        Ok(Self { apex, marker_name, ttl, sets, serial: zone.serial })
+        Ok(Self { apex, marker_name, ttl, sets, serial: zone.serial, limits_negative_ttl: zone.has_primary_route })
     }
 
     /// Whether the set holds the answers of a host, which failover changes.

@@ -34,6 +34,10 @@ pub trait Session {
 
     /// Atomically writes those sets that the plan has, deletes the others, and replaces the marker.
     async fn update(&mut self, plan: &Plan, keys: &[Key], old: &Marker, new: &Marker) -> Result<(), Failure>;
+
+    /// Changes the server's SOA if it lets resolvers cache a negative answer for longer than the plan's TTL. They use the lesser of
+    /// the SOA's own TTL and its minimum (RFC 2308).
+    async fn lower_negative_ttl(&mut self, plan: &Plan) -> Result<(), Failure>;
 }
 
 #[derive(Default)]
@@ -113,6 +117,15 @@ impl Reconciler {
         attempt.write(rest, false).await?;
         attempt.write_marker().await?;
         self.memory().published = Some((Arc::clone(plan), compared_at.unwrap_or_else(Instant::now)));
+        if plan.limits_negative_ttl {
+            match attempt.session.lower_negative_ttl(plan).await {
+                Err(Failure::Refused(why)) => {
+                    let why = format!("{why}; or lower its TTL to {} s by hand, for the route to a primary", plan.ttl);
+                    attempt.left_out.insert((plan.apex.clone(), RecordType::SOA), why);
+                }
+                lowered => lowered?,
+            }
+        }
         Ok(attempt.left_out)
     }
 

@@ -24,6 +24,7 @@ const FUDGE_S: u16 = 300;
 const MAX_UPDATE_BYTES: usize = 65_000;
 /// One request checks this many record sets. If any of them differs, all are written again.
 const SETS_PER_CHECK: usize = 100;
+const MAX_SOA_TRIES: usize = 4;
 const TOO_LARGE: &str = "it does not fit into one update beside the marker; shorten it, or split the zone";
 
 #[derive(Deserialize)]
@@ -201,6 +202,27 @@ impl Session for Connection {
         }
         let is_unchanged = self.send_update(self.marker_unchanged.clone(), Vec::new()).await?;
         Err(if is_unchanged { Failure::Conflict } else { Failure::Overtaken })
+    }
+
+    async fn lower_negative_ttl(&mut self, plan: &Plan) -> Result<(), Failure> {
+        // A server silently ignores an SOA whose serial another update has reached, so the result is read back.
+        for _ in 0..MAX_SOA_TRIES {
+            let mut query = Message::query();
+            query.add_query(Query::query(self.apex.clone(), RecordType::SOA));
+            let found = self.exchange(query).await?.answers.into_iter().find_map(|record| match record.data {
+                RData::SOA(soa) => Some((record.ttl, soa)),
+                _ => None,
+            });
+            let (ttl, mut soa) = found.ok_or_else(|| "the server has no SOA record for the zone".to_owned())?;
+            if ttl.min(soa.minimum) <= plan.ttl {
+                return Ok(());
+            }
+            soa.minimum = plan.ttl;
+            soa.serial = soa.serial.wrapping_add(1);
+            let lowered = Record::from_rdata(self.apex.clone(), ttl, RData::SOA(soa));
+            self.send_update(Vec::new(), vec![lowered]).await?;
+        }
+        Err(Failure::Refused("the server ignores updates of it; check its log".into()))
     }
 }
 

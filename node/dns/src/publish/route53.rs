@@ -318,6 +318,18 @@ impl Session for HostedZone<'_> {
             Err(failure) => Err(failure),
         }
     }
+
+    async fn lower_negative_ttl(&mut self, plan: &Plan) -> Result<(), Failure> {
+        let (at, ttl) = (place(&(plan.apex.clone(), RecordType::SOA)), u64::from(plan.ttl));
+        let (first, _) = self.api.page(&[("name", at.0.as_str()), ("type", "SOA"), ("maxitems", "1")]).await?;
+        let soa = first.into_iter().map(|listed| listed.set).find(|set| set.place == at);
+        let soa = soa.ok_or_else(|| format!("the hosted zone has no SOA record at {}; check hosted_zone_id", at.0))?;
+        let minimum = soa.values.first().and_then(|value| value.rsplit(' ').next()?.parse::<u64>().ok());
+        if soa.ttl.min(minimum.unwrap_or(u64::MAX)) > ttl {
+            self.api.upsert(&Set { ttl, ..soa }).await?;
+        }
+        Ok(())
+    }
 }
 
 impl HostedZone<'_> {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
-use tercet_dns::{Publisher, Server, publishers};
+use tercet_dns::{Publisher, Server, Zone, publishers};
 
 struct Bind {
     _process: Process,
@@ -200,4 +200,20 @@ async fn a_zone_that_exceeds_one_update_is_sent_in_several_up_to_the_limit_of_th
     bind.publisher.publish(&zone(2, &[], &hosts[..575])).await.unwrap();
     let all = bind.all().await;
     assert_eq!(["192.0.2.1", "192.0.2.2"].map(|address| all.matches(address).count()), [0, 575]);
+}
+
+#[tokio::test]
+async fn with_a_route_to_a_primary_an_empty_answer_of_bind_is_cached_for_the_zones_ttl() {
+    let Some(bind) = Bind::start("").await else { return };
+    let plain = zone(1, &[], &[host("db", &[])]);
+    bind.publisher.publish(&plain).await.unwrap();
+    says(&dig(bind.at, "db.shop.test").await, &["ANSWER: 0", " shop.test. 60 IN SOA"]);
+    let wanted = Zone { serial: 2, has_primary_route: true, ..plain };
+    for _ in 0..2 {
+        bind.publisher.publish(&wanted).await.unwrap();
+        says(
+            &dig(bind.at, "db.shop.test").await,
+            &["ANSWER: 0", " shop.test. 5 IN SOA", "me.shop.test. 4 60 60 600 5"],
+        );
+    }
 }

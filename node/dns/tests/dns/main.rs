@@ -32,7 +32,15 @@ fn zone(serial: u64, records: &[&str], hosts: &[Host]) -> Zone {
         let words = Vec::from_iter(line.splitn(3, ' '));
         Record { name: within(words[0]), kind: words[1].into(), value: words[2].into() }
     });
-    Zone { name: within("@"), serial, ttl: 5, name_servers: vec![], records: records.collect(), hosts: hosts.into() }
+    Zone {
+        name: within("@"),
+        serial,
+        ttl: 5,
+        name_servers: vec![],
+        records: records.collect(),
+        hosts: hosts.into(),
+        has_primary_route: false,
+    }
 }
 
 fn host(label: &str, targets: &[(&str, u32)]) -> Host {

@@ -277,3 +277,15 @@ async fn a_change_is_waited_for_while_it_is_pending() {
     is_in_sync.store(true, Ordering::SeqCst);
     timeout(PATIENCE, waiting).await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn with_a_route_to_a_primary_the_soa_of_route_53_gets_the_zones_ttl() {
+    let Some(moto) = Moto::start().await else { return };
+    for (serial, has_primary_route, ttl) in [(1, false, "900"), (2, true, "5")] {
+        moto.publish("default", &Zone { has_primary_route, ..zone(serial, &[], &[host("db", &[])]) }).await.unwrap();
+        let all = moto.all().await;
+        let soa = all.split("<ResourceRecordSet>").find(|set| set.contains("<Type>SOA<")).unwrap();
+        assert_eq!(field(soa, "TTL"), ttl);
+        says(soa, &["1 7200 900 1209600 86400"]);
+    }
+}

@@ -237,7 +237,15 @@ mod tests {
     fn zone(serial: u64, endpoint: &str) -> Zone {
         let answers = vec![Answer { endpoint: endpoint.into(), target: "192.0.2.1".into(), weight: 1 }];
         let hosts = vec![Host { name: "shop.example".into(), answers, near: Vec::new() }];
-        Zone { name: "shop.example".into(), serial, ttl: 5, name_servers: Vec::new(), records: Vec::new(), hosts }
+        Zone {
+            name: "shop.example".into(),
+            serial,
+            ttl: 5,
+            name_servers: Vec::new(),
+            records: Vec::new(),
+            hosts,
+            has_primary_route: false,
+        }
     }
 
     #[tokio::test(start_paused = true)]
