@@ -22,6 +22,7 @@ mod visitors;
 
 pub use cluster::{Cluster, known};
 pub use rehearsal::{Step, Steps};
+pub use visitors::Visits;
 
 use engine::Engine;
 use layout::{CLOUDS, DEVICES, HOSTS, Layout, QUEUE, ROLE, SCHEDULERS, TENANT};
@@ -49,6 +50,7 @@ pub struct Demo {
     /// Held while a cloud is killed, started, forked or replaced.
     switching: tokio::sync::Mutex<()>,
     is_stopping: watch::Sender<bool>,
+    visits: Arc<Mutex<Visits>>,
     cluster: Cluster,
 }
 
@@ -70,7 +72,7 @@ impl Demo {
             engines.insert(device, engine);
         }
         let (switching, is_stopping) = (tokio::sync::Mutex::default(), watch::Sender::new(false));
-        Ok(Self { tasks: Mutex::new(tasks), engines, switching, is_stopping, cluster })
+        Ok(Self { tasks: Mutex::new(tasks), engines, switching, is_stopping, visits: Arc::default(), cluster })
     }
 
     /// Creates the cluster, fills it and starts the traffic. `progress` is told of each step before it begins.
@@ -100,7 +102,7 @@ impl Demo {
         let client = Client::new(&context, None, Patience::interactive(CALL_TIMEOUT)).map_err(text)?;
         let emails = client.queue(&context, QUEUE).await.map_err(text)?;
         let shop = Shop { client, ..shop };
-        let visitors = visitors::run(shop.clone())?;
+        let visitors = visitors::run(shop.clone(), self.visits.clone())?;
         let mut tasks = lock(&self.tasks);
         tasks.spawn(visitors);
         tasks.spawn(orders::place(shop, emails.clone()));
@@ -111,6 +113,11 @@ impl Demo {
     /// The id of each running node and agent, by name.
     pub fn process_ids(&self) -> BTreeMap<String, u32> {
         self.cluster.process_ids()
+    }
+
+    /// What the sample visitors have observed until now.
+    pub fn visits(&self) -> Visits {
+        lock(&self.visits).clone()
     }
 
     /// Whether this cloud's node runs.

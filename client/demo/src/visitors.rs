@@ -5,8 +5,8 @@ use crate::layout::{CUSTOMERS, Host, Layout, SEARCH, TENANT, WEB};
 use crate::usage::{self, Usage};
 use crate::{Shop, lock, text};
 use futures::future::{join_all, select_ok};
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::compliance::RequestReport;
 use tercet_core::services::measured::MINUTE_MS;
@@ -30,14 +30,43 @@ struct Counts {
     usage: BTreeMap<(&'static str, Host), (u64, u64)>,
 }
 
+/// The outcomes of all visits. The visitors count them themselves, so no cloud has to answer for them.
+#[derive(Clone, Default)]
+pub struct Visits {
+    pub served: u64,
+    pub failed: u64,
+    /// When each recent visit ended, and whether it was served. `VISIT_EVERY` bounds their number.
+    recent: VecDeque<(Instant, bool)>,
+}
+
+impl Visits {
+    /// How long a visit counts as recent.
+    pub const WINDOW: Duration = Duration::from_secs(10);
+
+    /// How many recent visits were served, and how many failed.
+    pub fn recent(&self) -> (u64, u64) {
+        let recent = self.recent.iter().filter(|(at, _)| at.elapsed() < Self::WINDOW);
+        recent.fold((0, 0), |(served, failed), (_, is_served)| {
+            (served + u64::from(*is_served), failed + u64::from(!*is_served))
+        })
+    }
+
+    fn add(&mut self, at: Instant, is_served: bool) {
+        self.served += u64::from(is_served);
+        self.failed += u64::from(!is_served);
+        self.recent.retain(|(earlier, _)| at.duration_since(*earlier) < Self::WINDOW);
+        self.recent.push_back((at, is_served));
+    }
+}
+
 /// The returned future never ends.
-pub fn run(shop: Shop) -> Result<impl Future<Output = ()>, String> {
+pub fn run(shop: Shop, visits: Arc<Mutex<Visits>>) -> Result<impl Future<Output = ()>, String> {
     // Each visitor opens a new connection, as each is another person.
     let browser = reqwest::Client::builder().tls_certs_only([]).no_proxy().pool_max_idle_per_host(0);
     let browser = browser.timeout(REQUEST_TIMEOUT).build().map_err(text)?;
     Ok(async move {
         let counts = Mutex::default();
-        tokio::join!(visit(&shop.layout, &browser, &counts), report(&shop, &counts));
+        tokio::join!(visit(&shop.layout, &browser, &counts, &visits), report(&shop, &counts));
     })
 }
 
@@ -47,7 +76,7 @@ pub async fn resolve(layout: &Layout, host: &str) -> Vec<String> {
     select_ok(asked.collect::<Vec<_>>()).await.map(|(addresses, _)| addresses).unwrap_or_default()
 }
 
-async fn visit(layout: &Layout, browser: &reqwest::Client, counts: &Mutex<Counts>) {
+async fn visit(layout: &Layout, browser: &reqwest::Client, counts: &Mutex<Counts>, visits: &Mutex<Visits>) {
     for number in 0_usize.. {
         let host = if number % SEARCH_EVERY == 0 { SEARCH } else { WEB };
         let (customer, ..) = CUSTOMERS[number % CUSTOMERS.len()];
@@ -62,6 +91,7 @@ async fn visit(layout: &Layout, browser: &reqwest::Client, counts: &Mutex<Counts
                 break;
             }
         }
+        lock(visits).add(Instant::now(), bytes.is_some());
         lock(counts).add(customer, host, bytes.map(|bytes| (bytes, begun.elapsed())));
         sleep(VISIT_EVERY).await;
     }
@@ -112,5 +142,21 @@ impl Counts {
         let taken = Self { requests: self.requests.clone(), usage: std::mem::take(&mut self.usage) };
         self.requests.retain(|(_, minute), _| *minute >= now.0 / MINUTE_MS);
         taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_visit_counts_in_the_totals_and_not_as_recent() {
+        let (mut visits, now) = (Visits::default(), Instant::now());
+        visits.add(now - Visits::WINDOW, true);
+        assert_eq!(visits.recent(), (0, 0));
+        for is_served in [true, false, true] {
+            visits.add(now, is_served);
+        }
+        assert_eq!((visits.recent(), visits.served, visits.failed), ((2, 1), 3, 1));
     }
 }

@@ -31,6 +31,7 @@ use futures::future::BoxFuture;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tercet::lock;
 use tercet_core::ids::CloudId;
 
@@ -85,6 +86,22 @@ pub trait Controls: Send + Sync {
     fn offers(&self, cloud: &CloudId) -> Vec<Control>;
     /// Runs one after the user has confirmed it. Either result is a message for the user.
     fn run(&self, cloud: &CloudId, id: &str) -> BoxFuture<'static, Result<String, String>>;
+    /// What the program's own visitors have observed, if it sends any.
+    fn visitors(&self) -> Option<Visitors> {
+        None
+    }
+}
+
+/// The visits that have ended, for the Overview.
+#[derive(Debug, Clone, Copy)]
+pub struct Visitors {
+    /// The period that the recent visits ended in.
+    pub window: Duration,
+    pub recently_served: u64,
+    pub recently_failed: u64,
+    /// Since the start.
+    pub served: u64,
+    pub failed: u64,
 }
 
 /// One action of [`Controls`].

@@ -123,6 +123,7 @@ fn the_demo_fills_its_own_cluster_survives_the_loss_and_the_fork_of_a_cloud_and_
     until_shown(&cli, "alert list", |text| text.contains("aws.down"));
     until_shown(&cli, "role list", |text| text.contains("scheduler-gcp"));
     until_shown(&cli, "service compliance shop/web", |text| text.contains("REPORTED"));
+    dashboard.until_shown("", "Visitors served now</dt><dd class=\"value\">100%<");
     dashboard.press("start", "aws");
     until_shown(&cli, "event get order-3 --cloud aws", |text| text.contains("SEALED"));
     a_cloud_is_forked_and_replaced(&dashboard, &cli);

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use tercet::loopback::parse_listen;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::{Command, word};
-use tercet_demo::Steps;
-use tercet_ui::{Control, Controls, Options, Server};
+use tercet_demo::{Steps, Visits};
+use tercet_ui::{Control, Controls, Options, Server, Visitors};
 
 const BANNER: &str = "Sample data. This shop, its customers and its past usage are invented. The cluster is real, and runs on this \
                       machine: kill or fork a cloud on the Overview and watch.";
@@ -152,6 +152,13 @@ impl Controls for Switches {
                 _ => demo.start(&cloud).await.map(|()| format!("Started {cloud}.")),
             }
         })
+    }
+
+    fn visitors(&self) -> Option<Visitors> {
+        let visits = self.0.visits();
+        let (recently_served, recently_failed) = visits.recent();
+        let (served, failed) = (visits.served, visits.failed);
+        Some(Visitors { window: Visits::WINDOW, recently_served, recently_failed, served, failed })
     }
 }
 

@@ -1,5 +1,6 @@
 //! The Overview: one sentence of health, the workloads, the three clouds with their links and nodes, the rate of events, and the open alerts.
 
+mod visitors;
 mod workloads;
 
 use crate::health::{Health, Presented, State};
@@ -62,6 +63,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
                 }
             }
         }
+        @if let Some(seen) = view.app.options.controls.as_ref().and_then(|controls| controls.visitors()) { (visitors::figures(seen)) }
         (stats(tiles.iter().map(workloads::Tile::render)))
         div.clouds { @for cloud in &status.clouds { (cloud_card(view, cloud, &status)) } }
         div.grid.wide {
