@@ -188,6 +188,8 @@ planted! {
     StopsWithinTtl, Core, "state-machine/src/domains/services/rollout/rule.rs", "a replica is stopped as soon as it has left DNS";
     FailedRolloutGoesOn, Core, "state-machine/src/domains/services/rollout/rule.rs", "a crash of the new version does not end its rollout";
     ReleaseRunsAgain, Node, "state-machine/src/domains/services/rollout/release.rs", "a release command that did not succeed is run again";
+    PrimaryStopsFirst, Core, "state-machine/src/domains/services/rollout/order.rs", "a rollout stops the primary before its standbys";
+    MissingVolumeIgnored, Core, "state-machine/src/domains/services/identity.rs", "a replica whose volume has vanished starts with an empty one";
     VolumesMove, Node, "state-machine/src/domains/services/volumes.rs", "a replica with a volume moves like any other";
     DeviceBelievesOneCloud, Core, "state-machine/src/domains/services/agreement.rs", "a device acts on one cloud's assignment";
     DeviceForgetsHeight, Core, "state-machine/src/domains/services/agreement.rs", "a liar and a lagging cloud can roll a device back";

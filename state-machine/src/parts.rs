@@ -338,6 +338,7 @@ kinds! {
         backups::PolicySpec;
         crate::base::roots::RootUpdate;
         values::ValueSpec;
+        services::VolumeSpec;
     }
 }
 

@@ -65,7 +65,9 @@ impl Reports {
             // An agent sends its status before its first heartbeat, so a later run without one is an older program.
             let is_current = |report: &StatusReport| heard.as_ref().is_none_or(|heard| heard.boot <= report.boot);
             let details = report.filter(is_current).map(|report| report.status);
-            let standing = heard.map(|heard| heard.standing).unwrap_or_default();
+            let mut standing = heard.map(|heard| heard.standing).unwrap_or_default();
+            // A replica's position changes all the time, and only elections read it.
+            standing.iter_mut().for_each(|entry| entry.epoch = 0);
             let may_be_shared = standing.iter().any(|entry| entry.lease.as_str().matches('-').count() > 1);
             let placed = if may_be_shared { replica.read(|view| placed_on(view.records, device))? } else { Vec::new() };
             let runs_roles =

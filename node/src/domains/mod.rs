@@ -27,7 +27,7 @@ use crate::raft::leader;
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
 use billing::{future_usage, malformed_usage, pricing, unpriced};
 use futures::future::BoxFuture;
-use services::{compliance, placement, rollouts, survey};
+use services::{compliance, placement, rollouts, survey, volumes};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,6 +110,7 @@ pub(crate) fn controllers(published: Published) -> Factory {
             Box::new(survey::Survey::new(dependencies.databases.clone())),
             Box::new(rollouts::Rollouts::new(published.clone())),
             Box::new(placement::Placement::default()),
+            Box::new(volumes::Volumes::default()),
             Box::new(failover::Failover::default()),
             Box::new(silent_clouds::SilentClouds),
             Box::new(weights::Weights::default()),

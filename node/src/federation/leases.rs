@@ -1,6 +1,7 @@
 //! This cloud's votes on leases. The leader decides by its monotonic clock when an earlier vote has expired, Raft commits the new vote,
 //! and exactly `threshold` nodes sign what their own replicas hold. Followers forward requests to the leader.
 
+use super::candidates::election;
 use super::peer_status::Stats;
 use super::rotation::own_key;
 use super::signers::{follow, gather};
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet_core::agents::{Election, elect};
+use tercet_core::agents::Election;
 use tercet_core::codec;
 use tercet_core::command::{Command, Reply};
 use tercet_core::ids::{HolderId, LeaseId, NodeId, TenantId};
@@ -126,7 +127,7 @@ async fn look(
 fn status(shared: &Shared, lease: Lease, candidate: Option<HolderId>) -> Result<LeaseStatus, ProposeError> {
     let known_for = shared.leases.known_for(&lease);
     let judge = |view: View<'_>| {
-        let election = elect(&view.state.agents(view.records, &lease.spec.tenant)?, &lease, view.now);
+        let election = election(&view, &lease)?;
         Ok((view.state.look(&lease, candidate.as_ref(), &election, known_for), election))
     };
     let (look, election) = shared.replica.read(judge).map_err(stopped)?;

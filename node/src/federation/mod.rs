@@ -5,6 +5,7 @@
 
 mod alerts;
 mod backup;
+pub(crate) mod candidates;
 mod contact;
 mod elsewhere;
 mod epochs;

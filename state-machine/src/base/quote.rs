@@ -58,6 +58,11 @@ impl Command {
         self.path_option(name, value.to_string())
     }
 
+    /// Adds `--name=value`, for an option whose value may be left out.
+    pub fn joined_option(self, name: &'static str, value: impl fmt::Display) -> Self {
+        self.push(&format!("{name}={}", word(value.to_string())))
+    }
+
     /// Adds an option for each value, and so nothing for `None`.
     pub fn options(self, name: &'static str, values: impl IntoIterator<Item = impl fmt::Display>) -> Self {
         values.into_iter().fold(self, |command, value| command.option(name, value))

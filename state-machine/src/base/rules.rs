@@ -113,3 +113,6 @@ pub const VALUES_SINCE: u32 = 10;
 /// The version of the register rules that added claims below a role's lease, host names as candidates, and a holder's
 /// move to a new fencing token.
 pub const CLAIMS_SINCE: u32 = 10;
+/// The version of the register rules that added the `volume` kind, routes to a service's primary, a drain that abandons
+/// the volumes of some services, long variables, and the `STATEFUL_FIELDS` of a service.
+pub const STATEFUL_SINCE: u32 = 10;

@@ -48,8 +48,8 @@ pub use apply::Register;
 pub use dry_run::DryRun;
 pub(crate) use limits::Limit;
 pub use read::{
-    Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, version, why,
-    written,
+    Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, spec, version,
+    why, written,
 };
 pub(crate) use read::{created_at, held_since, is_sealed, latest_rules, rules_of};
 pub use read::{object_at, objects_under};

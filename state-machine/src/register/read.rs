@@ -193,6 +193,11 @@ pub fn object(records: &dyn Records, id: &ObjectId) -> Result<Option<Object>, Br
     OBJECTS.get(records, &key(id))
 }
 
+/// Reads and decodes an object's spec. Returns `None` if the object does not exist or cannot be decoded.
+pub fn spec<T: serde::de::DeserializeOwned>(records: &dyn Records, id: &ObjectId) -> Result<Option<T>, Broken> {
+    Ok(object(records, id)?.and_then(|object| serde_json::from_slice(&object.spec?).ok()))
+}
+
 /// Lists up to `limit` objects after `after`, sorted by kind and name, optionally of one kind. Includes deleted
 /// objects.
 pub fn objects(

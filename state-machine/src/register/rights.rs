@@ -84,7 +84,8 @@ impl Author {
         let id = edit.id;
         let granted = self.granted(records, id)?;
         if !granted.is_empty() {
-            return grants::authorize(edit, &granted);
+            let after = edit.after.filter(|spec| rules::can_parse(at.kinds, id, spec, at.rules));
+            return grants::authorize(&Edit { id, before: edit.before, after }, &granted);
         }
         let is_in_scope = self.covers(id, Right::Operator)
             || self.deployed(records, id)?.is_some()

@@ -1,5 +1,6 @@
 //! The rollout rule, with simulated devices. `world.rs` checks the safety of every step; these tests check where the steps lead.
 
+mod replicated;
 mod world;
 
 use tercet_core::services::DeviceId;

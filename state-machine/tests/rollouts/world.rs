@@ -29,6 +29,12 @@ pub struct World {
     pub devices: BTreeMap<DeviceId, Device>,
     pub placed: BTreeSet<DeviceId>,
     pub has_spare: bool,
+    /// The size of the placement, if the service is replicated.
+    pub replicated: Option<usize>,
+    /// The holder of the role. It passes to the first healthy replica when its holder stops.
+    pub primary: Option<DeviceId>,
+    /// The devices whose containers were stopped, in that order.
+    pub stopped: String,
     pub rollout: RolloutSpec,
     pub timers: [Timers; 2],
     pub decision: Option<Decision>,
@@ -61,6 +67,9 @@ impl World {
             devices: "abcde".chars().map(|name| (id(name), Device::default())).collect(),
             placed,
             has_spare: false,
+            replicated: None,
+            primary: None,
+            stopped: String::new(),
             timers: Default::default(),
             decision: None,
             fewest: 0,
@@ -146,6 +155,11 @@ impl World {
         if !device.is_dead && run.as_ref().map(|run| run.id) != current {
             (device.runs, device.hangs) = (run.map(|run| (run.version, now)), false);
             device.starts += u32::from(device.runs.is_some());
+            self.stopped.extend(current.map(|_| name));
+            if self.primary == Some(id(name)) {
+                let next = self.in_service().next().cloned();
+                self.primary = next;
+            }
         }
     }
 
@@ -180,6 +194,7 @@ impl World {
         let is_slow = self.below(100) < self.lag;
         let mut inputs = Inputs::new(self.versions.last().unwrap(), self.now, self.placed.clone());
         (inputs.ttl_ms, inputs.has_spare, inputs.is_movable_single) = (Some(TTL_MS), self.has_spare, self.has_spare);
+        (inputs.primary, inputs.replicated) = (self.primary.clone(), self.replicated);
         for (name, device) in &self.devices {
             let agent = if device.is_dead { Agent::Dead } else { Agent::Reports(device.status.as_ref()) };
             let dns = if device.is_listed { Dns::Listed } else { Dns::Absent };

@@ -33,6 +33,8 @@ const DEVICE: Kind = Kind::of::<DeviceDefinition>(kind::DEVICE, Scope::Cluster, 
             "While it is drained, also move replicas with volumes. They lose that data.",
         )
         .default("false"),
+        Field::new("abandon_services", List(&Name), "Like abandon_volumes, but only for these services.")
+            .example("shop/db"),
     ])
     .normalize(|spec| normalize_places(kind::DEVICE, spec))
     .on_change(device_effects);
@@ -132,7 +134,10 @@ fn device_effects(change: &Transition<'_>) -> Vec<String> {
         ("abandonVolumes", "replicas with volumes move too, and start with empty volumes"),
     ];
     let is_set = |field: &str| change.updated(field).is_some_and(|value| !value.is_null());
-    effects.into_iter().filter(|(field, _)| is_set(field)).map(|(_, effect)| effect.into()).collect()
+    let abandoned = change.added("abandonServices").into_iter();
+    let abandoned =
+        abandoned.map(|service| format!("its replica of {service} moves too, and starts with empty volumes"));
+    effects.into_iter().filter(|(field, _)| is_set(field)).map(|(_, effect)| effect.into()).chain(abandoned).collect()
 }
 
 fn attestation_effects(change: &Transition<'_>) -> Vec<String> {

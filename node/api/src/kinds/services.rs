@@ -3,14 +3,15 @@
 mod image;
 
 use super::Type::{
-    Checked, Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port, Size,
-    Table, Text,
+    Bool, Checked, Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port,
+    Size, Table, Text,
 };
-use super::{Field, Kind, Scope, Transition};
+use super::{Field, Kind, Scope, Spec, Transition};
+use std::cmp::Ordering;
 use tercet_core::services::rollout::RolloutSpec;
-use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierDefinition, kind};
+use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierDefinition, VolumeSpec, kind};
 
-pub const KINDS: &[Kind] = &[TIER, SERVICE, PLACEMENT, MOVE, ROLLOUT, CREDIT];
+pub const KINDS: &[Kind] = &[TIER, SERVICE, PLACEMENT, MOVE, ROLLOUT, VOLUME, CREDIT];
 
 const TIER: Kind = Kind::of::<TierDefinition>(
     kind::TIER,
@@ -54,11 +55,18 @@ const SERVICE: Kind =
             Field::new("image", Checked(image::check_image), "The container image. Without one, nothing is started.")
                 .example("nginx:alpine"),
             Field::new("command", List(&Text), "Replaces the image's command."),
+            Field::new("entrypoint", List(&Text), "Replaces the image's entry point, and drops its command."),
+            Field::new("user", Text, "Replaces the image's user, as USER or USER:GROUP.").example("999:999"),
             Field::new(
                 "release",
                 List(&Text),
                 "A command that runs once for each version, before any replica changes.",
             ),
+            Field::new("release_volumes", Bool, "The release command gets the volumes of its device's replica.")
+                .implied("false"),
+            Field::new("after", List(&Name), "Services whose release commands must succeed before a version starts.")
+                .example("web"),
+            Field::new("files", Map(&Text), "Paths in the container, each with the text of a read-only file."),
             Field::new("env", Environment, "Environment variables, as NAME=value or as a table.").example("PORT=8080"),
             Field::new("ports", List(&Port), "Published ports, as PORT or DEVICE_PORT:CONTAINER_PORT[/udp].")
                 .example("80:8080"),
@@ -69,11 +77,17 @@ const SERVICE: Kind =
                 "An http, https or tcp check of a container port. A replica that fails it leaves DNS.",
             )
             .example("http://:8080/health"),
+            Field::new(
+                "probe_command",
+                List(&Text),
+                "A check that runs in the container, and passes with exit code 0.",
+            ),
             Field::new("liveness", Text, "A check like `probe`. A container that fails it is restarted.")
                 .example("http://:8080/alive"),
             Field::new("probe_host", Name, "The host name that http and https checks ask for.")
                 .example("www.shop.example"),
             Field::new("memory", Size, "The memory limit, which placement also reserves.").example("256MiB"),
+            Field::new("shm_size", Size, "The size of /dev/shm.").example("256MiB"),
             Field::new("cpu", Cores, "The CPU limit in cores, which placement also reserves.").example("0.5"),
             Field::new(
                 "volumes",
@@ -94,6 +108,12 @@ const SERVICE: Kind =
                 .example("999:999"),
             Field::new("registry_secret", Text, "The secret with the registry's credentials."),
             Field::new("role", Name, "A role of its tenant, which one replica holds."),
+            Field::new("campaign", Choice(&["agent", "program"]), "Who campaigns for the role.").implied("agent"),
+            Field::new(
+                "position_command",
+                List(&Text),
+                "Prints the replica's replication position. The highest one gets the role.",
+            ),
             Field::new("compliance_requirements", List(&Text), "Standards that its devices must declare.")
                 .example("SOC2"),
             Field::new("start_grace", Duration, "How long a new container may fail its probe.").implied("60s"),
@@ -165,6 +185,17 @@ const ROLLOUT: Kind = Kind::of::<RolloutSpec>(
 ])
 .by_clouds();
 
+const IDENTITY: &[Field] = &[
+    Field::new("generation", Integer, "How often it was given up on this device. It is part of its name.").required(),
+    Field::new("state", Choice(&["new", "present", "missing"]), "Whether the device has it.").required(),
+];
+
+const VOLUME: Kind =
+    Kind::of::<VolumeSpec>(kind::VOLUME, Scope::Tenant, "The volumes that the service of the same name has had.")
+        .fields(&[Field::new("devices", Map(&Map(&Table(IDENTITY))), "Each device's volumes, by name.").required()])
+        .on_delete("replicas return to their first volumes, and get empty ones where those are gone")
+        .on_change(volume_effects);
+
 const CREDIT: Kind = Kind::of::<CreditSpec>(kind::CREDIT, Scope::Tenant, "The SLA credit of a tenant for one month.")
     .fields(&[Field::new("percent", Map(&Integer), "The share of the price that is owed, by service.").required()])
     .by_clouds();
@@ -180,6 +211,24 @@ fn service_effects(change: &Transition<'_>) -> Vec<String> {
     });
     let disposable = change.added("disposableVolumes").into_iter().filter(|_| change.before.is_some());
     removed.chain(disposable.map(|it| format!("the data in volume {it} is lost whenever a replica moves"))).collect()
+}
+
+fn volume_effects(change: &Transition<'_>) -> Vec<String> {
+    let read = |spec: Option<&Spec>| serde_json::from_value::<VolumeSpec>(spec?.clone().into()).ok();
+    let (before, after) = (read(change.before).unwrap_or_default(), read(change.after).unwrap_or_default());
+    let mut effects = Vec::new();
+    for (device, volumes) in before.devices.iter().filter(|_| change.after.is_some()) {
+        for (name, old) in volumes {
+            let new = after.devices.get(device).and_then(|it| it.get(name)).map_or(0, |new| new.generation);
+            let outcome = match new.cmp(&old.generation) {
+                Ordering::Greater => "starts empty, and its data is given up",
+                Ordering::Less => "returns to data that was given up",
+                Ordering::Equal => continue,
+            };
+            effects.push(format!("volume {name} on {device} {outcome}"));
+        }
+    }
+    effects
 }
 
 fn placement_effects(change: &Transition<'_>) -> Vec<String> {

@@ -46,12 +46,15 @@ fn assert_same_fields(kind: &Kind, fields: &[Field], place: &dyn Fn(Value) -> Va
     described.sort_unstable();
     assert_eq!(described, of_type, "the descriptor of {} and its type have different fields", kind.name);
     for field in fields.iter().filter(|field| !field.ty.fields().is_empty()) {
-        let inner = |table: Value| match field.ty {
-            Type::List(_) => place(json!({ field.wire(): [table] })),
-            Type::Map(_) => place(json!({ field.wire(): { "country": table } })),
-            _ => place(json!({ field.wire(): table })),
-        };
-        assert_same_fields(kind, field.ty.fields(), &inner);
+        assert_same_fields(kind, field.ty.fields(), &|table| place(json!({ field.wire(): nested(field.ty, table) })));
+    }
+}
+
+fn nested(ty: Type, table: Value) -> Value {
+    match ty {
+        Type::List(item) => json!([nested(*item, table)]),
+        Type::Map(item) => json!({ "country": nested(*item, table) }),
+        _ => table,
     }
 }
 

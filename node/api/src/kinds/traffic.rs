@@ -1,6 +1,6 @@
 //! DNS zones, endpoints and routes.
 
-use super::Type::{Choice, Duration, Integer, List, Map, Name, Table, Text};
+use super::Type::{Bool, Choice, Duration, Integer, List, Map, Name, Table, Text};
 use super::{Field, Kind, Scope, Type};
 use tercet_core::traffic::{
     self, ChallengeSpec, EndpointSpec, OutageSpec, RouteDefinition, WeightSpec, ZoneDefinition,
@@ -52,6 +52,7 @@ const ROUTE: Kind =
     Kind::of::<RouteDefinition>(traffic::ROUTE, Scope::Cluster, "The routing policy of the host of the same name.")
         .fields(&[
             Field::new("service", Name, "Makes each replica of this service an endpoint, as TENANT/NAME."),
+            Field::new("primary", Bool, "Answer only with the replica that holds the service's role.").implied("false"),
             Field::new("policy", Choice(&["static", "adaptive"]), "Whether slow and loaded endpoints lose weight.")
                 .implied("static")
                 .default("static"),

@@ -2,6 +2,7 @@
 //! letters.
 
 use crate::controllers::{Controller, Raised, Reconciling, Round};
+use crate::federation::candidates::election;
 use crate::raft::{Replica, View};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -119,11 +120,8 @@ fn vacancy(view: &View<'_>, lease: &Lease) -> Result<Option<String>, Broken> {
         let release = view.state.lease_history(view.records, lease, RECENT_CHANGES)?.into_iter().find(is_release);
         Ok(release.is_some_and(|it| it.why.as_deref() == Some(ABANDONED)))
     };
-    if tenure.released && !is_wanted && !is_abandoned()? {
-        let agents = view.state.agents(view.records, &lease.spec.tenant)?;
-        if tercet_core::agents::elect(&agents, lease, view.now).candidates.is_empty() {
-            return Ok(None);
-        }
+    if tenure.released && !is_wanted && !is_abandoned()? && election(view, lease)?.candidates.is_empty() {
+        return Ok(None);
     }
     let why = if lease.spec.frozen {
         "it is frozen; run `tercet role thaw`"

@@ -3,13 +3,16 @@
 //! first.
 
 use crate::domains::services::fleet::spec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::declared::{MAX_NAME_BYTES, ObjectId};
 use tercet_core::records::{Broken, Records};
 use tercet_core::secrets::{SECRET, SecretSpec};
-use tercet_core::services::kind::{DEVICE, MOVE, PLACEMENT, ROLLOUT, SERVICE};
+use tercet_core::services::kind::{DEVICE, MOVE, PLACEMENT, ROLLOUT, SERVICE, VOLUME};
 use tercet_core::services::rollout::{RevisionRef, RolloutSpec, release_key, released_service};
-use tercet_core::services::{Assignment, DeviceId, RestartTurn, Revision, ServiceDefinition};
+use tercet_core::services::{
+    Assignment, DeviceDefinition, DeviceId, Peer, PlacementSpec, RestartTurn, Revision, ServiceDefinition, VolumeSpec,
+    volume_service,
+};
 use tercet_core::{mutant, register};
 
 /// The most versions of a service that are searched for a deletion that its rollout has missed.
@@ -27,24 +30,34 @@ pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<
     let mut all = BTreeMap::new();
     for (service, is_placed) in is_placed {
         let Some(wanted) = wanted(records, &service)? else { continue };
-        let Some(rollout) = rollout(records, &service, &wanted)?.filter(|_| !mutant!(RolloutIsIgnored)) else {
-            if is_placed && wanted.definition.release.is_empty() {
-                all.insert(service, Assignment::new(wanted, None));
+        let rollout = rollout(records, &service, &wanted)?.filter(|_| !mutant!(RolloutIsIgnored));
+        let peers = peers(records, &service, rollout.as_ref())?;
+        let volumes = spec::<VolumeSpec>(records, &ObjectId::new(VOLUME, &service))?;
+        let volumes = volumes.and_then(|mut it| it.devices.remove(device)).unwrap_or_default();
+        let assign = |run, prepare| {
+            let mut assignment = Assignment::new(run, prepare);
+            (assignment.peers, assignment.volumes) = (peers.clone(), volumes.clone());
+            assignment
+        };
+        let Some(rollout) = rollout else {
+            if is_placed && !wanted.definition.has_release() {
+                all.insert(service, assign(wanted, None));
             }
             continue;
         };
         if let Some((_, release)) = rollout.releasing().filter(|(chosen, _)| *chosen == device) {
-            all.extend(
-                revision(records, &service, release)?.map(|run| (release_key(&service), Assignment::new(run, None))),
-            );
+            all.extend(revision(records, &service, release)?.map(|run| (release_key(&service), assign(run, None))));
         }
+        // A replicated service stays placed on a drained device, so only its rollout says whether it runs there.
+        let is_placed = is_placed && (rollout.replicas.contains_key(device) || !wanted.definition.may_replicate());
         let Some((run, prepare)) = rollout.assignment(device, is_placed) else { continue };
         let prepare = prepare.map(|it| revision(records, &service, it)).transpose()?.flatten();
-        let Some(mut assignment) = revision(records, &service, run)?.map(|run| Assignment::new(run, prepare)) else {
+        let Some(mut assignment) = revision(records, &service, run)?.map(|run| assign(run, prepare)) else {
             continue;
         };
         let (index, of) = (rollout.replicas.keys().position(|it| it == device), rollout.replicas.len() as u64);
         assignment.turn = index.map(|index| RestartTurn { index: index as u64, of });
+        assignment.is_stable = rollout.stable.as_ref().is_some_and(|stable| stable.id == run.id);
         all.insert(service, assignment);
     }
     for (service, assignment) in &mut all {
@@ -59,9 +72,25 @@ pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<
     Ok(all)
 }
 
-/// Whether a device may name this in a report or a query: a service as `TENANT/NAME`, or its release command.
+/// A service's replicas, including those that are joining, leaving or stopped by a drain.
+fn peers(records: &dyn Records, service: &str, rollout: Option<&RolloutSpec>) -> Result<Vec<Peer>, Broken> {
+    let mut devices: BTreeSet<DeviceId> = rollout.iter().flat_map(|it| it.replicas.keys().cloned()).collect();
+    for kind in [PLACEMENT, MOVE] {
+        devices.extend(
+            spec::<PlacementSpec>(records, &ObjectId::new(kind, service))?.into_iter().flat_map(|it| it.devices),
+        );
+    }
+    let mut peers = Vec::new();
+    for name in devices {
+        let declared = spec::<DeviceDefinition>(records, &ObjectId::new(DEVICE, name.as_str()))?;
+        peers.extend(declared.map(|it| Peer { name, cloud: it.cloud, address: it.address }));
+    }
+    Ok(peers)
+}
+
+/// Whether a device may name this in a report or a query: a service as `TENANT/NAME`, its release command or a volume.
 pub fn is_key(key: &str) -> bool {
-    let service = released_service(key).unwrap_or(key);
+    let service = released_service(key).or(volume_service(key)).unwrap_or(key);
     service.len() <= MAX_NAME_BYTES && ObjectId::new(SERVICE, service).in_tenant().is_ok()
 }
 
@@ -69,7 +98,7 @@ pub fn is_key(key: &str) -> bool {
 /// heights, so it rises with a removal too.
 pub fn changed(records: &dyn Records, device: &DeviceId, service: &str) -> Result<u64, Broken> {
     let service = released_service(service).unwrap_or(service);
-    let own = [SERVICE, PLACEMENT, MOVE, ROLLOUT].map(|kind| ObjectId::new(kind, service));
+    let own = [SERVICE, PLACEMENT, MOVE, ROLLOUT, VOLUME].map(|kind| ObjectId::new(kind, service));
     let secrets = wanted(records, service)?.into_iter().flat_map(|wanted| wanted.secrets.into_keys());
     let mut ids = secrets.map(|name| secret(service, &name)).chain(own).chain([ObjectId::new(DEVICE, device.as_str())]);
     ids.try_fold(0, |height, id| Ok(register::object(records, &id)?.map_or(height, |it| it.height.max(height))))

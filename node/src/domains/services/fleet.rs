@@ -1,17 +1,13 @@
 //! Loads declared objects from the register: one spec, or the part of the fleet around a service or a device.
 
 use crate::controllers::reports::placed_on;
-use serde::de::DeserializeOwned;
 use tercet_core::declared::ObjectId;
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use tercet_core::services::{DeviceId, Fleet, OWN_GRID};
 
-/// Reads and decodes an object's spec. Returns `None` if the object does not exist or cannot be decoded.
-pub fn spec<T: DeserializeOwned>(records: &dyn Records, id: &ObjectId) -> Result<Option<T>, Broken> {
-    Ok(register::object(records, id)?.and_then(|object| serde_json::from_slice(&object.spec?).ok()))
-}
+pub use register::spec;
 
 /// Loads the part of the fleet that concerns one service.
 pub fn around_service(records: &dyn Records, name: &str) -> Result<Fleet, Broken> {

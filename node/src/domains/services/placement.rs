@@ -198,11 +198,13 @@ impl Placement {
         let fleet = &round.objects.fleet;
         let keeps_data = observed.keeps_data || fleet.definitions[name].keeps_data();
         let Some(placed) = fleet.placements.get(name).filter(|_| keeps_data) else { return };
-        let pinned = placed.iter().filter(|device| fleet.holds_volumes(device));
+        let pinned = placed.iter().filter(|device| fleet.holds_volumes_of(device, name));
         let is_away = |device: &&DeviceId| has_alert(round, device, SILENT) || has_alert(round, device, NO_ENGINE);
         let wanted = fleet.tier_of(name).map_or(placed.len(), |tier| tier.replicas.into());
         let is_stuck = self.steps.get(name) == Some(&Ok(Step::Stay)) && !fleet.moves.contains_key(name);
         let has_other_size = placed.len() < wanted || (placed.len() > wanted && !observed.is_by_hand);
+        let abandon =
+            |device: &str| Command::new("tercet device drain").arg(device).joined_option("--abandon-volumes", name);
         let (device, what) = match (pinned.clone().find(is_away), pinned.clone().find(|it| fleet.drained.contains(*it)))
         {
             (Some(device), _) => (device, "is away".to_owned()),
@@ -212,17 +214,18 @@ impl Placement {
                 let devices = Vec::from_iter(pinned.map(DeviceId::as_str)).join(", ");
                 let says = format!(
                     "it has {} replicas instead of {wanted}, because each has its own volumes, on {devices}; choose the device whose \
-                     data you give up, and run `tercet device drain DEVICE --abandon-volumes`",
-                    placed.len()
+                     data you give up, and run `{}`",
+                    placed.len(),
+                    abandon("DEVICE")
                 );
                 return round.alerts.push(Raised::new(name, "volume", Severity::High, says));
             }
             _ => return,
         };
         let says = format!(
-            "{device} {what}, and its replica stays because its volumes would be left behind; bring the device back, or give up \
-             that data with `{}`",
-            Command::new("tercet device drain").arg(device).words("--abandon-volumes")
+            "{device} {what}, and its replica stays because its volumes would be left behind; bring the device back, or \
+             give up that data with `{}`",
+            abandon(device.as_str())
         );
         round.alerts.push(Raised::new(name, "volume", Severity::High, says));
     }
@@ -305,7 +308,10 @@ fn has_left_data(round: &Round<'_>, name: &str) -> bool {
     let last = versions.into_iter().find_map(|it| serde_json::from_slice::<ServiceDefinition>(&it.spec?).ok());
     let fleet = &round.objects.fleet;
     last.is_some_and(|last| last.keeps_data())
-        && fleet.placements.get(name).is_some_and(|placed| placed.iter().any(|device| fleet.holds_volumes(device)))
+        && fleet
+            .placements
+            .get(name)
+            .is_some_and(|placed| placed.iter().any(|device| fleet.holds_volumes_of(device, name)))
 }
 
 fn has_alert(round: &Round<'_>, device: &DeviceId, what: &str) -> bool {

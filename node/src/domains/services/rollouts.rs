@@ -2,7 +2,8 @@
 //! version of its `rollout` object. The state machine crate has the rule. This controller runs before placement and
 //! traffic, which follow [`Round::rollouts`].
 
-use super::placement;
+use super::primary::Primary;
+use super::{placement, releases};
 use crate::controllers::reports::ReplicaState;
 use crate::controllers::{Controller, Current, Desired, Raised, Reconciling, Round};
 use crate::domains::services::assignments;
@@ -43,6 +44,8 @@ struct Service {
     rollout: Option<Arc<RolloutSpec>>,
     /// The stable version with the current secrets, if the declared version has another container.
     earlier: Option<Revision>,
+    /// Whether the declared version returns to a container whose release command has succeeded before.
+    is_released: bool,
     timers: Timers,
     /// For each replica without endpoints: the register's height when that was first seen, and the time.
     removed: BTreeMap<DeviceId, (u64, Instant)>,
@@ -95,7 +98,9 @@ impl Rollouts {
         }
         let mut hosts = BTreeMap::<&str, Vec<(&str, &str)>>::new();
         for (host, route) in &objects.traffic.routes {
-            if let Some((service, zone)) = route.service.as_ref().zip(objects.traffic.zone_of(host)) {
+            if let Some((service, zone)) = route.service.as_ref().zip(objects.traffic.zone_of(host))
+                && !objects.traffic.primary_hosts().contains(host)
+            {
                 hosts.entry(service.as_str()).or_default().push((host.as_str(), zone));
             }
         }
@@ -106,16 +111,17 @@ impl Rollouts {
         let heights = Heights { own, reachable: if has_all_clouds { sealed } else { own } };
         let now_ms = self.started.elapsed().as_millis() as u64;
         let rules = round.replica.read(|view| view.state.register().learnt_rules(view.records))?;
-        self.unsteady.retain(|name| {
-            let Some(service) = self.services.get_mut(name) else { return false };
+        for name in std::mem::take(&mut self.unsteady) {
+            let Some(service) = self.services.get_mut(&name) else { continue };
             // A service that no agent runs is no reason to switch an upgraded cluster to newer rules.
-            let mut placed = objects.fleet.placements.get(name).into_iter().flatten();
-            if rules < ROLLOUTS_SINCE && !placed.any(|device| objects.fleet.agents.contains_key(device)) {
-                return true;
-            }
+            let mut placed = objects.fleet.placements.get(&name).into_iter().flatten();
+            let waits = rules < ROLLOUTS_SINCE && !placed.any(|device| objects.fleet.agents.contains_key(device));
             let hosts = hosts.get(name.as_str()).map_or(&[][..], Vec::as_slice);
-            !service.reconcile(round, name, &Routed { hosts, heights, published: &self.published }, now_ms, rules)
-        });
+            let routed = Routed { hosts, heights, published: &self.published };
+            if waits || !service.reconcile(round, &name, &routed, now_ms, rules)? {
+                self.unsteady.insert(name);
+            }
+        }
         Ok(())
     }
 
@@ -147,8 +153,12 @@ impl Service {
         let stable = stable.map(|stable| assignments::revision(records, name, stable)).transpose()?.flatten();
         let earlier = stable.filter(|stable| !stable.definition.has_container_of(&wanted.definition));
         let earlier = earlier.map(|it| assignments::with_current_secrets(records, name, it)).transpose()?;
+        let is_stable =
+            rollout.as_ref().and_then(|it| it.stable.as_ref()).is_some_and(|it| it.version == wanted.version);
+        let is_released =
+            wanted.definition.has_release() && !is_stable && releases::is_rollback(records, name, &wanted)?;
         let (timers, removed) = Default::default();
-        Ok(Some(Self { wanted, rollout: rollout.map(Arc::new), earlier, timers, removed }))
+        Ok(Some(Self { wanted, rollout: rollout.map(Arc::new), earlier, is_released, timers, removed }))
     }
 
     /// Whether the service has volumes to keep. The stable version's count too, because a version that drops a volume
@@ -159,14 +169,30 @@ impl Service {
     }
 
     /// Reconciles one service's rollout, and returns whether the rollout is steady.
-    fn reconcile(&mut self, round: &mut Round<'_>, name: &str, routed: &Routed<'_>, now_ms: u64, rules: u32) -> bool {
+    fn reconcile(
+        &mut self,
+        round: &mut Round<'_>,
+        name: &str,
+        routed: &Routed<'_>,
+        now_ms: u64,
+        rules: u32,
+    ) -> Result<bool, Broken> {
         let (objects, fleet) = (round.objects, &round.objects.fleet);
         let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
-        let mut inputs = Inputs::new(&self.wanted, now_ms, placed.cloned().collect());
+        let paused = fleet.paused(name);
+        let mut inputs =
+            Inputs::new(&self.wanted, now_ms, placed.filter(|it| !paused.contains(*it)).cloned().collect());
+        inputs.replicated = fleet.placements.get(name).filter(|_| fleet.is_replicated(name)).map(BTreeSet::len);
+        inputs.primary = Primary::of(round, name, self.rollout.as_deref())?.device();
+        inputs.is_released = self.is_released;
+        if !self.wanted.definition.after.is_empty() {
+            inputs.prerequisite =
+                round.replica.read(|view| releases::prerequisite(view.records, name, &self.wanted))?;
+        }
         inputs.ttl_ms = routed.hosts.iter().map(|(_, zone)| objects.traffic.zones[*zone].ttl_ms).max();
         let mut devices = inputs.placed.clone();
         devices.extend(self.rollout.iter().flat_map(|rollout| rollout.replicas.keys().cloned()));
-        if let Some((device, _)) = self.rollout.as_ref().and_then(|rollout| rollout.releasing()) {
+        if let Some(device) = self.rollout.as_ref().and_then(|rollout| rollout.release.as_ref()?.device.as_ref()) {
             inputs.release = round.reports.replica(device, &release_key(name));
             devices.insert(device.clone());
         }
@@ -177,7 +203,8 @@ impl Service {
         for device in devices {
             let silence_ms = round.reports.silence(&device).map_or(u64::MAX, |silence| silence.as_millis() as u64);
             let dns = routed.dns(round, &device, &mut self.removed);
-            let observation = Observation::new(agent(round, name, &device), silence_ms, dns);
+            let mut observation = Observation::new(agent(round, name, &device), silence_ms, dns);
+            observation.is_drained = fleet.drained.contains(&device);
             inputs.devices.insert(device, observation);
         }
         let Some(rollout) = self.rollout.clone() else {
@@ -187,7 +214,7 @@ impl Service {
             } else if objects.has(ROLLOUT, name) {
                 round.desired.push(Desired::delete(ROLLOUT, name, "its service was deleted"));
             }
-            return false;
+            return Ok(false);
         };
         // A single replica is not moved for an update if it has volumes, or if a person chose its device.
         let is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
@@ -205,7 +232,7 @@ impl Service {
         round.is_unchanged &= round.rollouts.get(name).is_some_and(|before| before.avoid == decision.avoid);
         round.rollouts.insert(name.to_owned(), Current { spec: rollout, avoid: decision.avoid, keeps_data });
         // A service with an alert is not steady: an alert that is not raised again in each round is resolved.
-        decision.is_steady && round.alerts.len() == quiet
+        Ok(decision.is_steady && round.alerts.len() == quiet)
     }
 }
 

@@ -1,11 +1,12 @@
 //! The traffic controller, active once a zone or a queue is declared. It proposes outages for the clouds and endpoints that fail this
-//! cloud's probes or make no progress, and keeps an endpoint for each replica of a routed service.
+//! cloud's probes or make no progress, and keeps an endpoint for each replica of a routed service, or for its primary.
 
 use super::probes::{self, Asking, Probes};
 use crate::controllers::reports::Reports;
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round, TICK};
 use crate::domains::alerts::agreed;
 use crate::domains::services::assignments;
+use crate::domains::services::primary::Primary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -14,8 +15,10 @@ use tercet_core::declared::ObjectId;
 use tercet_core::records::Broken;
 use tercet_core::services::measured::DAY_MS;
 use tercet_core::services::rollout::Stage;
-use tercet_core::services::{DeviceId, HealthCheck, Probe, Protocol, ServiceDefinition};
-use tercet_core::traffic::{ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Probed, Subject, TRIES, Traffic};
+use tercet_core::services::{Device, DeviceId, HealthCheck, Probe, Protocol, ServiceDefinition};
+use tercet_core::traffic::{
+    ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Probed, Subject, TRIES, Traffic, primary_endpoint,
+};
 use tercet_core::wire::sha256;
 
 /// The silence after which a device is suspect: three heartbeats at their default interval.
@@ -44,7 +47,7 @@ impl Controller for Failover {
 fn watch(round: &mut Round<'_>, probes: &mut Probes) -> Result<(), Broken> {
     let (traffic, reports) = (&round.objects.traffic, round.reports);
     round.is_active |= round.objects.watches_clouds();
-    follow_services(round, reports);
+    follow_services(round, reports)?;
     for id in round.changed.iter().filter(|id| id.kind == ENDPOINT) {
         probes.forget_address(&Subject::Endpoint(id.name.clone()));
     }
@@ -90,8 +93,8 @@ fn subjects(round: &Round<'_>, probes: &mut Probes) -> Result<BTreeMap<Subject, 
 }
 
 /// Creates the probe of a replica, which is up if its agent says so and this cloud's probe does not contradict that.
-/// Returns `None` for any other endpoint, and for a replica that is updated in place, because a planned restart is no
-/// outage.
+/// Returns `None` for any other endpoint, for a primary, whose lease is its probe, and for a replica that is updated in
+/// place, because a planned restart is no outage.
 fn replica(
     round: &Round<'_>,
     subject: &Subject,
@@ -102,6 +105,7 @@ fn replica(
     let service =
         traffic.routes.get(&endpoint.host).and_then(|route| fleet.services.get_key_value(route.service.as_ref()?));
     let device = endpoint.device.as_ref().and_then(|device| DeviceId::new(device).ok());
+    let device = device.filter(|_| !traffic.primary_hosts().contains(&endpoint.host));
     let Some(((name, service), device)) = service.zip(device) else { return Ok(None) };
     let assigned = round.rollouts.get(name).and_then(|rollout| rollout.spec.replicas.get(&device));
     if assigned.is_some_and(|replica| replica.stage == Stage::Updating) {
@@ -202,7 +206,7 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
 
 /// Keeps an endpoint for each serving replica of a routed service. The service's rollout says which replicas serve.
 /// Without a rollout, a replica is an endpoint from when it runs until it is placed elsewhere.
-fn follow_services(round: &mut Round<'_>, reports: &Reports) {
+fn follow_services(round: &mut Round<'_>, reports: &Reports) -> Result<(), Broken> {
     let (traffic, fleet) = (&round.objects.traffic, &round.objects.fleet);
     let mut wanted = BTreeSet::<String>::new();
     for (host, route) in traffic.routes.iter().filter(|(host, _)| traffic.zone_of(host).is_some()) {
@@ -216,6 +220,11 @@ fn follow_services(round: &mut Round<'_>, reports: &Reports) {
             round.alerts.push(Raised::new(service, "no-port", Severity::High, says));
         }
         let rollout = round.rollouts.get(service).map(|rollout| rollout.spec.clone());
+        if traffic.primary_hosts().contains(host) {
+            let primary = Primary::of(round, service, rollout.as_deref())?;
+            wanted.extend(follow_primary(round, host, service, primary));
+            continue;
+        }
         let devices = match &rollout {
             Some(rollout) => fleet.named(rollout.replicas.keys().filter(|device| rollout.keeps_endpoint(device))),
             None => fleet.named(fleet.placements.get(service).into_iter().flatten()),
@@ -227,16 +236,7 @@ fn follow_services(round: &mut Round<'_>, reports: &Reports) {
             });
             let is_serving = rollout.as_ref().is_none_or(|rollout| rollout.stage(&device.id) == Some(Stage::Serving));
             if is_serving && reports.state(&device.id, service, spec).counts() {
-                let endpoint = EndpointSpec {
-                    address,
-                    cloud: device.cloud.clone(),
-                    country: device.country.map(|country| country.value.to_string()),
-                    device: Some(device.id.to_string()),
-                    host: host.clone(),
-                    near: BTreeSet::new(),
-                    probe: None,
-                    weight: EndpointSpec::usual_weight(),
-                };
+                let endpoint = endpoint_at(device, address, host);
                 round.desired.push(Desired::put(ENDPOINT, &name, &endpoint, format!("{service} runs there")));
             }
             wanted.insert(name);
@@ -244,6 +244,46 @@ fn follow_services(round: &mut Round<'_>, reports: &Reports) {
     }
     for (name, _) in traffic.endpoints.iter().filter(|(name, it)| it.device.is_some() && !wanted.contains(*name)) {
         round.desired.push(Desired::delete(ENDPOINT, name, "its replica is out of service"));
+    }
+    Ok(())
+}
+
+/// Points a host's one endpoint at the service's primary, and returns its name. A host without a primary has none.
+fn follow_primary(round: &mut Round<'_>, host: &str, service: &str, primary: Primary) -> Option<String> {
+    let fleet = &round.objects.fleet;
+    let why = match primary {
+        Primary::Vacant => return None,
+        Primary::Replica(device) => {
+            match fleet.devices.get(&device).zip(fleet.declared.get(&device)?.address.clone()) {
+                Some((facts, address)) => {
+                    let (name, endpoint) = (primary_endpoint(host), endpoint_at(facts, address, host));
+                    round.desired.push(Desired::put(ENDPOINT, &name, &endpoint, format!("{device} is the primary")));
+                    return Some(name);
+                }
+                None => format!("its device {device} has no `address`"),
+            }
+        }
+        Primary::Stranger(role, holder) => format!(
+            "role {role} is held by {holder}, which is no replica; a program that campaigns itself needs `campaign = \"program\"`, \
+             and the name in TERCET_REPLICA"
+        ),
+        Primary::Unknowable => "it needs a `role` of scope global or strict".into(),
+    };
+    let says = format!("a route to the primary of {service} has no address: {why}");
+    round.alerts.push(Raised::new(service, "no-primary", Severity::High, says).after(MISSED_HEARTBEATS));
+    None
+}
+
+fn endpoint_at(device: &Device, address: String, host: &str) -> EndpointSpec {
+    EndpointSpec {
+        address,
+        cloud: device.cloud.clone(),
+        country: device.country.map(|country| country.value.to_string()),
+        device: Some(device.id.to_string()),
+        host: host.to_owned(),
+        near: BTreeSet::new(),
+        probe: None,
+        weight: EndpointSpec::usual_weight(),
     }
 }
 

@@ -28,6 +28,7 @@ use tercet_core::rejection::Code;
 use tercet_core::services::kind::{ATTESTATION, DEVICE, MOVE, PLACEMENT};
 use tercet_core::services::measured::{self, MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS};
 use tercet_core::services::rollout::released_service;
+use tercet_core::services::volume_service;
 use tercet_core::services::{Device, DeviceId, Field, Fleet, PlacementSpec, Reason, challenge};
 use utoipa::IntoParams;
 
@@ -89,7 +90,9 @@ pub async fn get(
     details.address = fleet.declared.get(&name).and_then(|declared| declared.address.clone());
     details.log_requests = context.api.federation.log_requests(&name);
     details.engine_error = reports.cannot_run_containers(&name).map(str::to_owned);
-    details.containers = reports.device(&name).map(|status| status.replicas.keys().cloned().collect());
+    details.containers = reports
+        .device(&name)
+        .map(|status| status.replicas.keys().filter(|key| volume_service(key).is_none()).cloned().collect());
     Ok(Json(details))
 }
 

@@ -107,14 +107,19 @@ fn lacks_endpoint(traffic: &Traffic, fleet: &Fleet, service: &str, device: &Devi
     let is_listed =
         |host: &str| traffic.endpoints_of(host).any(|(_, it)| it.device.as_deref() == Some(device.as_str()));
     fleet.declared.get(device).is_some_and(|device| device.address.is_some())
-        && routes.any(|(host, _)| traffic.zone_of(host).is_some() && !is_listed(host))
+        && routes.any(|(host, _)| {
+            traffic.zone_of(host).is_some() && !traffic.primary_hosts().contains(host) && !is_listed(host)
+        })
 }
 
 fn state(name: &str, spec: &RolloutSpec, fleet: &Fleet, replicas: &[(&DeviceId, Stage, ReplicaState)]) -> RolloutState {
     let live = || replicas.iter().filter(|(.., state)| *state != ReplicaState::Dead);
     let serves = |(_, stage, state): &(&DeviceId, Stage, ReplicaState)| *stage == Stage::Serving && state.counts();
     let is_current = live().all(|(device, ..)| !spec.is_outdated(device));
-    let is_placed = fleet.placements.get(name).is_some_and(|placed| placed.iter().eq(spec.replicas.keys()));
+    let is_placed = fleet
+        .placements
+        .get(name)
+        .is_some_and(|placed| placed.difference(&fleet.paused(name)).eq(spec.replicas.keys()));
     let is_stable = spec.stable.as_ref() == Some(&spec.target);
     let is_complete = is_current && is_placed && !fleet.moves.contains_key(name) && is_stable;
     let is_at_rest = live().all(|it| serves(it) || matches!(it.2, ReplicaState::Fails(_)));

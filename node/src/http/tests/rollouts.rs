@@ -3,16 +3,17 @@
 
 mod placement;
 mod releases;
+mod stateful;
 
 use super::fixture::{CLOUDS, Clouds, TOKEN, json_request};
 use super::rights::{make, put, signed};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tercet_core::agents::{AgentSecret, Report};
+use tercet_core::agents::{AgentSecret, Report, Standing};
 use tercet_core::ids::Hash;
 use tercet_core::register::change::secret_content;
-use tercet_core::services::{Assignment, Revision};
+use tercet_core::services::{Assignment, Revision, volume_key};
 use tercet_core::wire::sha256;
 
 const ROLLOUT: &str = "/v1/tenants/shop/services/web/rollout";
@@ -40,6 +41,10 @@ struct Shop {
     answered: BTreeMap<&'static str, u64>,
     /// Seconds in which a cached address, or an empty answer, failed the visitor.
     lost: u64,
+    /// The volumes on the disks, each as its device and generation.
+    disks: BTreeSet<(&'static str, u32)>,
+    /// The replication positions that the devices report.
+    positions: BTreeMap<&'static str, u64>,
 }
 
 fn service(image: &str) -> Value {
@@ -74,9 +79,21 @@ impl Shop {
         }
         make(&clouds, 0, all, false, &[SECRET]).await;
         let (containers, answered, hanging, silent, without_engine, releases, second, lost) = Default::default();
-        let reachable = CLOUDS.into();
-        let mut shop =
-            Self { clouds, reachable, second, containers, hanging, silent, without_engine, releases, answered, lost };
+        let (reachable, (disks, positions)) = (CLOUDS.into(), Default::default());
+        let mut shop = Self {
+            clouds,
+            reachable,
+            second,
+            containers,
+            hanging,
+            silent,
+            without_engine,
+            releases,
+            answered,
+            lost,
+            disks,
+            positions,
+        };
         shop.until("complete").await;
         assert_eq!(shop.clouds.answered("aws-1", "address").await.split_whitespace().count(), replicas);
         shop.play(2).await;
@@ -127,7 +144,18 @@ impl Shop {
         if let Some(Assignment { run, .. }) = serde_json::from_value(assignments[RELEASE].take()).unwrap() {
             replicas[RELEASE] = self.release(name, &run);
         }
-        if let Some(Assignment { run, prepare, .. }) = serde_json::from_value(assigned).unwrap() {
+        let mut assigned: Option<Assignment> = serde_json::from_value(assigned).unwrap();
+        if let Some(volume) = assigned.as_ref().and_then(|it| it.volumes.get("data").copied()) {
+            let on_disk = (name, volume.generation);
+            match volume.admits(self.disks.contains(&on_disk)) {
+                true => drop(self.disks.insert(on_disk)),
+                false => assigned = None,
+            }
+            if let Some(report) = volume.report(self.disks.contains(&on_disk)) {
+                replicas[volume_key("shop/web", "data")] = json!(report);
+            }
+        }
+        if let Some(Assignment { run, prepare, .. }) = assigned {
             if self.containers.get(name).is_none_or(|(running, _)| running.id() != run.id()) {
                 self.containers.insert(name, (run.clone(), self.second));
             }
@@ -141,8 +169,10 @@ impl Shop {
             self.containers.remove(name);
         }
         let (tenant, agent, sent_at) = ("shop".parse().unwrap(), name.parse().unwrap(), self.clouds.now());
-        let report =
-            Report { tenant, agent, boot: 1, sequence: sent_at.0, sent_at, standing: vec![], mac: Hash([0; 32]) };
+        let (lease, ready) = ("shop-web".parse().unwrap(), self.phase(name) == Some("healthy"));
+        let standing =
+            Vec::from_iter(self.positions.get(name).map(|epoch| Standing { lease, epoch: *epoch, ready, owns: None }));
+        let report = Report { tenant, agent, boot: 1, sequence: sent_at.0, sent_at, standing, mac: Hash([0; 32]) };
         let report = json!(report.sign(&self.clouds.directory.genesis.fed_id(), &AgentSecret(SECRET)));
         for cloud in &self.reachable {
             let error = self.without_engine.contains(name).then_some("connection refused");

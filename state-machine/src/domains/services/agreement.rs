@@ -62,9 +62,20 @@ struct Claim<'a> {
     /// does not send it.
     changed: Option<u64>,
     value: Option<Assigned>,
-    /// The service's assignment (`value`) without the fields that nodes of older versions omit: the ids of secret
-    /// values, and the replica's turn for restarts.
+    /// `value` as a node from before register rules 10 gives it. The identities of volumes stay, so that a cloud cannot
+    /// withhold them by posing as such a node. They are recorded only under those rules.
+    without_peers: Option<Assigned>,
+    /// `without_peers` without the fields that still older nodes omit: the ids of secret values, and the replica's turn
+    /// for restarts.
     plain: Option<Assigned>,
+}
+
+/// How much of an assignment a quorum has confirmed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Confirmed {
+    Plain,
+    WithoutPeers,
+    Whole,
 }
 
 impl Heights {
@@ -92,7 +103,7 @@ impl Heights {
             // clouds report a lower one.
             let claims: Vec<Claim<'_>> = claims.filter(|claim| claim.height >= known).collect();
             let supported = claims.iter().filter_map(|claim| claim.supported(genesis, &claims));
-            match supported.max_by_key(|(is_exact, height, _)| (*is_exact, *height)) {
+            match supported.max_by_key(|(confirmed, height, _)| (*confirmed, *height)) {
                 Some((_, height, value)) => {
                     self.remember(service, height.max(known), value.is_some());
                     agreement.decided.insert(service.clone(), value);
@@ -125,28 +136,38 @@ impl<'a> Claim<'a> {
         };
         let assigned = |it: &Assignment| Assigned { assignment: it.clone(), address: offer.address.clone() };
         let value = offer.assignments.get(service).map(assigned);
-        let mut plain = value.clone();
+        let mut without_peers = value.clone();
+        if let Some(Assigned { assignment, .. }) = &mut without_peers {
+            (assignment.peers, assignment.is_stable) = Default::default();
+        }
+        let mut plain = without_peers.clone();
         if let Some(Assigned { assignment, .. }) = &mut plain {
             assignment.revisions_mut().for_each(|revision| revision.value_ids.clear());
             assignment.turn = None;
         }
-        Some(Self { cloud, height: offer.height, changed, value, plain })
+        Some(Self { cloud, height: offer.height, changed, value, without_peers, plain })
     }
 
-    /// Returns `None` unless a quorum of clouds supports this cloud's answer about a service. Otherwise returns whether
-    /// the quorum confirmed every field, the register height for the device to remember, and the confirmed assignment.
-    fn supported(&self, genesis: &Genesis, claims: &[Self]) -> Option<(bool, u64, Option<Assigned>)> {
+    /// Returns `None` unless a quorum of clouds supports this cloud's answer about a service. Otherwise returns which
+    /// fields the quorum confirmed, the register height for the device to remember, and the confirmed assignment.
+    fn supported(&self, genesis: &Genesis, claims: &[Self]) -> Option<(Confirmed, u64, Option<Assigned>)> {
         let is_exact =
             |other: &&Self| self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.value);
         if is_quorum(genesis, claims.iter().filter(is_exact).map(|it| it.cloud)) {
-            return Some((true, self.changed?, self.value.clone()));
+            return Some((Confirmed::Whole, self.changed?, self.value.clone()));
+        }
+        let lacks_peers = |other: &&Self| {
+            self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.without_peers)
+        };
+        if is_quorum(genesis, claims.iter().filter(|it| is_exact(it) || lacks_peers(it)).map(|it| it.cloud)) {
+            return Some((Confirmed::WithoutPeers, self.changed?, self.without_peers.clone()));
         }
         // A node of an older version omits some fields of a service's assignment. It counts towards the quorum if the
         // other fields match, and its register has reached the height at which the assignment changed.
         let is_older = |other: &&Self| other.changed.is_none() && other.plain == self.plain;
         let supporters = claims.iter().filter(|it| is_exact(it) || is_older(it) && Some(it.height) >= self.changed);
         let height = self.changed.or(supporters.clone().map(|it| it.height).min())?;
-        is_quorum(genesis, supporters.map(|it| it.cloud)).then(|| (false, height, self.plain.clone()))
+        is_quorum(genesis, supporters.map(|it| it.cloud)).then(|| (Confirmed::Plain, height, self.plain.clone()))
     }
 }
 

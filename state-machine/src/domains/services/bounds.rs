@@ -1,14 +1,20 @@
-//! Bounds on a service's ports, volumes, limits and rollout settings. These fields all need register rules 6 or 9, so nothing here refuses a
-//! spec that earlier rules accepted.
+//! Bounds on a service's texts, ports, volumes, limits and rollout settings. Nothing here refuses a spec that earlier rules accepted.
 
 use super::checks::check_address;
-use super::container::{HealthCheck, Protocol};
+use super::container::{HealthCheck, Protocol, is_mount_path};
 use super::service::ServiceDefinition;
 use super::tier::MAX_REPLICAS;
 use crate::base::ids::HolderId;
 use crate::base::quote::shown;
 use std::collections::BTreeSet;
 
+const MAX_ARGUMENTS: usize = 64;
+/// The longest variable or argument.
+const MAX_ENTRY_BYTES: usize = 32 << 10;
+/// The total size of a service's variables, arguments and files.
+const MAX_TEXT_BYTES: usize = 64 << 10;
+const MAX_FILES: usize = 32;
+const MAX_PREREQUISITES: usize = 16;
 const MAX_PORTS: usize = 32;
 const MAX_VOLUMES: usize = 16;
 const MAX_DEPLOYERS: usize = 32;
@@ -23,7 +29,13 @@ const HOUR_MS: u64 = 3_600_000;
 const RESERVED_PATH: &str = "/run/tercet";
 
 pub(super) fn check(service: &ServiceDefinition) -> Result<(), String> {
+    check_texts(service)?;
+    check_files(service)?;
+    check_role(service)?;
     check_resources(service.memory_bytes, service.cpu_milli)?;
+    if service.shm_size_bytes.is_some_and(|bytes| !(1 << 20..=MAX_MEMORY_BYTES).contains(&bytes)) {
+        return Err("shm_size must be between 1MiB and 1024TiB; write it with a unit, such as \"256MiB\"".into());
+    }
     check_ports(service)?;
     check_volumes(service)?;
     check_probes(service)?;
@@ -32,6 +44,70 @@ pub(super) fn check(service: &ServiceDefinition) -> Result<(), String> {
         return Err(format!("deployers takes the names of at most {MAX_DEPLOYERS} accounts"));
     }
     check_rollout(service)
+}
+
+fn check_texts(service: &ServiceDefinition) -> Result<(), String> {
+    let mut total = service.files.values().map(String::len).sum::<usize>();
+    for (field, entries) in [
+        ("command", &service.command),
+        ("entrypoint", &service.entrypoint),
+        ("env", &service.env),
+        ("position_command", &service.position_command),
+        ("probe_command", &service.probe_command),
+        ("release", &service.release),
+    ] {
+        if entries.len() > MAX_ARGUMENTS {
+            return Err(format!("{field} may have at most {MAX_ARGUMENTS} entries"));
+        }
+        if let Some(at) = entries.iter().position(|entry| entry.len() > MAX_ENTRY_BYTES || entry.contains('\0')) {
+            let entry = match entries[at].split_once('=') {
+                Some((name, _)) if field == "env" => format!("the variable {}", shown(name)),
+                _ => format!("entry {} of {field}", at + 1),
+            };
+            return Err(format!("{entry} may have at most {MAX_ENTRY_BYTES} bytes, and no NUL character"));
+        }
+        total += entries.iter().map(String::len).sum::<usize>();
+    }
+    match total > MAX_TEXT_BYTES {
+        true => Err(format!(
+            "its variables, commands and files have {total} bytes, and the limit is {MAX_TEXT_BYTES}; move some into the image"
+        )),
+        false => Ok(()),
+    }
+}
+
+fn check_files(ServiceDefinition { files, secret_files, volumes, .. }: &ServiceDefinition) -> Result<(), String> {
+    if files.len() > MAX_FILES {
+        return Err(format!("a service may have at most {MAX_FILES} files"));
+    }
+    for path in files.keys() {
+        if !is_mount_path(path) || is_within(path, RESERVED_PATH) {
+            return Err(format!(
+                "{} in files must be an absolute path without `..`, outside {RESERVED_PATH}",
+                shown(path)
+            ));
+        }
+        let mut others = files.keys().filter(|other| *other != path).chain(secret_files.keys());
+        let file = others.find(|other| is_within(other, path) || is_within(path, other));
+        if let Some(other) = file.or(volumes.iter().map(|volume| &volume.path).find(|other| is_within(other, path))) {
+            return Err(format!("the file {path} conflicts with the mount at {other}; give each its own path"));
+        }
+    }
+    Ok(())
+}
+
+fn is_within(path: &str, folder: &str) -> bool {
+    path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn check_role(service: &ServiceDefinition) -> Result<(), String> {
+    if service.campaign.is_some() && service.role.is_none() {
+        return Err("campaign needs a `role` to campaign for".into());
+    }
+    match service.position_command.is_empty() || service.agents_campaign() {
+        true => Ok(()),
+        false => Err("position_command ranks the replicas for a `role`, unless the program campaigns itself".into()),
+    }
 }
 
 fn check_probes(ServiceDefinition { probe, liveness, probe_host, .. }: &ServiceDefinition) -> Result<(), String> {
@@ -96,7 +172,7 @@ fn check_volumes(service: &ServiceDefinition) -> Result<(), String> {
         if !seen.insert(path) {
             return Err(format!("{path:?} is mounted twice; give each volume and secret file its own path"));
         }
-        if path.strip_prefix(RESERVED_PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+        if is_within(path, RESERVED_PATH) {
             return Err(format!("{RESERVED_PATH} is reserved for Tercet's own files; mount the volume elsewhere"));
         }
     }
@@ -106,6 +182,12 @@ fn check_volumes(service: &ServiceDefinition) -> Result<(), String> {
 fn check_rollout(service: &ServiceDefinition) -> Result<(), String> {
     if !service.release.is_empty() && service.image.is_none() {
         return Err("a release command needs an image to run in".into());
+    }
+    if service.release_volumes && (service.release.is_empty() || service.volumes.is_empty()) {
+        return Err("release_volumes needs a `release` command and `volumes`".into());
+    }
+    if service.after.len() > MAX_PREREQUISITES {
+        return Err(format!("after may name at most {MAX_PREREQUISITES} services"));
     }
     if service.parallel.is_some_and(|parallel| !(1..=MAX_REPLICAS).contains(&parallel)) {
         return Err(format!("parallel must be between 1 and {MAX_REPLICAS}"));

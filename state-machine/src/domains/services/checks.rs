@@ -1,10 +1,12 @@
 //! Checks of device addresses and environment variables. The CLI always runs them. The register runs them from rules 6 on, and only
-//! for values that a change introduces, so a stored mistake never blocks another change.
+//! for values that a change introduces, so a stored mistake never blocks another change. It also checks the order of services.
 
-use super::ROLLOUTS_SINCE;
-use crate::base::declared::{Edit, Objects};
+use super::service::ServiceDefinition;
+use super::{ROLLOUTS_SINCE, kind};
+use crate::base::declared::{Edit, ObjectId, Objects, other_spec};
 use crate::base::quote::shown;
 use crate::base::rejection::{Answer, Code, refuse};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Checks that an address is an IP address or a host name.
@@ -45,6 +47,22 @@ pub(super) fn new_values<T>(
         let [before, after] = [before, after].map(|spec| spec.as_ref().map(values).unwrap_or_default());
         if let Err(why) = after.iter().filter(|value| !before.contains(value)).try_for_each(|value| check(value)) {
             return refuse(Code::InvalidRequest, format!("{id}: {field}: {why}"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a service that waits for itself through `after`, because none of its versions could ever start.
+pub(super) fn no_cycle(id: &ObjectId, service: &ServiceDefinition, objects: &dyn Objects) -> Answer {
+    let tenant = id.name.split('/').next().unwrap_or_default();
+    let (mut open, mut seen) = (Vec::from_iter(service.prerequisites(tenant)), BTreeSet::new());
+    while let Some(name) = open.pop() {
+        if name == id.name {
+            return refuse(Code::InvalidRequest, format!("{id} would wait for itself; remove a service from `after`"));
+        }
+        if seen.insert(name.clone()) {
+            let other = other_spec::<ServiceDefinition>(objects, &ObjectId::new(kind::SERVICE, name))?;
+            open.extend(other.iter().flat_map(|other| other.prerequisites(tenant)));
         }
     }
     Ok(())

@@ -58,6 +58,7 @@ impl DeviceSpec {
             memory_bytes,
             cpu_milli,
             abandon_volumes,
+            abandon_services: BTreeSet::new(),
         }
     }
 }

@@ -8,11 +8,12 @@ use super::device::{Device, DeviceId, Known, Label, Vendor};
 use super::region::RegionTable;
 use super::requirements::{Constraints, Requirements};
 use super::service::ServiceDefinition;
+use super::status::MAX_REPORTED_REPLICAS;
 use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
 use super::tier::{MAX_REPLICAS, Standard, TierDefinition};
-use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, checks, kind, volumes};
+use super::{RELEASES_SINCE, ROLLOUTS_SINCE, STATEFUL_SINCE, bounds, checks, kind, volumes};
 use crate::base::declared::{
-    Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, other_spec, since_unless,
+    Declared, Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, Others, Writers, has_any_field, other_spec, since_unless,
 };
 use crate::base::ids::{CloudId, HolderId};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -59,6 +60,9 @@ pub struct DeviceDefinition {
     /// Whether replicas leave the drained device even though their volumes stay behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub abandon_volumes: bool,
+    /// Like `abandon_volumes`, but only for these services, each as `TENANT/NAME`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub abandon_services: BTreeSet<String>,
 }
 
 /// The facts about a device that its declaration states. They are not verified.
@@ -148,7 +152,9 @@ impl Declared for DeviceDefinition {
     const SINCE: u32 = SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        if has_any_field(spec, &["abandonVolumes"]) {
+        if has_any_field(spec, &["abandonServices"]) {
+            STATEFUL_SINCE
+        } else if has_any_field(spec, &["abandonVolumes"]) {
             RELEASES_SINCE
         } else {
             since_unless::<DeviceSpec>(spec, ROLLOUTS_SINCE)
@@ -157,12 +163,21 @@ impl Declared for DeviceDefinition {
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         self.device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
-        short(self.address.as_deref())?;
+        short(self.address.as_deref()).map_err(|why| format!("address: {why}"))?;
         bounds::check_resources(self.memory_bytes, self.cpu_milli)?;
         // Refuse `abandon_volumes` on a device that is not drained. The flag would otherwise stay set, and a later
         // drain would abandon volumes although its author did not ask for that.
         if self.abandon_volumes && !self.drained {
             return Err("abandon_volumes is only for a drained device; set it to false as well".into());
+        }
+        if !self.abandon_services.is_empty() && !self.drained {
+            return Err("abandon_services is only for a drained device; empty it as well".into());
+        }
+        let is_service = |name: &String| name.len() <= MAX_NAME_BYTES && name.contains('/');
+        if self.abandon_services.len() > MAX_REPORTED_REPLICAS || !self.abandon_services.iter().all(is_service) {
+            return Err(format!(
+                "abandon_services takes at most {MAX_REPORTED_REPLICAS} services, each as TENANT/NAME"
+            ));
         }
         let (cloud, objects) = (Some(self.cloud.clone()), self.reporter()?.into_iter().collect());
         let writers = Writers::Delegate(ObjectId::new(kind::ENROLMENT, &id.name));
@@ -186,7 +201,8 @@ impl Declared for DeviceDefinition {
     fn check_delegated(before: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
         let Some(after) = after else { return Err("delete a device".into()) };
         let settings = |it: &Self| {
-            (it.agent.clone(), it.cost_milli, it.declared.compliance.clone(), it.drained, it.abandon_volumes)
+            let drain = (it.drained, it.abandon_volumes, it.abandon_services.clone());
+            (it.agent.clone(), it.cost_milli, it.declared.compliance.clone(), drain)
         };
         match before.map(settings).unwrap_or_default() == settings(after) {
             true => Ok(()),

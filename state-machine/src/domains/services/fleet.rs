@@ -39,6 +39,8 @@ pub struct Fleet {
     pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
     /// The devices to which each moving service is moving, by service name.
     pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
+    /// For each drained device, the further services that leave it without their volumes.
+    pub(super) abandoned_services: BTreeMap<DeviceId, BTreeSet<String>>,
     capacities: BTreeMap<DeviceId, Resources>,
     tiers: BTreeMap<String, (Tier, Constraints)>,
     grid: RegionTable,
@@ -57,6 +59,8 @@ impl Fleet {
                 let definition = read_spec::<DeviceDefinition>(spec)?;
                 set(&mut self.declared, device()?, definition.as_ref().map(DeviceDefinition::spec));
                 set(&mut self.capacities, device()?, definition.as_ref().map(DeviceDefinition::capacity));
+                let abandoned = definition.as_ref().map(|definition| definition.abandon_services.clone());
+                set(&mut self.abandoned_services, device()?, abandoned.filter(|services| !services.is_empty()));
                 match definition.is_some_and(|definition| definition.abandon_volumes) {
                     true => self.abandoned.insert(device()?),
                     false => self.abandoned.remove(&device()?),

@@ -17,6 +17,7 @@ mod declared;
 mod device;
 mod fleet;
 mod groups;
+mod identity;
 mod level;
 #[doc(hidden)]
 pub mod measured;
@@ -67,10 +68,12 @@ pub mod kind {
     pub const SURVEY: &str = "survey";
     /// A custom tier: `TierDefinition`.
     pub const TIER: &str = "tier";
+    /// The identities of a service's volumes: `VolumeSpec`.
+    pub const VOLUME: &str = "volume";
 }
 
 pub use crate::base::address::{Probe, Range};
-pub use crate::base::rules::{RELEASES_SINCE, ROLLOUTS_SINCE};
+pub use crate::base::rules::{RELEASES_SINCE, ROLLOUTS_SINCE, STATEFUL_SINCE};
 pub use crate::base::severity::Severity;
 pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
 pub use checks::{check_address, check_variable};
@@ -85,6 +88,7 @@ pub use declared::{DeclaredFacts, DeviceDefinition, MAX_DEVICES, MoveSpec, Place
 pub use device::{Device, DeviceId, Evidence, Known, Label, Vendor};
 pub use fleet::Fleet;
 pub use groups::Attribute;
+pub use identity::{VolumeIdentity, VolumeSpec, VolumeState, volume_key, volume_service};
 pub use level::{Demand, Judgement, Level, Loss, Miss, Rule, Score};
 pub(crate) use measured::apply;
 pub use measured::{Command, Fact};
@@ -93,9 +97,9 @@ pub use planner::{Availability, FailedSearches, Observed, Planner};
 pub use rebalance::{Sight, Step};
 pub use region::{Place, Region, RegionTable, Regions, UnknownPlace};
 pub use requirements::{CloudLoss, CloudMiss, Constraints, Requirements, Spread};
-pub use revision::{Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId};
+pub use revision::{Assignment, Peer, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId};
 pub use secrets::FileAccess;
-pub use service::{ServiceDefinition, standing_name};
+pub use service::{Campaigner, ServiceDefinition, replica_holder, standing_name};
 pub use spelling::{normalize_places, state_code};
 pub use survey::{
     ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Field, Files, Finding, GridSpec, Hardware, HardwareRootSpec,

@@ -191,7 +191,7 @@ impl<'a> Planner<'a> {
     pub(super) fn is_pinned(&self, task: &Task<'_>, device: &DeviceId) -> bool {
         (task.observed.keeps_data || task.service.keeps_data())
             && self.is_placed(task, device)
-            && self.fleet.holds_volumes(device)
+            && self.fleet.holds_volumes_of(device, task.name)
     }
 
     pub(super) fn find(&mut self, task: &Task<'_>) -> Option<Placement> {

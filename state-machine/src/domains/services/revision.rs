@@ -1,7 +1,9 @@
 //! The assignments that a device receives, and the status that it reports for each replica.
 
-use super::service::{LATER_FIELDS, ServiceDefinition};
-use crate::base::ids::Hash;
+use super::device::DeviceId;
+use super::identity::VolumeIdentity;
+use super::service::{LATER_FIELDS, STATEFUL_FIELDS, ServiceDefinition};
+use crate::base::ids::{CloudId, Hash};
 use crate::base::time::WallMillis;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
@@ -31,7 +33,7 @@ pub struct Revision {
 }
 
 /// The JSON form of a service's revision. An older device rejects its whole list of services to run if one definition
-/// has an unknown field, so the fields added in version 9 of the register rules are kept outside the definition.
+/// has an unknown field, so the fields added in versions 9 and 10 of the register rules are kept outside the definition.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SplitRevision {
@@ -39,6 +41,8 @@ struct SplitRevision {
     definition: Map<String, Value>,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     later_fields: Map<String, Value>,
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    stateful_fields: Map<String, Value>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     secrets: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -50,9 +54,11 @@ impl From<Revision> for SplitRevision {
         let Ok(Value::Object(fields)) = serde_json::to_value(definition) else {
             unreachable!("specs are JSON objects")
         };
+        let (stateful_fields, fields): (_, Map<_, _>) =
+            fields.into_iter().partition(|(name, _)| STATEFUL_FIELDS.contains(&name.as_str()));
         let (later_fields, definition) =
             fields.into_iter().partition(|(name, _)| LATER_FIELDS.contains(&name.as_str()));
-        Self { version, definition, later_fields, secrets, value_ids }
+        Self { version, definition, later_fields, stateful_fields, secrets, value_ids }
     }
 }
 
@@ -60,8 +66,9 @@ impl TryFrom<SplitRevision> for Revision {
     type Error = serde_json::Error;
 
     fn try_from(split: SplitRevision) -> Result<Self, Self::Error> {
-        let SplitRevision { version, definition, later_fields, secrets, value_ids } = split;
-        let definition = serde_json::from_value(definition.into_iter().chain(later_fields).collect())?;
+        let SplitRevision { version, definition, later_fields, stateful_fields, secrets, value_ids } = split;
+        let definition =
+            serde_json::from_value(definition.into_iter().chain(later_fields).chain(stateful_fields).collect())?;
         Ok(Self { version, definition, secrets, value_ids })
     }
 }
@@ -89,6 +96,7 @@ impl Revision {
             disposable_volumes: Default::default(),
             replicas: None,
             deployers: Default::default(),
+            after: Default::default(),
             ..self.definition.clone()
         };
         let json = serde_json::to_vec(&(container, &self.secrets)).expect("specs are plain JSON");
@@ -137,12 +145,31 @@ pub struct Assignment {
     /// does every node before the service has a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<RestartTurn>,
+    /// All replicas of the service, including this one. Older nodes omit them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<Peer>,
+    /// Whether `run` is the service's last working revision. Older nodes omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stable: bool,
+    /// The recorded identity of each of the replica's volumes that is not disposable, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<String, VolumeIdentity>,
+}
+
+/// One replica of a service, as the others see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    /// The replica's stable name, which is that of its device.
+    pub name: DeviceId,
+    pub cloud: CloudId,
+    /// The device's declared address.
+    pub address: Option<String>,
 }
 
 impl Assignment {
     /// Builds a device's instructions for one service, without a time slot for restarts.
     pub fn new(run: Revision, prepare: Option<Revision>) -> Self {
-        Self { run, prepare, turn: None }
+        Self { run, prepare, turn: None, peers: Vec::new(), is_stable: false, volumes: BTreeMap::new() }
     }
 
     /// The service's revision that the device should run and, if there is one, the revision to fetch in advance.
@@ -225,10 +252,12 @@ mod tests {
 
     #[test]
     fn an_older_device_can_read_a_revision_with_later_fields() {
-        let definition = json!({ "tier": "gold", "image": "web", "replicas": 4, "release": ["migrate"] });
+        let definition =
+            json!({ "tier": "gold", "image": "web", "replicas": 4, "release": ["migrate"], "user": "web" });
         let revision = Revision::new(2, serde_json::from_value(definition).unwrap(), BTreeMap::new());
         let json = json!(revision);
         assert_eq!(json["definition"], json!({ "tier": "gold", "image": "web" }));
+        assert_eq!(json["laterFields"], json!({ "replicas": 4, "release": ["migrate"] }));
         assert_eq!(serde_json::from_value::<Revision>(json).unwrap(), revision);
     }
 

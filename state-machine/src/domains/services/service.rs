@@ -3,9 +3,9 @@
 use super::compat::ServiceSpec;
 use super::container::{HealthCheck, Port, Volume};
 use super::declared::{SINCE, short};
-use super::device::Label;
+use super::device::{DeviceId, Label};
 use super::tier::Standard;
-use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, capacity, kind, survey, tier};
+use super::{RELEASES_SINCE, ROLLOUTS_SINCE, STATEFUL_SINCE, bounds, capacity, checks, kind, survey, tier};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field, since_unless};
 use crate::base::ids::{HolderId, LeaseId};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -13,7 +13,6 @@ use crate::base::wire::sha256;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const MAX_ARGUMENTS: usize = 64;
 /// The fields of a service that need version 9 of the register rules, by their names in JSON.
 pub(super) const LATER_FIELDS: [&str; 8] = [
     "deployers",
@@ -24,6 +23,18 @@ pub(super) const LATER_FIELDS: [&str; 8] = [
     "replicas",
     "secretFileMode",
     "secretFileOwner",
+];
+/// The fields of a service that need version 10 of the register rules.
+pub(super) const STATEFUL_FIELDS: [&str; 9] = [
+    "after",
+    "campaign",
+    "entrypoint",
+    "files",
+    "positionCommand",
+    "probeCommand",
+    "releaseVolumes",
+    "shmSizeBytes",
+    "user",
 ];
 
 /// The spec of a service: a container that runs on several devices at once.
@@ -118,6 +129,44 @@ pub struct ServiceDefinition {
     /// The accounts that may deploy the service without administering its tenant.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deployers: BTreeSet<String>,
+    /// Who campaigns for the service's role; by default the device's agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub campaign: Option<Campaigner>,
+    /// A command in the container that prints the replica's replication position. The highest one gets the role.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub position_command: Vec<String>,
+    /// A readiness check that runs in the container, and passes with exit code 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub probe_command: Vec<String>,
+    /// The services of the same tenant whose release commands must succeed before a version of this one starts.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub after: BTreeSet<String>,
+    /// Whether the release command gets the volumes of its device's replica.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub release_volumes: bool,
+    /// Overrides the image's user, as `USER` or `USER:GROUP`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Overrides the image's entry point, and with it the image's command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entrypoint: Vec<String>,
+    /// The size of `/dev/shm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shm_size_bytes: Option<u64>,
+    /// Absolute paths in the container, each with the text of a read-only file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, String>,
+}
+
+/// Who campaigns for a service's role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Campaigner {
+    /// The device's agent campaigns while the replica is healthy, under the name [`replica_holder`].
+    Agent,
+    /// The program in the container campaigns, under its device's name.
+    Program,
 }
 
 pub(super) fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
@@ -136,6 +185,30 @@ impl ServiceDefinition {
         let Some(role) = &self.role else { return Ok(None) };
         let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
         LeaseId::new(name).map(Some).map_err(|_| format!("{role:?} is not a role of tenant {tenant}"))
+    }
+
+    /// Whether the devices' agents campaign for the service's role.
+    pub fn agents_campaign(&self) -> bool {
+        self.role.is_some() && self.campaign != Some(Campaigner::Program)
+    }
+
+    /// Whether a holder of the service's role is the replica on this device.
+    pub fn is_holder(&self, holder: &HolderId, device: &DeviceId) -> bool {
+        match self.agents_campaign() {
+            true => replica_holder(device).as_ref() == Some(holder),
+            false => holder.as_str() == device.as_str(),
+        }
+    }
+
+    /// The services in `after`, as `TENANT/NAME`. Their names may be written with or without the tenant.
+    pub fn prerequisites<'a>(&'a self, tenant: &'a str) -> impl Iterator<Item = String> + 'a {
+        let own = move |name: &'a String| name.strip_prefix(tenant).and_then(|it| it.strip_prefix('/')).unwrap_or(name);
+        self.after.iter().map(move |name| format!("{tenant}/{}", own(name)))
+    }
+
+    /// Whether each version has a release step: its own command, or a wait for that of another service.
+    pub fn has_release(&self) -> bool {
+        !self.release.is_empty() || !self.after.is_empty()
     }
 
     /// Whether the spec `next` differs from this one only in the fields that an account in `deployers` may change.
@@ -159,12 +232,21 @@ pub fn standing_name(service: &str) -> Option<LeaseId> {
     LeaseId::new(service.replace('/', "-")).or_else(|_| LeaseId::new(sha256(service.as_bytes()).to_string())).ok()
 }
 
+/// The name under which an agent holds roles for its device's replicas. A device name that is too long is cut and ends
+/// in its hash, so that two devices never share a holder name.
+pub fn replica_holder(device: &DeviceId) -> Option<HolderId> {
+    let hashed = || HolderId::new(format!("on-{device:.44}-{:.16}", sha256(device.as_str().as_bytes()).to_string()));
+    HolderId::new(format!("on-{device}")).or_else(|_| hashed()).ok()
+}
+
 impl Declared for ServiceDefinition {
     const KIND: &'static str = kind::SERVICE;
     const SINCE: u32 = SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        if has_any_field(spec, &LATER_FIELDS) {
+        if has_any_field(spec, &STATEFUL_FIELDS) {
+            STATEFUL_SINCE
+        } else if has_any_field(spec, &LATER_FIELDS) {
             RELEASES_SINCE
         } else {
             since_unless::<ServiceSpec>(spec, ROLLOUTS_SINCE)
@@ -175,20 +257,21 @@ impl Declared for ServiceDefinition {
         let (tenant, name) = id.in_tenant()?;
         HolderId::new(name)
             .map_err(|_| "a service's name may contain only lowercase letters, digits and '-'".to_owned())?;
-        let texts = self.command.iter().chain(&self.env).chain(&self.image).chain(&self.network);
-        texts.chain(&self.release).map(String::as_str).try_for_each(|text| short(Some(text)))?;
-        if self.release.len() > MAX_ARGUMENTS {
-            return Err(format!("release may have at most {MAX_ARGUMENTS} entries"));
-        }
-        if self.command.len().max(self.env.len()) > MAX_ARGUMENTS {
-            return Err(format!("command and env may have at most {MAX_ARGUMENTS} entries each"));
+        for (field, text) in [("image", &self.image), ("network", &self.network), ("user", &self.user)] {
+            short(text.as_deref()).map_err(|why| format!("{field}: {why}"))?;
         }
         bounds::check(self)?;
         let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(kind::TIER, &self.tier));
         let role = self.lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
-        let since = if role.is_some() { survey::SINCE } else { SINCE };
+        let mut texts = self.command.iter().chain(&self.env).chain(&self.release);
+        let since = match role {
+            _ if texts.any(|text| short(Some(text)).is_err()) => STATEFUL_SINCE,
+            Some(_) => survey::SINCE,
+            None => SINCE,
+        };
         let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
-        let objects = [objects, self.secret_objects(&tenant)?].concat();
+        let after = self.prerequisites(tenant.as_str()).map(|name| ObjectId::new(kind::SERVICE, name)).collect();
+        let objects = [objects, self.secret_objects(&tenant)?, after].concat();
         Ok(Needs { tenant: Some(tenant), objects, since, ..Needs::default() })
     }
 
@@ -201,15 +284,10 @@ impl Declared for ServiceDefinition {
                 return refuse(Code::InvalidRequest, format!("{id}: network {network:?} is not allowed; {advice}"));
             }
         }
-        super::checks::new_values(
-            edits,
-            objects,
-            "env",
-            |service| service.env.as_slice(),
-            super::checks::check_variable,
-        )?;
+        checks::new_values(edits, objects, "env", |service| service.env.as_slice(), checks::check_variable)?;
         for (id, service) in edits.iter().filter_map(|edit| Some((edit.id, edit.after.as_ref()?))) {
             tier::check_replicas(id, service, objects)?;
+            checks::no_cycle(id, service, objects)?;
         }
         let reserving = edits.iter().filter(|edit| edit.after.as_ref().is_some_and(Self::reserves_anything));
         capacity::check_updated(reserving.map(|edit| edit.id), objects)

@@ -1,5 +1,6 @@
 //! Volumes do not move, so a replica with a volume is pinned to its device. The planner leaves it there, and the register refuses a
-//! placement that drops it. It may leave only if the volume is disposable, or if its device is drained with `abandon_volumes`.
+//! placement that drops it. It may leave only if the volume is disposable, or if its device is drained with `abandon_volumes`, or with
+//! the service in `abandon_services`.
 
 use super::declared::{DeviceDefinition, PlacementSpec};
 use super::device::DeviceId;
@@ -19,6 +20,11 @@ impl ServiceDefinition {
         self.keeps_data_of(self)
     }
 
+    /// Whether the service has a role and volumes to keep, as a replicated database has.
+    pub fn may_replicate(&self) -> bool {
+        self.role.is_some() && self.keeps_data()
+    }
+
     /// Whether an earlier version of the service, which may still run, has a volume that neither it nor this version
     /// calls disposable.
     pub fn keeps_data_of(&self, earlier: &Self) -> bool {
@@ -34,7 +40,24 @@ impl Fleet {
             .placements
             .get(service)
             .filter(|_| self.definitions.get(service).is_some_and(ServiceDefinition::keeps_data));
-        placed.into_iter().flatten().filter(|device| self.holds_volumes(device)).cloned().collect()
+        placed.into_iter().flatten().filter(|device| self.holds_volumes_of(device, service)).cloned().collect()
+    }
+
+    /// Whether a service's replicas are copies of one database: it has a role, volumes to keep, and several replicas.
+    pub fn is_replicated(&self, service: &str) -> bool {
+        self.definitions.get(service).is_some_and(ServiceDefinition::may_replicate)
+            && self.placements.get(service).is_some_and(|placed| placed.len() > 1)
+    }
+
+    /// The drained devices on which a replicated service keeps its volumes. Its replicas there stop until the drain is
+    /// undone, so that switching the machine off causes no failover.
+    pub fn paused(&self, service: &str) -> BTreeSet<DeviceId> {
+        if self.is_replicated(service) { &self.pinned(service) & &self.drained } else { BTreeSet::new() }
+    }
+
+    /// Like [`Fleet::holds_volumes`], but false if the device's drain abandons this service's volumes.
+    pub fn holds_volumes_of(&self, device: &DeviceId, service: &str) -> bool {
+        self.holds_volumes(device) && !self.abandoned_services.get(device).is_some_and(|it| it.contains(service))
     }
 
     /// Whether a device may hold volumes that must be kept. One without an agent holds none, because it runs no
@@ -60,7 +83,8 @@ pub(super) fn check_kept(Edit { id, before, after }: &Edit<'_, PlacementSpec>, o
     }
     for device in before.devices.iter().filter(|it| after.as_ref().is_none_or(|after| !after.devices.contains(*it))) {
         let declared = other_spec::<DeviceDefinition>(objects, &ObjectId::new(kind::DEVICE, device.as_str()))?;
-        if declared.is_some_and(|declared| declared.agent.is_some() && !declared.abandon_volumes) {
+        let abandons = |it: &DeviceDefinition| it.abandon_volumes || it.abandon_services.contains(&id.name);
+        if declared.is_some_and(|declared| declared.agent.is_some() && !abandons(&declared)) {
             let detail = format!(
                 "{id} would leave the service's volumes behind on {device}; to give up that data, run \
                  `{}`, or list the volumes in `disposable_volumes`",

@@ -1,5 +1,6 @@
 //! Computes each endpoint's share of a host's traffic. Endpoints are filtered in this order: data residency, a pin, health, proximity,
 //! latency. Only residency and a weight of 0 can leave a host without answers: if all endpoints are down, all are answered.
+//! The exception is a route to a primary, which has one endpoint or none.
 
 use super::challenges::ChallengeSpec;
 use super::compat::{RouteSpec, ZoneSpec};
@@ -11,6 +12,7 @@ use super::{CHALLENGE, ENDPOINT, OUTAGE, ROUTE, WEIGHT, ZONE};
 use crate::base::address::Range;
 use crate::base::declared::{ObjectId, read_spec, set};
 use crate::base::ids::{CloudId, TenantId};
+use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,6 +30,8 @@ pub struct Traffic {
     served: BTreeSet<(String, String)>,
     /// The hosts with the adaptive policy, under which the clouds reduce the weights of slow and loaded endpoints.
     adaptive: BTreeSet<String>,
+    /// The hosts that lead only to the replica that holds their service's role.
+    primary: BTreeSet<String>,
     /// The reductions that the clouds made to the weights of slow or loaded endpoints, by endpoint name.
     weights: BTreeMap<String, WeightSpec>,
     /// For each zone, the tenants that may route its hosts to their own services.
@@ -70,6 +74,8 @@ impl Traffic {
                 let route = read_spec::<RouteDefinition>(spec)?;
                 self.adaptive.remove(&name);
                 self.adaptive.extend(route.as_ref().filter(|it| it.policy == Policy::Adaptive).map(|_| name.clone()));
+                self.primary.remove(&name);
+                self.primary.extend(route.as_ref().filter(|it| it.primary).map(|_| name.clone()));
                 set(&mut self.routes, name, route.map(RouteSpec::from));
             }
             WEIGHT => set(&mut self.weights, name, read_spec(spec)?),
@@ -118,6 +124,11 @@ impl Traffic {
     /// The hosts whose route has the adaptive policy, which reduces the weights of slow and loaded endpoints.
     pub fn adaptive_hosts(&self) -> &BTreeSet<String> {
         &self.adaptive
+    }
+
+    /// The hosts that lead only to the replica that holds their service's role.
+    pub fn primary_hosts(&self) -> &BTreeSet<String> {
+        &self.primary
     }
 
     /// How often the clouds have halved an endpoint's weight. It is 0 unless its host has the adaptive policy.
@@ -195,10 +206,16 @@ impl Traffic {
     fn admit(&self, route: &RouteSpec, name: &str, endpoint: &EndpointSpec) -> Share {
         let EndpointSpec { address, cloud, country, weight, .. } = endpoint.clone();
         let of_cloud = if mutant!(DeadCloudsStay) { Health::Up } else { self.health(&Subject::Cloud(cloud.clone())) };
+        // A replica's own outages delay its return, so it does not also wait for its cloud's `return_after`.
+        let is_own_return = of_cloud == Health::Returning && endpoint.device.is_some();
+        let of_cloud = if is_own_return { Health::Up } else { of_cloud };
         let seen = of_cloud.max(self.health(&Subject::Endpoint(name.into())));
         let health = route.frozen.as_ref().and_then(|frozen| frozen.get(name)).copied().unwrap_or(seen);
         let is_there = |wanted: &String| country.as_ref().is_some_and(|country| iso_code(country) == iso_code(wanted));
         let left_out = match route.countries.is_empty() || route.countries.iter().any(is_there) {
+            _ if self.primary.contains(&endpoint.host) && name != primary_endpoint(&endpoint.host) => {
+                Some("the route leads to the primary alone".into())
+            }
             true => (weight == 0).then(|| "its weight is 0".into()),
             false => Some("it is in none of the route's countries".into()),
         };
@@ -223,6 +240,11 @@ impl Traffic {
             }
         }
     }
+}
+
+/// The name of the one endpoint of a route to a primary. It stays the same, so that one change replaces the address.
+pub fn primary_endpoint(host: &str) -> String {
+    format!("primary-{:.16}", sha256(host.as_bytes()).to_string())
 }
 
 /// Keeps in a DNS answer the endpoints nearest to the client, separately for each address family, because an IPv4-only

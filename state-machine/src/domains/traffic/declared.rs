@@ -3,9 +3,11 @@
 
 use super::compat::{RouteSpec, ZoneSpec};
 use super::outage::Health;
-use super::{ENDPOINT, POLICIES_SINCE, ROUTE, SINCE, ZONE, validate};
+use super::{ENDPOINT, POLICIES_SINCE, ROUTE, SINCE, STATEFUL_SINCE, ZONE, validate};
 use crate::base::address::{Probe, Range};
-use crate::base::declared::{Declared, Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, Others, Writers, since_unless};
+use crate::base::declared::{
+    Declared, Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, Others, Writers, has_any_field, since_unless,
+};
 use crate::base::ids::{CloudId, TenantId};
 use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::time::DAY_MS;
@@ -97,6 +99,9 @@ pub struct RouteDefinition {
     /// The policy by which the host's endpoints share the traffic.
     #[serde(skip_serializing_if = "Policy::is_static")]
     pub policy: Policy,
+    /// Whether the host leads only to the replica that holds the role of `service`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub primary: bool,
 }
 
 /// How a host's endpoints share its traffic.
@@ -218,7 +223,7 @@ impl Declared for RouteDefinition {
     const SINCE: u32 = SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        since_unless::<RouteSpec>(spec, POLICIES_SINCE)
+        if has_any_field(spec, &["primary"]) { STATEFUL_SINCE } else { since_unless::<RouteSpec>(spec, POLICIES_SINCE) }
     }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
@@ -226,6 +231,11 @@ impl Declared for RouteDefinition {
         self.countries.iter().try_for_each(|country| check_country(country))?;
         if self.shift.as_ref().is_some_and(|shift| shift.percent > 100 || self.pin.is_some()) {
             return Err("set either `pin` or a `shift` of 0 to 100 percent".into());
+        }
+        if self.primary && (self.service.is_none() || self.pin.is_some() || self.shift.is_some()) {
+            return Err(
+                "a route with `primary` needs a `service`, and follows its role instead of `pin` or `shift`".into()
+            );
         }
         let cloud = self.pin.clone().or_else(|| self.shift.clone().map(|shift| shift.to));
         let objects = self.service.iter().map(|service| ObjectId::new("service", service)).collect();

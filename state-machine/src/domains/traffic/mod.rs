@@ -11,7 +11,7 @@ mod outage;
 mod validate;
 mod weights;
 
-pub use answers::{Share, Traffic};
+pub use answers::{Share, Traffic, primary_endpoint};
 pub use challenges::{CHALLENGE_PREFIX, ChallengeSpec, MAX_CHALLENGES};
 #[doc(hidden)]
 pub use compat::{RouteSpec, ZoneSpec};
@@ -21,7 +21,7 @@ pub use outage::{Health, OutageSpec, Probed, Subject, TRIES, Timing};
 pub(crate) use validate::records_since;
 pub use weights::{Adjustment, MAX_HALVINGS, Samples, WeightSpec};
 
-use crate::base::rules::{POLICIES_SINCE, RECORDS_SINCE};
+use crate::base::rules::{POLICIES_SINCE, RECORDS_SINCE, STATEFUL_SINCE};
 
 pub const ZONE: &str = "zone";
 pub const ENDPOINT: &str = "endpoint";

@@ -101,6 +101,14 @@ pub(super) fn endpoints(edits: &[Edit<'_, EndpointSpec>], objects: &dyn Objects)
 }
 
 pub(super) fn routes(edits: &[Edit<'_, RouteDefinition>], objects: &dyn Objects) -> Answer {
+    for Edit { id, after, .. } in edits {
+        if let Some(service) = after.as_ref().filter(|route| route.primary).and_then(|route| route.service.as_ref()) {
+            let spec = other_spec::<serde_json::Value>(objects, &ObjectId::new("service", service))?;
+            if spec.is_some_and(|spec| spec["role"].is_null()) {
+                return refuse(Code::InvalidRequest, id, &format!("{service} has no primary; give it a `role`"));
+            }
+        }
+    }
     let (mut records, mut served) = (Records::default(), BTreeSet::new());
     let created: Vec<_> = edits.iter().filter(|edit| edit.before.is_none()).map(|edit| edit.id).collect();
     if !created.is_empty() {

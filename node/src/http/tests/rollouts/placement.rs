@@ -2,36 +2,36 @@
 
 use super::*;
 
-async fn with_volume(replicas: usize) -> Shop {
+pub(super) async fn with_volume(replicas: usize) -> Shop {
     let mut shop = Shop::open(replicas).await;
     shop.apply(stateful(json!({}))).await;
     shop.until("complete").await;
     shop
 }
 
-fn stateful(mut fields: Value) -> Value {
+pub(super) fn stateful(mut fields: Value) -> Value {
     fields["volumes"] = json!(["data:/data"]);
     with("v1", fields)
 }
 
 impl Shop {
-    async fn placed(&self) -> String {
+    pub(super) async fn placed(&self) -> String {
         let placement = self.get("/v1/objects/placement/shop%2Fweb").await;
         placement["spec"]["devices"].as_array().unwrap().iter().filter_map(Value::as_str).collect()
     }
 
-    async fn change_device(&self, at: usize, fields: Value) {
+    pub(super) async fn change_device(&self, at: usize, fields: Value) {
         let mut spec = device(at);
         spec.as_object_mut().unwrap().extend(fields.as_object().cloned().unwrap());
         self.clouds.declare("device", DEVICES[at], spec).await;
     }
 
-    async fn has_alert(&self, name: &str) -> bool {
+    pub(super) async fn has_alert(&self, name: &str) -> bool {
         self.clouds.alerts("aws-1").await.iter().any(|alert| alert == name)
     }
 
     /// Why an administrator's change is refused.
-    async fn refusal(&self, kind: &str, spec: Value) -> String {
+    pub(super) async fn refusal(&self, kind: &str, spec: Value) -> String {
         let mut operation = put(kind, "shop/web", &spec);
         operation.spec.take_if(|_| spec.is_null());
         operation.replaces =

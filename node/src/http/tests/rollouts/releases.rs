@@ -172,3 +172,67 @@ async fn a_deployer_changes_the_image_of_its_own_service_and_nothing_else() {
         assert_eq!(code.as_str(), (!is_allowed).then_some("forbidden"), "{account} {spec}: {judged}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_and_a_restart_after_it_do_not_run_an_old_release_command_again() {
+    let mut shop = Shop::with_secret(1).await;
+    let restarted = |image, restart: u64| {
+        let mut spec = released(image, "migrate");
+        spec["restart"] = json!(restart);
+        spec
+    };
+    for (image, restart) in [("v2", 1), ("v3", 1), ("v3", 2), ("v2", 1), ("v2", 2), ("v4", 2)] {
+        set(&shop.clouds, TOKEN, "shop/db", &format!("{image}-{restart}")).await.expect(200);
+        shop.apply(restarted(image, restart)).await;
+        shop.until("complete").await;
+    }
+    assert_eq!(Vec::from_iter(shop.released().iter().map(|it| it.1)), [2, 3, 4, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_starts_no_release_command_beside_one_on_a_silent_device_until_that_is_drained() {
+    let mut shop = Shop::with_secret(2).await;
+    shop.apply(released("v2", "hang")).await;
+    shop.play(4).await;
+    shop.silent = "a";
+    shop.until("reverted").await;
+    // A rollback in between must not make the clouds forget it.
+    shop.apply(service("v1")).await;
+    shop.until("complete").await;
+    shop.apply(released("v3", "migrate")).await;
+    let reason = shop.until("reverted").await["reason"].to_string();
+    assert!(reason.contains("an earlier one may still run on a"), "{reason}");
+    assert_eq!(shop.released(), [("a", 2)]);
+
+    shop.change_device(0, json!({ "drained": true })).await;
+    shop.apply(released("v4", "migrate")).await;
+    shop.until("complete").await;
+    assert_eq!(shop.released(), [("a", 2), ("b", 5)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_gets_a_version_only_after_the_release_command_of_the_service_that_it_waits_for() {
+    let mut shop = Shop::with_secret(1).await;
+    let worker = |image| json!({ "tier": "own", "image": image, "after": ["web"] });
+    let target = async |shop: &Shop| shop.get("/v1/objects/rollout/shop%2Fworker").await["spec"].take();
+    shop.apply(released("v2", "fail")).await;
+    shop.clouds.declare("service", "shop/worker", worker("v2")).await;
+    shop.until("reverted").await;
+    shop.play(3).await;
+    let failed = target(&shop).await;
+    assert_eq!(failed["failure"]["reason"], "the release command of shop/web has failed, and must come first");
+    assert_eq!(failed["replicas"], json!({}));
+
+    shop.apply(released("v3", "migrate")).await;
+    shop.clouds.declare("service", "shop/worker", worker("v3")).await;
+    shop.play(RELEASE_S).await;
+    assert_eq!(target(&shop).await["replicas"], json!({}));
+    shop.play(8).await;
+    let started = target(&shop).await;
+    assert_eq!(
+        Vec::from_iter(started["replicas"].as_object().unwrap().values().map(|it| &it["revision"]["version"])),
+        [2]
+    );
+    let cycle = with("v3", json!({ "after": ["shop/worker"] }));
+    assert!(shop.refusal("service", cycle).await.contains("would wait for itself"));
+}

@@ -2,7 +2,7 @@ use super::*;
 use crate::base::genesis::Voter;
 use crate::base::ids::Hash;
 use crate::base::signature::SigningKey;
-use crate::domains::services::Revision;
+use crate::domains::services::{Peer, Revision, VolumeIdentity};
 
 const WEB: &str = "shop/web";
 const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
@@ -85,4 +85,17 @@ fn a_liar_that_poses_as_an_older_node_cannot_keep_the_height_low() {
     assert_eq!(version(&mut heights, &[older(5, 2), offer(7, 7, 2)]), None);
     assert_eq!(version(&mut heights, &[older(7, 2), offer(7, 7, 2)]), Some(2));
     assert_eq!(version(&mut heights, &[older(7, 1), offer(5, 5, 1)]), None);
+}
+
+#[test]
+fn a_node_of_rules_9_counts_without_the_peers_but_no_cloud_can_withhold_the_identity_of_a_volume() {
+    let mut newer = offer(5, 5, 1);
+    let peer = Peer { name: "a".parse().unwrap(), cloud: "aws".parse().unwrap(), address: None };
+    newer.assignments.values_mut().for_each(|it| it.peers.push(peer.clone()));
+    let agreed = |offers: &[Offer]| Some(agree(&mut Heights::default(), offers).decided.remove(WEB)??.assignment);
+    assert_eq!(agreed(&[newer.clone(), offer(5, 5, 1)]), offer(5, 5, 1).assignments.remove(WEB));
+    assert_eq!(agreed(&[offer(5, 5, 1), newer.clone(), newer.clone()]).unwrap().peers, [peer]);
+
+    newer.assignments.values_mut().for_each(|it| it.volumes = [("data".into(), VolumeIdentity::default())].into());
+    assert_eq!([agreed(&[newer.clone(), offer(5, 5, 1)]), agreed(&[newer, older(5, 1)])], [None, None]);
 }

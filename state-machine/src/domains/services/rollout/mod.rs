@@ -3,9 +3,10 @@
 //!
 //! A replica is replaced in this order: its device pulls the new revision, the replica leaves DNS, the TTL passes, the device swaps the
 //! container, the new one stays healthy for a minimum time, and it rejoins DNS. `rule.rs` has the rule, and `observed.rs` its inputs.
-//! Before any of that, `release.rs` has one device run the new version's release command.
+//! `order.rs` says in which order the replicas of a service with a role stop. Before any of that, `release.rs` has one device run the new version's release command.
 
 mod observed;
+mod order;
 mod release;
 mod rule;
 

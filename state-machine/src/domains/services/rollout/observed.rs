@@ -1,7 +1,7 @@
 //! What one cloud observes of a service's replicas, and for how long it has observed it. Timers are local to a leader. A new leader
 //! starts them again, which can only make a wait longer.
 
-use super::{Replica, RevisionRef, RolloutSpec, Stage};
+use super::{ReleaseState, Replica, RevisionRef, RolloutSpec, Stage};
 use crate::domains::services::{DeviceId, Phase, ReplicaStatus, Revision, RevisionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +33,14 @@ pub struct Inputs<'a> {
     /// The service's last working version, with the current values of its secrets. Present only while another version
     /// has failed.
     pub rotated: Option<RevisionRef>,
+    /// The device whose replica holds the service's role.
+    pub primary: Option<DeviceId>,
+    /// The size of the placement, if the service is replicated (`Fleet::is_replicated`).
+    pub replicated: Option<usize>,
+    /// Whether the declared version returns to a container whose release command has succeeded before.
+    pub is_released: bool,
+    /// A service in `after` whose release command has not succeeded, with that command's state.
+    pub prerequisite: Option<(String, ReleaseState)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +50,7 @@ pub struct Observation<'a> {
     /// The time since the agent's latest heartbeat.
     pub silence_ms: u64,
     pub dns: Dns,
+    pub is_drained: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -120,8 +129,21 @@ pub(super) struct View {
 
 impl<'a> Inputs<'a> {
     pub fn new(wanted: &'a Revision, now_ms: u64, placed: BTreeSet<DeviceId>) -> Self {
-        let (ttl_ms, devices, release, rotated) = Default::default();
-        Self { wanted, now_ms, placed, ttl_ms, is_movable_single: false, has_spare: false, devices, release, rotated }
+        Self {
+            wanted,
+            now_ms,
+            placed,
+            ttl_ms: None,
+            is_movable_single: false,
+            has_spare: false,
+            devices: BTreeMap::new(),
+            release: None,
+            rotated: None,
+            primary: None,
+            replicated: None,
+            is_released: false,
+            prerequisite: None,
+        }
     }
 
     pub(super) fn observation(&self, device: &DeviceId) -> Observation<'a> {
@@ -131,7 +153,7 @@ impl<'a> Inputs<'a> {
 
 impl<'a> Observation<'a> {
     pub fn new(agent: Agent<'a>, silence_ms: u64, dns: Dns) -> Self {
-        Self { agent, silence_ms, dns }
+        Self { agent, silence_ms, dns, is_drained: false }
     }
 
     fn status(&self) -> Option<&'a ReplicaStatus> {

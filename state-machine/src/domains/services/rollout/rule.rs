@@ -5,7 +5,7 @@
 //! is a single replica without a spare device, which is replaced in place.
 
 use super::observed::{Condition, Dns, Inputs, RECOVERED_MS, Timers, View};
-use super::release::{Gate, Release};
+use super::release::{Gate, Release, ReleaseState};
 use super::{
     DEFAULT_DEADLINE_MS, DEFAULT_MIN_HEALTHY_MS, Failure, Replica, RevisionRef, RolloutSpec, Stage, TTL_MARGIN_MS,
 };
@@ -50,7 +50,7 @@ impl RolloutSpec {
             let stage = if is_listed { Stage::Serving } else { Stage::Starting };
             (device.clone(), Replica { revision: target.clone(), stage })
         };
-        let release = (!inputs.wanted.definition.release.is_empty()).then(|| Release::waiting(target.clone()));
+        let release = inputs.wanted.definition.has_release().then(|| Release::waiting(target.clone()));
         let replicas = inputs.placed.iter().filter(|_| release.is_none()).map(replica).collect();
         Self { target, stable: None, failure: None, replicas, failing: BTreeSet::new(), release, failed_rotation: None }
     }
@@ -70,13 +70,13 @@ impl RolloutSpec {
     }
 }
 
-struct Step<'a> {
-    now: &'a RolloutSpec,
-    next: RolloutSpec,
-    inputs: &'a Inputs<'a>,
+pub(super) struct Step<'a> {
+    pub now: &'a RolloutSpec,
+    pub next: RolloutSpec,
+    pub inputs: &'a Inputs<'a>,
     /// The observed state of each replica of the current rollout, `now`.
-    views: &'a BTreeMap<DeviceId, View>,
-    unchanged_ms: u64,
+    pub views: &'a BTreeMap<DeviceId, View>,
+    pub unchanged_ms: u64,
     why: Vec<String>,
 }
 
@@ -134,9 +134,15 @@ impl<'a> Step<'a> {
         let revisions = next.replicas.values_mut().map(|replica| &mut replica.revision).chain(&mut next.stable);
         revisions.filter(|revision| revision.id == wanted.id).for_each(|revision| *revision = wanted.clone());
         self.why.push(format!("rolling out version {}", wanted.version));
-        // Keep the record of a successful release command, so that this version does not run it again after a failure.
-        next.release =
-            next.release.take().filter(|it| it.covers(&wanted)).map(|it| Release { revision: wanted.clone(), ..it });
+        // Keep the record of a successful release command, so that this version does not run it again after a failure,
+        // and that of one that may still run, so that no later version starts another beside it.
+        next.release = match next.release.take() {
+            Some(it) if it.covers(&wanted) => Some(Release { revision: wanted.clone(), ..it }),
+            Some(it) if it.may_still_run(self.inputs).is_some() && !self.now.awaits_release() => {
+                Some(Release { state: ReleaseState::Failed, ..it })
+            }
+            _ => None,
+        };
         (next.target, next.failure, next.failed_rotation) = (wanted, None, None);
     }
 
@@ -164,6 +170,9 @@ impl<'a> Step<'a> {
         let cause = match (late, outdated().find(|(_, view)| !view.has_pulled), outdated().next()) {
             (Some((device, _)), ..) => format!("{device} did not become healthy"),
             (_, Some((device, _)), _) => format!("{device} did not finish pulling"),
+            (.., Some((device, _))) if !self.keeps_majority(device) => {
+                "too few replicas were healthy to stop another one".into()
+            }
             (.., Some((device, _))) => format!("no other healthy replica could take over from {device}"),
             _ => "no device of the service reported".into(),
         };
@@ -209,7 +218,7 @@ impl<'a> Step<'a> {
         let is_proven = self.now.replicas[device].stage == Stage::Starting
             || (view.health_ms >= self.min_healthy_ms() && view.is_fresh);
         match view.condition {
-            Condition::Healthy if self.now.is_outdated(device) && self.has_backup(device) => {
+            Condition::Healthy if self.now.is_outdated(device) && self.has_backup(device) && self.is_turn(device) => {
                 self.enter(device, Stage::Leaving);
             }
             Condition::Healthy if is_proven => self.enter(device, Stage::Serving),
@@ -246,10 +255,12 @@ impl<'a> Step<'a> {
             .collect();
         let stable = self.now.stable.as_ref().map(|stable| stable.id);
         due.sort_by_key(|(device, view)| {
-            (view.dns != Dns::Down, Some(self.now.replicas[*device].revision.id) == stable)
+            (self.is_primary(device), view.dns != Dns::Down, Some(self.now.replicas[*device].revision.id) == stable)
         });
         for (device, view) in due.into_iter().take(parallel.saturating_sub(away)).filter(|(_, view)| view.has_pulled) {
-            if view.dns == Dns::Down || self.has_backup(device) {
+            if !self.is_turn(device) {
+                break;
+            } else if view.dns == Dns::Down || self.has_backup(device) {
                 self.enter(device, Stage::Leaving);
             } else if !self.has_alternative(device) && !self.inputs.has_spare {
                 self.update(device);
@@ -268,8 +279,8 @@ impl<'a> Step<'a> {
         let placed = || self.inputs.placed.iter();
         let is_replaced = placed().any(|other| self.is_in_service(other))
             && (self.unchanged_ms >= MAX_WAIT_MS || !placed().any(is_coming));
-        let is_useful = view.condition == Condition::Healthy && self.now.replicas[device].stage == Stage::Serving;
-        if is_replaced || !is_useful || !self.has_alternative(device) {
+        let is_useful = self.is_ordered(view) && self.now.replicas[device].stage == Stage::Serving;
+        if !is_useful || (is_replaced || !self.has_alternative(device)) && self.is_turn(device) {
             self.enter(device, Stage::Leaving);
         }
     }
@@ -277,9 +288,10 @@ impl<'a> Step<'a> {
     fn leave(&mut self, device: &DeviceId, view: &View) {
         let (is_placed, is_healthy) = (self.inputs.placed.contains(device), view.condition == Condition::Healthy);
         let is_over = view.withdrawn_ms.is_some_and(|ms| ms >= self.ttl_wait_ms() || mutant!(StopsWithinTtl));
+        let is_last = is_healthy && view.dns != Dns::Down && !self.has_backup(device) && self.has_alternative(device);
         if is_placed && !self.now.is_outdated(device) {
             self.enter(device, if is_healthy { Stage::Serving } else { Stage::Starting });
-        } else if is_healthy && view.dns != Dns::Down && !self.has_backup(device) && self.has_alternative(device) {
+        } else if is_last || self.is_ordered(view) && !self.may_stop(device) {
             self.enter(device, Stage::Serving);
         } else if is_over && !is_placed {
             self.why.push(format!("{device} stops"));
@@ -391,7 +403,7 @@ impl<'a> Step<'a> {
         has_endpoints && [self.now.stage(device), self.next.stage(device)] == [Some(Stage::Serving); 2]
     }
 
-    fn is_in_service(&self, device: &DeviceId) -> bool {
+    pub(super) fn is_in_service(&self, device: &DeviceId) -> bool {
         let answers = |view: &&View| view.condition == Condition::Healthy && view.dns != Dns::Down;
         self.views.get(device).filter(answers).is_some_and(|view| self.is_listed(device, view))
     }

@@ -1,0 +1,182 @@
+//! Replicated services: their peers, their primary, and the identities of their volumes.
+
+use super::placement::{stateful, with_volume};
+use super::*;
+use tercet_api::leases::{ClaimRequest, GrantRequest, VoteAnswer};
+use tercet_core::leases::{Campaign, Scope, Spec};
+use tercet_core::signature::SigningKey;
+
+const ROLE: &str = "/v1/tenants/shop/leases/db";
+const LEASE_MS: u32 = 6_000;
+const VOLUME: &str = "/v1/objects/volume/shop%2Fweb";
+
+/// Three replicas in three clouds, whose route leads to the primary.
+async fn replicated(campaign: &str) -> Shop {
+    let mut shop = Shop::open(3).await;
+    shop.change_device(0, json!({ "cloud": "aws" })).await;
+    shop.change_device(1, json!({ "cloud": "azure" })).await;
+    shop.clouds.declare("role", "shop/db", json!({ "leaseMs": LEASE_MS, "scope": "global" })).await;
+    shop.apply(stateful(json!({ "role": "db", "campaign": campaign }))).await;
+    shop.until("complete").await;
+    shop.clouds.declare("route", "shop.example", json!({ "service": "shop/web", "primary": true })).await;
+    shop
+}
+
+impl Shop {
+    /// A program that wins the role under this name once it is free, and gets this fencing token.
+    async fn elect(&mut self, name: &str, token: u64) -> Campaign {
+        let (tenant, lease) = ("shop".parse().unwrap(), "db".parse().unwrap());
+        let spec = Spec { tenant, lease, scope: Scope::Global, duration_ms: LEASE_MS, preferred: None, frozen: false };
+        let (directory, key) = (&self.clouds.directory, SigningKey::from_seed(&[token as u8; 32]));
+        let mut campaign =
+            Campaign::new(directory.genesis.clone(), directory.openings.clone(), spec, name.parse().unwrap(), key);
+        campaign.at_least(token);
+        for cloud in &self.reachable {
+            self.clouds.get(&format!("{cloud}-1"), ROLE).await.expect(200);
+        }
+        self.play(u64::from(LEASE_MS) / 1_000 + 1).await;
+        self.hold(&mut campaign, 3).await;
+        campaign
+    }
+
+    async fn hold(&mut self, campaign: &mut Campaign, seconds: u64) {
+        for _ in 0..seconds {
+            let (signed, nodes) =
+                (campaign.ask(Duration::ZERO), Vec::from_iter(self.reachable.iter().map(|it| format!("{it}-1"))));
+            for node in &nodes {
+                let answer =
+                    self.clouds.post(node, &format!("{ROLE}/votes"), &json!(ClaimRequest::from(&signed))).await;
+                if let Ok(vote) = serde_json::from_value::<VoteAnswer>(answer.json()) {
+                    campaign.hear(vote.vote(signed.claim.clone())).unwrap();
+                }
+            }
+            let grant = json!(GrantRequest::from(campaign.holds(Duration::ZERO).expect("a quorum votes")));
+            for node in &nodes {
+                self.clouds.call(node, json_request("PUT", &format!("{ROLE}/grant"), &grant)).await;
+            }
+            self.play(1).await;
+        }
+    }
+
+    async fn addresses(&self) -> String {
+        self.clouds.answered(&format!("{}-1", self.reachable[0]), "address").await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_to_the_primary_follows_the_role_at_once_and_never_falls_back_to_all_replicas() {
+    let mut shop = replicated("program").await;
+    assert_eq!(shop.addresses().await, "");
+    shop.elect("b", 1).await;
+    assert_eq!(shop.addresses().await, "192.0.2.1");
+    shop.play(9).await;
+    assert_eq!(shop.addresses().await, "");
+    let mut holder = shop.elect("c", 2).await;
+    assert_eq!((shop.addresses().await.as_str(), shop.clouds.alerts("aws-1").await), ("192.0.2.2", vec![]));
+    assert_eq!(shop.get(ROLLOUT).await["state"], "complete");
+
+    shop.clouds.isolate("gcp");
+    shop.reachable.pop();
+    for _ in 0..15 {
+        shop.hold(&mut holder, 1).await;
+        assert_eq!(shop.addresses().await, "192.0.2.2", "its cloud's nodes are down, but it keeps its role");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_is_no_replica_gets_no_traffic_and_raises_an_alert() {
+    let mut shop = replicated("agent").await;
+    let mut holder = shop.elect("b", 1).await;
+    shop.hold(&mut holder, 20).await;
+    assert!(shop.addresses().await.is_empty() && shop.has_alert("shop/web.no-primary").await);
+    shop.elect("on-b", 2).await;
+    assert_eq!(shop.addresses().await, "192.0.2.1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_are_candidates_in_the_order_of_their_positions() {
+    let mut shop = replicated("agent").await;
+    shop.positions = [("a", 100), ("b", 900), ("c", 500)].into();
+    shop.play(4).await;
+    let leader = shop.get("/federation/leader?tenant=shop&lease=db").await;
+    let ranked = leader["candidates"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{leader}"))
+        .iter()
+        .map(|it| it["agent"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(ranked), ["on-b", "on-c", "on-a"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_stops_the_replica_of_a_replicated_service_until_it_is_undone_and_its_peers_still_list_it() {
+    let mut shop = replicated("program").await;
+    let mut holder = shop.elect("b", 1).await;
+    for at in [1, 2] {
+        shop.change_device(at, json!({ "cloud": CLOUDS[at], "drained": true })).await;
+        shop.hold(&mut holder, 6).await;
+    }
+    shop.play(40).await;
+    assert_eq!((shop.running().as_str(), shop.placed().await.as_str()), ("a=v1 c=v1", "abc"));
+    let peers = shop.get("/v1/devices/a").await["assignments"]["shop/web"]["peers"].take();
+    assert_eq!(peers[1], json!({ "name": "b", "cloud": "azure", "address": "192.0.2.1" }));
+    shop.change_device(1, json!({ "cloud": "azure" })).await;
+    shop.play(45).await;
+    assert_eq!((shop.running().as_str(), shop.disks.len()), ("a=v1 b=v1", 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_whose_volume_has_vanished_is_held_back_until_its_disk_returns_or_the_loss_is_accepted() {
+    let mut shop = with_volume(1).await;
+    for is_accepted in [false, true] {
+        shop.play(3).await;
+        shop.disks.clear();
+        shop.play(5).await;
+        assert!(shop.running().is_empty() && shop.has_alert("shop/web.volume-lost").await);
+        match is_accepted {
+            true => {
+                let accepted = json!({ "devices": { "a": { "data": { "generation": 1, "state": "new" } } } });
+                shop.clouds.declare("volume", "shop/web", accepted).await;
+            }
+            false => drop(shop.disks.insert(("a", 0))),
+        }
+        shop.play(5).await;
+        let recorded = shop.get(VOLUME).await["spec"]["devices"]["a"]["data"].take();
+        assert_eq!(recorded, json!({ "generation": u8::from(is_accepted), "state": "present" }));
+        assert_eq!(shop.running(), "a=v1");
+    }
+    shop.disks = [("a", 0)].into();
+    shop.play(3).await;
+    assert_eq!(shop.running(), "", "the disk that was given up has returned in place of the new one");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_abandons_the_volumes_of_one_service_and_they_do_not_come_back() {
+    let mut shop = with_volume(1).await;
+    shop.change_device(0, json!({ "drained": true, "abandonServices": ["shop/other"] })).await;
+    shop.play(15).await;
+    assert_eq!(shop.placed().await, "a");
+    shop.change_device(0, json!({ "drained": true, "abandonServices": ["shop/web"] })).await;
+    shop.play(25).await;
+    assert_eq!(shop.running(), "b=v1");
+    shop.change_device(0, json!({})).await;
+    shop.change_device(1, json!({ "drained": true, "abandonVolumes": true })).await;
+    shop.play(25).await;
+    assert_eq!(shop.running(), "a=v1");
+    assert_eq!(shop.get("/v1/devices/a").await["assignments"]["shop/web"]["volumes"]["data"]["generation"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_variables_are_accepted_and_a_refusal_names_the_variable_or_the_field() {
+    let shop = Shop::open(1).await;
+    shop.apply(with("v1", json!({ "env": [format!("CERTIFICATE={}", "line\n".repeat(1_000))] }))).await;
+    for (fields, why) in [
+        (json!({ "env": ["A=1", format!("HUGE={}", "x".repeat(33 << 10))] }), "HUGE"),
+        (json!({ "files": { "/run/tercet/token": "7" } }), "outside /run/tercet"),
+        (json!({ "files": { "/data": "" }, "volumes": ["data:/data/db"] }), "conflicts with the mount at /data/db"),
+        (json!({ "positionCommand": ["cat"] }), "position_command"),
+        (json!({ "campaign": "program" }), "campaign needs a `role`"),
+    ] {
+        let refusal = shop.refusal("service", with("v1", fields)).await;
+        assert!(refusal.contains(why), "{refusal}");
+    }
+}
