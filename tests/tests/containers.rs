@@ -138,6 +138,8 @@ on_both_engines!(
     a_web_service_is_published_restarted_updated_and_kept_running_without_the_clouds,
     a_release_command_runs_once_although_the_agent_restarts_and_a_failed_one_shows_its_output,
     a_followed_log_loses_no_line_and_hides_a_secret_that_is_written_in_pieces,
+    an_ordinary_image_gets_its_user_files_and_identity_and_a_command_probes_it,
+    data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_holds_the_replica_back,
 );
 
 fn get(address: &str, port: u16) -> std::io::Result<String> {
@@ -211,7 +213,7 @@ fn a_web_service_is_published_restarted_updated_and_kept_running_without_the_clo
         device.docker(&["exec", CONTAINER, "cat", "/data/log"]),
         "started v1\nstopped v1\n".repeat(2) + "started v2"
     );
-    eventually("only the named volume and the running container's anonymous one remain", LIMIT, || {
+    eventually("only the declared volume and that of the image remain", LIMIT, || {
         let volumes = device.docker(&["volume", "ls", "-q"]);
         check(volumes.lines().count() == 2 && volumes.contains("tercet.shop.web.data"), || volumes)
     });
@@ -334,7 +336,7 @@ fn an_images_healthcheck_counts_without_a_probe_and_restarts_nothing_and_a_drain
         cli.run(&["device", "drain", "one", "--keep-volumes", "--wait"]).ok().stderr.contains("only shop/web remains")
     );
     let other = cli.run(&["device", "drain", "one", "--abandon-volumes=shop/cache"]).expect(3);
-    assert!(other.stderr.contains("volumes of shop/web, which you did not name"), "{}", other.stderr);
+    assert!(other.stderr.contains("holds no volumes of shop/cache, but those of shop/web"), "{}", other.stderr);
     let stuck = cli.run(&["--timeout", "3s", "device", "drain", "one", "--abandon-volumes", "--wait"]).expect(7);
     assert!(
         stuck.stderr.contains("do not switch it off") && device.engine.running() == [CONTAINER],
@@ -365,4 +367,94 @@ fn a_followed_log_loses_no_line_and_hides_a_secret_that_is_written_in_pieces(dev
         lines,
         Vec::from_iter(["pw=[redacted]".to_owned()].into_iter().chain((1..=40).map(|n| format!("line {n}"))))
     );
+}
+
+fn an_ordinary_image_gets_its_user_files_and_identity_and_a_command_probes_it(device: Device) {
+    device.apply(
+        r#"
+        role = [{ name = "shop/primary", lease = "4s" }]
+        [[service]]
+        name = "shop/web"
+        tier = "bronze"
+        image = "web:1"
+        network = "none"
+        stop_grace = "1s"
+        user = "1000:1000"
+        entrypoint = ["/bin/sleep"]
+        command = ["999"]
+        shm_size = "128MiB"
+        env = { LINES = "one\n$TWO" }
+        files = { "/etc/web.conf" = "a = 1\nb = 2\n" }
+        probe_command = ["/bin/cat", "/dev/shm/ready"]
+        role = "primary"
+        position_command = ["/bin/cat", "/dev/shm/ready"]
+        "#,
+    );
+    let run = |script: &str| device.docker(&["exec", CONTAINER, "/bin/sh", "-c", script]);
+    device.until("web", "the probe fails", |it| has_error(it, "probe_command exits with code 1"));
+    assert_eq!(run("busybox id -u; cat /etc/web.conf; echo \"$LINES\""), "1000\na = 1\nb = 2\none\n$TWO");
+    assert_eq!(run("echo $TERCET_REPLICA $TERCET_CLOUD $TERCET_REPLICAS"), format!("one aws one={ADDRESS}"));
+    let replicas: Value = serde_json::from_str(&run("cat /run/tercet/replicas.json")).unwrap();
+    assert_eq!(
+        replicas,
+        json!({ "replica": "one", "replicas": [{ "name": "one", "cloud": "aws", "address": ADDRESS }] })
+    );
+    assert_eq!(device.inspect(CONTAINER)["HostConfig"]["ShmSize"], 128 << 20);
+
+    run("echo 0/3000900 > /dev/shm/ready");
+    eventually("it leads, and its position is known", LIMIT, || {
+        let shown = device.cluster.cli().run(&["role", "show", "primary", "--tenant", "shop"]).text();
+        check(shown.contains("50333952") && !run("cat /run/tercet/token || :").is_empty(), || shown)
+    });
+}
+
+fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_holds_the_replica_back(
+    mut device: Device,
+) {
+    let script =
+        "echo $VERSION >> /data/log; echo $VERSION >> /anonymous/log; cat /run/tercet/token >> /data/log; sleep 999";
+    let declare = |device: &Device, version: &str| {
+        let fields =
+            "network = 'none'\nstop_grace = '1s'\nvolumes = ['data:/data']\nrole = 'primary'\nrelease_volumes = true";
+        let release = "release = ['/bin/sh', '-c', 'echo migrated >> /data/log']";
+        device.declare("web", "web:1", script, &format!("{fields}\n{release}\nenv = ['VERSION={version}']"));
+        device.cluster.cli().run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
+    };
+    let logs =
+        |device: &Device| device.docker(&["exec", CONTAINER, "cat", "/data/log", "/anonymous/log"]).replace('\n', " ");
+    device.apply("role = [{ name = 'shop/primary', lease = '4s' }]");
+    declare(&device, "v1");
+    declare(&device, "v2");
+    assert_eq!(logs(&device), "migrated v1 migrated v2 v1 v2");
+
+    // A power cut leaves the token of a tenure behind.
+    let mounts = device.inspect(CONTAINER)["Mounts"].take();
+    let folder =
+        mounts.as_array().unwrap().iter().find(|it| it["Destination"] == "/run/tercet").unwrap()["Source"].clone();
+    let stop_agent = |device: &mut Device| assert!(device.agent.take().unwrap().stop().success());
+    stop_agent(&mut device);
+    device.docker(&["kill", CONTAINER]);
+    std::fs::write(Path::new(folder.as_str().unwrap()).join("token"), "stale").unwrap();
+    device.run_agent("60s");
+    device.until("web", "it is restarted", |it| it["phase"] == "healthy" && it["restarts"] == 1);
+    assert_eq!(logs(&device), "migrated v1 migrated v2 v2 v1 v2 v2");
+
+    let cli = device.cluster.cli();
+    let reset = ["service", "reset-volumes", "shop/web", "--device", "one"];
+    assert!(cli.run(&reset).expect(3).stderr.contains("no volume of shop/web is missing"));
+    stop_agent(&mut device);
+    device.docker(&["rm", "-f", CONTAINER]);
+    device.docker(&["volume", "rm", "tercet.shop.web.data"]);
+    device.run_agent("60s");
+    device.until("web", "it is held back", |it| {
+        it["phase"] == "failed" && has_error(it, "tercet.shop.web.data is missing")
+    });
+    let cli = device.cluster.cli();
+    eventually("an alert says so", LIMIT, || {
+        let alerts = cli.run(&["alert", "list"]).text();
+        check(alerts.contains("shop/web.volume-lost") && device.engine.running().is_empty(), || alerts)
+    });
+    cli.run(&reset).ok();
+    device.until("web", "it starts", |it| it["phase"] == "healthy");
+    assert_eq!(logs(&device), "v2 v2");
 }

@@ -3,12 +3,11 @@
 
 use super::config::{Config, RoleConfig};
 use super::host::Host;
-use super::{Shared, role};
+use super::{Shared, grant, role};
 use std::path::PathBuf;
 use std::sync::Arc;
-use tercet_core::ids::{HolderId, LeaseId, TenantId};
-use tercet_core::services::DeviceId;
-use tercet_core::wire::sha256;
+use tercet_core::ids::{LeaseId, TenantId};
+use tercet_core::services::replica_holder;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -21,6 +20,8 @@ impl Candidacy {
     /// Starts a task that campaigns for the role while the replica is marked healthy. The role's folder is inside
     /// `folder`.
     pub fn start(host: Arc<Host>, tenant: TenantId, role: LeaseId, folder: PathBuf) -> Self {
+        // A power cut leaves the files of a tenure that has ended.
+        grant::forget(&folder.join(role.as_str()), &host.shared.id);
         let (fails, failing) = watch::channel(true);
         Self { fails, task: tokio::spawn(stand(host, tenant, role, folder, failing)) }
     }
@@ -46,11 +47,13 @@ async fn stand(
     let shared = &host.shared;
     // The replica campaigns for its role under a holder name of its own, because the device's agent is a witness: an
     // agent that reports to the clouds, but may not hold a role.
-    let id = holder(&host.device)?;
+    let id = replica_holder(&host.device)?;
     let config =
         Config { id, report_every: shared.report_every, state_dir, engine: None, listen: None, roles: Vec::new() };
     let (client, trust) = (shared.client.clone(), shared.trust.clone());
-    let holder = Arc::new(Shared::new(client, trust, tenant, shared.secret.clone(), &config).await.ok()?);
+    let holder = Shared::new(client, trust, tenant, shared.secret.clone(), &config).await.ok()?;
+    // The device's heartbeat speaks for the replica, and a handover waits for a fresh one.
+    let holder = Arc::new(Shared { report_now: shared.report_now.clone(), ..holder });
     let (on_promote, on_demote, ready, epoch_file, drain, container) = Default::default();
     let role = RoleConfig { name, on_promote, on_demote, ready, epoch_file, drain, container };
     while failing.has_changed().is_ok() && failing.wait_for(|fails| !fails).await.is_ok() {
@@ -60,20 +63,13 @@ async fn stand(
     Some(())
 }
 
-/// The name under which a device's replicas hold roles. A device name that is too long is cut and ends in its hash, so
-/// that two devices never share a holder name.
-fn holder(device: &DeviceId) -> Option<HolderId> {
-    let hashed = || HolderId::new(format!("on-{device:.44}-{:.16}", sha256(device.as_str().as_bytes()).to_string()));
-    HolderId::new(format!("on-{device}")).or_else(|_| hashed()).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn devices_with_long_names_hold_roles_under_different_names() {
-        let of = |device: &str| holder(&device.parse().unwrap()).unwrap();
+        let of = |device: &str| replica_holder(&device.parse().unwrap()).unwrap();
         assert_eq!(of("nyc-1").as_str(), "on-nyc-1");
         assert_ne!(of(&format!("{}a", "d".repeat(63))), of(&format!("{}b", "d".repeat(63))));
     }

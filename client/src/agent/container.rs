@@ -48,20 +48,17 @@ impl Template {
         })
     }
 
-    /// Writes the files that the container mounts, and returns the request that creates the container. `address` is the
-    /// device's declared address.
+    /// Writes the files that the container mounts, and returns the request that creates the container, without its
+    /// volumes. `address` is the device's declared address.
     pub fn prepare(&self, revision: &Revision, address: Option<&str>, secrets: &Resolved) -> Result<Value, String> {
         let definition = &revision.definition;
         let (config, folder) = (self.config(definition), self.grant_folder(definition));
         let trouble = |error: std::io::Error| format!("cannot write to {}: {error}", self.state_dir.display());
         fs::create_dir_all(&folder).map_err(trouble)?;
-        let mut mounts =
-            self.write_secret_files(revision, &secrets.files, definition.secret_file_access()?).map_err(trouble)?;
-        mounts.extend(definition.volumes.iter().map(|volume| {
-            // No part of a volume's name can contain a dot, so two tenants or services never share a volume.
-            let source = format!("tercet.{}.{}", self.name, volume.name);
-            json!({ "Type": "volume", "Source": source, "Target": volume.path, "ReadOnly": volume.is_read_only })
-        }));
+        let (private, public) = (definition.secret_file_access()?, ServiceDefinition::default().secret_file_access()?);
+        let secret_files = secrets.files.iter().map(|(path, value)| (path, value.as_slice(), private));
+        let files = definition.files.iter().map(|(path, text)| (path, text.as_bytes(), public));
+        let mounts = self.write_files(revision, secret_files.chain(files)).map_err(trouble)?;
         let published_on = address.and_then(local).map(|ip| ip.to_string()).unwrap_or_default();
         let mut labels = self.belongs.labels(&config, &folder);
         let own = [
@@ -85,7 +82,16 @@ impl Template {
                 .or_default()
                 .push(json!({ "HostIp": published_on, "HostPort": port.device.to_string() }));
         }
+        if let Some(user) = &definition.user {
+            body["User"] = json!(user);
+        }
+        if !definition.entrypoint.is_empty() {
+            body["Entrypoint"] = json!(definition.entrypoint);
+        }
         let host = &mut body["HostConfig"];
+        if let Some(bytes) = definition.shm_size_bytes {
+            host["ShmSize"] = json!(bytes);
+        }
         host["PortBindings"] = json!(bindings);
         host["Mounts"] = json!(mounts);
         host["LogConfig"] =
@@ -135,7 +141,7 @@ impl Template {
     }
 
     /// The folder that the container mounts at `/run/tercet`.
-    fn grant_folder(&self, definition: &ServiceDefinition) -> PathBuf {
+    pub fn grant_folder(&self, definition: &ServiceDefinition) -> PathBuf {
         let mut folder = self.folder();
         folder.extend(self.role(definition).as_ref().map(LeaseId::as_str));
         folder
@@ -152,16 +158,15 @@ impl Template {
         }
     }
 
-    /// Writes a revision's secret files and returns their mounts. On the device, only the agent's user may enter their
-    /// folder.
-    fn write_secret_files(
+    /// Writes a revision's files, each with its path in the container, and returns their mounts. On the device, only
+    /// the agent's user may enter their folder.
+    fn write_files<'a>(
         &self,
         revision: &Revision,
-        files: &BTreeMap<String, Vec<u8>>,
-        access: FileAccess,
+        files: impl Iterator<Item = (&'a String, &'a [u8], FileAccess)>,
     ) -> std::io::Result<Vec<Value>> {
         let (folder, mut mounts) = (self.secret_folder(revision), Vec::new());
-        for (at, (target, value)) in files.iter().enumerate() {
+        for (at, (target, value, access)) in files.enumerate() {
             DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
             let file = folder.join(at.to_string());
             // An earlier attempt leaves a read-only file, and the engine may create a folder in place of a missing one.

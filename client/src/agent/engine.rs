@@ -63,6 +63,16 @@ pub(super) struct Container {
     host_config: HostConfig,
     #[serde(default)]
     network_settings: NetworkSettings,
+    #[serde(default)]
+    pub mounts: Option<Vec<Mount>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Mount {
+    /// The name of the volume, unless a path is mounted.
+    pub name: Option<String>,
+    pub destination: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -297,7 +307,12 @@ impl Engine {
 
     /// Removes a container with its anonymous volumes. Named volumes stay.
     pub(super) async fn remove(&self, id: &str) -> Result<(), Error> {
-        let remove = Call::new(Method::DELETE, &["containers", id]).query("force", true).query("v", true);
+        self.remove_keeping(id, false).await
+    }
+
+    /// Removes a container, and its anonymous volumes unless `keeps_volumes` is set.
+    pub(super) async fn remove_keeping(&self, id: &str, keeps_volumes: bool) -> Result<(), Error> {
+        let remove = Call::new(Method::DELETE, &["containers", id]).query("force", true).query("v", !keeps_volumes);
         done_or(&[404], self.socket.call(remove).await)
     }
 

@@ -96,8 +96,11 @@ impl Host {
     /// It says whether each replica is healthy, its position, and why a failed one failed.
     fn update_heartbeat(&self, replicas: &BTreeMap<String, ReplicaStatus>) {
         let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());
-        let services: Vec<&str> =
-            replicas.keys().map(String::as_str).filter(|it| released_service(it).or(volume_service(it)).is_none()).collect();
+        let services: Vec<&str> = replicas
+            .keys()
+            .map(String::as_str)
+            .filter(|it| released_service(it).or(volume_service(it)).is_none())
+            .collect();
         for (lease, name) in report_keys(&services) {
             let ReplicaStatus { phase, error, .. } = &replicas[name];
             let (ready, epoch) = (*phase == Phase::Healthy, lock(&self.positions).get(name).copied().unwrap_or(0));

@@ -4,17 +4,19 @@
 //! For each role the agent stands by until elected (`role.rs`), starts the container and hooks (`engine.rs`,
 //! `hooks.rs`), and stops them before the lease expires (`tenure.rs`). `watchdog.rs` stops them if the agent is killed.
 //! On a device the agent runs the services placed there (`assignments.rs`, `placed.rs`, `replica.rs`): it fetches
-//! images (`fetch.rs`), creates containers (`container.rs`), and judges (`health.rs`) and counts (`counter.rs`) their
-//! probes. `reporter.rs` sends heartbeats and statuses, and `serve.rs` serves leader-only requests.
+//! images (`fetch.rs`), creates containers (`container.rs`, `volumes.rs`, `peers.rs`), and runs (`checks.rs`), judges
+//! (`health.rs`) and counts (`counter.rs`) their probes. `reporter.rs` sends heartbeats and statuses, and `serve.rs` serves leader-only requests.
 
 mod archive;
 mod assignments;
 mod candidacy;
+mod checks;
 mod config;
 mod container;
 mod counter;
 mod deployed;
 mod engine;
+mod exec;
 mod fetch;
 mod grant;
 mod health;
@@ -23,6 +25,7 @@ mod host;
 mod images;
 mod key;
 mod logs;
+mod peers;
 mod placed;
 mod probe;
 mod progress;
@@ -35,6 +38,7 @@ mod secrets;
 mod serve;
 mod socket;
 mod tenure;
+mod volumes;
 #[doc(hidden)]
 pub mod watchdog;
 mod wish;

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 /// The probe timeout. It is longer than the Bronze tier's latency limit, and shorter than one of the time slots in
 /// which uptime is measured.
-const LIMIT: Duration = Duration::from_secs(4);
+pub const LIMIT: Duration = Duration::from_secs(4);
 /// How long a TCP probe waits for the container to accept a direct connection, or for the container engine's port proxy
 /// to close a connection because nothing listens behind it.
 const BEHIND_PROXY: Duration = Duration::from_millis(300);

@@ -29,7 +29,8 @@ pub fn read(file: &Path) -> Result<u64, String> {
     found.map_err(|why| format!("epoch_file {why} ({})", file.display()))
 }
 
-fn parse(text: &str) -> Result<u64, String> {
+/// Parses a position. An error completes a sentence about the text.
+pub fn parse(text: &str) -> Result<u64, String> {
     let number = match (text.parse(), position(text)) {
         (Ok(number), _) | (Err(_), Some(number)) => number,
         _ if text.is_empty() => return Err("is empty; write a new file and rename it over this one".into()),

@@ -4,9 +4,10 @@
 
 use super::container::Template;
 use super::engine::{Container, SERVICE};
-use super::fetch;
 use super::host::Host;
 use super::replica::Order;
+use super::volumes::Volumes;
+use super::{fetch, peers};
 use crate::base::files::{self, Readers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::services::agreement::Assigned;
 use tercet_core::services::rollout::released_service;
 use tercet_core::services::{Phase, ReplicaStatus, Revision, RevisionId};
 use tokio::sync::watch;
@@ -50,7 +52,12 @@ impl Release {
         let mut template = Template::of(&host, released_service(&key)?)?;
         // No service or device has an underscore in its name, so this container name cannot collide with a replica's.
         template.name += "_release";
-        Some(Self { host, key, template })
+        let release = Self { host, key, template };
+        // A later version's command waits until this device no longer reports this one, so report it from the start.
+        if let Ok(Some(Record { version, revision, outcome: None, .. })) = Record::read(&release.path()) {
+            release.publish((version, revision), None);
+        }
+        Some(release)
     }
 
     /// Lists the release commands that were running when the agent stopped.
@@ -67,7 +74,7 @@ impl Release {
         while orders.has_changed().is_ok() {
             let order = orders.borrow_and_update().clone();
             let result = match &order {
-                Order::Run(wanted) => self.advance(&wanted.assignment.run, &mut orders).await,
+                Order::Run(wanted) => self.advance(wanted, &mut orders).await,
                 Order::Keep => Ok(()),
                 Order::Stop => match self.stop().await {
                     Ok(()) => return self.host.publish(&self.key, None),
@@ -84,25 +91,28 @@ impl Release {
 
     /// Starts or observes the revision's release command, and reports its state. An error means that the outcome is not
     /// known yet, and the caller retries.
-    async fn advance(&self, revision: &Revision, orders: &mut watch::Receiver<Order>) -> Result<(), String> {
-        let is_same = |record: &Record| (record.version, record.revision) == (revision.version, revision.id());
+    async fn advance(&self, wanted: &Assigned, orders: &mut watch::Receiver<Order>) -> Result<(), String> {
+        let revision = &wanted.assignment.run;
+        let run = (revision.version, revision.id());
+        let is_same = |record: &Record| (record.version, record.revision) == run;
         let outcome = match Record::read(&self.path())?.filter(is_same) {
             Some(Record { outcome: Some(outcome), .. }) => Some(outcome),
             Some(_) => self.observe(revision).await?,
             None => {
-                self.publish(revision, None);
-                self.start(revision, orders).await?
+                self.publish(run, None);
+                self.start(wanted, orders).await?
             }
         };
-        self.publish(revision, outcome);
+        self.publish(run, outcome);
         Ok(())
     }
 
     async fn start(
         &self,
-        revision: &Revision,
+        wanted: &Assigned,
         orders: &mut watch::Receiver<Order>,
     ) -> Result<Option<Result<(), String>>, String> {
+        let (revision, service) = (&wanted.assignment.run, released_service(&self.key).unwrap_or_default());
         self.stop().await?;
         let fetched = tokio::select! {
             fetched = fetch::attempt(&self.host, &self.template.belongs.tenant, &self.key, revision, None) => fetched,
@@ -111,7 +121,7 @@ impl Release {
         let mut job = revision.clone();
         let definition = &mut job.definition;
         (definition.command, definition.role) = (definition.release.clone(), None);
-        (definition.ports, definition.volumes) = Default::default();
+        definition.ports.clear();
         let body = fetched.and_then(|secrets| self.template.prepare(&job, None, &secrets));
         self.record(revision, None)?;
         crate::tell!("{}: running the release command of version {}", self.key, revision.version);
@@ -119,6 +129,11 @@ impl Release {
             (self.host.engine(), |why| self.host.secrets.redact(&self.key, &format!("it could not start: {why}")));
         let created = async {
             let mut body = body?;
+            if revision.definition.release_volumes {
+                Volumes::new(self.host.clone(), service.to_owned()).mount(&mut body, &wanted.assignment).await?;
+            }
+            peers::add_variables(&mut body, service, &self.host.device, wanted);
+            peers::write_file(&self.template.folder(), &self.host.device, wanted)?;
             // Blank the service label, or the agent would take the release command's container for the service's
             // replica. An empty value also overrides a label inherited from the image.
             body["Labels"][SERVICE] = "".into();
@@ -186,9 +201,9 @@ impl Release {
         self.host.engine().inspect(&self.template.name).await.map_err(|error| error.to_string())
     }
 
-    fn publish(&self, revision: &Revision, outcome: Option<Result<(), String>>) {
+    fn publish(&self, (version, revision): (u64, RevisionId), outcome: Option<Result<(), String>>) {
         let mut status = ReplicaStatus::default();
-        (status.revision, status.version) = (Some(revision.id()), revision.version);
+        (status.revision, status.version) = (Some(revision), version);
         (status.phase, status.exit_code, status.error) = match outcome {
             None => (Phase::Starting, None, None),
             Some(Ok(())) => (Phase::Healthy, Some(0), None),

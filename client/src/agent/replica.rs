@@ -4,8 +4,8 @@
 //! only once its successor's image and secrets have been fetched. Each replica has its own task, so a slow image or
 //! container delays no other.
 
-use super::EngineError;
 use super::candidacy::Candidacy;
+use super::checks::{Checks, Passed};
 use super::container::Template;
 use super::engine::Container;
 use super::fetch::{Fetch, Outcome};
@@ -14,14 +14,15 @@ use super::host::Host;
 use super::probe::Failure;
 use super::replaced::Replaced;
 use super::secrets::Resolved;
+use super::volumes::Volumes;
+use super::{EngineError, grant, peers};
 use crate::{base::clock, lock};
-use std::collections::BTreeMap;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::services::agreement::Assigned as Wanted;
-use tercet_core::services::{
-    Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId, ServiceDefinition,
-};
+use tercet_core::services::{Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId};
 use tercet_core::time::WallMillis;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -54,6 +55,8 @@ pub struct Replica {
     /// of the agent created the container and its revision is unknown.
     revision: Option<Revision>,
     health: Health,
+    checks: Checks,
+    volumes: Volumes,
     /// When this agent last started the container.
     started: Option<Instant>,
     /// Whether the replica's current revision has ever passed a probe. Probes count towards the SLA only from then on.
@@ -66,8 +69,8 @@ pub struct Replica {
     turn: Option<RestartTurn>,
     fetches: BTreeMap<RevisionId, Fetch>,
     replaced: Replaced,
-    /// The error, if the folders and secret files that the replica's next container mounts cannot be written.
-    write_error: Option<String>,
+    /// The error, if the folders, files or volumes that the replica's next container mounts are not available.
+    mount_error: Option<String>,
     wake: Arc<Notify>,
     candidacy: Option<Candidacy>,
 }
@@ -77,6 +80,8 @@ impl Replica {
     pub fn new(host: Arc<Host>, service: String) -> Option<Self> {
         let template = Template::of(&host, &service)?;
         Some(Self {
+            volumes: Volumes::new(host.clone(), service.clone()),
+            checks: Checks::default(),
             host,
             service,
             template,
@@ -89,7 +94,7 @@ impl Replica {
             turn: None,
             fetches: BTreeMap::new(),
             replaced: Replaced::default(),
-            write_error: None,
+            mount_error: None,
             wake: Arc::default(),
             candidacy: None,
         })
@@ -141,6 +146,9 @@ impl Replica {
         self.observe(wanted).await;
         self.fetch(wanted);
         self.publish(wanted);
+        if let Some(wanted) = wanted {
+            self.maintain(wanted).await;
+        }
         let replacement = wanted.filter(|wanted| self.needs_container(wanted)).and_then(|wanted| {
             let run = &wanted.assignment.run;
             let secrets = self.outcome(run)?.ok()?;
@@ -154,6 +162,23 @@ impl Replica {
             None => return,
         }
         self.publish(wanted);
+    }
+
+    /// Keeps the list of replicas, the record of volumes and the images for a revert up to date.
+    async fn maintain(&mut self, wanted: &Wanted) {
+        let Assignment { run, is_stable, .. } = &wanted.assignment;
+        if let Some(revision) = self.revision.as_ref().filter(|_| self.container.is_some())
+            && let Err(why) =
+                peers::write_file(&self.template.grant_folder(&revision.definition), &self.host.device, wanted)
+        {
+            tracing::warn!("{}: {why}", self.service);
+        }
+        let is_running = self.health.is_running() && !self.needs_container(wanted);
+        let _ = timeout(INSPECT, self.volumes.report(&wanted.assignment, is_running)).await;
+        let works = *is_stable && is_running && self.health.status().phase == Phase::Healthy;
+        if let Some(image) = run.definition.image.as_ref().filter(|_| works) {
+            self.host.images.keep_stable(self.host.engine(), &self.service, image).await;
+        }
     }
 
     /// Whether the running container may be restarted now: replicas restart in separate time slots. Always false for a
@@ -212,9 +237,16 @@ impl Replica {
             Some(guessed)
         });
         let (id, was_running) = (container.id.clone(), container.state.running);
-        let probed = if was_running { self.probe(container, definition.as_ref()).await } else { Ok((None, None)) };
-        self.certificate_expires = probed.as_ref().ok().and_then(|(_, expires)| *expires);
-        let probed = probed.map(|(took, _)| took);
+        let probed = match was_running {
+            true => self.checks.run(&self.host, container, definition.as_ref()).await,
+            false => Ok(Passed::default()),
+        };
+        self.certificate_expires = probed.as_ref().ok().and_then(|passed| passed.certificate_expires);
+        if let Ok(passed) = &probed {
+            self.host.set_position(&self.service, passed.position);
+        }
+        let redact = |it: Failure| Failure { why: self.host.secrets.redact(&self.service, &it.why), ..it };
+        let probed = probed.map(|passed| passed.took).map_err(redact);
         let inspected = self.inspect().await.map(|found| self.container = found.filter(|found| found.id == id));
         let state = self.container.as_ref().map(|container| &container.state);
         if !state.is_some_and(|state| state.running) {
@@ -224,7 +256,7 @@ impl Replica {
         if !self.health.is_running() {
             self.health.started();
         }
-        let has_probe = definition.as_ref().is_none_or(|definition| definition.probe.is_some());
+        let has_probe = definition.as_ref().is_none_or(|it| it.probe.is_some() || !it.probe_command.is_empty());
         let image_health = state.and_then(|state| state.health.as_ref()).filter(|_| !has_probe && inspected.is_ok());
         let probed = match image_health.map(|health| health.status.as_str()).filter(|_| probed.is_ok()) {
             Some("starting") => return self.health.waits("the image's HEALTHCHECK has not passed yet"),
@@ -246,34 +278,6 @@ impl Replica {
                 .health
                 .probe_failed(failure, definition.and_then(|it| it.start_grace_ms).map(Duration::from_millis)),
         }
-    }
-
-    /// Runs the container's health checks. Returns the latency of its first readiness check, if it has one, and the
-    /// expiry time of its TLS certificate, if that time is near. Without a `liveness` check, any answer to a readiness
-    /// check, even an HTTP error, shows that the container is alive and needs no restart.
-    async fn probe(
-        &self,
-        container: &Container,
-        definition: Option<&ServiceDefinition>,
-    ) -> Result<(Option<Duration>, Option<WallMillis>), Failure> {
-        // The kernel still accepts connections for a paused container, so a TCP check would pass.
-        if container.state.paused {
-            return Err(Failure::fatal("its container is paused"));
-        }
-        let Some(definition) = definition else { return Ok((None, None)) };
-        let (prober, host, mut expires) = (&self.host.prober, definition.probe_host.as_deref(), None);
-        if let Some(check) = definition.liveness.clone() {
-            let target = container.target(definition, check).map_err(Failure::fatal)?;
-            expires =
-                prober.check(&target, host).await.map_err(|it| Failure::fatal(format!("liveness: {}", it.why)))?;
-        }
-        let (begun, mut took) = (Instant::now(), None);
-        for target in container.targets(definition).map_err(Failure::fatal)? {
-            let judged = |it: Failure| Failure { is_fatal: it.is_fatal && definition.liveness.is_none(), ..it };
-            expires = prober.check(&target, host).await.map_err(judged)?.or(expires);
-            took = took.or(Some(begun.elapsed()));
-        }
-        Ok((took, expires))
     }
 
     fn count(&mut self, at: WallMillis, took: Option<Duration>) {
@@ -315,12 +319,13 @@ impl Replica {
         }
     }
 
-    /// Whether the replica needs a new container for its assigned revision: it has none, the revision or the device's
-    /// address changed, or the container failed to start.
+    /// Whether the replica needs a new container for its assigned revision: it has none, the revision, a volume or the
+    /// device's address changed, or the container failed to start.
     fn needs_container(&self, Wanted { assignment, address }: &Wanted) -> bool {
         let Some(container) = &self.container else { return true };
         let has_moved = !assignment.run.definition.ports.is_empty() && !container.has_address(address.as_deref());
-        !self.is(&assignment.run) || has_moved || self.health.status().phase == Phase::Failed
+        let has_changed = !self.is(&assignment.run) || !Volumes::are_mounted(container, assignment);
+        has_changed || has_moved || self.health.status().phase == Phase::Failed
     }
 
     async fn replace(&mut self, wanted: &Wanted, secrets: &Resolved) {
@@ -333,12 +338,9 @@ impl Replica {
             self.fetches.remove(&run.id());
             return;
         }
-        let prepared = self.template.prepare(run, wanted.address.as_deref(), secrets);
-        self.write_error = prepared.as_ref().err().cloned();
-        let Ok(mut body) = prepared else { return };
-        if let Some(id) = former {
-            body["Image"] = id.into();
-        }
+        let prepared = self.prepare(wanted, secrets, former).await;
+        self.mount_error = prepared.as_ref().err().cloned();
+        let Ok(body) = prepared else { return };
         if let (Some(old), Some(id)) = (&self.revision, self.container.as_ref().and_then(|old| old.image.clone()))
             && self.has_answered
         {
@@ -366,6 +368,26 @@ impl Replica {
         self.attach_logs();
     }
 
+    /// Returns the request that creates the assigned container. `image` replaces the revision's.
+    async fn prepare(&self, wanted: &Wanted, secrets: &Resolved, image: Option<String>) -> Result<Value, String> {
+        let run = &wanted.assignment.run;
+        let mut body = self.template.prepare(run, wanted.address.as_deref(), secrets)?;
+        if let Some(id) = image {
+            body["Image"] = id.into();
+        }
+        if let Some(container) = self.container.as_ref().filter(|_| self.keeps_data()) {
+            self.volumes.adopt(container)?;
+        }
+        self.volumes.mount(&mut body, &wanted.assignment).await?;
+        peers::add_variables(&mut body, &self.service, &self.host.device, wanted);
+        peers::write_file(&self.template.grant_folder(&run.definition), &self.host.device, wanted)?;
+        Ok(body)
+    }
+
+    fn keeps_data(&self) -> bool {
+        self.revision.as_ref().is_some_and(|revision| revision.definition.keeps_data())
+    }
+
     /// The id of the image that this service revision ran with earlier, if the container engine still has that image
     /// but the image name `name` now refers to another.
     async fn former_image(&self, revision: &Revision, name: &str) -> Option<String> {
@@ -385,6 +407,10 @@ impl Replica {
     }
 
     async fn start(&mut self, id: &str) {
+        // A replica that is not healthy holds no role, so any token in its folder is that of an ended tenure.
+        if let Some(revision) = &self.revision {
+            grant::forget(&self.template.grant_folder(&revision.definition), &self.host.shared.id);
+        }
         match self.host.engine().start(id).await {
             Ok(()) => self.health.started(),
             Err(error) => self.cannot_start(&error),
@@ -415,6 +441,9 @@ impl Replica {
             }
         }
         self.template.remove_secret_files(None);
+        self.volumes.withdraw(BTreeSet::new());
+        self.host.set_position(&self.service, None);
+        self.host.images.forget(self.host.engine(), &self.service).await;
         Ok(())
     }
 
@@ -423,7 +452,12 @@ impl Replica {
         let Some(container) = engine.inspect::<Container>(id).await? else { return Ok(()) };
         engine.stop(id, container.stop_grace()).await?;
         self.host.logs.keep(id).await;
-        engine.remove(id).await
+        // A replica that stops right after the agent's start knows its revision only from the label.
+        let keeps_data = self.keeps_data() || container.revision().is_some_and(|it| it.definition.keeps_data());
+        if keeps_data && let Err(why) = self.volumes.adopt(&container) {
+            tracing::warn!("{}: {why}; its anonymous volumes stay, but are not mounted again", self.service);
+        }
+        engine.remove_keeping(id, keeps_data).await
     }
 
     async fn resign(&mut self) {
@@ -451,7 +485,8 @@ impl Replica {
             // have a different role.
             self.candidacy = None;
         } else if self.candidacy.is_none() {
-            let role = self.revision.as_ref().and_then(|revision| self.template.role(&revision.definition));
+            let definition = self.revision.as_ref().map(|revision| &revision.definition);
+            let role = definition.filter(|it| it.agents_campaign()).and_then(|it| self.template.role(it));
             let (tenant, folder) = (self.template.belongs.tenant.clone(), self.template.folder());
             self.candidacy = role.map(|role| Candidacy::start(self.host.clone(), tenant, role, folder));
         }
@@ -475,8 +510,8 @@ impl Replica {
         status.version = self.revision.as_ref().map_or(0, |revision| revision.version);
         let Some(Assignment { run, prepare, .. }) = wanted.map(|wanted| &wanted.assignment) else { return status };
         let error = |revision: &Revision| {
-            let write_error = self.write_error.clone().filter(|_| revision == run);
-            self.outcome(revision).map(|outcome| outcome.err().or(write_error))
+            let mount_error = self.mount_error.clone().filter(|_| revision == run);
+            self.outcome(revision).map(|outcome| outcome.err().or(mount_error))
         };
         if let (None, Some(Some(why))) = (&self.container, error(run)) {
             (status.phase, status.error) = (Phase::Failed, Some(why));

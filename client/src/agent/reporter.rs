@@ -15,8 +15,8 @@ use tercet_api::authorities::KEPT_HEADER;
 use tercet_api::device_status::{DeviceStatusAnswer, DeviceStatusRequest};
 use tercet_core::agents::Report;
 use tercet_core::ids::{CloudId, Hash};
-use tercet_core::services::DeviceId;
 use tercet_core::services::status::{DeviceStatus, MAX_REPORTED_REPLICAS};
+use tercet_core::services::{DeviceId, volume_service};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -71,7 +71,10 @@ async fn send_status(
     let mut secret = shared.secret.clone();
     loop {
         let mut status = latest.borrow_and_update().clone();
-        status.replicas = status.replicas.into_iter().take(MAX_REPORTED_REPLICAS).collect();
+        // Reports about volumes get the room that the replicas leave.
+        let (replicas, volumes): (Vec<_>, Vec<_>) =
+            status.replicas.into_iter().partition(|(key, _)| volume_service(key).is_none());
+        status.replicas = replicas.into_iter().chain(volumes).take(MAX_REPORTED_REPLICAS).collect();
         status.shorten();
         let sequence = request.sequence + u64::from(status != request.status);
         request = DeviceStatusRequest::new(*boots.borrow_and_update(), sequence, status);

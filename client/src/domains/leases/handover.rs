@@ -209,7 +209,9 @@ fn obstacle(
     from: Option<&HolderId>,
     to: &HolderId,
 ) -> Option<String> {
-    let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
+    // A service's replica is a candidate, but no agent of the tenant.
+    let handing_over = || agents.iter().map(|agent| &agent.agent).chain(candidates.iter().map(|it| &it.agent));
+    let keeps = |holder: &&HolderId| handing_over().all(|agent| agent != *holder);
     let kept = from.filter(keeps).map(|holder| {
         format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
     });

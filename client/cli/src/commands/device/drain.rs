@@ -7,27 +7,33 @@ use crate::exit::{Failure, REFUSED, WAITING};
 use crate::session::Globals;
 use clap::Args;
 use futures::future::try_join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tercet::{Agreed, OneCloud};
 use tercet_api::devices::DeviceDetails;
 use tercet_core::agents::Status;
+use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
 use tercet_core::services::rollout::TTL_MARGIN_MS;
-use tercet_core::services::{DeviceId, Fleet, kind};
+use tercet_core::services::{DeviceDefinition, DeviceId, Fleet, kind};
 use tercet_core::traffic::ZONE;
 use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(500);
+/// After this long, the command says what a replicated service waits for.
+const SLOW: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet device drain nyc-1 --wait --why 'its disk is replaced'
   tercet device drain nyc-1 --keep-volumes --wait      # before a reboot
+  tercet device drain nyc-1 --abandon-volumes=shop/db  # other services keep theirs
   tercet device drain nyc-1 --undo
 
 Each service starts on its new device before it stops on this one. A service that fits nowhere else stays, and raises an alert. Volumes \
-do not move, so a device that holds one is drained only with --keep-volumes or --abandon-volumes.")]
+do not move, so a device that holds one is drained only with --keep-volumes or --abandon-volumes. A replicated service, which has a \
+role and volumes, stops its replica there until --undo, provided that a majority of its replicas stays healthy.")]
 pub struct Drain {
     /// The device's name
     #[arg(value_name = "DEVICE")]
@@ -41,7 +47,7 @@ pub struct Drain {
     /// Leave the replicas with volumes on the device, and move the others
     #[arg(long, conflicts_with = "abandon_volumes")]
     keep_volumes: bool,
-    /// Move the replicas with volumes too. They start with empty volumes. If several services have volumes here, name them all
+    /// Move the replicas with volumes too. They start with empty volumes. If several services have volumes here, name those that move
     #[arg(long, value_name = "SERVICES", num_args = 0.., require_equals = true, value_delimiter = ',')]
     abandon_volumes: Option<Vec<String>>,
     #[command(flatten)]
@@ -54,7 +60,9 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
     cluster.known(&id).await?;
     let device = DeviceId::new(&id.name).map_err(|error| Failure::usage(error.to_string()))?;
     if command.undo {
-        return cluster.put(&command.change, [(id, json!({ "drained": false, "abandonVolumes": false }))]).await;
+        return cluster
+            .put(&command.change, [(id, json!({ "drained": false, "abandonVolumes": false, "abandonServices": null }))])
+            .await;
     }
     let read = [DEVICE, kind::SERVICE, kind::PLACEMENT].map(|kind| cluster.client.agreed_objects(kind, false));
     let fleet = fleet::of(try_join_all(read).await?.concat().into_iter().map(Agreed::into_inner).collect())?;
@@ -65,41 +73,40 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
             pinned.insert(service.clone());
         }
     }
-    let abandons = command.abandon_volumes.is_some();
-    // Every service whose volumes would be lost must be named, so that acting on an alert about one service cannot
-    // destroy another's data.
-    if let Some(named) = command.abandon_volumes.as_ref().filter(|named| pinned.len() > 1 || !named.is_empty())
-        && let Some(other) = pinned.iter().find(|service| !named.contains(service))
-    {
-        let all = list(&pinned).replace(' ', "");
-        let why = format!(
-            "{device} holds the volumes of {other}, which you did not name, and a drain gives up all or none; nothing was changed\n\
-             to give up all, pass --abandon-volumes={all}"
-        );
-        return Err(Failure::new(REFUSED, why));
-    }
-    if !pinned.is_empty() && !command.keep_volumes && !abandons {
-        let why = format!(
-            "{device} holds the volumes of {}, and volumes do not move; nothing was changed\n\
-             --keep-volumes moves only the other services; --abandon-volumes moves these too, and they start with empty volumes",
-            list(&pinned)
-        );
-        return Err(Failure::new(REFUSED, why));
-    }
+    let abandoned = match &command.abandon_volumes {
+        Some(named) => abandoned(&cluster, &id, &pinned, named).await?,
+        None if !pinned.is_empty() && !command.keep_volumes => {
+            let why = format!(
+                "{device} holds the volumes of {}, and volumes do not move; nothing was changed\n\
+                 --keep-volumes leaves these on it, and moves the other services; --abandon-volumes moves these too, and they start \
+                 with empty volumes",
+                list(&pinned)
+            );
+            return Err(Failure::new(REFUSED, why));
+        }
+        None => BTreeSet::new(),
+    };
+    let kept = &pinned - &abandoned;
     let mut fields = json!({ "drained": true });
-    if command.keep_volumes || (abandons && !pinned.is_empty()) {
-        fields["abandonVolumes"] = abandons.into();
+    if command.keep_volumes {
+        (fields["abandonVolumes"], fields["abandonServices"]) = (false.into(), Value::Null);
+    } else if kept.is_empty() && !abandoned.is_empty() {
+        fields["abandonVolumes"] = true.into();
+    } else if !abandoned.is_empty() {
+        fields["abandonServices"] = json!(abandoned);
     }
-    if abandons && !pinned.is_empty() {
-        tercet::tell!(
-            "warning: {} will start with empty volumes; the old ones stay on the disk of {device}",
-            list(&pinned)
-        );
+    if !(&abandoned & &pinned).is_empty() {
+        let services = list(&(&abandoned & &pinned));
+        tercet::tell!("warning: {services} will start with empty volumes; the old ones stay on the disk of {device}");
     }
     cluster.put(&command.change, [(id, fields)]).await?;
-    let staying = if command.keep_volumes { pinned } else { BTreeSet::new() };
+    let (stopping, staying): (BTreeSet<_>, BTreeSet<_>) = kept.into_iter().partition(|it| fleet.is_replicated(it));
     if command.wait {
         wait(&cluster, &fleet, &device, &staying).await?;
+    }
+    if !stopping.is_empty() && !command.change.plan {
+        let undo = Command::new("tercet device drain").arg(&device).words("--undo");
+        tercet::tell!("{} runs without its replica on {device} until `{undo}`", list(&stopping));
     }
     match (command.wait, staying.is_empty()) {
         _ if command.change.plan => {}
@@ -108,6 +115,36 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
         (false, _) => tercet::tell!("{device} is not yet safe to switch off; repeat this command with --wait"),
     }
     Ok(())
+}
+
+/// The services whose volumes the drain gives up, including those of an earlier drain. One of several must be named, so
+/// that acting on an alert about one service cannot destroy another's data.
+async fn abandoned(
+    cluster: &Cluster<'_>,
+    device: &ObjectId,
+    pinned: &BTreeSet<String>,
+    named: &[String],
+) -> Result<BTreeSet<String>, Failure> {
+    let stored = cluster.spec(device).await?.and_then(|spec| serde_json::from_value::<DeviceDefinition>(spec).ok());
+    let (gave_up_all, mut abandoned) = stored.map(|it| (it.abandon_volumes, it.abandon_services)).unwrap_or_default();
+    let refuse = |why: String| Err(Failure::new(REFUSED, format!("{} {why}; nothing was changed", device.name)));
+    if named.is_empty() && (pinned.len() > 1 || !(pinned - &abandoned).is_empty() && !abandoned.is_empty()) {
+        let all = list(pinned).replace(' ', "");
+        return refuse(format!(
+            "holds the volumes of {}, so name those to give up, as in --abandon-volumes={all}",
+            list(pinned)
+        ));
+    }
+    for name in named {
+        let service = cluster.id(kind::SERVICE, Some(name))?.name;
+        if !pinned.contains(&service) && !abandoned.contains(&service) && !gave_up_all {
+            let others = if pinned.is_empty() { String::new() } else { format!(", but those of {}", list(pinned)) };
+            return refuse(format!("holds no volumes of {service}{others}"));
+        }
+        abandoned.insert(service);
+    }
+    abandoned.extend(pinned.iter().filter(|_| named.is_empty()).cloned());
+    Ok(abandoned)
 }
 
 /// Waits until the drained device's replicas have stopped. A replica's assignment ends only after it has left DNS and
@@ -151,6 +188,9 @@ async fn wait(
         let mut lines = vec![format!("waiting for {} to leave {device}", list(&left))];
         for service in left.iter().filter(|it| fleet.services.contains_key(*it)) {
             lines.extend(rollout::obstacle(cluster, service).await);
+            if fleet.is_replicated(service) && begun.elapsed() >= SLOW {
+                lines.push(format!("{service} stops one replica at a time, and only while a majority stays healthy"));
+            }
         }
         lines.into_iter().filter(|line| said.insert(line.clone())).for_each(|line| tercet::tell!("{line}"));
         sleep(POLL).await;

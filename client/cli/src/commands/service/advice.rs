@@ -47,6 +47,12 @@ impl Advice {
                     "each new replica of {service} starts with empty volumes and gets traffic; Tercet copies no data"
                 ));
             }
+            if !after.release.is_empty() && !after.volumes.is_empty() && !after.release_volumes {
+                let service = &step.id.name;
+                advice.warnings.push(format!(
+                    "the release command of {service} runs without its volumes; if it migrates them, add `release_volumes = true`"
+                ));
+            }
             if before.is_some_and(|before| before.image.is_some() && !before.has_container_of(&after)) {
                 advice.warnings.extend(gap(cluster, &step.id.name, &after).await);
             }

@@ -201,7 +201,8 @@ fn choose(
                 let excluded = fleet::without(fleet, &command.without)?;
                 let pinned = fleet.pinned(name);
                 if let Some(device) = pinned.iter().find(|it| !devices.contains(*it) || excluded.contains(*it)) {
-                    let drain = Command::new("tercet device drain").arg(device).words("--abandon-volumes");
+                    let drain =
+                        Command::new("tercet device drain").arg(device).joined_option("--abandon-volumes", name);
                     obstacles.push(format!(
                         "{name} stays on {device}, which holds its volumes; to give up that data, run `{drain}`"
                     ));

@@ -84,6 +84,15 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
             }
         }
         let mut lines = lines(&now);
+        if now.state == RolloutState::Pending && now.releasing_on.is_none() && !definition.after.is_empty() {
+            let others = Vec::from_iter(definition.after.iter().map(String::as_str)).join(", ");
+            lines.push(format!("{name}: each version first waits for the release command of {others}"));
+        }
+        let is_short =
+            now.replicas.len() < now.wanted_replicas.into() || now.replicas.iter().any(RolloutReplica::is_down);
+        if definition.may_replicate() && is_short && now.replicas.iter().any(|it| it.is_outdated) {
+            lines.push(format!("{name}: a replica is stopped only while a majority stays healthy"));
+        }
         if now.replicas.len() < now.wanted_replicas.max(1).into() {
             lines.extend(obstacle(&cluster, name).await);
         }

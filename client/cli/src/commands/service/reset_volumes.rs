@@ -1,0 +1,60 @@
+//! `tercet service reset-volumes`.
+
+use crate::declared::{ChangeArgs, Cluster};
+use crate::exit::{Failure, REFUSED};
+use crate::session::Globals;
+use serde_json::json;
+use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
+use tercet_core::services::kind::{SERVICE, VOLUME};
+use tercet_core::services::{DeviceId, VolumeSpec, VolumeState};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  tercet service reset-volumes shop/db --device nyc-1 --plan
+  tercet service reset-volumes shop/db --device nyc-1 --why 'its disk has failed'
+
+A replica whose volume has vanished is held back, so that it serves no empty database. This gives up the volumes that are missing on the \
+device, and no others. Their data is not used again, even if its disk returns.")]
+pub struct Args {
+    /// The service, as TENANT/NAME
+    #[arg(value_name = "SERVICE")]
+    service: String,
+    /// The device that has lost the volumes
+    #[arg(long, value_name = "DEVICE")]
+    device: DeviceId,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, Args { service, device, change }: &Args) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let service = cluster.id(SERVICE, Some(service))?;
+    cluster.known(&service).await?;
+    let (name, id) = (&service.name, ObjectId::new(VOLUME, &service.name));
+    let stored = cluster.spec(&id).await?.map(serde_json::from_value::<VolumeSpec>).transpose();
+    let stored = stored.map_err(|error| Failure::new(REFUSED, format!("cannot read {id}: {error}; upgrade tercet")))?;
+    let before = stored.unwrap_or_default();
+    let mut after = before.clone();
+    for volume in after.devices.get_mut(device).into_iter().flat_map(|volumes| volumes.values_mut()) {
+        if volume.state == VolumeState::Missing {
+            *volume = volume.given_up();
+        }
+    }
+    if after == before {
+        let elsewhere =
+            before.missing().next().map(|(other, _)| format!(", but one is on {other}")).unwrap_or_default();
+        let why = format!("no volume of {name} is missing on {device}{elsewhere}; nothing was changed");
+        return Err(Failure::new(REFUSED, why));
+    }
+    let plan = cluster.plan([(id.clone(), json!(after))]).await?;
+    // The plan reads the object again. If a disk has returned meanwhile, its data must stay.
+    if plan.steps.iter().any(|step| step.before.as_ref().and_then(|it| it.spec.as_ref()) != Some(&json!(before))) {
+        return Err(Failure::new(REFUSED, format!("{id} has just changed; nothing was done, so run this again")));
+    }
+    crate::declared::carry_out(&cluster, change, plan).await?;
+    if !change.plan {
+        tercet::tell!("next: `{}` waits for the replica", Command::new("tercet service rollout").arg(name));
+    }
+    Ok(())
+}
