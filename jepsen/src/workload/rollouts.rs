@@ -1,11 +1,12 @@
 //! The rollout workload. An operator keeps changing a routed service of three replicas, sometimes to a version that crashes or cannot
-//! be pulled, and drains its devices. In a third of the runs it has a volume, and in another third a release command. The devices are simulated (`devices.rs`), and a Byzantine cloud lies to them (`liar.rs`).
+//! be pulled, and drains its devices. In a third of the runs it has a volume (`stateful.rs`), and in another third a release command. The devices are simulated (`devices.rs`), and a Byzantine cloud lies to them (`liar.rs`).
 //! An observer records the DNS answers, and `check.rs`
 //! compares them with what the containers did.
 
 mod check;
 mod devices;
 mod liar;
+mod stateful;
 
 use super::objects::{Listed, key, until};
 use super::placements::{ACCOUNT, SECRET};
@@ -16,16 +17,19 @@ use devices::{DEVICES, Devices};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
+use stateful::{LEASE_MS, PRIMARY_HOST, ROLE};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_core::agents::REPORT_WINDOW_MS;
 use tercet_core::register::change::secret_content;
+use tercet_core::services::VolumeState;
 
 const NAME: &str = "rollouts";
 const TENANT: &str = "store";
 const SERVICE: &str = "store/web";
+const ROLE_NAME: &str = "store/db";
 const ZONE: &str = "store.example";
 const REPLICAS: usize = 3;
 const TTL_MS: u64 = 5_000;
@@ -56,7 +60,8 @@ impl Workload for Rollouts {
         let work = async move {
             tokio::select! {
                 biased;
-                () = self.background(&world) => {}
+                () = self.background(&world, 1) => {}
+                () = stateful::lose_disks(&world, &self.devices) => {}
                 () = hang(&world, &self.devices) => {}
                 () = operate(&world) => {}
             }
@@ -70,13 +75,13 @@ impl Workload for Rollouts {
             let Some(first) = world.clouds.first().filter(|_| has_rollouts(world)) else { return Ok(()) };
             self.devices.heal();
             let mut end = End { ..*end };
-            let mut finished = self.finish(world, &end, first).await;
+            let mut finished = self.finish(world, &end, first, 2).await;
             // Clock steps add up and outlast the faults, and a node refuses the reports of devices whose time is far from its own.
             // The clocks are corrected only now, so that most runs settle with wrong ones.
             let correct = |now| world.port.correct_clocks(now, REPORT_WINDOW_MS);
             if finished.is_err() && self.devices.now().is_some_and(correct) {
                 end.begun = tokio::time::Instant::now();
-                finished = self.finish(world, &end, first).await;
+                finished = self.finish(world, &end, first, 3).await;
             }
             let cleared = until(&end, "the rollout outlasts its service", || clear(world, first)).await;
             finished.and(cleared)
@@ -95,6 +100,10 @@ impl Workload for Rollouts {
             ("no healthy replica stops while it is in DNS, or within the TTL", check::ttl),
             ("a rollout ends with one working version everywhere", check::one_version),
             ("no replica with a volume moves unasked", check::volumes),
+            ("no replica starts on an empty volume in place of a lost one, unasked", check::lost_volumes),
+            ("a route to the primary leads to one replica that has held the role", check::primary_route),
+            ("a replicated service stops a replica only while a majority is healthy", check::majority),
+            ("an update stops the primary after its standbys", check::primary_last),
             ("a release command runs at most once for each version, and before its replicas", check::releases),
             ("one cloud neither misleads a device nor speaks for it", check::one_cloud),
         ]
@@ -103,25 +112,30 @@ impl Workload for Rollouts {
 
 impl Rollouts {
     /// Runs the devices until the rollout has ended at this cloud.
-    async fn finish(&self, world: &World, end: &End<'_>, at: &str) -> Result<(), String> {
+    async fn finish(&self, world: &Arc<World>, end: &End<'_>, at: &str, phase: u64) -> Result<(), String> {
         let finish = async {
             until(end, "the service is never declared", || declare(world, at)).await?;
+            until(end, "a drain cannot be undone", || undrain(world, at)).await?;
             until(end, "the rollout does not end", || rollout(world, at).map(is_over)).await?;
             // A device learns within a second that it is to stop.
             let _ = until(end, "", || std::future::ready(self.devices.images().len() == REPLICAS)).await;
             world.note(NAME, &Note::Ended { images: self.devices.images() });
+            for cloud in world.clouds.iter().filter(|_| is_replicated(world)) {
+                let follows = || stateful::answered(world, cloud).map(|it| it.is_some_and(|it| it.len() == 1 && it == self.devices.primaries()));
+                until(end, "the route does not lead to the primary", follows).await?;
+            }
             Ok(())
         };
         tokio::select! {
             biased;
-            () = self.background(world) => Ok(()),
+            () = self.background(world, phase) => Ok(()),
             finished = finish => finished,
         }
     }
 
     /// Never returns.
-    async fn background(&self, world: &World) {
-        tokio::join!(self.devices.run(world), observe(world));
+    async fn background(&self, world: &Arc<World>, phase: u64) {
+        tokio::join!(self.devices.run(world), observe(world), stateful::run(world, &self.devices, phase));
     }
 }
 
@@ -132,6 +146,11 @@ fn has_rollouts(world: &World) -> bool {
 
 fn has_volume(world: &World) -> bool {
     world.seed / 6 % 3 == 1
+}
+
+/// In two of three runs with a volume.
+fn is_replicated(world: &World) -> bool {
+    has_volume(world) && world.seed / 18 % 3 != 2
 }
 
 fn has_release(world: &World) -> bool {
@@ -155,7 +174,8 @@ async fn operate(world: &World) {
         if let Some(listed) = Listed::at(world, random.choose(&world.clouds).as_str()).await {
             let operations = match *random.choose(&["good", "good", "good", "crash", "typo", "drain"]) {
                 "drain" => {
-                    let drained = random.below(DEVICES.len());
+                    // A drain holds up the updates of a replicated service, so half of them only undo the one before.
+                    let drained = random.below(DEVICES.len() * if is_replicated(world) { 2 } else { 1 });
                     (0..DEVICES.len()).map(|at| listed.put("device", DEVICES[at], &device(at, at == drained))).collect()
                 }
                 kind => {
@@ -214,6 +234,9 @@ fn service(world: &World, image: &str, parallel: usize) -> Value {
         "parallel": parallel, "minHealthyMs": 1_000 });
     if has_volume(world) {
         service["volumes"] = json!(["data:/data"]);
+        if is_replicated(world) {
+            (service["role"], service["campaign"]) = (json!(ROLE), json!("program"));
+        }
     } else if has_release(world) && image != "good:0" {
         // A fault can fail any release command, and the run needs one version that works.
         service["release"] = json!(["migrate"]);
@@ -246,6 +269,10 @@ async fn declare(world: &World, at: &str) -> bool {
         listed.put("zone", ZONE, &zone),
         listed.put("route", ZONE, &json!({ "service": SERVICE })),
     ];
+    if is_replicated(world) {
+        operations.push(listed.put("role", ROLE_NAME, &json!({ "leaseMs": LEASE_MS, "scope": "global" })));
+        operations.push(listed.put("route", PRIMARY_HOST, &json!({ "service": SERVICE, "primary": true })));
+    }
     for (at, name) in DEVICES.into_iter().enumerate() {
         operations.push(listed.put(
             "agent",
@@ -256,6 +283,17 @@ async fn declare(world: &World, at: &str) -> bool {
     }
     listed.make(operations, &[SECRET]).await;
     false
+}
+
+/// Undoes the drains of a replicated service, which stop its replicas. Returns whether there was none.
+async fn undrain(world: &World, at: &str) -> bool {
+    let Some(listed) = Listed::at(world, at).await else { return false };
+    let is_drained = |at: &usize| is_replicated(world) && listed.spec("device", DEVICES[*at]).is_some_and(|it| it["drained"] == true);
+    let undo: Vec<_> = (0..DEVICES.len()).filter(is_drained).map(|at| listed.put("device", DEVICES[at], &device(at, false))).collect();
+    undo.is_empty() || {
+        listed.make(undo, &[]).await;
+        false
+    }
 }
 
 /// `null` if the cloud does not answer.
@@ -276,13 +314,15 @@ async fn clear(world: &World, at: &str) -> bool {
         let ids = ids.into_iter().filter(|(kind, name)| listed.spec(kind, name).is_some());
         ids.map(|(kind, name)| listed.put(kind, name, &Value::Null)).collect()
     };
-    let mut operations = there(vec![("route", ZONE), ("service", SERVICE)]);
+    let mut operations = there(vec![("route", ZONE), ("route", PRIMARY_HOST), ("service", SERVICE), ("role", ROLE_NAME)]);
     // The clouds keep the placement of a deleted service that has volumes.
     if operations.is_empty() && has_volume(world) {
         operations = there(vec![("placement", SERVICE)]);
     }
     if operations.is_empty() {
-        if !there(["rollout", "placement", "move"].map(|kind| (kind, SERVICE)).into()).is_empty() {
+        let mut recorded = stateful::recorded(&listed).devices.into_values().flat_map(|volumes| volumes.into_values());
+        let keeps_volumes = recorded.any(|volume| volume.state != VolumeState::New);
+        if keeps_volumes || !there(["rollout", "placement", "move"].map(|kind| (kind, SERVICE)).into()).is_empty() {
             return false;
         }
         operations = there(DEVICES.into_iter().map(|name| ("device", name)).chain([("zone", ZONE)]).collect());

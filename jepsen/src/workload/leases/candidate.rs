@@ -53,8 +53,8 @@ pub fn specs() -> Vec<Spec> {
     LEASES.into_iter().map(spec).collect()
 }
 
-fn path(lease: &LeaseId, more: Option<&'static str>) -> Vec<String> {
-    let path = ["v1", "tenants", AUTO_TENANT, "leases", lease.as_str()];
+fn path(tenant: &TenantId, lease: &LeaseId, more: Option<&'static str>) -> Vec<String> {
+    let path = ["v1", "tenants", tenant.as_str(), "leases", lease.as_str()];
     path.into_iter().chain(more).map(ToOwned::to_owned).collect()
 }
 
@@ -64,12 +64,12 @@ fn call(method: Method, path: &[String]) -> Call {
 
 /// The request that puts a lease on a cloud.
 pub fn put(spec: &Spec) -> Call {
-    call(Method::PUT, &path(&spec.lease, None)).json(&LeaseRequest::new(spec, &Asked::default()))
+    call(Method::PUT, &path(&spec.tenant, &spec.lease, None)).json(&LeaseRequest::new(spec, &Asked::default()))
 }
 
 /// How a cloud says that the lease stands, for this candidate.
-pub async fn look(port: &dyn Port, cloud: &str, lease: &LeaseId, holder: &HolderId) -> Option<Look> {
-    let call = call(Method::GET, &path(lease, None)).query("candidate", holder);
+pub async fn look(port: &dyn Port, cloud: &str, spec: &Spec, holder: &HolderId) -> Option<Look> {
+    let call = call(Method::GET, &path(&spec.tenant, &spec.lease, None)).query("candidate", holder);
     let answer = tokio::time::timeout(LOOK, port.call(cloud, call)).await.ok()?.ok()?;
     Some(serde_json::from_value::<LeaseAnswer>(answer).ok()?.lease.look())
 }
@@ -77,19 +77,19 @@ pub async fn look(port: &dyn Port, cloud: &str, lease: &LeaseId, holder: &Holder
 /// Asks a cloud for its vote.
 pub async fn vote(port: &dyn Port, cloud: &str, signed: &SignedClaim) -> Option<SignedVote> {
     let claim = &signed.claim;
-    let call = call(Method::POST, &path(&claim.lease, Some("votes"))).json(&ClaimRequest::from(signed));
+    let call = call(Method::POST, &path(&claim.tenant, &claim.lease, Some("votes"))).json(&ClaimRequest::from(signed));
     let answer = port.call(cloud, call).await.ok()?;
     Some(serde_json::from_value::<VoteAnswer>(answer).ok()?.vote(claim.clone()))
 }
 
 /// Shows a cloud who holds the lease. Whether it took that.
 pub async fn show(port: &dyn Port, cloud: &str, grant: &Grant) -> bool {
-    let call = call(Method::PUT, &path(&grant.claim.lease, Some("grant"))).json(&GrantRequest::from(grant));
+    let call = call(Method::PUT, &path(&grant.claim.tenant, &grant.claim.lease, Some("grant"))).json(&GrantRequest::from(grant));
     matches!(tokio::time::timeout(LOOK, port.call(cloud, call)).await, Ok(Ok(_)))
 }
 
 pub async fn tell_release(port: &dyn Port, cloud: &str, release: &Release) {
-    let call = call(Method::POST, &path(&release.lease, Some("release"))).json(&ReleaseRequest::from(release));
+    let call = call(Method::POST, &path(&release.tenant, &release.lease, Some("release"))).json(&ReleaseRequest::from(release));
     let _ = tokio::time::timeout(LOOK, port.call(cloud, call)).await;
 }
 
@@ -104,19 +104,19 @@ pub struct Stand {
 impl Stand {
     /// The leases that can be held in this world: none that needs a cloud which may lie, since those are not asked.
     pub fn all(world: &World) -> Vec<Arc<Self>> {
-        let trust: TrustBundle = serde_json::from_slice(&world.port.trust()).expect("a trust bundle");
         let honest = world.clouds.len() == world.port.clouds().len();
         let possible = |spec: &Spec| match &spec.scope {
             Scope::Global => true,
             Scope::Strict => honest,
             Scope::Cloud(cloud) => world.clouds.iter().any(|name| name == cloud.as_str()),
         };
-        let stand = |spec: Spec| {
-            let resource =
-                FencedResource::new(trust.clone(), spec.tenant.clone(), spec.lease.clone(), spec.scope.clone());
-            Arc::new(Self { spec, resource: Mutex::new(resource), trust: Mutex::new(trust.clone()) })
-        };
-        specs().into_iter().filter(possible).map(stand).collect()
+        specs().into_iter().filter(possible).map(|spec| Self::new(world, spec)).collect()
+    }
+
+    pub fn new(world: &World, spec: Spec) -> Arc<Self> {
+        let trust: TrustBundle = serde_json::from_slice(&world.port.trust()).expect("a trust bundle");
+        let resource = FencedResource::new(trust.clone(), spec.tenant.clone(), spec.lease.clone(), spec.scope.clone());
+        Arc::new(Self { spec, resource: Mutex::new(resource), trust: Mutex::new(trust) })
     }
 
     pub fn name(&self) -> &str {
@@ -201,6 +201,41 @@ pub async fn keep(world: Arc<World>, stand: Arc<Stand>) -> usize {
     lost
 }
 
+/// A program that campaigns under this name while `wants` says so. It tells `holds` after each step whether it has the
+/// lease. Never returns.
+pub async fn campaign_as(
+    world: &Arc<World>,
+    stand: &Arc<Stand>,
+    holder: &HolderId,
+    mut random: Random,
+    wants: impl Fn() -> bool,
+    holds: impl Fn(bool),
+) {
+    let clock = Clock::draw(&mut random, world.recorder.begun());
+    loop {
+        holds(false);
+        pause(&mut random, PAUSE).await;
+        if !wants() {
+            continue;
+        }
+        let candidate = Arc::new(Candidate::named(world, stand, holder.clone(), clock, &mut random));
+        if !candidate.round_when_free(&mut random).await {
+            continue;
+        }
+        while wants() && candidate.grant().is_some() {
+            holds(true);
+            let pause = lock(&candidate.campaign).renews_in(clock.now());
+            tokio::time::sleep(pause.min(PAUSE)).await;
+            if pause <= PAUSE {
+                candidate.round().await;
+            }
+        }
+        holds(false);
+        candidate.stop();
+        candidate.release(None).await;
+    }
+}
+
 /// After healing: every lease can be had, and its resource written to. Says which cannot.
 pub async fn settle(world: &Arc<World>, deadline: Instant) -> Result<(), String> {
     for stand in Stand::all(world) {
@@ -223,9 +258,12 @@ pub async fn settle(world: &Arc<World>, deadline: Instant) -> Result<(), String>
 
 impl Candidate {
     fn new(world: &Arc<World>, stand: &Arc<Stand>, number: u64, clock: Clock, random: &mut Random) -> Self {
+        Self::named(world, stand, HolderId::new(format!("c{number}")).expect("letters and digits"), clock, random)
+    }
+
+    fn named(world: &Arc<World>, stand: &Arc<Stand>, holder: HolderId, clock: Clock, random: &mut Random) -> Self {
         let key = SigningKey::from_seed(&random.seed());
         let session = key.public().to_string();
-        let holder = HolderId::new(format!("c{number}")).expect("letters and digits");
         let trust = lock(&stand.trust).clone();
         let campaign = Campaign::new(trust.genesis, trust.openings, stand.spec.clone(), holder.clone(), key);
         let (world, stand, campaign) = (world.clone(), stand.clone(), Mutex::new(campaign));
@@ -266,7 +304,7 @@ impl Candidate {
     /// Looks, and asks if enough clouds are free. Votes that are too few are given back.
     async fn round_when_free(self: &Arc<Self>, random: &mut Random) -> bool {
         let voters = self.voters();
-        let look = |cloud| look(&*self.world.port, cloud, &self.stand.spec.lease, &self.holder);
+        let look = |cloud| look(&*self.world.port, cloud, &self.stand.spec, &self.holder);
         let asked: FuturesUnordered<_> = voters.iter().map(|cloud| look(cloud)).collect();
         let looks: Vec<_> = asked.filter_map(std::future::ready).collect().await;
         let plan = lock(&self.campaign).plan(&looks);

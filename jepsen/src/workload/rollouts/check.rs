@@ -45,6 +45,30 @@ pub enum Note {
         device: String,
         is_mounted: bool,
     },
+    /// The device lost its disk, with this generation of the volume.
+    VolumeLost {
+        device: String,
+        generation: u32,
+    },
+    VolumeCreated {
+        device: String,
+        generation: u32,
+        is_excused: bool,
+    },
+    /// The device's container got the service's role.
+    Elected {
+        device: String,
+    },
+    /// An honest cloud answered for the primary's host with these devices.
+    PrimaryAnswered {
+        devices: BTreeSet<String>,
+    },
+    /// A device of a replicated service changed to this image, or to none.
+    Replaced {
+        device: String,
+        image: Option<String>,
+        was_primary: bool,
+    },
     /// The device started a release command. Each version has its own image.
     Releasing {
         device: String,
@@ -119,7 +143,7 @@ pub fn volumes(run: &Run<'_>) -> Verdict {
         Ok(notes) => notes,
         Err(why) => return Verdict::Unknown(why),
     };
-    let (mut has_volumes, mut rolled_back) = (false, false);
+    let (mut mounted, mut rolled_back) = (BTreeSet::new(), false);
     for (record, note) in notes {
         match note {
             Note::RolledBack { .. } => rolled_back = true,
@@ -129,11 +153,85 @@ pub fn volumes(run: &Run<'_>) -> Verdict {
                     record.time_ms()
                 ));
             }
-            Note::Volume { .. } => has_volumes = true,
+            Note::Volume { device, .. } => drop(mounted.insert(device)),
             _ => {}
         }
     }
-    Verdict::Holds.if_exercised(has_volumes, "no replica had a volume")
+    if mounted.len() > REPLICAS && !rolled_back {
+        return Verdict::Broken(format!("a replica with a volume moved, so all of {mounted:?} had one"));
+    }
+    Verdict::Holds.if_exercised(!mounted.is_empty(), "no replica had a volume")
+}
+
+pub fn lost_volumes(run: &Run<'_>) -> Verdict {
+    let mut lost = BTreeSet::new();
+    let verdict = judge_notes(run, |_, note| match note {
+        Note::VolumeLost { device, generation } => {
+            lost.insert((device, generation));
+            None
+        }
+        Note::VolumeCreated { device, generation, is_excused: false } => lost
+            .contains(&(device.clone(), generation))
+            .then(|| format!("{device} replaced the lost generation {generation} of its volume by an empty one")),
+        _ => None,
+    });
+    verdict.if_exercised(!lost.is_empty(), "no volume was lost")
+}
+
+pub fn primary_route(run: &Run<'_>) -> Verdict {
+    let (mut elected, mut was_answered) = (BTreeSet::new(), false);
+    let verdict = judge_notes(run, |at_ms, note| match note {
+        Note::Elected { device } => {
+            elected.insert(device);
+            None
+        }
+        Note::PrimaryAnswered { devices } => {
+            was_answered |= !devices.is_empty();
+            (devices.len() > 1 || !devices.is_subset(&elected))
+                .then(|| format!("the answer at {at_ms} ms was {devices:?}, and the role had been held by {elected:?}"))
+        }
+        _ => None,
+    });
+    verdict.if_exercised(was_answered, "no route led to a primary")
+}
+
+pub fn majority(run: &Run<'_>) -> Verdict {
+    if run.notes::<Note>(NAME).is_ok_and(|notes| !notes.iter().any(|(_, it)| matches!(it, Note::Replaced { .. }))) {
+        return Verdict::NotExercised("no service was replicated".into());
+    }
+    judge_stops(run, |Stop { device, at_ms, others_healthy, hung, .. }| {
+        (*others_healthy <= REPLICAS / 2 && hung.is_empty())
+            .then(|| format!("{device} was stopped at {at_ms} ms, when {others_healthy} other replicas were healthy"))
+    })
+}
+
+pub fn primary_last(run: &Run<'_>) -> Verdict {
+    let (mut images, mut excused_until_ms, mut was_updated) = (BTreeMap::new(), 0, false);
+    let verdict = judge_notes(run, |at_ms, note| match note {
+        Note::Hung { .. } | Note::RolledBack { .. } => {
+            excused_until_ms = at_ms + UNKNOWN_MS;
+            None
+        }
+        Note::Replaced { device, image, was_primary } => {
+            images.insert(device.clone(), image.clone());
+            was_updated |= was_primary;
+            (was_primary && at_ms >= excused_until_ms && images.values().flatten().any(|other| Some(other) != image.as_ref()))
+                .then(|| format!("the primary {device} was updated at {at_ms} ms, before a standby: {images:?}"))
+        }
+        _ => None,
+    });
+    verdict.if_exercised(was_updated, "no primary was updated")
+}
+
+/// Gives each note with its time to `violation`, until that finds one.
+fn judge_notes(run: &Run<'_>, mut violation: impl FnMut(u64, Note) -> Option<String>) -> Verdict {
+    match run.notes::<Note>(NAME) {
+        Err(why) => Verdict::Unknown(why),
+        Ok(notes) => {
+            let found = notes.into_iter().find_map(|(record, note)| violation(record.time_ms(), note));
+            found.map_or(Verdict::Holds, Verdict::Broken)
+        }
+    }
 }
 
 pub fn releases(run: &Run<'_>) -> Verdict {

@@ -3,12 +3,13 @@
 
 use super::check::Note;
 use super::liar::Liar;
-use super::{NAME, SERVICE, TENANT, has_volume};
+use super::{NAME, SERVICE, TENANT, has_volume, is_replicated};
 use crate::lock;
 use crate::world::World;
 use axum::http::Method;
 use futures::future::join_all;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 use tercet::http::Call;
@@ -18,7 +19,7 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::services::agreement::{Heights, Offer};
 use tercet_core::services::rollout::release_key;
-use tercet_core::services::{Assignment, Revision};
+use tercet_core::services::{Assignment, Revision, RevisionId, VolumeIdentity, VolumeState, volume_key};
 use tercet_core::signature::SigningKey;
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
@@ -28,6 +29,9 @@ pub const DEVICES: [&str; 4] = ["r0", "r1", "r2", "r3"];
 const POLL: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(4);
 const WARM_UP: Duration = Duration::from_secs(1);
+/// The clouds know a role's holder this long after its grant.
+const SHOWN: Duration = Duration::from_secs(2);
+const VOLUME: &str = "data";
 
 #[derive(Default)]
 pub struct Devices {
@@ -51,6 +55,12 @@ struct Device {
     /// As it was last noted in the history.
     is_healthy: bool,
     sequence: u64,
+    /// The generations of the service's volume that are on its disk.
+    disk: BTreeSet<u32>,
+    /// Since when its container has held the service's role without a break.
+    primary_since: Option<Instant>,
+    /// The revision that it has fetched in advance, and when it was told to.
+    prepared: Option<(RevisionId, Instant)>,
 }
 
 impl Devices {
@@ -78,6 +88,34 @@ impl Devices {
         }
     }
 
+    pub fn is_healthy(&self, at: usize) -> bool {
+        lock(&self.all[at]).is_healthy
+    }
+
+    pub fn primaries(&self) -> BTreeSet<String> {
+        let holding = DEVICES.iter().zip(&self.all).filter(|(_, device)| lock(device).primary_since.is_some());
+        holding.map(|(name, _)| (*name).to_owned()).collect()
+    }
+
+    pub fn set_primary(&self, world: &World, at: usize, holds: bool) {
+        let mut device = lock(&self.all[at]);
+        if holds && device.primary_since.is_none() {
+            world.note(NAME, &Note::Elected { device: DEVICES[at].into() });
+        }
+        device.primary_since = holds.then(|| device.primary_since.unwrap_or_else(Instant::now));
+    }
+
+    /// The device loses its container and its volume, provided that the clouds have recorded that volume.
+    pub fn reinstall(&self, world: &World, at: usize) {
+        let mut device = lock(&self.all[at]);
+        let present = device.volume().filter(|it| it.state == VolumeState::Present && device.disk.contains(&it.generation));
+        if let Some(VolumeIdentity { generation, .. }) = present {
+            (device.container, device.disk, device.is_healthy) = Default::default();
+            world.note(NAME, &Note::Hung { device: DEVICES[at].into() });
+            world.note(NAME, &Note::VolumeLost { device: DEVICES[at].into(), generation });
+        }
+    }
+
     pub fn heal(&self) {
         self.all.iter().for_each(|device| lock(device).hangs = false);
     }
@@ -96,8 +134,8 @@ impl Devices {
                 let mut device = lock(&self.all[at]);
                 device.offers.retain(|(other, _)| *other != id);
                 let Some(mut offer) = offer else { continue };
-                // These devices restart nothing, and a cloud that poses as an older node can withhold the turn.
-                offer.assignments.values_mut().for_each(|assignment| assignment.turn = None);
+                // These devices use none of these, and a cloud that poses as an older node can withhold them.
+                offer.assignments.values_mut().for_each(|it| (it.turn, it.peers, it.is_stable) = Default::default());
                 if let Some(liar) = &mut liar {
                     offer = liar.answer(world, offer, &device.offers);
                 }
@@ -105,6 +143,9 @@ impl Devices {
                 device.agree(world, genesis, name);
                 device.sequence += 1;
                 let mut status = device.reconcile(world, name);
+                if let Some(report) = device.volume().and_then(|it| it.report(device.disk.contains(&it.generation))) {
+                    status["replicas"][volume_key(SERVICE, VOLUME)] = json!(report);
+                }
                 if let Some(release) = device.release(world) {
                     status["replicas"][release_key(SERVICE)] = release;
                 }
@@ -210,14 +251,47 @@ impl Device {
         Some(json!({ "revision": run.id(), "version": run.version, "phase": phase, "exitCode": code }))
     }
 
+    fn volume(&self) -> Option<VolumeIdentity> {
+        self.assignment.as_ref()?.volumes.get(VOLUME).copied()
+    }
+
+    /// Creates the volume if the record allows it. Returns whether a container may run.
+    fn mount(&mut self, world: &World, name: &str) -> bool {
+        let volume = self.volume().unwrap_or_default();
+        let may_run = volume.admits(self.disk.contains(&volume.generation));
+        if may_run && self.disk.insert(volume.generation) {
+            // A Byzantine cloud can make the register roll back to before the volume was recorded.
+            let is_excused = volume.state == VolumeState::New && world.clouds.len() < world.port.clouds().len();
+            world.note(NAME, &Note::VolumeCreated { device: name.into(), generation: volume.generation, is_excused });
+        }
+        may_run
+    }
+
+    /// Notes the stop of a replica of a replicated service. An update is decided only after the device has fetched the
+    /// new revision, so the clouds knew a primary that was elected before that.
+    fn note_replaced(&self, world: &World, name: &str, next: Option<&Revision>) {
+        let fetched = self.prepared.filter(|(id, _)| Some(*id) == next.map(Revision::id));
+        let was_primary = fetched.zip(self.primary_since).is_some_and(|((_, fetched), since)| since + SHOWN <= fetched);
+        let image = next.map(|next| image(next).to_owned());
+        world.note(NAME, &Note::Replaced { device: name.into(), image, was_primary: was_primary && self.is_healthy });
+    }
+
     /// Follows the assignment, and returns the status.
     fn reconcile(&mut self, world: &World, name: &str) -> Value {
+        let may_run = !has_volume(world) || self.assignment.is_none() || self.mount(world, name);
         let run = self.assignment.as_ref().map(|assignment| &assignment.run);
+        if let Some(run) = run.filter(|_| !may_run) {
+            return json!({ "replicas": { SERVICE: { "revision": run.id(), "phase": "failed" } } });
+        }
         if run.map(Revision::id) != self.container.as_ref().map(|(revision, _)| revision.id()) {
+            if is_replicated(world) {
+                self.note_replaced(world, name, run);
+            }
             if self.container.is_some() {
                 world.note(NAME, &Note::Stopped { device: name.into() });
             }
-            if has_volume(world) {
+            // A drain stops the replica of a replicated service, and leaves it its volume.
+            if has_volume(world) && (run.is_some() || !is_replicated(world)) {
                 world.note(NAME, &Note::Volume { device: name.into(), is_mounted: run.is_some() });
             }
             if let Some(run) = run.filter(|run| !run.definition.release.is_empty()) {
@@ -226,6 +300,8 @@ impl Device {
             (self.container, self.hangs, self.is_healthy) =
                 (run.map(|run| (run.clone(), Instant::now())), false, false);
         }
+        let next = self.assignment.as_ref().and_then(|it| it.prepare.as_ref()).map(Revision::id);
+        self.prepared = self.prepared.filter(|(id, _)| Some(*id) == next).or(next.map(|id| (id, Instant::now())));
         let Some((revision, started)) = &self.container else { return json!({}) };
         let phase = match image(revision) {
             image if image.starts_with("typo") => "failed",
