@@ -118,6 +118,41 @@ def test_a_member_waits_for_a_new_role_but_patronictl_does_not(start: Start, cli
     assert str(refusal.value).count("role create") == 1
 
 
+def test_a_second_scope_with_the_same_role_is_refused(start: Start, client: Client, scope: str) -> None:
+    other = scope.upper().replace("-", "_")
+    a, early = start(A), start(A, scope=other)
+    assert a.initialize() and a.cancel_initialization()
+    assert not early.initialize()
+    assert a.initialize(sysid="7") and a.take_leader() and a.write_sync_state(A, None, 0)
+    assert a.touch_member({"state": "running"})
+    before = client.values.list(f"patroni/{scope}/")
+
+    refusal = f"belongs to the cluster /service/{scope}, not to /service/{other};"
+    for name, settings in ((A, {}), (B, {}), ("ctl", {"patronictl": True})):
+        with pytest.raises(DCSError, match=refusal):
+            start(name, scope=other, **settings)
+    with pytest.raises(DCSError, match="not to /test/"):
+        start(B, namespace="/test/", scope=scope.removeprefix("test-"))
+    with pytest.raises(DCSError, match=refusal):
+        early.get_cluster()
+    assert not early.touch_member({"state": "stopped"})
+    assert client.values.list(f"patroni/{scope}/") == before
+    assert [it.data for it in start(B, namespace="service").get_cluster().members] == [{"state": "running"}]
+
+    assert a.delete_leader(a.get_cluster().leader) and a.delete_cluster()
+    assert not early.get_cluster() and early.initialize() and early.delete_cluster()
+
+
+def test_only_the_leader_records_the_scope_of_an_existing_cluster(start: Start, client: Client, scope: str) -> None:
+    client.values.put(f"patroni/{scope}/initialize", "7")
+    a, other = start(A), start(B, scope=scope.upper())
+    assert not other.initialize() and other.touch_member({"state": "stopped"})
+    assert a.take_leader() and a.touch_member({"state": "running"})
+    assert a.get_cluster().initialize == "7"
+    with pytest.raises(DCSError, match="belongs to the cluster"):
+        other.get_cluster()
+
+
 def test_the_leader_survives_a_restart_of_patroni_and_the_proxy(start: Start, proxy: Proxy) -> None:
     a = start(A)
     assert a.take_leader()

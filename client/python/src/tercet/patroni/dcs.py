@@ -51,6 +51,8 @@ MAX_STATUS_BYTES = 16384
 MAX_STATUS_TTL_SECONDS = 3600
 # Starts the text of `initialize` while a member creates the database.
 BOOTSTRAPPING = "bootstrapping "
+# The key that holds the cluster's exact `/NAMESPACE/SCOPE`, because several of those map to one role.
+SCOPE = "scope"
 
 
 class TercetError(DCSError, ClickException):
@@ -91,6 +93,8 @@ class Tercet(AbstractDCS):
         self._campaign_sync: int | None = None
         # This member's text for `initialize`, until it knows that it was written.
         self._bootstrap_claim: str | None = None
+        # The text of SCOPE at the latest read.
+        self._owner = ABSENT
 
     @property
     def ttl(self) -> int:
@@ -161,6 +165,25 @@ class Tercet(AbstractDCS):
         if ttl > lease:
             raise self._failure(f"ttl {ttl} exceeds the lease of role {self._role_id}, {lease:g} s; lower ttl")
 
+    def _require_scope(self, recorded: Value | None) -> None:
+        self._owner = recorded.text if recorded else ABSENT
+        if self._is_foreign():
+            raise self._failure(
+                f"role {self._role_id} belongs to the cluster {self._owner}, not to {self._base_path}; "
+                "to join that cluster, use its exact namespace and scope; "
+                "for a separate one, choose a scope that differs in more than case and punctuation"
+            )
+
+    def _is_foreign(self) -> bool:
+        return self._owner not in (ABSENT, self._base_path)
+
+    def _record_scope(self, client: Budget) -> None:
+        recorded = self._keys.read(client, SCOPE)
+        self._require_scope(recorded)
+        if recorded.text == ABSENT:
+            self._keys.write(client, SCOPE, self._base_path, recorded.version, force=False)
+            self._owner = self._base_path
+
     # Reading
 
     def _load_cluster(
@@ -184,6 +207,8 @@ class Tercet(AbstractDCS):
             logger.info("%s", message)
             raise TercetError(message)
         if self._is_first_read and leader.name == self._name:
+            # The leader may be a namesake in another scope.
+            self._require_scope(self._keys.read(client, SCOPE))
             # The process before this one may have left a write behind.
             sync = self._keys.read(client, self._SYNC)
             if sync.text != ABSENT:
@@ -191,6 +216,7 @@ class Tercet(AbstractDCS):
         # These two say who may be promoted, so Patroni must not act on them while they can still change.
         self._keys.settle(client, (self._SYNC, self._FAILSAFE))
         values = self._keys.read_all(client)
+        self._require_scope(values.get(SCOPE))
         values = {key: it for key, it in values.items() if key == self._SYNC or not self._is_absent(it)}
         cluster = _cluster(leader, values, client().role(self._role).statuses())
         self._thread.sync_version = int(cluster.sync.version or 0)
@@ -293,11 +319,15 @@ class Tercet(AbstractDCS):
 
     def touch_member(self, data: dict[str, Any]) -> bool:
         self._member, client = data, self._write_budget()
-        if not self._publish(client, {"member": data}, None):
+        if self._is_foreign() or not self._publish(client, {"member": data}, None):
             return False
         # Every loop ends here, where a failure demotes nobody.
         with self._logging_failure("stop an earlier write"):
             self._keys.settle(client)
+        if self._tenure and self._owner == ABSENT:
+            # The cluster was initialized without the key. Only its leader adds it, so a newcomer cannot shut it out.
+            with self._logging_failure("record the scope"):
+                self._record_scope(client)
         return True
 
     def _write_status(self, value: str) -> bool:
@@ -341,6 +371,7 @@ class Tercet(AbstractDCS):
             current = self._keys.read(client, self._INITIALIZE)
             if create_new and not self._is_absent(current):
                 return False
+            self._record_scope(client)
             # If the answer is lost, this member recognises its claim and repeats it. Otherwise all would wait forever.
             self._bootstrap_claim = self._bootstrap_claim or f"{BOOTSTRAPPING}{self._name} {uuid.uuid4()}"
             self._keys.write(client, self._INITIALIZE, sysid or self._bootstrap_claim, current.version, force=False)
