@@ -1,14 +1,22 @@
-//! docs/shop.md as typed: PostgreSQL on a volume, a migration, a certificate from Pebble, and Chromium behind unbound.
+//! docs/shop.md as typed: PostgreSQL under Patroni, a migration, a certificate from Pebble, and Chromium behind unbound.
+//! The script `clouds` provides the machines and the network.
 
-use super::{LIMIT, Lab, MACHINES, REGISTRY, RESOLVER, Shop};
+mod outages;
+
+use super::{LIMIT, Lab, MACHINES};
 use std::path::{Path, PathBuf};
+use tercet_needs::Need;
 
-const PROGRAMS: [&str; 7] = ["caddy", "chromedriver", "lego", "openssl", "pebble", "pg_ctlcluster", "python3"];
-const PEBBLE: &str = r#"{ "pebble": { "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
-    "certificate": "pebble.pem", "privateKey": "pebble.key" } }"#;
+const PROGRAMS: [&str; 7] = ["caddy", "lego", "openssl", "pebble", "pg_ctlcluster", "python3", "strip"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+}
+
+/// The virtual environment that `.ci/setup` creates.
+fn python() -> PathBuf {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    root().join(target).join("python")
 }
 
 /// The code blocks of a page that are in this language.
@@ -19,45 +27,117 @@ fn blocks<const N: usize>(page: &str, language: &str) -> [String; N] {
     blocks.collect::<Vec<_>>().try_into().unwrap_or_else(|_| panic!("{page} should have {N} blocks of {language}"))
 }
 
-impl Shop<'_> {
-    /// What the guide presupposes, and local stand-ins for the registry, the stock images and the certificate authority.
-    fn prepare_guide(&mut self) {
-        let (lab, root) = (self.lab, root().display().to_string());
-        self.write("registry.yml", &format!("version: 0.1\nstorage: {{ filesystem: {{ rootdirectory: /run/registry }} }}\nhttp: {{ addr: '{REGISTRY}' }}\n"));
-        self.write("pebble.json", PEBBLE);
-        lab.sh(&format!(
-            "echo 'nameserver {RESOLVER}' > resolv.conf; mount --bind resolv.conf /etc/resolv.conf
-             echo \"zone = [{{ name = 'shop.example', tenants = ['shop'], records = [{{ name = 'ns', type = 'A', value = '10.9.0.1' }}] }}]\" | tercet apply -f -
-             cp -r {root}/docs/examples/database-https guide; mkdir guide/acme; echo acme > guide/.dockerignore
-             openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -addext subjectAltName=IP:127.0.0.1 \
-             -keyout pebble.key -out pebble.pem
-             DOCKER_HOST=unix:///run/albany.sock {root}/tests/tests/shop/images
-             docker -H unix:///run/albany.sock save postgres:15 > /run/postgres.tar
-             for it in duluth tacoma austin; do docker -H unix:///run/$it.sock load -i /run/postgres.tar; done"
-        ));
-        self.others.push(lab.start("exec docker-registry serve registry.yml &> /dev/null"));
-        self.others.push(lab.start(&format!(
-            "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 exec pebble -config pebble.json -dnsserver {RESOLVER}:53 &> pebble.log"
-        )));
-        lab.until("curl -fsS --cacert pebble.pem https://127.0.0.1:15000/roots/0 > authority.pem");
+/// The commands of a `console` block, without their output.
+fn prompts<const N: usize>(block: &str) -> [String; N] {
+    let commands: Vec<_> = block.lines().filter_map(|line| line.strip_prefix("$ ")).map(str::to_owned).collect();
+    commands.try_into().unwrap_or_else(|_| panic!("there should be {N} commands in:\n{block}"))
+}
+
+/// The guide's commands.
+struct Commands {
+    /// The shell functions and variables, which every shell gets.
+    definitions: String,
+    secrets: String,
+    first_database: String,
+    list_members: String,
+    certificate: String,
+    first_shop: String,
+    update_shop: String,
+    update_database: String,
+    /// This one names austin, and the other drains name albany.
+    drain: String,
+    refused_drain: String,
+    drain_keeping_volumes: String,
+    undo_drain: String,
+    connect: String,
+    backup: String,
+    restore: String,
+}
+
+impl Commands {
+    fn read() -> Self {
+        let [
+            secrets,
+            deploy_db,
+            first_database,
+            certificate,
+            deploy,
+            first_shop,
+            update_shop,
+            update_database,
+            connect,
+            backup,
+            restore,
+        ] = blocks("docs/shop.md", "sh");
+        let [members, drains] = blocks("docs/shop.md", "console");
+        let [list_members] = prompts(&members);
+        let [drain, refused_drain, drain_keeping_volumes, undo_drain] = prompts(&drains);
+        Self {
+            definitions: [deploy_db, deploy].concat(),
+            secrets,
+            first_database,
+            list_members,
+            certificate,
+            first_shop,
+            update_shop,
+            update_database,
+            drain,
+            refused_drain,
+            drain_keeping_volumes,
+            undo_drain,
+            connect,
+            backup,
+            restore,
+        }
+    }
+}
+
+struct Guide {
+    lab: Lab,
+    commands: Commands,
+}
+
+impl Guide {
+    /// Follows the guide up to the first order. Returns `None` outside the lab, as [`Lab::enter`] does.
+    fn follow(programs: &[&str]) -> Option<Self> {
+        if Need::PythonTools.lacks(python().join("bin/patroni").to_str().unwrap()) {
+            return None;
+        }
+        if !Path::new("/dev/net/tun").exists() {
+            Need::Namespaces.skip("this machine has no TUN devices");
+            return None;
+        }
+        let guide = Self { lab: Lab::enter_with(&[&PROGRAMS[..], programs].concat())?, commands: Commands::read() };
+        guide.clouds(&format!("create {}", python().display()));
         let [hook, renew] = blocks("docs/https.md", "bash");
-        self.write("guide/acme/hook", &hook);
-        // A renewal is always due, and does not sleep first.
-        let renew = renew.replace("verb=renew", "verb='renew --days 9999 --no-random-sleep'");
-        self.write("guide/acme/renew", &renew.replace("\nlego ", "\nlego --server https://127.0.0.1:14000/dir "));
-        lab.sh("chmod +x guide/acme/*");
+        std::fs::write(guide.lab.folder().join("guide/acme/hook"), hook).unwrap();
+        std::fs::write(guide.lab.folder().join("guide/acme/renew"), renew).unwrap();
+        guide.clouds("use-pebble");
+        for commands in [&guide.commands.secrets, &guide.commands.first_database, &guide.commands.certificate] {
+            guide.type_in(commands);
+        }
+        assert!(guide.type_in(&guide.commands.first_shop).contains("order 1: tea\nshop v1, 1 orders"));
+        Some(guide)
+    }
+
+    fn try_clouds(&self, arguments: &str) -> Result<String, String> {
+        self.lab.try_sh(&format!("{}/tests/tests/shop/clouds {arguments}", root().display()))
+    }
+
+    fn clouds(&self, arguments: &str) -> String {
+        self.try_clouds(arguments).unwrap_or_else(|output| panic!("clouds {arguments} failed:\n{output}"))
     }
 
     fn type_in(&self, script: &str) -> String {
-        let folder = self.lab.folder().display();
-        let mut shell = self.lab.start(&format!(
-            "export REGISTRY={REGISTRY} DOCKER_HOST=unix:///run/albany.sock TERCET_CONTEXT={folder}/.tercet/context.toml
-             export LEGO_CA_CERTIFICATES={folder}/pebble.pem CURL_CA_BUNDLE={folder}/authority.pem EXEC_POLLING_INTERVAL=1
-             cd guide\n{script}"
-        ));
-        assert!(shell.wait(2 * LIMIT).success(), "{script}\nfailed:\n{}", shell.output());
-        println!("{}", shell.output());
+        let mut shell = self.lab.start(&format!(". ./profile\n{}{script}", self.commands.definitions));
+        assert!(shell.wait(3 * LIMIT).success(), "{script}\nfailed:\n{}", shell.output());
+        println!("$ {}\n{}", script.trim(), shell.output());
         shell.output()
+    }
+
+    /// Runs a script with the container engine of this machine.
+    fn on(&self, machine: &str, script: &str) -> String {
+        self.lab.sh(&format!("export DOCKER_HOST=unix://$PWD/disks/{machine}/docker.sock\n{script}"))
     }
 
     fn placed(&self, service: &str) -> Vec<&'static str> {
@@ -66,14 +146,18 @@ impl Shop<'_> {
     }
 }
 
+impl Drop for Guide {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}{}", self.lab.describe(), self.try_clouds("describe").unwrap_or_else(|output| output));
+        }
+    }
+}
+
 #[test]
 fn a_browser_loses_no_page_and_the_database_no_order_in_the_guides_shop() {
-    let Some(lab) = Lab::enter_with(&PROGRAMS) else { return };
-    let mut shop = Shop::open(&lab);
-    shop.prepare_guide();
-    let [database, certificate, deploy, first, update] = blocks("docs/shop.md", "sh");
-    shop.type_in(&[database, certificate].concat());
-    assert!(shop.type_in(&format!("{deploy}{first}")).contains("shop v1, 1 orders"));
+    let Some(guide) = Guide::follow(&["chromedriver"]) else { return };
+    let Guide { lab, commands } = &guide;
 
     let _driver = lab.start("exec chromedriver --port=9515");
     lab.until("curl -fsS http://127.0.0.1:9515/status");
@@ -81,20 +165,19 @@ fn a_browser_loses_no_page_and_the_database_no_order_in_the_guides_shop() {
     let browser = lab
         .start(&format!("exec python3 {} http://127.0.0.1:9515 https://www.shop.example/ &> pages", browser.display()));
     lab.until("grep -q 'shop v1' pages");
-    for update in [&update, "deploy 3", "deploy 4"] {
-        shop.type_in(&format!("{deploy}{update}"));
+    for update in [commands.update_shop.as_str(), "deploy 3", "deploy 4"] {
+        guide.type_in(update);
     }
     let serial =
         "openssl s_client -connect www.shop.example:443 < /dev/null 2> /dev/null | openssl x509 -noout -serial";
     let before = lab.sh(serial);
-    shop.type_in("acme/renew; tercet service rollout shop/web");
+    guide.type_in("acme/renew; tercet service rollout shop/web");
     assert_ne!(lab.sh(serial), before);
     // The drain is last. For a minute after it, the browser may hold an answer with this device and only one other.
-    let holder = shop.placed("shop/db")[0];
-    let drained = shop.placed("shop/web").into_iter().find(|device| *device != holder).unwrap();
-    shop.type_in(&format!(
-        "tercet device drain {drained} --wait; test -z \"$(docker -H unix:///run/{drained}.sock ps -q)\""
-    ));
+    let holders = guide.placed("shop/db");
+    let drained = guide.placed("shop/web").into_iter().find(|device| !holders.contains(device)).unwrap();
+    guide.type_in(&commands.drain.replace("austin", drained));
+    assert_eq!(guide.on(drained, "docker ps -q"), "");
     drop(browser);
     let pages = lab.sh("uniq -c pages");
     println!("{pages}");
@@ -109,15 +192,19 @@ fn a_browser_loses_no_page_and_the_database_no_order_in_the_guides_shop() {
         "each version has migrated once, and the renewal has not: {logs}"
     );
 
-    lab.sh(&format!("tercet device drain {drained} --undo"));
-    assert!(lab.try_sh(&format!("tercet device drain {holder}")).unwrap_err().contains("holds the volumes of shop/db"));
-    shop.agents.remove(holder).unwrap().stop();
+    guide.type_in(&commands.undo_drain.replace("albany", drained));
+    let holder = holders[0];
+    let refusal = lab.try_sh(&commands.refused_drain.replace("albany", holder)).unwrap_err();
+    println!("{refusal}");
+    assert!(refusal.contains("holds the volumes of shop/db"));
+    guide.clouds(&format!("stop-agent {holder}"));
     lab.until("tercet alert list | grep shop/db.volume");
     lab.until(&format!("! tercet get placement shop/web | grep 'devices.*{holder}'"));
-    shop.start_agent(holder);
+    guide.clouds(&format!("agent {holder}"));
     assert!(
-        shop.type_in("tercet service rollout shop/db; curl -fsS --retry 9 'https://www.shop.example/?order'")
+        guide
+            .type_in("tercet service rollout shop/db; curl -fsS --retry 9 'https://www.shop.example/?order=milk'")
             .contains("shop v4, 2 orders")
     );
-    assert_eq!(shop.placed("shop/db"), [holder]);
+    assert_eq!(guide.placed("shop/db"), holders);
 }
