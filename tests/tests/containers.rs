@@ -456,5 +456,10 @@ fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_hol
     });
     cli.run(&reset).ok();
     device.until("web", "it starts", |it| it["phase"] == "healthy");
-    assert_eq!(logs(&device), "v2 v2");
+    assert_eq!(logs(&device), "v2 v1 v2 v2 v2", "the image's volume was not lost, so it stays");
+    assert!(cli.run(&["delete", "volume", "shop/web"]).expect(3).stderr.contains("is in use"));
+
+    device.apply("service = [{ name = 'shop/web', volumes = ['data:/data', 'more:/anonymous'] }]");
+    cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
+    assert_eq!(logs(&device), "v2 migrated v2 v1 v2 v2 v2 v2", "a volume declared later has the data");
 }

@@ -174,7 +174,8 @@ impl Replica {
             tracing::warn!("{}: {why}", self.service);
         }
         let is_running = self.health.is_running() && !self.needs_container(wanted);
-        let _ = timeout(INSPECT, self.volumes.report(&wanted.assignment, is_running)).await;
+        let running = self.container.as_ref().filter(|_| is_running);
+        let _ = timeout(INSPECT, self.volumes.report(&wanted.assignment, running)).await;
         let works = *is_stable && is_running && self.health.status().phase == Phase::Healthy;
         if let Some(image) = run.definition.image.as_ref().filter(|_| works) {
             self.host.images.keep_stable(self.host.engine(), &self.service, image).await;
@@ -210,6 +211,9 @@ impl Replica {
         let revision = run.filter(is_newer).cloned().or(revision);
         if self.become_revision(revision) || is_new {
             self.attach_logs();
+            if let Some(container) = &self.container {
+                self.keep_anonymous_volumes(container);
+            }
         }
         Ok(())
     }
@@ -375,7 +379,7 @@ impl Replica {
         if let Some(id) = image {
             body["Image"] = id.into();
         }
-        if let Some(container) = self.container.as_ref().filter(|_| self.keeps_data()) {
+        if let Some(container) = self.container.as_ref().filter(|container| self.keeps_data(container)) {
             self.volumes.adopt(container)?;
         }
         self.volumes.mount(&mut body, &wanted.assignment).await?;
@@ -384,8 +388,18 @@ impl Replica {
         Ok(body)
     }
 
-    fn keeps_data(&self) -> bool {
-        self.revision.as_ref().is_some_and(|revision| revision.definition.keeps_data())
+    /// The label counts too, because a replica that stops right after the agent's start knows no other revision.
+    fn keeps_data(&self, container: &Container) -> bool {
+        self.revision.iter().chain(&container.revision()).any(|revision| revision.definition.keeps_data())
+    }
+
+    /// Records an older agent's anonymous volumes while their container exists, and before a release command needs them.
+    fn keep_anonymous_volumes(&self, container: &Container) {
+        if self.keeps_data(container)
+            && let Err(why) = self.volumes.adopt(container)
+        {
+            tracing::warn!("{}: {why}; the next container may lack its anonymous volumes", self.service);
+        }
     }
 
     /// The id of the image that this service revision ran with earlier, if the container engine still has that image
@@ -443,7 +457,10 @@ impl Replica {
         self.template.remove_secret_files(None);
         self.volumes.withdraw(BTreeSet::new());
         self.host.set_position(&self.service, None);
-        self.host.images.forget(self.host.engine(), &self.service).await;
+        // A replica that a drain has stopped must start again without its registry.
+        if !self.revision.as_ref().is_some_and(|revision| revision.definition.may_replicate()) {
+            self.host.images.forget(self.host.engine(), &self.service).await;
+        }
         Ok(())
     }
 
@@ -452,12 +469,8 @@ impl Replica {
         let Some(container) = engine.inspect::<Container>(id).await? else { return Ok(()) };
         engine.stop(id, container.stop_grace()).await?;
         self.host.logs.keep(id).await;
-        // A replica that stops right after the agent's start knows its revision only from the label.
-        let keeps_data = self.keeps_data() || container.revision().is_some_and(|it| it.definition.keeps_data());
-        if keeps_data && let Err(why) = self.volumes.adopt(&container) {
-            tracing::warn!("{}: {why}; its anonymous volumes stay, but are not mounted again", self.service);
-        }
-        engine.remove_keeping(id, keeps_data).await
+        self.keep_anonymous_volumes(&container);
+        engine.remove_keeping(id, self.keeps_data(&container)).await
     }
 
     async fn resign(&mut self) {
@@ -513,7 +526,8 @@ impl Replica {
             let mount_error = self.mount_error.clone().filter(|_| revision == run);
             self.outcome(revision).map(|outcome| outcome.err().or(mount_error))
         };
-        if let (None, Some(Some(why))) = (&self.container, error(run)) {
+        let cannot_mount = self.mount_error.is_some() && self.is(run) && !self.health.is_running();
+        if let Some(why) = error(run).flatten().filter(|_| self.container.is_none() || cannot_mount) {
             (status.phase, status.error) = (Phase::Failed, Some(why));
         }
         let next = if self.is(run) { prepare.as_ref() } else { Some(run) };

@@ -15,15 +15,15 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tercet_core::quote::Command;
-use tercet_core::services::{Assignment, VolumeIdentity, VolumeState, volume_key};
+use tercet_core::services::{Assignment, Volume, VolumeIdentity, VolumeState, volume_key};
 use tercet_core::wire::sha256;
 
 /// The container label with the generations of its volumes, except those of generation 0.
 const GENERATIONS: &str = "tercet.generations";
 const PREFIX: &str = "tercet.";
-/// The subfolder of the device's folder with a file for each anonymous volume that an older agent's container had. The
-/// file has the name of the volume that it stands in for.
-const ADOPTED: &str = ".volumes";
+/// The subfolder of the device's folder with a file for each volume for which another stands in, such as an anonymous
+/// one that an older agent's container had. The file has the first one's name, and contains the other's.
+const REDIRECTED: &str = ".volumes";
 
 pub struct Volumes {
     host: Arc<Host>,
@@ -44,31 +44,19 @@ impl Volumes {
 
     /// Adds the volumes to the request that creates a container. Fails if one of them has vanished.
     pub async fn mount(&self, body: &mut Value, assignment: &Assignment) -> Result<(), String> {
-        for (name, identity) in recorded(assignment) {
-            if !identity.admits(self.exists(name, identity).await?) {
-                let reset = Command::new("tercet service reset-volumes")
-                    .arg(&self.service)
-                    .option("--device", &self.host.device);
-                let volume = self.name(name, identity.generation);
-                return Err(format!(
-                    "its volume {volume} is missing; mount or restore its disk, or start it empty with `{reset}`"
-                ));
-            }
-        }
         let (definition, mut mounts) = (&assignment.run.definition, Vec::new());
-        for volume in &definition.volumes {
-            let source = self.name(&volume.name, assignment.volumes.get(&volume.name).map_or(0, |it| it.generation));
-            mounts.push(
-                json!({ "Type": "volume", "Source": source, "Target": volume.path, "ReadOnly": volume.is_read_only }),
-            );
+        for Volume { name, path, is_read_only } in &definition.volumes {
+            if !definition.disposable_volumes.contains(name) {
+                self.inherit(name, path, assignment).await?;
+            }
+            let source = self.admitted(name, assignment).await?;
+            mounts.push(json!({ "Type": "volume", "Source": source, "Target": path, "ReadOnly": is_read_only }));
         }
         mounts.extend(body["HostConfig"]["Mounts"].as_array().into_iter().flatten().cloned());
         if definition.keeps_data() {
-            // These are given up together with any declared volume.
-            let generation = assignment.volumes.values().map(|it| it.generation).fold(0, u32::saturating_add);
             for path in self.paths_of_image(body["Image"].as_str().unwrap_or_default()).await? {
                 if mounts.iter().all(|mount| mount["Target"] != path) {
-                    let source = self.adopted_or(self.name_at(&path, generation))?;
+                    let source = self.admitted(&name_at(&path), assignment).await?;
                     mounts.push(json!({ "Type": "volume", "Source": source, "Target": path }));
                 }
             }
@@ -78,29 +66,53 @@ impl Volumes {
         Ok(())
     }
 
-    /// Records a container's anonymous volumes, so that its successors mount them.
-    pub fn adopt(&self, container: &Container) -> Result<(), String> {
-        for mount in container.mounts.iter().flatten() {
-            if let Some(anonymous) = mount.name.as_ref().filter(|name| !name.is_empty() && !name.starts_with(PREFIX)) {
-                let file = self.adoption(&self.name_at(&mount.destination, 0));
-                let folder = file.parent().map_or(Ok(()), std::fs::create_dir_all);
-                let written = folder.and_then(|()| files::replace(&file, anonymous.as_bytes(), Readers::Owner));
-                written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
-            }
+    /// The engine's name for a volume, unless it has vanished.
+    async fn admitted(&self, volume: &str, assignment: &Assignment) -> Result<String, String> {
+        let identity = identity(volume, assignment);
+        let source = self.source(volume, identity)?;
+        let is_disposable = assignment.run.definition.disposable_volumes.contains(volume);
+        if is_disposable || identity.admits(self.exists(&source).await?) {
+            return Ok(source);
         }
-        Ok(())
+        let reset =
+            Command::new("tercet service reset-volumes").arg(&self.service).option("--device", &self.host.device);
+        Err(format!("its volume {source} is missing; mount or restore its disk, or start it empty with `{reset}`"))
     }
 
-    /// Tells the clouds of each volume whose record is out of date. `is_in_use` says that the assigned container runs.
-    pub async fn report(&mut self, assignment: &Assignment, is_in_use: bool) {
-        let mut reports = Vec::new();
-        for (name, identity) in recorded(assignment) {
-            if is_in_use && identity.state == VolumeState::Present {
+    /// Gives a newly declared volume the data that was kept for the image's `VOLUME` at the same path.
+    async fn inherit(&self, volume: &str, path: &str, assignment: &Assignment) -> Result<(), String> {
+        let (own, of_image) = (identity(volume, assignment), name_at(path));
+        let kept = self.source(&of_image, identity(&of_image, assignment))?;
+        let is_new = own == VolumeIdentity::default() && !self.exists(&self.source(volume, own)?).await?;
+        if is_new && self.exists(&kept).await? { self.redirect(volume, &kept) } else { Ok(()) }
+    }
+
+    /// Records a container's anonymous volumes, so that its successors mount them.
+    pub fn adopt(&self, container: &Container) -> Result<(), String> {
+        let mut anonymous = mounted(container).filter(|(_, source)| !source.starts_with(PREFIX));
+        anonymous.try_for_each(|(path, source)| self.redirect(&name_at(path), source))
+    }
+
+    /// Tells the clouds of each volume whose record is out of date. `running` is the assigned container, if it runs.
+    pub async fn report(&mut self, assignment: &Assignment, running: Option<&Container>) {
+        let (definition, mut reports) = (&assignment.run.definition, Vec::new());
+        let paths = match (running, &definition.image) {
+            // The clouds record nothing for this service, or not yet.
+            _ if assignment.volumes.is_empty() || !definition.keeps_data() => return self.withdraw(BTreeSet::new()),
+            (Some(container), _) => mounted(container).map(|(path, _)| path.to_owned()).collect(),
+            (None, image) => self.paths_of_image(image.as_deref().unwrap_or_default()).await.unwrap_or_default(),
+        };
+        let of_image = paths.iter().filter(|path| definition.volumes.iter().all(|it| it.path != **path));
+        let declared = definition.volumes.iter().map(|it| it.name.clone());
+        let declared = declared.filter(|name| !definition.disposable_volumes.contains(name));
+        for name in Vec::from_iter(declared.chain(of_image.map(|path| name_at(path)))) {
+            let identity = identity(&name, assignment);
+            if running.is_some() && identity.state == VolumeState::Present {
                 continue;
             }
             // An engine that does not answer says nothing about the volume.
-            let Ok(is_found) = self.exists(name, identity).await else { return };
-            reports.extend(identity.report(is_found).map(|status| (volume_key(&self.service, name), status)));
+            let Ok(is_found) = async { self.exists(&self.source(&name, identity)?).await }.await else { return };
+            reports.extend(identity.report(is_found).map(|status| (volume_key(&self.service, &name), status)));
         }
         self.withdraw(reports.iter().map(|(key, _)| key.clone()).collect());
         for (key, status) in reports {
@@ -121,27 +133,31 @@ impl Volumes {
         format!("{PREFIX}{container}.{volume}{suffix}")
     }
 
-    /// The name of the volume for a `VOLUME` of the image.
-    fn name_at(&self, path: &str, generation: u32) -> String {
-        self.name(&format!("_{:.12}", sha256(path.as_bytes()).to_string()), generation)
+    fn redirection(&self, name: &str) -> PathBuf {
+        self.host.shared.state_dir.join(REDIRECTED).join(name)
     }
 
-    fn adoption(&self, name: &str) -> PathBuf {
-        self.host.shared.state_dir.join(ADOPTED).join(name)
+    /// Makes the engine's volume `source` stand in for the first generation of `volume`.
+    fn redirect(&self, volume: &str, source: &str) -> Result<(), String> {
+        let file = self.redirection(&self.name(volume, 0));
+        let folder = file.parent().map_or(Ok(()), std::fs::create_dir_all);
+        let written = folder.and_then(|()| files::replace(&file, source.as_bytes(), Readers::Owner));
+        written.map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
 
-    fn adopted_or(&self, name: String) -> Result<String, String> {
-        let file = self.adoption(&name);
+    /// The engine's name for a volume.
+    fn source(&self, volume: &str, identity: VolumeIdentity) -> Result<String, String> {
+        let name = self.name(volume, identity.generation);
+        let file = self.redirection(&name);
         match std::fs::read_to_string(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(name),
             read => read.map_err(|error| format!("cannot read {}: {error}", file.display())),
         }
     }
 
-    async fn exists(&self, volume: &str, identity: VolumeIdentity) -> Result<bool, String> {
-        let call = Call::new(Method::GET, &["volumes", &self.name(volume, identity.generation)]);
-        match self.host.engine().socket.call(call).await {
-            Err(error) if !error.is_status(&[404]) => Err(format!("cannot look for its volume {volume}: {error}")),
+    async fn exists(&self, source: &str) -> Result<bool, String> {
+        match self.host.engine().socket.call(Call::new(Method::GET, &["volumes", source])).await {
+            Err(error) if !error.is_status(&[404]) => Err(format!("cannot look for its volume {source}: {error}")),
             found => Ok(found.is_ok()),
         }
     }
@@ -156,13 +172,19 @@ impl Volumes {
     }
 }
 
-/// The volumes that the assigned revision mounts, and that have a record.
-fn recorded(assignment: &Assignment) -> Vec<(&str, VolumeIdentity)> {
-    let definition = &assignment.run.definition;
-    let is_kept = |name: &String| {
-        definition.volumes.iter().any(|volume| volume.name == *name) && !definition.disposable_volumes.contains(name)
-    };
-    assignment.volumes.iter().filter(|(name, _)| is_kept(name)).map(|(name, it)| (name.as_str(), *it)).collect()
+/// The name under which a `VOLUME` of the image is recorded.
+fn name_at(path: &str) -> String {
+    format!("_{:.12}", sha256(path.as_bytes()).to_string())
+}
+
+fn identity(volume: &str, assignment: &Assignment) -> VolumeIdentity {
+    assignment.volumes.get(volume).copied().unwrap_or_default()
+}
+
+/// The path and the engine's name of each volume of a container.
+fn mounted(container: &Container) -> impl Iterator<Item = (&str, &str)> {
+    let mounts = container.mounts.iter().flatten();
+    mounts.filter_map(|it| Some((it.destination.as_str(), it.name.as_deref().filter(|name| !name.is_empty())?)))
 }
 
 fn generations(assignment: &Assignment) -> String {

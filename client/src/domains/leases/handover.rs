@@ -256,7 +256,8 @@ async fn lag(cloud: OneCloud, tenant: &TenantId, name: &LeaseId, to: &HolderId) 
     }
 }
 
-/// Whether an agent reports that it leads with this token, which means that its promotion has finished.
+/// Whether an agent reports that it leads with this token, which means that its promotion has finished. A service's
+/// replica is no agent of the tenant and reports nothing, so it leads as soon as it holds the role.
 async fn leads(
     client: &Client,
     tenant: &TenantId,
@@ -266,9 +267,8 @@ async fn leads(
 ) -> Result<bool, Error> {
     let read = |cloud: OneCloud| async move { cloud.agents(tenant).await };
     let owns = |agents: &Vec<AgentView>| {
-        let standing = agents.iter().filter(|view| view.agent == *agent).flat_map(|view| &view.standing);
-        let mut owned =
-            standing.filter(|standing| standing.lease == *name).filter_map(|standing| standing.owns.as_ref());
+        let Some(view) = agents.iter().find(|view| view.agent == *agent) else { return Some(true) };
+        let mut owned = view.standing.iter().filter(|it| it.lease == *name).filter_map(|it| it.owns.as_ref());
         Some(owned.any(|owned| owned.token == token))
     };
     Ok(*client.quorum_by(&format!("whether {agent} leads"), read, owns).await?.0)

@@ -7,7 +7,6 @@ use super::Type::{
     Size, Table, Text,
 };
 use super::{Field, Kind, Scope, Spec, Transition};
-use std::cmp::Ordering;
 use tercet_core::services::rollout::RolloutSpec;
 use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierDefinition, VolumeSpec, kind};
 
@@ -193,7 +192,7 @@ const IDENTITY: &[Field] = &[
 const VOLUME: Kind =
     Kind::of::<VolumeSpec>(kind::VOLUME, Scope::Tenant, "The volumes that the service of the same name has had.")
         .fields(&[Field::new("devices", Map(&Map(&Table(IDENTITY))), "Each device's volumes, by name.").required()])
-        .on_delete("replicas return to their first volumes, and get empty ones where those are gone")
+        .on_delete("a later service of this name may find volumes that were given up")
         .on_change(volume_effects);
 
 const CREDIT: Kind = Kind::of::<CreditSpec>(kind::CREDIT, Scope::Tenant, "The SLA credit of a tenant for one month.")
@@ -220,12 +219,9 @@ fn volume_effects(change: &Transition<'_>) -> Vec<String> {
     for (device, volumes) in before.devices.iter().filter(|_| change.after.is_some()) {
         for (name, old) in volumes {
             let new = after.devices.get(device).and_then(|it| it.get(name)).map_or(0, |new| new.generation);
-            let outcome = match new.cmp(&old.generation) {
-                Ordering::Greater => "starts empty, and its data is given up",
-                Ordering::Less => "returns to data that was given up",
-                Ordering::Equal => continue,
-            };
-            effects.push(format!("volume {name} on {device} {outcome}"));
+            if new > old.generation {
+                effects.push(format!("volume {name} on {device} starts empty, and its data is given up"));
+            }
         }
     }
     effects

@@ -205,10 +205,13 @@ impl Placement {
         let has_other_size = placed.len() < wanted || (placed.len() > wanted && !observed.is_by_hand);
         let abandon =
             |device: &str| Command::new("tercet device drain").arg(device).joined_option("--abandon-volumes", name);
-        let (device, what) = match (pinned.clone().find(is_away), pinned.clone().find(|it| fleet.drained.contains(*it)))
-        {
-            (Some(device), _) => (device, "is away".to_owned()),
-            (_, Some(device)) => (device, "is drained".to_owned()),
+        let drained = pinned.clone().find(|it| fleet.drained.contains(*it));
+        let (device, what, how) = match (pinned.clone().find(is_away), drained) {
+            (Some(device), _) => (device, "is away", String::new()),
+            (_, Some(device)) => {
+                let undo = Command::new("tercet device drain").arg(device).words("--undo");
+                (device, "is drained", format!(" with `{undo}`"))
+            }
             _ if is_stuck && has_other_size && pinned.clone().next().is_some() => {
                 // Only a person knows which replica has the data that matters.
                 let devices = Vec::from_iter(pinned.map(DeviceId::as_str)).join(", ");
@@ -223,7 +226,7 @@ impl Placement {
             _ => return,
         };
         let says = format!(
-            "{device} {what}, and its replica stays because its volumes would be left behind; bring the device back, or \
+            "{device} {what}, and its replica stays because its volumes would be left behind; bring the device back{how}, or \
              give up that data with `{}`",
             abandon(device.as_str())
         );

@@ -3,7 +3,7 @@
 //! traffic, which follow [`Round::rollouts`].
 
 use super::primary::Primary;
-use super::{placement, releases};
+use super::{placement, releases, volumes};
 use crate::controllers::reports::ReplicaState;
 use crate::controllers::{Controller, Current, Desired, Raised, Reconciling, Round};
 use crate::domains::services::assignments;
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::agents::Status;
-use tercet_core::alerts::Severity;
+use tercet_core::alerts::{self, ALERT, Severity};
 use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
 use tercet_core::secrets::SECRET;
@@ -317,7 +317,7 @@ fn raise_alerts(round: &mut Round<'_>, name: &str, rollout: &RolloutSpec, all_fa
         let says = format!("its probe sees a TLS certificate that expires at {}; renew it", expires.to_rfc3339());
         round.alerts.push(Raised::new(name, "certificate", Severity::High, says));
     }
-    if all_fail {
+    if all_fail && !round.objects.has(ALERT, &alerts::name(name, volumes::LOST)) {
         let logs = Command::new("tercet service logs").arg(name);
         let says = format!("every replica keeps failing, so none is moved; see `{logs}`");
         round.alerts.push(Raised::new(name, "failing", Severity::Critical, says));

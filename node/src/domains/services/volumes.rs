@@ -8,7 +8,10 @@ use tercet_core::alerts::Severity;
 use tercet_core::quote::Command;
 use tercet_core::records::Broken;
 use tercet_core::services::kind::VOLUME;
-use tercet_core::services::{DeviceId, STATEFUL_SINCE, VolumeSpec, volume_key};
+use tercet_core::services::{STATEFUL_SINCE, VolumeSpec};
+
+/// The alert for a volume that has vanished.
+pub const LOST: &str = "volume-lost";
 
 #[derive(Default)]
 pub struct Volumes {
@@ -54,9 +57,8 @@ impl Volumes {
             let (recorded, service) = (self.recorded.get(name).unwrap_or(&none), fleet.definitions.get(name));
             let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
             let running = round.rollouts.get(name).into_iter().flat_map(|rollout| rollout.spec.replicas.keys());
-            let devices: BTreeSet<DeviceId> = placed.chain(running).cloned().collect();
-            let next = recorded
-                .next(service, &devices, |device, volume| round.reports.replica(device, &volume_key(name, volume)));
+            let devices = placed.chain(running).map(|device| (device.clone(), round.reports.device(device))).collect();
+            let next = recorded.next(name, service, &devices);
             if next != *recorded {
                 desired.push(Desired::put(VOLUME, name, &next, "as its devices and its placement show"));
             }
@@ -73,5 +75,5 @@ fn lost(service: &str, recorded: &VolumeSpec) -> Option<Raised> {
         "volume {volume} is missing on {device}, so its replica is held back; mount or restore its disk, or start it empty with \
          `{reset}`"
     );
-    Some(Raised::new(service, "volume-lost", Severity::Critical, says))
+    Some(Raised::new(service, LOST, Severity::Critical, says))
 }

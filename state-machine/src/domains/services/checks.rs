@@ -1,8 +1,8 @@
 //! Checks of device addresses and environment variables. The CLI always runs them. The register runs them from rules 6 on, and only
-//! for values that a change introduces, so a stored mistake never blocks another change. It also checks the order of services.
+//! for values that a change introduces, so a stored mistake never blocks another change. It also checks what services need of other objects.
 
 use super::service::ServiceDefinition;
-use super::{ROLLOUTS_SINCE, kind};
+use super::{ROLLOUTS_SINCE, STATEFUL_SINCE, kind};
 use crate::base::declared::{Edit, ObjectId, Objects, other_spec};
 use crate::base::quote::shown;
 use crate::base::rejection::{Answer, Code, refuse};
@@ -63,6 +63,19 @@ pub(super) fn no_cycle(id: &ObjectId, service: &ServiceDefinition, objects: &dyn
         if seen.insert(name.clone()) {
             let other = other_spec::<ServiceDefinition>(objects, &ObjectId::new(kind::SERVICE, name))?;
             open.extend(other.iter().flat_map(|other| other.prerequisites(tenant)));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to take the role from a service while a route leads to its primary.
+pub(super) fn role_of_primary(id: &ObjectId, service: &ServiceDefinition, objects: &dyn Objects) -> Answer {
+    if service.role.is_some() || objects.rules() < STATEFUL_SINCE {
+        return Ok(());
+    }
+    for route in objects.needing(id)?.iter().filter(|it| it.kind == "route") {
+        if other_spec::<serde_json::Value>(objects, route)?.is_some_and(|spec| spec["primary"] == true) {
+            return refuse(Code::InvalidRequest, format!("{id} needs its `role`, because {route} has `primary`"));
         }
     }
     Ok(())

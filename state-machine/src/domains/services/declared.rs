@@ -193,6 +193,17 @@ impl Declared for DeviceDefinition {
                 capacity::check_capacity(id, after, objects)?;
             }
         }
+        for Edit { id, before, after } in edits {
+            let is_new = |service: &&String| before.as_ref().is_none_or(|it| !it.abandon_services.contains(*service));
+            for service in after.iter().flat_map(|it| &it.abandon_services).filter(is_new) {
+                if objects.get(&ObjectId::new(kind::SERVICE, service))?.is_none() {
+                    return refuse(
+                        Code::MissingReference,
+                        format!("{id}: abandon_services: no service {service} exists"),
+                    );
+                }
+            }
+        }
         Ok(())
     }
 

@@ -2,16 +2,19 @@
 //!
 //! An identity is a generation, which is part of the volume's name on the device. Giving up a volume starts the next generation, so the
 //! old data is never mounted again, even if its disk returns. A device reports a volume, under [`volume_key`], only while its container
-//! engine differs from the record, and it never creates one that the record says it has had.
+//! engine differs from the record, and it never creates one that the record says it has had. Only the device knows the volumes that an
+//! image declares, so these enter the record with their first report, under a name that begins with an underscore.
 
 use super::device::DeviceId;
 use super::revision::{Phase, ReplicaStatus};
 use super::service::ServiceDefinition;
+use super::status::DeviceStatus;
 use super::{STATEFUL_SINCE, kind};
-use crate::base::declared::{Declared, Needs, ObjectId, Writers};
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Writers};
 use crate::base::ids::HolderId;
+use crate::base::rejection::{Answer, Code, refuse};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Stands between a service and a volume in the key of a report. Neither name can contain it.
 const KEY_SEPARATOR: &str = ":volume:";
@@ -57,7 +60,8 @@ pub fn volume_key(service: &str, volume: &str) -> String {
 
 /// The service whose volume has this key.
 pub fn volume_service(key: &str) -> Option<&str> {
-    key.split_once(KEY_SEPARATOR).filter(|(_, volume)| HolderId::new(*volume).is_ok()).map(|(service, _)| service)
+    let (service, volume) = key.split_once(KEY_SEPARATOR)?;
+    HolderId::new(volume.strip_prefix('_').unwrap_or(volume)).is_ok().then_some(service)
 }
 
 impl VolumeIdentity {
@@ -90,31 +94,39 @@ impl VolumeIdentity {
 }
 
 impl VolumeSpec {
-    /// The next version of the record. `devices` are those on which the service is placed or still runs, and `reported`
-    /// gives a device's report about a volume.
-    pub fn next<'a>(
+    /// The next version of the record of the service `name`. `devices` are those on which it is placed or still runs,
+    /// each with its status if it has reported one.
+    pub fn next(
         &self,
+        name: &str,
         service: Option<&ServiceDefinition>,
-        devices: &BTreeSet<DeviceId>,
-        reported: impl Fn(&DeviceId, &str) -> Option<&'a ReplicaStatus>,
+        devices: &BTreeMap<DeviceId, Option<&DeviceStatus>>,
     ) -> Self {
+        let prefix = volume_key(name, "");
+        let reports = |device: &DeviceId| {
+            let all = devices.get(device).copied().flatten().into_iter().flat_map(|status| &status.replicas);
+            BTreeMap::from_iter(all.filter_map(|(key, report)| Some((key.strip_prefix(&prefix)?, report))))
+        };
         let is_disposable = |name: &str| service.is_some_and(|service| service.disposable_volumes.contains(name));
         let mut next = self.clone();
         for (device, volumes) in &mut next.devices {
             for (name, volume) in volumes.iter_mut() {
-                *volume = match (devices.contains(device), volume.state) {
+                *volume = match (devices.contains_key(device), volume.state) {
                     (false, VolumeState::New) => *volume,
                     (false, _) => volume.given_up(),
                     (true, _) if is_disposable(name) => VolumeIdentity { state: VolumeState::New, ..*volume },
-                    (true, _) => volume.after(reported(device, name)),
+                    (true, _) => volume.after(reports(device).get(name.as_str()).copied()),
                 };
             }
-            volumes.retain(|_, volume| devices.contains(device) || *volume != VolumeIdentity::default());
+            volumes.retain(|_, volume| devices.contains_key(device) || *volume != VolumeIdentity::default());
         }
         let mounted = service.iter().flat_map(|service| &service.volumes).filter(|it| !is_disposable(&it.name));
-        for (volume, device) in mounted.flat_map(|volume| devices.iter().map(move |device| (volume, device))) {
-            if next.len() < MAX_RECORDED {
-                next.devices.entry(device.clone()).or_default().entry(volume.name.clone()).or_default();
+        for device in devices.keys() {
+            let of_image = reports(device).into_keys().filter(|volume| volume.starts_with('_'));
+            for volume in mounted.clone().map(|it| it.name.as_str()).chain(of_image) {
+                if next.len() < MAX_RECORDED {
+                    next.devices.entry(device.clone()).or_default().entry(volume.to_owned()).or_default();
+                }
             }
         }
         next.devices.retain(|_, volumes| !volumes.is_empty());
@@ -123,10 +135,12 @@ impl VolumeSpec {
 
     /// Each missing volume, with its device.
     pub fn missing(&self) -> impl Iterator<Item = (&DeviceId, &str)> {
-        self.devices.iter().flat_map(|(device, volumes)| {
-            let missing = volumes.iter().filter(|(_, volume)| volume.state == VolumeState::Missing);
-            missing.map(move |(name, _)| (device, name.as_str()))
-        })
+        self.all().filter(|(.., volume)| volume.state == VolumeState::Missing).map(|(device, name, _)| (device, name))
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&DeviceId, &str, VolumeIdentity)> {
+        let devices = self.devices.iter();
+        devices.flat_map(|(device, volumes)| volumes.iter().map(move |(name, volume)| (device, name.as_str(), *volume)))
     }
 
     fn len(&self) -> usize {
@@ -145,6 +159,29 @@ impl Declared for VolumeSpec {
         }
         Ok(Needs { tenant: Some(id.in_tenant()?.0), writers: Writers::AdministratorsOrClouds, ..Needs::default() })
     }
+
+    /// A person may only give a volume up. Any other edit would put an empty or an outdated volume under a replica.
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        for Edit { id, before, after } in edits.iter().filter(|_| !objects.is_motion()) {
+            let Some(after) = after else {
+                if objects.get(&ObjectId::new(kind::PLACEMENT, &id.name))?.is_some() {
+                    return refuse(Code::InvalidRequest, format!("{id} is in use; delete the placement first"));
+                }
+                continue;
+            };
+            for (device, name, old) in before.iter().flat_map(Self::all) {
+                let new = after.devices.get(device).and_then(|volumes| volumes.get(name));
+                if new != Some(&old) && new != Some(&old.given_up()) {
+                    let why = format!(
+                        "{id}: volume {name} on {device} must stay as recorded, or be given up for generation {} in state `new`",
+                        old.given_up().generation
+                    );
+                    return refuse(Code::InvalidRequest, why);
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -157,8 +194,30 @@ mod tests {
     fn observe(record: &VolumeSpec, placed: &[&str], is_found: bool) -> VolumeSpec {
         let service = json!({ "tier": "bronze", "volumes": ["data:/data", "tmp:/tmp"], "disposableVolumes": ["tmp"] });
         let report = record.devices.values().next().and_then(|volumes| volumes["data"].report(is_found));
-        let placed = placed.iter().map(|device| device.parse().unwrap()).collect();
-        record.next(Some(&serde_json::from_value(service).unwrap()), &placed, |_, _| report.as_ref())
+        next(record, Some(&serde_json::from_value(service).unwrap()), placed, "data", report)
+    }
+
+    fn next(
+        record: &VolumeSpec,
+        service: Option<&ServiceDefinition>,
+        placed: &[&str],
+        volume: &str,
+        report: Option<ReplicaStatus>,
+    ) -> VolumeSpec {
+        let mut status = DeviceStatus::default();
+        status.replicas.extend(report.map(|report| (volume_key("shop/db", volume), report)));
+        record.next("shop/db", service, &placed.iter().map(|it| (it.parse().unwrap(), Some(&status))).collect())
+    }
+
+    #[test]
+    fn a_volume_of_the_image_is_recorded_from_its_first_report() {
+        assert_eq!(volume_service(&volume_key("shop/db", "_10b4")), Some("shop/db"));
+        let (mut record, mut known) = (VolumeSpec::default(), VolumeIdentity::default());
+        for (is_found, state) in [(true, New), (true, Present), (false, Missing)] {
+            record = next(&record, None, &["a"], "_10b4", known.report(is_found));
+            known = record.all().next().unwrap().2;
+            assert_eq!(known.state, state);
+        }
     }
 
     fn data(record: &VolumeSpec) -> VolumeIdentity {
@@ -182,8 +241,7 @@ mod tests {
         let new = observe(&VolumeSpec::default(), &["a"], false);
         let left = observe(&observe(&new, &["a"], true), &[], true);
         assert_eq!(observe(&left, &[], false), left);
-        let (old_report, placed) = (data(&new).report(true), ["a".parse().unwrap()].into());
-        let returned = left.next(None, &placed, |_, _| old_report.as_ref());
+        let returned = next(&left, None, &["a"], "data", data(&new).report(true));
         assert_eq!(data(&returned), VolumeIdentity { generation: 1, state: New });
     }
 }

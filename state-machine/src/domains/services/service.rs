@@ -288,6 +288,7 @@ impl Declared for ServiceDefinition {
         for (id, service) in edits.iter().filter_map(|edit| Some((edit.id, edit.after.as_ref()?))) {
             tier::check_replicas(id, service, objects)?;
             checks::no_cycle(id, service, objects)?;
+            checks::role_of_primary(id, service, objects)?;
         }
         let reserving = edits.iter().filter(|edit| edit.after.as_ref().is_some_and(Self::reserves_anything));
         capacity::check_updated(reserving.map(|edit| edit.id), objects)

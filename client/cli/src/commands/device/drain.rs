@@ -1,6 +1,6 @@
 //! `tercet device drain`.
 
-use crate::commands::service::{fleet, rollout};
+use crate::commands::service::{fleet, last_copy, rollout};
 use crate::declared::kinds::DEVICE;
 use crate::declared::{ChangeArgs, Cluster};
 use crate::exit::{Failure, REFUSED, WAITING};
@@ -50,6 +50,9 @@ pub struct Drain {
     /// Move the replicas with volumes too. They start with empty volumes. If several services have volumes here, name those that move
     #[arg(long, value_name = "SERVICES", num_args = 0.., require_equals = true, value_delimiter = ',')]
     abandon_volumes: Option<Vec<String>>,
+    /// Abandon the volumes of a replicated service although none of its other replicas is healthy
+    #[arg(long, requires = "abandon_volumes")]
+    force: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -86,6 +89,10 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
         }
         None => BTreeSet::new(),
     };
+    let is_at_risk = |it: &&String| !command.force && fleet.is_replicated(it) && fleet.holds_volumes_of(&device, it);
+    for service in abandoned.intersection(&pinned).filter(is_at_risk) {
+        last_copy::expect_another(&cluster, service, &device).await?;
+    }
     let kept = &pinned - &abandoned;
     let mut fields = json!({ "drained": true });
     if command.keep_volumes {

@@ -151,7 +151,8 @@ fn picture(HostRoute { host, route, shares, .. }: &HostRoute, weights: Option<&[
     if let Some(service) = route.service.as_ref().filter(|_| shares.is_empty()) {
         let advice = format!("see `{}`", Command::new("tercet service show").arg(service));
         return format!(
-            "{host} has NO endpoint: no replica of {service} serves on a device with an `address`; {advice}"
+            "{host} has NO endpoint: no replica of {service} serves on a device with an `address`, or none holds the role \
+             that a `primary` route needs; {advice}"
         );
     }
     let rows = shares.iter().map(|share| {

@@ -34,7 +34,7 @@ fn table(Listed { services }: &Listed) -> String {
     if services.is_empty() {
         return NONE_DECLARED.to_owned();
     }
-    output::table(&["service", "tier", "image", "running", "devices", "alerts"], services.iter().map(row))
+    output::table(&["service", "tier", "declared image", "running", "devices", "alerts"], services.iter().map(row))
 }
 
 fn row(ServiceDetails { summary, .. }: &ServiceDetails) -> Vec<String> {

@@ -3,6 +3,7 @@
 pub mod advice;
 mod compliance;
 pub mod fleet;
+pub mod last_copy;
 mod list;
 mod logs;
 mod picture;

@@ -35,8 +35,8 @@ pub fn of(
         text += &format!("without {} {group}: {} of {} remain\n", loss.attribute, loss.remaining, devices.len());
     }
     if devices.len() == 2 {
-        text += "two replicas cannot survive a failure, because one is not a majority. Use a [[tier]] with `replicas = 3`, \
-                 or set a `role`, which the clouds grant to the surviving replica\n";
+        text += "two replicas cannot survive a failure, because one is not a majority, unless they have a `role`, which \
+                 the clouds grant to the surviving replica. Without one, use a [[tier]] with `replicas = 3`\n";
     }
     text + &verdict(judged, test_root)
 }

@@ -6,7 +6,7 @@ use crate::session::Globals;
 use serde_json::json;
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::Command;
-use tercet_core::services::kind::{SERVICE, VOLUME};
+use tercet_core::services::kind::{DEVICE, SERVICE, VOLUME};
 use tercet_core::services::{DeviceId, VolumeSpec, VolumeState};
 
 #[derive(Debug, clap::Args)]
@@ -15,7 +15,7 @@ use tercet_core::services::{DeviceId, VolumeSpec, VolumeState};
   tercet service reset-volumes shop/db --device nyc-1 --why 'its disk has failed'
 
 A replica whose volume has vanished is held back, so that it serves no empty database. This gives up the volumes that are missing on the \
-device, and no others. Their data is not used again, even if its disk returns.")]
+device, and no others. Their data is not used again, even if its disk returns. It needs a cluster administrator.")]
 pub struct Args {
     /// The service, as TENANT/NAME
     #[arg(value_name = "SERVICE")]
@@ -23,11 +23,14 @@ pub struct Args {
     /// The device that has lost the volumes
     #[arg(long, value_name = "DEVICE")]
     device: DeviceId,
+    /// Also if no other replica of a replicated service is healthy, so that the empty one becomes the primary
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
 
-pub async fn run(globals: &Globals, Args { service, device, change }: &Args) -> Result<(), Failure> {
+pub async fn run(globals: &Globals, Args { service, device, force, change }: &Args) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let service = cluster.id(SERVICE, Some(service))?;
     cluster.known(&service).await?;
@@ -42,10 +45,14 @@ pub async fn run(globals: &Globals, Args { service, device, change }: &Args) -> 
         }
     }
     if after == before {
+        cluster.known(&ObjectId::new(DEVICE, device.as_str())).await?;
         let elsewhere =
             before.missing().next().map(|(other, _)| format!(", but one is on {other}")).unwrap_or_default();
         let why = format!("no volume of {name} is missing on {device}{elsewhere}; nothing was changed");
         return Err(Failure::new(REFUSED, why));
+    }
+    if !force {
+        super::last_copy::expect_another(&cluster, name, device).await?;
     }
     let plan = cluster.plan([(id.clone(), json!(after))]).await?;
     // The plan reads the object again. If a disk has returned meanwhile, its data must stay.

@@ -132,6 +132,7 @@ async fn a_replica_whose_volume_has_vanished_is_held_back_until_its_disk_returns
         shop.disks.clear();
         shop.play(5).await;
         assert!(shop.running().is_empty() && shop.has_alert("shop/web.volume-lost").await);
+        assert!(!shop.has_alert("shop/web.failing").await);
         match is_accepted {
             true => {
                 let accepted = json!({ "devices": { "a": { "data": { "generation": 1, "state": "new" } } } });
@@ -144,6 +145,11 @@ async fn a_replica_whose_volume_has_vanished_is_held_back_until_its_disk_returns
         assert_eq!(recorded, json!({ "generation": u8::from(is_accepted), "state": "present" }));
         assert_eq!(shop.running(), "a=v1");
     }
+    let earlier = json!({ "a": { "data": { "generation": 0, "state": "present" } } });
+    for devices in [earlier, json!({})] {
+        let refusal = shop.refusal("volume", json!({ "devices": devices })).await;
+        assert!(refusal.contains("must stay as recorded"), "{refusal}");
+    }
     shop.disks = [("a", 0)].into();
     shop.play(3).await;
     assert_eq!(shop.running(), "", "the disk that was given up has returned in place of the new one");
@@ -152,6 +158,7 @@ async fn a_replica_whose_volume_has_vanished_is_held_back_until_its_disk_returns
 #[tokio::test(start_paused = true)]
 async fn a_drain_abandons_the_volumes_of_one_service_and_they_do_not_come_back() {
     let mut shop = with_volume(1).await;
+    shop.clouds.declare("service", "shop/other", json!({ "tier": "bronze" })).await;
     shop.change_device(0, json!({ "drained": true, "abandonServices": ["shop/other"] })).await;
     shop.play(15).await;
     assert_eq!(shop.placed().await, "a");
@@ -179,4 +186,10 @@ async fn long_variables_are_accepted_and_a_refusal_names_the_variable_or_the_fie
         let refusal = shop.refusal("service", with("v1", fields)).await;
         assert!(refusal.contains(why), "{refusal}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_keeps_its_role_while_a_route_leads_to_its_primary() {
+    let refusal = replicated("agent").await.refusal("service", stateful(json!({}))).await;
+    assert!(refusal.contains("needs its `role`"), "{refusal}");
 }
