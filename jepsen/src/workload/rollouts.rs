@@ -18,7 +18,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 use stateful::{LEASE_MS, PRIMARY_HOST, ROLE};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::http::Call;
@@ -320,7 +320,7 @@ async fn clear(world: &World, at: &str) -> bool {
         operations = there(vec![("placement", SERVICE)]);
     }
     if operations.is_empty() {
-        let mut recorded = stateful::recorded(&listed).devices.into_values().flat_map(|volumes| volumes.into_values());
+        let mut recorded = stateful::recorded(&listed).devices.into_values().flat_map(BTreeMap::into_values);
         let keeps_volumes = recorded.any(|volume| volume.state != VolumeState::New);
         if keeps_volumes || !there(["rollout", "placement", "move"].map(|kind| (kind, SERVICE)).into()).is_empty() {
             return false;

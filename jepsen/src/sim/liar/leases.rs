@@ -95,7 +95,7 @@ impl Liar {
             .collect();
         let anybody = HolderId::new("x0").expect("letters and digits");
         for cloud in self.others() {
-            if let Some(look) = look(self.port(), &cloud, &spec, &anybody).await {
+            if let Some(look) = look(self.port(), &cloud, spec, &anybody).await {
                 two.iter_mut().for_each(|campaign| campaign.at_least(look.least_token));
             }
         }
