@@ -11,7 +11,12 @@ use tercet_core::services::{DeviceId, Phase};
 pub async fn expect_another(cluster: &Cluster<'_>, service: &str, device: &DeviceId) -> Result<(), Failure> {
     let read = |cloud: OneCloud| async move { cloud.service_details(service).await };
     let what = format!("whether another replica of {service} is healthy");
-    if *cluster.client.quorum_by(&what, read, |details| Some(is_safe(details, device))).await?.0 {
+    let judge = |ServiceDetails { summary, definition, replicas, .. }: &ServiceDetails| {
+        let is_replicated = definition.as_ref().is_some_and(|it| it.may_replicate() && it.image.is_some());
+        let others = summary.devices.iter().map(|replica| &replica.device).filter(|it| *it != device);
+        Some(!is_replicated || is_safe(&Vec::from_iter(others.map(|other| replicas.get(other).map(|it| it.phase)))))
+    };
+    if *cluster.client.quorum_by(&what, read, judge).await?.0 {
         return Ok(());
     }
     let why = format!(
@@ -21,9 +26,18 @@ pub async fn expect_another(cluster: &Cluster<'_>, service: &str, device: &Devic
     Err(Failure::new(REFUSED, why))
 }
 
-fn is_safe(ServiceDetails { summary, definition, replicas, .. }: &ServiceDetails, device: &DeviceId) -> bool {
-    let is_replicated = definition.as_ref().is_some_and(|it| it.may_replicate() && it.image.is_some());
-    let others = Vec::from_iter(summary.devices.iter().map(|replica| &replica.device).filter(|it| *it != device));
-    let is_healthy = |other: &&DeviceId| replicas.get(*other).is_some_and(|it| it.phase == Phase::Healthy);
-    !is_replicated || others.is_empty() || others.iter().any(is_healthy)
+/// `others` has the phase of each other replica, if it reports one.
+fn is_safe(others: &[Option<Phase>]) -> bool {
+    others.is_empty() || others.contains(&Some(Phase::Healthy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_emptied_only_if_it_is_the_only_one_or_another_is_healthy() {
+        assert!(is_safe(&[]) && is_safe(&[None, Some(Phase::Healthy)]));
+        assert!(!is_safe(&[None]) && !is_safe(&[Some(Phase::Starting), Some(Phase::Failed)]));
+    }
 }
