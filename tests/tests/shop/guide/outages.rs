@@ -140,7 +140,7 @@ impl Trial<'_> {
         self.guide.await_orders();
         let orders = self.guide.orders();
         self.guide.assert_stored(&orders);
-        let gaps = orders[before - 1..].windows(2).map(|pair| (pair[1].at - pair[0].at, pair[0].at - begun));
+        let gaps = orders[before - 1..].windows(2).map(|pair| (pair[1].at - pair[0].at, (pair[0].at - begun).max(0.0)));
         let (pause, from) = gaps.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap();
         let figure = format!(
             "{what}: orders paused for {pause:.1} s of at most {limit} s, from second {from:.0} of {:.0}; {primary} has all {} orders",
