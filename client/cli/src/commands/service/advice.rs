@@ -53,6 +53,12 @@ impl Advice {
                     "the release command of {service} runs without its volumes; if it migrates them, add `release_volumes = true`"
                 ));
             }
+            if after.release_volumes && after.replicas != Some(1) {
+                let service = &step.id.name;
+                advice.warnings.push(format!(
+                    "if {service} has several replicas, its release command migrates the volumes of only one"
+                ));
+            }
             if before.is_some_and(|before| before.image.is_some() && !before.has_container_of(&after)) {
                 advice.warnings.extend(gap(cluster, &step.id.name, &after).await);
             }
