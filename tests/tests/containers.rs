@@ -403,8 +403,10 @@ fn an_ordinary_image_gets_its_user_files_and_identity_and_a_command_probes_it(de
 
     run("echo 0/3000900 > /dev/shm/ready");
     eventually("it leads, and its position is known", LIMIT, || {
-        let shown = device.cluster.cli().run(&["role", "show", "primary", "--tenant", "shop"]).text();
-        check(shown.contains("50333952") && !run("cat /run/tercet/token || :").is_empty(), || shown)
+        let url = format!("{}/federation/leader?tenant=shop&lease=primary", device.cluster.url("aws-1"));
+        let election = device.cluster.api().get(&url).send().ok();
+        let is_known = election["candidates"][0]["epoch"] == 0x300_0900;
+        check(is_known && !run("cat /run/tercet/token || :").is_empty(), || election.to_string())
     });
 }
 

@@ -121,7 +121,10 @@ impl Rollouts {
             let _ = until(end, "", || std::future::ready(self.devices.images().len() == REPLICAS)).await;
             world.note(NAME, &Note::Ended { images: self.devices.images() });
             for cloud in world.clouds.iter().filter(|_| is_replicated(world)) {
-                let follows = || stateful::answered(world, cloud).map(|it| it.is_some_and(|it| it.len() == 1 && it == self.devices.primaries()));
+                let follows = || {
+                    stateful::answered(world, cloud)
+                        .map(|it| it.is_some_and(|it| it.len() == 1 && it == self.devices.primaries()))
+                };
                 until(end, "the route does not lead to the primary", follows).await?;
             }
             Ok(())
@@ -288,8 +291,11 @@ async fn declare(world: &World, at: &str) -> bool {
 /// Undoes the drains of a replicated service, which stop its replicas. Returns whether there was none.
 async fn undrain(world: &World, at: &str) -> bool {
     let Some(listed) = Listed::at(world, at).await else { return false };
-    let is_drained = |at: &usize| is_replicated(world) && listed.spec("device", DEVICES[*at]).is_some_and(|it| it["drained"] == true);
-    let undo: Vec<_> = (0..DEVICES.len()).filter(is_drained).map(|at| listed.put("device", DEVICES[at], &device(at, false))).collect();
+    let is_drained = |at: &usize| {
+        is_replicated(world) && listed.spec("device", DEVICES[*at]).is_some_and(|it| it["drained"] == true)
+    };
+    let undo: Vec<_> =
+        (0..DEVICES.len()).filter(is_drained).map(|at| listed.put("device", DEVICES[at], &device(at, false))).collect();
     undo.is_empty() || {
         listed.make(undo, &[]).await;
         false
@@ -314,7 +320,8 @@ async fn clear(world: &World, at: &str) -> bool {
         let ids = ids.into_iter().filter(|(kind, name)| listed.spec(kind, name).is_some());
         ids.map(|(kind, name)| listed.put(kind, name, &Value::Null)).collect()
     };
-    let mut operations = there(vec![("route", ZONE), ("route", PRIMARY_HOST), ("service", SERVICE), ("role", ROLE_NAME)]);
+    let mut operations =
+        there(vec![("route", ZONE), ("route", PRIMARY_HOST), ("service", SERVICE), ("role", ROLE_NAME)]);
     // The clouds keep the placement of a deleted service that has volumes.
     if operations.is_empty() && has_volume(world) {
         operations = there(vec![("placement", SERVICE)]);

@@ -84,12 +84,14 @@ pub async fn vote(port: &dyn Port, cloud: &str, signed: &SignedClaim) -> Option<
 
 /// Shows a cloud who holds the lease. Whether it took that.
 pub async fn show(port: &dyn Port, cloud: &str, grant: &Grant) -> bool {
-    let call = call(Method::PUT, &path(&grant.claim.tenant, &grant.claim.lease, Some("grant"))).json(&GrantRequest::from(grant));
+    let call = call(Method::PUT, &path(&grant.claim.tenant, &grant.claim.lease, Some("grant")))
+        .json(&GrantRequest::from(grant));
     matches!(tokio::time::timeout(LOOK, port.call(cloud, call)).await, Ok(Ok(_)))
 }
 
 pub async fn tell_release(port: &dyn Port, cloud: &str, release: &Release) {
-    let call = call(Method::POST, &path(&release.tenant, &release.lease, Some("release"))).json(&ReleaseRequest::from(release));
+    let call = call(Method::POST, &path(&release.tenant, &release.lease, Some("release")))
+        .json(&ReleaseRequest::from(release));
     let _ = tokio::time::timeout(LOOK, port.call(cloud, call)).await;
 }
 

@@ -215,8 +215,10 @@ pub fn primary_last(run: &Run<'_>) -> Verdict {
         Note::Replaced { device, image, was_primary } => {
             images.insert(device.clone(), image.clone());
             was_updated |= was_primary;
-            (was_primary && at_ms >= excused_until_ms && images.values().flatten().any(|other| Some(other) != image.as_ref()))
-                .then(|| format!("the primary {device} was updated at {at_ms} ms, before a standby: {images:?}"))
+            (was_primary
+                && at_ms >= excused_until_ms
+                && images.values().flatten().any(|other| Some(other) != image.as_ref()))
+            .then(|| format!("the primary {device} was updated at {at_ms} ms, before a standby: {images:?}"))
         }
         _ => None,
     });

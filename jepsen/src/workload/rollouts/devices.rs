@@ -108,7 +108,8 @@ impl Devices {
     /// The device loses its container and its volume, provided that the clouds have recorded that volume.
     pub fn reinstall(&self, world: &World, at: usize) {
         let mut device = lock(&self.all[at]);
-        let present = device.volume().filter(|it| it.state == VolumeState::Present && device.disk.contains(&it.generation));
+        let present =
+            device.volume().filter(|it| it.state == VolumeState::Present && device.disk.contains(&it.generation));
         if let Some(VolumeIdentity { generation, .. }) = present {
             (device.container, device.disk, device.is_healthy) = Default::default();
             world.note(NAME, &Note::Hung { device: DEVICES[at].into() });

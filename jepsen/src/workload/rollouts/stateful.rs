@@ -31,7 +31,8 @@ pub async fn run(world: &Arc<World>, devices: &Devices, phase: u64) {
         let spec = Spec { tenant, lease, scope: Scope::Global, duration_ms: LEASE_MS, preferred: None, frozen: false };
         let stand = &Stand::new(world, spec);
         let campaign = |at: usize| async move {
-            let (name, random) = (DEVICES[at].parse().expect("a plain name"), world.random(NAME, 100 * phase + at as u64));
+            let (name, random) =
+                (DEVICES[at].parse().expect("a plain name"), world.random(NAME, 100 * phase + at as u64));
             let holds = |holds| devices.set_primary(world, at, holds);
             campaign_as(world, stand, &name, random, || devices.is_healthy(at), holds).await;
         };
