@@ -31,6 +31,14 @@ pub(crate) fn election(view: &View<'_>, lease: &Lease) -> Result<Election, Broke
     Ok(elect(&agents, lease, view.now))
 }
 
+/// Whether a ready candidate with a higher position ranks before this one. The last holder does not count, because it has
+/// released the role or lost it.
+pub(super) fn is_behind(election: &Election, lease: &Lease, candidate: &HolderId) -> bool {
+    let Some(place) = election.candidates.iter().position(|it| it.agent == *candidate) else { return false };
+    let (epoch, last) = (election.candidates[place].epoch, lease.vote.as_ref().map(|vote| &vote.claim.holder));
+    election.candidates[..place].iter().any(|it| it.ready && it.epoch > epoch && Some(&it.agent) != last)
+}
+
 /// Presents a replica as an agent that stands for the role. Its device's heartbeat has its readiness and position.
 fn replica(view: &View<'_>, lease: &Lease, service: &str, device: &DeviceId) -> Result<Option<AgentRecord>, Broken> {
     let agent = spec::<DeviceDefinition>(view.records, &ObjectId::new(DEVICE, device.as_str()))?

@@ -1,7 +1,7 @@
 //! This cloud's votes on leases. The leader decides by its monotonic clock when an earlier vote has expired, Raft commits the new vote,
 //! and exactly `threshold` nodes sign what their own replicas hold. Followers forward requests to the leader.
 
-use super::candidates::election;
+use super::candidates::{election, is_behind};
 use super::peer_status::Stats;
 use super::rotation::own_key;
 use super::signers::{follow, gather};
@@ -28,16 +28,20 @@ use tokio::time::Instant;
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a new leader retries its first linearizable read.
 const RETRY: Duration = Duration::from_millis(50);
+/// How long a released role waits for a candidate with a higher position.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// Measures how long this leader has known each lease vote, on its monotonic clock.
 pub(super) struct Clock {
     started: Instant,
     waits: Mutex<Waits>,
+    /// Like `waits`, for the release of each vote.
+    releases: Mutex<Waits>,
 }
 
 impl Default for Clock {
     fn default() -> Self {
-        Self { started: Instant::now(), waits: Mutex::default() }
+        Self { started: Instant::now(), waits: Mutex::default(), releases: Mutex::default() }
     }
 }
 
@@ -45,6 +49,11 @@ impl Clock {
     /// Returns how long this leader has known the latest vote on a lease. The first call for a vote starts its timer.
     fn known_for(&self, lease: &Lease) -> Duration {
         lock(&self.waits).known_for(lease, self.started.elapsed())
+    }
+
+    /// Returns how long this leader has known that the lease is released to anybody, if it is.
+    fn released_for(&self, lease: &Lease) -> Option<Duration> {
+        (lease.released == Some(None)).then(|| lock(&self.releases).known_for(lease, self.started.elapsed()))
     }
 }
 
@@ -130,7 +139,13 @@ fn status(shared: &Shared, lease: Lease, candidate: Option<HolderId>) -> Result<
         let election = election(&view, &lease)?;
         Ok((view.state.look(&lease, candidate.as_ref(), &election, known_for), election))
     };
-    let (look, election) = shared.replica.read(judge).map_err(stopped)?;
+    let (mut look, election) = shared.replica.read(judge).map_err(stopped)?;
+    if let Some(released_for) = shared.leases.released_for(&lease)
+        && candidate.is_some_and(|candidate| is_behind(&election, &lease, &candidate))
+    {
+        let left_ms = HEAD_START.saturating_sub(released_for).as_millis() as u64;
+        look.free_in_ms = look.free_in_ms.map(|free_in_ms| free_in_ms.max(left_ms));
+    }
     let holds = lease.vote.is_some() && lease.released.is_none() && !lease.left(known_for).is_zero();
     Ok(LeaseStatus { lease, look, election, holds })
 }

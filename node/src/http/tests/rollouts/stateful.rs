@@ -2,7 +2,7 @@
 
 use super::placement::{stateful, with_volume};
 use super::*;
-use tercet_api::leases::{ClaimRequest, GrantRequest, VoteAnswer};
+use tercet_api::leases::{ClaimRequest, GrantRequest, ReleaseRequest, VoteAnswer};
 use tercet_core::leases::{Campaign, Scope, Spec};
 use tercet_core::signature::SigningKey;
 
@@ -108,6 +108,23 @@ async fn replicas_are_candidates_in_the_order_of_their_positions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_released_role_waits_briefly_for_the_replica_with_the_highest_position() {
+    let mut shop = replicated("agent").await;
+    shop.positions = [("a", 100), ("b", 900), ("c", 500)].into();
+    let release = shop.elect("on-b", 1).await.release(None).unwrap();
+    let release = json!(ReleaseRequest::from(&release));
+    shop.clouds.post("aws-1", &format!("{ROLE}/release"), &release).await;
+    let wait_of = async |shop: &Shop, candidate: &str| {
+        let look = shop.clouds.get("aws-1", &format!("{ROLE}?candidate={candidate}")).await;
+        look.expect(200).json()["freeInMs"].as_u64().unwrap()
+    };
+    assert!(wait_of(&shop, "on-a").await > 1_000);
+    assert_eq!(wait_of(&shop, "on-c").await, 0);
+    shop.play(3).await;
+    assert_eq!(wait_of(&shop, "on-a").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drain_stops_the_replica_of_a_replicated_service_until_it_is_undone_and_its_peers_still_list_it() {
     let mut shop = replicated("program").await;
     let mut holder = shop.elect("b", 1).await;
@@ -164,9 +181,14 @@ async fn a_drain_abandons_the_volumes_of_one_service_and_they_do_not_come_back()
     assert_eq!(shop.placed().await, "a");
     shop.change_device(0, json!({ "drained": true, "abandonServices": ["shop/web"] })).await;
     shop.play(25).await;
-    assert_eq!(shop.running(), "b=v1");
+    assert!(["b=v1", "c=v1", "d=v1"].contains(&shop.running().as_str()), "{}", shop.running());
     shop.change_device(0, json!({})).await;
-    shop.change_device(1, json!({ "drained": true, "abandonVolumes": true })).await;
+    // The device with the replica is drained last, so that the replica can only return.
+    let mut others = [1, 2, 3];
+    others.sort_by_key(|at| shop.running().starts_with(DEVICES[*at]));
+    for at in others {
+        shop.change_device(at, json!({ "drained": true, "abandonVolumes": true })).await;
+    }
     shop.play(25).await;
     assert_eq!(shop.running(), "a=v1");
     assert_eq!(shop.get("/v1/devices/a").await["assignments"]["shop/web"]["volumes"]["data"]["generation"], 1);
