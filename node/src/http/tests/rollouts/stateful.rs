@@ -116,7 +116,7 @@ async fn a_released_role_waits_briefly_for_the_replica_with_the_highest_position
     shop.clouds.post("aws-1", &format!("{ROLE}/release"), &release).await;
     let wait_of = async |shop: &Shop, candidate: &str| {
         let look = shop.clouds.get("aws-1", &format!("{ROLE}?candidate={candidate}")).await;
-        look.expect(200).json()["freeInMs"].as_u64().unwrap()
+        look.expect(200).json()["lease"]["freeInMs"].as_u64().unwrap()
     };
     assert!(wait_of(&shop, "on-a").await > 1_000);
     assert_eq!(wait_of(&shop, "on-c").await, 0);
