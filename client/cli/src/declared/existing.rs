@@ -34,7 +34,7 @@ pub fn agreed(kind: &str, said: &Said, is_quorum: impl Fn(Vec<&CloudId>) -> bool
     }
     let first = match &said[..] {
         [] => return Err("no cloud has it".into()),
-        [(only, _)] => return Err(format!("only {only} has it, and two clouds must agree; create it again")),
+        [(only, _)] => return Err(format!("only cloud {only} has it, and two clouds must agree; create it again")),
         [(_, first), ..] => first,
     };
     let names = BTreeSet::from_iter(said.iter().flat_map(|(_, spec)| spec.keys()));
@@ -69,6 +69,6 @@ mod tests {
         assert_eq!(Value::Object(spec), json!({"confirm": "auto", "keys": [], "unsigned": true, "maxPending": 5}));
         let why = agreed("tenant", &[said("aws", 5), said("gcp", 6)]).unwrap_err();
         assert_eq!(why, "the clouds disagree on max_pending (aws: 5; gcp: 6)");
-        assert!(agreed("tenant", &[said("aws", 5)]).unwrap_err().starts_with("only aws has it"));
+        assert!(agreed("tenant", &[said("aws", 5)]).unwrap_err().starts_with("only cloud aws has it"));
     }
 }
