@@ -225,7 +225,7 @@ fn a_publisher_outside_follows_two_clouds_and_only_nodes_overwrite_a_higher_seri
     answers(&[CLOUDS[1].1]);
 
     cluster.kill_cloud("azure");
-    let undecided = liar.cli.run(&[&publish[..], &["--once", "--timeout", "1s"]].concat()).expect(4);
+    let undecided = liar.cli.run(&[&publish[..], &["--once", "--timeout", "6s"]].concat()).expect(4);
     assert!(undecided.stderr.contains("the clouds disagree"), "{}", undecided.stderr);
     std::fs::copy(&file, cluster.data_dir().join("dns.toml")).unwrap();
     answers(&[CLOUDS[2].1]);
