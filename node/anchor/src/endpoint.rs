@@ -207,7 +207,7 @@ impl Endpoint {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder().redirect(Policy::none()).timeout(self.timeout).user_agent("tercet");
         // Otherwise HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.
-        let client = if is_loopback(&url) { client.no_proxy() } else { client };
+        let client = if is_loopback(&url) || is_proxy_disabled() { client.no_proxy() } else { client };
         let client = match self.authorities()? {
             Some(authorities) => client.tls_certs_only(authorities),
             None if url.scheme() == "http" => client.tls_certs_only([]),
@@ -295,6 +295,12 @@ pub fn read_line(file: &Path) -> Result<String, String> {
     }
     let line = Some(text.trim()).filter(|line| !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_graphic()));
     line.map(str::to_owned).ok_or_else(|| "it must hold one line without spaces".into())
+}
+
+/// Whether `NO_PROXY` lists `*`. reqwest applies that only to host names, and would still use the proxy for an address.
+fn is_proxy_disabled() -> bool {
+    let hosts = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
+    hosts.is_ok_and(|hosts| hosts.split(',').any(|host| host.trim() == "*"))
 }
 
 fn is_loopback(url: &Url) -> bool {

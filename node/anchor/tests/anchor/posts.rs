@@ -50,3 +50,22 @@ async fn https_to_a_plain_port_is_explained() {
     let message = post(&url).await.message;
     assert!(message.contains("does not answer with TLS"), "{message}");
 }
+
+#[tokio::test]
+async fn a_star_in_no_proxy_covers_a_receiver_that_is_named_by_address() {
+    // The test runs itself again, to have its own environment.
+    if let Ok(status) = std::env::var("EXPECTED_STATUS") {
+        // This spelling of the address is not exempt from the proxy.
+        let receiver = serve(|_, _| response(410, b"")).replace("127.0.0.1", "[::ffff:127.0.0.1]");
+        let message = post(&receiver).await.message;
+        return assert!(message.contains(&status), "{message}");
+    }
+    let proxy = serve(|_, _| response(502, b""));
+    for (hosts, status) in [("*", "410"), ("other.invalid, *", "410"), ("other.invalid", "502")] {
+        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        test.arg("posts::a_star_in_no_proxy").env_clear();
+        let output = test.envs([("HTTP_PROXY", &*proxy), ("NO_PROXY", hosts), ("EXPECTED_STATUS", status)]).output();
+        let output = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(output.contains("ok. 1 passed"), "{hosts}: {output}");
+    }
+}
