@@ -2,6 +2,8 @@
 //! CMS allows BER around the signed parts, so indefinite lengths and strings in pieces are read too.
 
 use crate::{number, take};
+use x509_cert::der::Decode;
+use x509_cert::spki::AlgorithmIdentifierRef;
 
 pub const BOOLEAN: u8 = 0x01;
 pub const INTEGER: u8 = 0x02;
@@ -9,7 +11,6 @@ pub const BITS: u8 = 0x03;
 pub const OCTETS: u8 = 0x04;
 pub const NULL: u8 = 0x05;
 pub const OID: u8 = 0x06;
-pub const UTC_TIME: u8 = 0x17;
 pub const TIME: u8 = 0x18;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
@@ -40,9 +41,11 @@ impl<'a> Der<'a> {
         if *self.0.first()? == tag { Some(self.any()?.1) } else { None }
     }
 
-    /// The object identifier of an `AlgorithmIdentifier`.
+    /// The object identifier of an `AlgorithmIdentifier`, if one is next.
     pub fn algorithm(&mut self) -> Option<&'a [u8]> {
-        Some(self.get(SEQUENCE)?.get(OID)?.0)
+        self.0.first().filter(|tag| **tag == SEQUENCE)?;
+        let (_, mut fields, whole) = self.any()?;
+        AlgorithmIdentifierRef::from_der(whole).ok().and(Some(fields.get(OID)?.0))
     }
 
     /// An `OCTET STRING`, whole or in pieces.
@@ -55,12 +58,6 @@ impl<'a> Der<'a> {
     /// A `BIT STRING` of whole bytes.
     pub fn bits(&mut self) -> Option<&'a [u8]> {
         self.get(BITS)?.0.strip_prefix(&[0])
-    }
-
-    /// The tags and contents of all elements; `None` if one is malformed.
-    pub fn all(mut self) -> Option<Vec<(u8, Self)>> {
-        let all = Vec::from_iter(std::iter::from_fn(|| self.any().map(|(tag, contents, _)| (tag, contents))));
-        self.0.is_empty().then_some(all)
     }
 }
 

@@ -136,6 +136,10 @@ pub fn verify(method: &str, digest: &Hash, proof: &[u8], authorities: &Authoriti
     match method.parse()? {
         Method::Rfc3161 => {
             let token = rfc3161::verify(proof, digest, authorities)?;
+            if let Some(defect) = token.defect {
+                let unchecked = Some("that the snapshot existed at the time that this receipt states".into());
+                return Ok(Claim { says: format!("DOES NOT VERIFY, because {defect}"), unchecked, time: None });
+            }
             let unchecked =
                 format!("that you trust the signer, whose certificate has the SHA-256 hash {}", token.signer);
             let says = format!("time-stamped at {}", token.time.to_rfc3339());

@@ -76,13 +76,15 @@ pub struct Verified {
     pub time: WallMillis,
     /// The hash of the signer's certificate.
     pub signer: Hash,
+    /// The rule of RFC 3161 that an intact token breaks. Releases before 0.3.0 stored such receipts.
+    pub defect: Option<&'static str>,
     nonce: Vec<u8>,
 }
 
-/// Without trusted authorities, everything but the signer's chain is verified.
+/// Without trusted authorities, the signer's chain is not verified, and a [defect](Verified::defect) is no error.
 pub fn verify(reply: &[u8], digest: &Hash, trusted: &Authorities) -> Result<Verified, String> {
     let token = Token::parse(reply).ok_or(MALFORMED)?;
-    let (imprint, time, nonce) = token.info().ok_or(MALFORMED)?;
+    let Info { version, imprint, time, nonce, authority } = token.info().ok_or(MALFORMED)?;
     if imprint != (SHA256, &digest.0[..]) {
         return Err("it stamps another digest".into());
     }
@@ -102,13 +104,22 @@ pub fn verify(reply: &[u8], digest: &Hash, trusted: &Authorities) -> Result<Veri
         return Err(format!("its signature is wrong, or its signer's key is not {SUPPORTED}"));
     }
     certificate.may_stamp(time).map_err(|why| format!("its signer's certificate {why}"))?;
+    let rules = [
+        (certificate.only_stamps(), "its signer's certificate is not reserved for signing time-stamps"),
+        (certificate.has_id(token.signer_id), "it does not name its signer by issuer and serial number"),
+        (authority.is_none_or(|name| certificate.has_name(name.0)), "it names another authority than its signer"),
+        (version == [1], "its version is not 1"),
+        (token.lists_hash(), "it does not list its signer's hash algorithm"),
+    ];
+    let defect = rules.into_iter().find_map(|(holds, defect)| (!holds).then_some(defect));
     if !trusted.is_empty() {
+        defect.map_or(Ok(()), Err)?;
         let offered = Vec::from_iter(token.certificates.iter().filter_map(|it| Certificate::parse(it)));
         let roots = Vec::from_iter(trusted.0.iter().filter_map(|it| Certificate::parse(it)));
         let chained = certificate.chain(&offered, &roots, time);
         chained.map_err(|why| format!("no trusted authority certifies its signer for time-stamping ({why})"))?;
     }
-    Ok(Verified { time, signer: sha256(signer), nonce: nonce.to_vec() })
+    Ok(Verified { time, signer: sha256(signer), defect, nonce: nonce.to_vec() })
 }
 
 /// The status of a reply (0 and 1 grant the request), its text, and what follows it.
@@ -121,12 +132,21 @@ fn status(reply: &[u8]) -> Option<(u8, Option<&str>, Der<'_>)> {
     Some((status, says, reply))
 }
 
-/// The identifier of a hash algorithm, and a hash.
-type Imprint<'a> = (&'a [u8], &'a [u8]);
+/// The signed contents of a token, `TSTInfo`.
+struct Info<'a> {
+    version: &'a [u8],
+    /// The identifier of a hash algorithm, and a hash.
+    imprint: (&'a [u8], &'a [u8]),
+    time: WallMillis,
+    nonce: &'a [u8],
+    authority: Option<Der<'a>>,
+}
 
 struct Token<'a> {
     info: Vec<u8>,
     certificates: Vec<&'a [u8]>,
+    hashes: Der<'a>,
+    signer_id: Der<'a>,
     hash: &'a [u8],
     attributes: Der<'a>,
     /// The attributes with their tag and length.
@@ -140,29 +160,35 @@ impl<'a> Token<'a> {
         let mut content = rest.get(SEQUENCE)?;
         content.get(OID).filter(|kind| kind.0 == SIGNED_DATA)?;
         let mut data = content.get(CONTEXT)?.get(SEQUENCE)?;
-        let (_version, _hashes, mut inner) = (data.get(INTEGER)?, data.get(SET)?, data.get(SEQUENCE)?);
+        let (_version, hashes, mut inner) = (data.get(INTEGER)?, data.get(SET)?, data.get(SEQUENCE)?);
         inner.get(OID).filter(|kind| kind.0 == TST_INFO)?;
         let info = inner.get(CONTEXT)?.octets()?;
         let (mut listed, _revocations) = (data.get(CONTEXT).unwrap_or_default(), data.get(CONTEXT + 1));
         let certificates = std::iter::from_fn(|| Some(listed.any()?.2)).collect();
         let mut signers = data.get(SET)?;
         let mut signer = signers.get(SEQUENCE).filter(|_| signers.0.is_empty())?;
-        let (_version, _id, hash) = (signer.get(INTEGER)?, signer.any()?, signer.algorithm()?);
+        let (_version, signer_id, hash) = (signer.get(INTEGER)?, signer.any()?, signer.algorithm()?);
         let (CONTEXT, attributes, signed) = signer.any()? else { return None };
         let (_algorithm, signature) = (signer.algorithm()?, signer.get(OCTETS)?.0);
-        Some(Self { info, certificates, hash, attributes, signed, signature })
+        let signer_id = if signer_id.0 == SEQUENCE { signer_id.1 } else { Der::default() };
+        Some(Self { info, certificates, hashes, signer_id, hash, attributes, signed, signature })
     }
 
-    /// The imprint, time and nonce of `TSTInfo`.
-    fn info(&self) -> Option<(Imprint<'_>, WallMillis, &[u8])> {
+    fn lists_hash(&self) -> bool {
+        let mut hashes = self.hashes;
+        std::iter::from_fn(|| hashes.algorithm()).any(|it| it == self.hash)
+    }
+
+    fn info(&self) -> Option<Info<'_>> {
         let mut info = Der(&self.info).get(SEQUENCE)?;
-        let (_version, _policy, mut imprint) = (info.get(INTEGER)?, info.get(OID)?, info.get(SEQUENCE)?);
+        let (version, _policy, mut imprint) = (info.get(INTEGER)?.0, info.get(OID)?, info.get(SEQUENCE)?);
         let (_serial, time) = (info.get(INTEGER)?, str::from_utf8(info.get(TIME)?.0).ok()?);
         let (_accuracy, _ordering, nonce) = (info.get(SEQUENCE), info.get(BOOLEAN), info.get(INTEGER));
         let [year, month, day, hour, minute] = [0..4, 4..6, 6..8, 8..10, 10..12].map(|digits| time.get(digits));
         let time = format!("{}-{}-{}T{}:{}:{}", year?, month?, day?, hour?, minute?, time.get(12..)?);
         let imprint = (imprint.algorithm()?, imprint.get(OCTETS)?.0);
-        Some((imprint, WallMillis::from_rfc3339(&time)?, nonce.unwrap_or_default().0))
+        let (time, nonce) = (WallMillis::from_rfc3339(&time)?, nonce.unwrap_or_default().0);
+        Some(Info { version, imprint, time, nonce, authority: info.get(CONTEXT) })
     }
 
     /// The contents of a signed attribute's value.

@@ -1,254 +1,193 @@
-//! Certificate paths of time-stamping authorities (RFC 5280, section 6), validated at the time of the token.
-//!
-//! A verifier for TLS does not fit: authorities mark their policies as critical, sign with their root's own key, and constrain
-//! directory names. Like `openssl ts -verify`, this checks neither policies nor revocation.
+//! Certificates of time-stamping authorities, checked at the time of the token. `x509-cert` parses them, and `pkix-path` validates a
+//! path (RFC 5280, section 6). This module lists the candidate paths, and adds the rules of RFC 3161. Revocation is not checked.
 
-use crate::der::{BITS, BOOLEAN, CONTEXT, Der, INTEGER, OCTETS, OID, SEQUENCE, TIME, UTC_TIME};
-use crate::number;
+use crate::der::{Der, SEQUENCE};
 use crate::signature::{self, SUPPORTED, Sha2};
+use pkix_path::{Error, SignatureVerifier, TrustAnchor, ValidationPolicy, names_match, validate_path};
+use std::collections::BTreeSet;
 use tercet_core::time::WallMillis;
+use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_TIME_STAMPING};
+use x509_cert::der::{Decode, Encode};
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages, SubjectAltName};
+use x509_cert::name::Name;
+use x509_cert::spki::{AlgorithmIdentifierRef, SubjectPublicKeyInfoRef};
+use x509_cert::{TbsCertificate, Version};
 
-const KEY_USAGE: &[u8] = b"\x55\x1d\x0f";
-const ALTERNATIVE_NAMES: &[u8] = b"\x55\x1d\x11";
-const BASIC_CONSTRAINTS: &[u8] = b"\x55\x1d\x13";
-const NAME_CONSTRAINTS: &[u8] = b"\x55\x1d\x1e";
-const PURPOSES: &[u8] = b"\x55\x1d\x25";
-/// Extensions that may be critical. The last five are revocation lists, and policies with their mappings and limits.
-const UNDERSTOOD: [&[u8]; 10] = [
-    KEY_USAGE,
-    ALTERNATIVE_NAMES,
-    BASIC_CONSTRAINTS,
-    NAME_CONSTRAINTS,
-    PURPOSES,
-    b"\x55\x1d\x1f",
-    b"\x55\x1d\x20",
-    b"\x55\x1d\x21",
-    b"\x55\x1d\x24",
-    b"\x55\x1d\x36",
-];
-const ANY_PURPOSE: &[u8] = b"\x55\x1d\x25\x00";
-const TIME_STAMPING: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x03\x08";
-/// In the first byte of the key usage.
-const SIGNS_CERTIFICATES: u8 = 0x04;
-/// Tags of a `GeneralName`.
-const EMAIL: u8 = 0x81;
-const DNS: u8 = 0x82;
-const DIRECTORY: u8 = CONTEXT + 4;
-/// The most signatures that the search for a path verifies, which also bounds its length.
-const MAX_SIGNATURES: usize = 32;
+/// The most issuers that the search for a path tries, which also bounds its length.
+const MAX_ISSUERS: usize = 32;
 
-pub struct Certificate<'a> {
-    pub bytes: &'a [u8],
-    signed: &'a [u8],
-    algorithm: Der<'a>,
-    signature: &'a [u8],
-    issuer: Name,
-    subject: Name,
-    /// The first and the last second, as `YYYYMMDDhhmmss`.
-    validity: [Vec<u8>; 2],
-    key: Der<'a>,
-    extensions: Vec<Extension<'a>>,
-}
+#[derive(PartialEq)]
+pub struct Certificate(x509_cert::Certificate);
 
-struct Extension<'a> {
-    kind: &'a [u8],
-    is_critical: bool,
-    value: Der<'a>,
-}
-
-/// The types and values of a name's attributes, without letter case and string types, which issuers do not keep.
-type Name = Vec<(Vec<u8>, Vec<u8>)>;
-
-impl<'a> Certificate<'a> {
-    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let mut whole = Der(bytes);
-        let mut outer = whole.get(SEQUENCE).filter(|_| whole.0.is_empty())?;
-        let (SEQUENCE, mut fields, signed) = outer.any()? else { return None };
-        let (algorithm, signature) = (outer.get(SEQUENCE)?, outer.bits()?);
-        let (_version, _serial) = (fields.get(CONTEXT), fields.get(INTEGER)?);
-        fields.get(SEQUENCE).filter(|inner| inner.0 == algorithm.0)?;
-        let (issuer, mut validity) = (name(&mut fields)?, fields.get(SEQUENCE)?);
-        let validity = [second(&mut validity)?, second(&mut validity)?];
-        let (subject, key) = (name(&mut fields)?, fields.get(SEQUENCE)?);
-        let mut extensions = Vec::new();
-        for (_, mut list) in fields.all()?.into_iter().filter(|(tag, _)| *tag == CONTEXT + 3) {
-            for (_, mut it) in list.get(SEQUENCE)?.all()? {
-                let (kind, is_critical) = (it.get(OID)?.0, is_true(it.get(BOOLEAN)));
-                extensions.push(Extension { kind, is_critical, value: it.get(OCTETS)? });
-            }
-        }
-        Some(Self { bytes, signed, algorithm, signature, issuer, subject, validity, key, extensions })
+impl Certificate {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        let certificate = x509_cert::Certificate::from_der(bytes).ok()?;
+        let mut seen = BTreeSet::new();
+        let is_unique = certificate.tbs_certificate.extensions.iter().flatten().all(|it| seen.insert(it.extn_id));
+        // No signature covers these two fields.
+        let is_intact = !certificate.signature.has_unused_bits()
+            && certificate.signature_algorithm == certificate.tbs_certificate.signature;
+        (is_unique && is_intact).then_some(Self(certificate))
     }
 
     pub fn has_signed(&self, hash: Sha2, message: &[u8], signature: &[u8]) -> bool {
-        signature::is_valid(self.key, hash, message, signature)
+        is_signed(&self.fields().subject_public_key_info, hash, message, signature)
+    }
+
+    /// Whether these are the contents of its `IssuerAndSerialNumber`.
+    pub fn has_id(&self, mut id: Der<'_>) -> bool {
+        let issuer = id.any().and_then(|(_, _, name)| Name::from_der(name).ok());
+        issuer.is_some_and(|issuer| names_match(&issuer, &self.fields().issuer))
+            && self.fields().serial_number.to_der().is_ok_and(|serial| serial == id.0)
+    }
+
+    /// Whether this `GeneralName` is its subject, or one of its alternative names.
+    pub fn has_name(&self, name: &[u8]) -> bool {
+        match GeneralName::from_der(name) {
+            Ok(GeneralName::DirectoryName(name)) if names_match(&name, &self.fields().subject) => true,
+            Ok(name) => matches!(self.fields().get(), Ok(Some((_, SubjectAltName(all)))) if all.contains(&name)),
+            Err(_) => false,
+        }
     }
 
     /// Checks the properties of a token's signer that do not depend on its issuer.
     pub fn may_stamp(&self, at: WallMillis) -> Result<(), String> {
-        if !self.purposes().is_some_and(|purposes| purposes.contains(&TIME_STAMPING)) {
-            return Err("is not for time-stamping".into());
+        match self.fields().get() {
+            Ok(Some((_, ExtendedKeyUsage(all)))) if all.contains(&ID_KP_TIME_STAMPING) => self.is_usable(at),
+            _ => Err("is not for time-stamping".into()),
         }
-        self.is_usable(at)
     }
 
-    /// Finds a path to a trusted certificate. As in RFC 5280, that one counts only with its name, key and name constraints.
+    /// Whether its key is reserved for signing time stamps (RFC 3161, section 2.3).
+    pub fn only_stamps(&self) -> bool {
+        let signing = KeyUsages::DigitalSignature | KeyUsages::NonRepudiation;
+        matches!(self.fields().get(), Ok(Some((true, ExtendedKeyUsage(all)))) if all == [ID_KP_TIME_STAMPING])
+            && self.has_usage(|usage| !usage.0.is_empty() && signing.contains(usage.0))
+    }
+
+    /// Finds a valid path to a trusted certificate.
     pub fn chain(&self, offered: &[Self], trusted: &[Self], at: WallMillis) -> Result<(), String> {
         let why = "its chain leads to no trusted certificate".to_owned();
-        let mut search = Search { offered, trusted, at, signatures: 0, why };
-        let is_trusted = trusted.iter().any(|it| it.bytes == self.bytes) || search.completes(&[self]);
-        if is_trusted { Ok(()) } else { Err(search.why) }
+        let mut search = Search { offered, trusted, at, tried: 0, why };
+        if trusted.contains(self) || search.completes(&[self]) { Ok(()) } else { Err(search.why) }
     }
 
+    /// Checks its validity period and its critical extensions, by validating it as a path of its own.
     fn is_usable(&self, at: WallMillis) -> Result<(), String> {
-        let at = Vec::from_iter(at.to_rfc3339().bytes().filter(u8::is_ascii_digit).take(14));
-        if at < self.validity[0] || at > self.validity[1] {
-            return Err("was not valid at that time".into());
-        }
-        if self.extensions.iter().any(|it| it.is_critical && !UNDERSTOOD.contains(&it.kind)) {
-            return Err("has an unknown critical extension".into());
-        }
-        Ok(())
+        let issuer = TrustAnchor::new(self.fields().issuer.clone(), self.fields().subject_public_key_info.clone());
+        let (path, policy) = (std::slice::from_ref(&self.0), ValidationPolicy::new(at.0 / 1000));
+        validate_path(path, &[issuer], &policy, &Signatures::Ignored).map(drop).map_err(describe)
     }
 
-    /// Checks an intermediate certificate. `below` begins with the signer.
-    fn may_issue(&self, below: &[&Self], at: WallMillis) -> Result<(), String> {
-        let mut basic = self.extension(BASIC_CONSTRAINTS).and_then(|mut it| it.get(SEQUENCE)).unwrap_or_default();
-        let usage = self.extension(KEY_USAGE).map(|mut it| it.get(BITS).and_then(|bits| bits.0.get(1)));
-        let signs = usage.is_none_or(|first| first.is_some_and(|bits| bits & SIGNS_CERTIFICATES != 0));
-        if !is_true(basic.get(BOOLEAN)) || !signs {
-            return Err("is not a certificate authority".into());
-        }
-        let between = below[1..].iter().filter(|it| it.subject != it.issuer).count();
-        if basic.get(INTEGER).is_some_and(|most| number(most.0).is_none_or(|most| between as u128 > most)) {
-            return Err("allows no path of this length".into());
-        }
-        // openssl ignores this, and would let an authority that is limited to TLS certify a signer.
-        if self.purposes().is_some_and(|all| !all.contains(&TIME_STAMPING) && !all.contains(&ANY_PURPOSE)) {
-            return Err("is limited to other purposes".into());
-        }
-        self.is_usable(at)
-    }
-
-    /// Whether its name constraints allow the names of a certificate below it; `None` if that cannot be decided.
-    fn permits(&self, other: &Self) -> Option<bool> {
-        let Some(mut constraints) = self.extension(NAME_CONSTRAINTS) else { return Some(true) };
-        let mut constraints = constraints.get(SEQUENCE)?;
-        let [permitted, excluded] = [CONTEXT, CONTEXT + 1].map(|tag| constraints.get(tag).unwrap_or_default().all());
-        let alternative = other.extension(ALTERNATIVE_NAMES).map_or(Some(Vec::new()), |mut it| it.get(SEQUENCE)?.all());
-        let names = alternative?.into_iter().map(|(tag, value)| (tag, Some(value))).chain([(DIRECTORY, None)]);
-        for (form, value) in names {
-            // For each subtree of this name's form, whether the name is in it.
-            let matches = |subtrees: &Option<Vec<(u8, Der<'_>)>>| -> Option<Vec<bool>> {
-                let mut found = Vec::new();
-                for (_, mut subtree) in subtrees.clone()? {
-                    let (tag, mut base, _) = subtree.any()?;
-                    found.push(match (tag, value) {
-                        _ if tag != form => continue,
-                        (_, None) => other.subject.starts_with(&name(&mut base)?),
-                        (DIRECTORY, Some(mut value)) => name(&mut value)?.starts_with(&name(&mut base)?),
-                        (EMAIL | DNS, Some(value)) => is_in_domain(value.0, base.0),
-                        _ => return None,
-                    });
-                }
-                Some(found)
-            };
-            let allowed = matches(&permitted)?;
-            if !(allowed.is_empty() || allowed.contains(&true)) || matches(&excluded)?.contains(&true) {
-                return Some(false);
+    /// Validates a path from the signer up to this trusted certificate. RFC 5280 ignores that one's own limits, but openssl applies them.
+    fn certifies(&self, path: &[&Self], at: WallMillis) -> Result<(), String> {
+        self.is_usable(at)?;
+        let mut policy = ValidationPolicy::new(at.0 / 1000);
+        match self.fields().get::<BasicConstraints>() {
+            Ok(Some((_, basic))) if basic.ca && self.has_usage(KeyUsage::key_cert_sign) => {
+                policy.max_path_len = basic.path_len_constraint.unwrap_or(policy.max_path_len);
             }
+            Ok(None) if self.fields().version == Version::V1 && self.is_issuer_of(self) => {}
+            _ => return Err(describe(Error::NotCA { index: path.len() })),
         }
-        Some(true)
+        if path.iter().any(|it| hash_of(&it.0.signature_algorithm).is_none()) {
+            return Err("is not signed over SHA-256, SHA-384 or SHA-512".into());
+        }
+        let anchor = TrustAnchor::try_from(self.0.clone()).map_err(|error| describe(Error::Der(error)))?;
+        let chain = Vec::from_iter(path.iter().map(|it| it.0.clone()));
+        validate_path(&chain, &[anchor], &policy, &Signatures::Verified).map_err(describe)?;
+        // openssl ignores this, and would let an authority that is limited to TLS certify a signer.
+        let allows =
+            |(_, ExtendedKeyUsage(all))| all.contains(&ID_KP_TIME_STAMPING) || all.contains(&ANY_EXTENDED_KEY_USAGE);
+        match path.iter().all(|it| it.fields().get().is_ok_and(|purposes| purposes.is_none_or(allows))) {
+            true => Ok(()),
+            false => Err("is limited to other purposes".into()),
+        }
     }
 
-    /// `None` if it names none. A malformed list allows nothing.
-    fn purposes(&self) -> Option<Vec<&'a [u8]>> {
-        let listed = self.extension(PURPOSES)?.get(SEQUENCE).and_then(Der::all).unwrap_or_default();
-        Some(listed.into_iter().map(|(_, purpose)| purpose.0).collect())
+    /// A certificate without a key usage allows any.
+    fn has_usage(&self, is_wanted: impl Fn(&KeyUsage) -> bool) -> bool {
+        self.fields().get().is_ok_and(|usage| usage.is_none_or(|(_, usage)| is_wanted(&usage)))
     }
 
-    fn extension(&self, kind: &[u8]) -> Option<Der<'a>> {
-        self.extensions.iter().find(|it| it.kind == kind).map(|it| it.value)
+    fn is_issuer_of(&self, other: &Self) -> bool {
+        names_match(&self.fields().subject, &other.fields().issuer)
+    }
+
+    fn fields(&self) -> &TbsCertificate {
+        &self.0.tbs_certificate
     }
 }
 
 /// A depth-first search, because a cross-signed authority has several certificates with one name.
-struct Search<'s, 'a> {
-    offered: &'s [Certificate<'a>],
-    trusted: &'s [Certificate<'a>],
+struct Search<'a> {
+    offered: &'a [Certificate],
+    trusted: &'a [Certificate],
     at: WallMillis,
-    signatures: usize,
+    tried: usize,
     /// Why the latest candidate failed.
     why: String,
 }
 
-impl<'s, 'a> Search<'s, 'a> {
+impl<'a> Search<'a> {
     /// Whether a path that begins with the signer can be continued to a trusted certificate.
-    fn completes(&mut self, path: &[&'s Certificate<'a>]) -> bool {
-        let last = path[path.len() - 1];
-        let candidates = self.trusted.iter().map(|it| (it, true)).chain(self.offered.iter().map(|it| (it, false)));
-        for (issuer, is_trusted) in candidates.filter(|(it, _)| it.subject == last.issuer) {
-            if path.iter().any(|it| it.bytes == issuer.bytes) {
-                continue;
+    fn completes(&mut self, path: &[&'a Certificate]) -> bool {
+        let candidates = self.trusted.iter().chain(self.offered);
+        for issuer in candidates.filter(|it| it.is_issuer_of(path[path.len() - 1]) && !path.contains(it)) {
+            self.tried += 1;
+            if self.tried > MAX_ISSUERS {
+                self.why = format!("no path is found within the limit of {MAX_ISSUERS} issuers");
+                return false;
             }
-            match self.link(path, issuer, is_trusted) {
-                Ok(()) if is_trusted || self.completes(&[path, &[issuer]].concat()) => return true,
-                Ok(()) => {}
-                Err(why) => self.why = why,
+            if self.trusted.contains(issuer) {
+                let Err(why) = issuer.certifies(path, self.at) else { return true };
+                self.why = format!("a certificate in its chain {why}");
+            } else if self.completes(&[path, &[issuer]].concat()) {
+                return true;
             }
         }
         false
     }
+}
 
-    fn link(&mut self, path: &[&Certificate<'a>], issuer: &Certificate<'a>, is_trusted: bool) -> Result<(), String> {
-        self.signatures += 1;
-        if self.signatures > MAX_SIGNATURES {
-            return Err(format!("no path is found within the limit of {MAX_SIGNATURES} signatures"));
-        }
-        let last = path[path.len() - 1];
-        let hash =
-            Sha2::of_signature(last.algorithm).ok_or("a certificate is not signed over SHA-256, SHA-384 or SHA-512")?;
-        if !issuer.has_signed(hash, last.signed, last.signature) {
-            return Err(format!("a certificate's signature is wrong, or its issuer's key is not {SUPPORTED}"));
-        }
-        if !path.iter().all(|below| issuer.permits(below) == Some(true)) {
-            return Err("a name in its chain is outside an issuer's name constraints".into());
-        }
-        match is_trusted {
-            true => Ok(()),
-            false => issuer.may_issue(path, self.at).map_err(|why| format!("an intermediate certificate {why}")),
-        }
+enum Signatures {
+    Verified,
+    Ignored,
+}
+
+impl SignatureVerifier for Signatures {
+    fn verify_signature(
+        &self,
+        algorithm: AlgorithmIdentifierRef<'_>,
+        key: SubjectPublicKeyInfoRef<'_>,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), ::signature::Error> {
+        let is_valid = matches!(self, Self::Ignored)
+            || hash_of(&algorithm).is_some_and(|hash| is_signed(&key, hash, message, signature));
+        if is_valid { Ok(()) } else { Err(::signature::Error::new()) }
     }
 }
 
-fn name(from: &mut Der<'_>) -> Option<Name> {
-    let mut name = Vec::new();
-    for (_, set) in from.get(SEQUENCE)?.all()? {
-        for (_, mut attribute) in set.all()? {
-            name.push((attribute.get(OID)?.0.to_vec(), attribute.any()?.1.0.to_ascii_lowercase()));
-        }
+fn hash_of(algorithm: &impl Encode) -> Option<Sha2> {
+    Sha2::of_signature(Der(&algorithm.to_der().ok()?).get(SEQUENCE)?)
+}
+
+fn is_signed(key: &impl Encode, hash: Sha2, message: &[u8], signature: &[u8]) -> bool {
+    let key = key.to_der().unwrap_or_default();
+    Der(&key).get(SEQUENCE).is_some_and(|key| signature::is_valid(key, hash, message, signature))
+}
+
+/// The end of a sentence about a certificate.
+fn describe(error: Error) -> String {
+    match error {
+        Error::SignatureInvalid { .. } => format!("has a wrong signature, or its issuer's key is not {SUPPORTED}"),
+        Error::ValidityPeriod { .. } => "was not valid at that time".into(),
+        Error::PathTooLong => "allows no path of this length".into(),
+        Error::NotCA { .. } | Error::KeyUsageMissing { .. } => "is not a certificate authority".into(),
+        Error::UnhandledCriticalExtension { .. } => "has an unknown critical extension".into(),
+        Error::NameConstraintViolation { .. } => "has a name outside an issuer's name constraints".into(),
+        other => format!("is invalid: {other}"),
     }
-    Some(name)
-}
-
-fn second(from: &mut Der<'_>) -> Option<Vec<u8>> {
-    let (tag, Der(text), _) = from.any()?;
-    let century: &[u8] = match tag {
-        UTC_TIME if *text.first()? >= b'5' => b"19",
-        UTC_TIME => b"20",
-        TIME => b"",
-        _ => return None,
-    };
-    Some([century, text.strip_suffix(b"Z")?].concat()).filter(|it| it.len() == 14 && it.iter().all(u8::is_ascii_digit))
-}
-
-fn is_true(boolean: Option<Der<'_>>) -> bool {
-    matches!(boolean, Some(Der(&[1..=255])))
-}
-
-/// Whether a host name or an e-mail address is `base`, or lies below it.
-fn is_in_domain(name: &[u8], base: &[u8]) -> bool {
-    let (name, base) = (name.to_ascii_lowercase(), base.to_ascii_lowercase());
-    let Some(before) = name.strip_suffix(base.as_slice()) else { return false };
-    matches!(before.last(), None | Some(b'.' | b'@')) || matches!(base.first(), None | Some(b'.'))
 }

@@ -99,7 +99,7 @@ fn chains_are_accepted_and_refused_as_openssl_does() {
     let stamping = "-addext extendedKeyUsage=critical,timeStamping";
     let named = with(signer, "subjectAltName=DNS:tsa.example.com");
     let domain = |name| with(ca, &format!("nameConstraints=critical,permitted;DNS:{name}"));
-    let chains: [([(&str, &str); 3], &str); 15] = [
+    let chains: [([(&str, &str); 3], &str); 19] = [
         ([(P521, ca), (P384, "-extensions ca -sha512"), (EC, "-extensions signer -sha512")], ""),
         ([("rsa:2048", ""), ("ed25519", pss), (EC, signer)], ""),
         ([(EC, ca), (EC, &with(ca, policies)), (EC, &with(signer, policies))], ""),
@@ -111,6 +111,13 @@ fn chains_are_accepted_and_refused_as_openssl_does() {
         ([(EC, ca), (EC, &domain("ample.com")), (EC, &named)], "name constraints"),
         ([(EC, ca), (EC, "-extensions other_names"), (EC, signer)], "name constraints"),
         ([(EC, "-extensions other_names"), (EC, ca), (EC, signer)], "name constraints"),
+        ([(EC, signer), (EC, ca), (EC, signer)], "not a certificate authority"),
+        (
+            [(EC, "-addext basicConstraints=CA:true -addext keyUsage=cRLSign"), (EC, ca), (EC, signer)],
+            "not a certificate authority",
+        ),
+        ([(EC, "-addext basicConstraints=CA:true,pathlen:0"), (EC, ca), (EC, signer)], "no path of this length"),
+        ([(EC, &with(ca, "1.2.3.4=critical,ASN1:NULL")), (EC, ca), (EC, signer)], "unknown critical extension"),
         ([(EC, ca), (EC, signer), (EC, signer)], "not a certificate authority"),
         (
             [(EC, ca), (EC, "-addext basicConstraints=CA:true -addext keyUsage=cRLSign"), (EC, signer)],
@@ -127,6 +134,38 @@ fn chains_are_accepted_and_refused_as_openssl_does() {
             Ok(_) => assert!(is_accepted, "{chain:?}"),
             Err(why) => assert!(!is_accepted && why.contains(refusal), "{chain:?}: {why}"),
         }
+    }
+}
+
+#[test]
+fn a_signer_that_is_not_reserved_for_time_stamps_is_refused_and_its_stored_receipt_is_marked() {
+    let Some(proper) = authority(EC) else { return };
+    let query = openssl(proper.path(), &format!("ts -query -cert -digest {DIGEST}"));
+    for (purposes, is_valid) in [
+        ("critical,timeStamping -addext keyUsage=nonRepudiation", true),
+        ("timeStamping", false),
+        ("critical,serverAuth,timeStamping", false),
+        ("critical,timeStamping -addext keyUsage=keyEncipherment", false),
+        ("critical,timeStamping -addext keyUsage=digitalSignature,keyCertSign", false),
+    ] {
+        let (ca, signer) = ((EC, "-extensions ca"), format!("-addext extendedKeyUsage={purposes}"));
+        let authority = authority_with([ca, ca, (EC, &signer)]).unwrap();
+        let folder = authority.path();
+        // `openssl ts` refuses to sign with such a certificate, so `openssl cms` signs the contents of another token.
+        fs::write(folder.join("query"), &query).unwrap();
+        fs::write(folder.join("token"), reply(proper.path(), &query, "-token_out")).unwrap();
+        openssl(folder, "cms -verify -noverify -inform DER -in token -out info");
+        let signed = openssl(
+            folder,
+            "cms -sign -binary -nodetach -cades -econtent_type id-smime-ct-TSTInfo -in info -outform DER \
+             -signer signer.pem -inkey signer.key -certfile middle.pem",
+        );
+        fs::write(folder.join("token"), signed).unwrap();
+        let token = openssl(folder, "ts -reply -config tsa.cnf -token_in -in token");
+        assert_eq!(openssl_accepts(folder, &token), is_valid, "openssl, for {purposes}");
+        assert_eq!(verify("rfc3161", &DIGEST, &token, &trusting(folder)).is_ok(), is_valid, "{purposes}");
+        let stored = verify("rfc3161", &DIGEST, &token, &Authorities::default()).unwrap();
+        assert_eq!((stored.says.starts_with("DOES NOT VERIFY"), stored.time), (!is_valid, None), "{purposes}");
     }
 }
 
@@ -167,9 +206,9 @@ async fn no_changed_byte_changes_what_a_token_proves() {
     for at in 0..token.len() {
         let mut changed = token.clone();
         changed[at] ^= 1;
-        // CMS leaves some hints unsigned, such as its version and the signer's name.
+        // CMS leaves some hints unsigned, such as its version.
         match verify("rfc3161", &DIGEST, &changed, &trusted) {
-            Ok(same) => assert_eq!(same, claim, "byte {at}"),
+            Ok(same) => assert_eq!((&same, openssl_accepts(folder.path(), &changed)), (&claim, true), "byte {at}"),
             Err(_) => refused += 1,
         }
         assert!(verify("rfc3161", &DIGEST, &token[..at], &trusted).is_err());
