@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tercet::import::BadLine;
-use tercet_core::billing::{MAX_BILL_TEXT_BYTES, MAX_BILLS, Money};
+use tercet_core::billing::{BillSpec, MAX_BILL_TEXT_BYTES, MAX_BILLS, Money};
 use tercet_core::quote::shown;
 use tercet_core::time::WallMillis;
 
@@ -40,7 +40,7 @@ pub struct Bills {
     /// The bills, by the name of their object.
     pub bills: BTreeMap<String, Bill>,
     pub failed: u64,
-    /// The first bill for which a file repeats many rows of an earlier file, and the name of that file.
+    /// The first bill for which a file repeats many rows of an earlier file or changes the currency, and the name of that file.
     pub overlap: Option<(String, String)>,
 }
 
@@ -73,7 +73,7 @@ struct Layout {
     account: Option<usize>,
     service: Option<usize>,
     class: Option<usize>,
-    /// The columns by which a row is recognised in another version of its export.
+    /// The columns by which a row is recognised in another version of its export, in the order of their names.
     identity: Vec<usize>,
     mark: Option<Mark>,
     order: Option<Order>,
@@ -101,6 +101,7 @@ impl Bills {
                 report(&bad);
             }
         }
+        self.overlap = self.overlap.take().or_else(|| Some((self.in_another_currency()?.clone(), input.name())));
         for (name, bill) in &mut self.bills {
             let current = std::mem::take(&mut bill.current);
             if self.overlap.is_none() && bill.earlier.shares_half(&current) {
@@ -109,6 +110,13 @@ impl Bills {
             current.0.into_iter().for_each(|hash| bill.earlier.add(hash));
         }
         Ok(sheet.skipped)
+    }
+
+    /// A bill of the earlier files that the current file has only in another currency.
+    fn in_another_currency(&self) -> Option<&String> {
+        let key = |bill: &Bill| (bill.provider.to_lowercase(), account_key(&bill.account), bill.month.clone());
+        let added = BTreeSet::from_iter(self.bills.values().filter(|bill| bill.earlier.0.is_empty()).map(key));
+        self.bills.iter().find(|(_, bill)| bill.current.0.is_empty() && added.contains(&key(bill))).map(|it| it.0)
     }
 
     fn add(&mut self, layout: &Layout, row: &Row) -> Result<(), String> {
@@ -147,7 +155,11 @@ impl Bills {
         bill.rows += 1;
         bill.corrections += u64::from(cell(layout.class).eq_ignore_ascii_case("correction"));
         let mut hasher = DefaultHasher::new();
-        layout.identity.iter().for_each(|at| row.cells[*at].hash(&mut hasher));
+        for cell in layout.identity.iter().map(|at| &row.cells[*at]).filter(|cell| !cell.is_empty()) {
+            // A spreadsheet may have saved one of the versions.
+            let normal = numbers::value(cell, layout.mark).or_else(|_| times::value(cell, layout.order, None));
+            normal.as_ref().unwrap_or(cell).hash(&mut hasher);
+        }
         bill.current.add(hasher.finish());
         Ok(())
     }
@@ -212,6 +224,19 @@ impl Bill {
         Money(self.services.values().fold(0, |total, sum| total.saturating_add(sum.picos())))
     }
 
+    /// Whether this could be a stored bill in another currency, under another provider's name, or with or without its account.
+    pub fn may_restate(&self, old: &BillSpec) -> bool {
+        if old.month.to_string() != self.month {
+            return false;
+        }
+        let has_provider = old.provider.to_lowercase() == self.provider.to_lowercase();
+        let has_services = old.services.keys().all(|name| name != OTHER && self.services.contains_key(name));
+        match old.account.as_deref().filter(|_| !self.account.is_empty()) {
+            Some(account) => account_key(account) == account_key(&self.account) && (has_provider || has_services),
+            None => has_provider,
+        }
+    }
+
     /// Returns the spec of this bill's object.
     pub fn spec(&self) -> Value {
         let Self { provider, account, month, currency, rows, services, .. } = self;
@@ -246,10 +271,13 @@ impl Layout {
         let [account, service, class] = [ACCOUNT, SERVICE, CLASS].map(|name| sheet.column(name));
         // Without resource and time columns, rows differ only in their amounts, so all columns but the invoice id
         // identify a row.
-        let identity = match sheet.column(RESOURCE).and(sheet.column(CHARGED)) {
+        let invoice = sheet.column("InvoiceId");
+        let is_compared = |at: &usize| Some(*at) != invoice && !sheet.header[*at].is_empty();
+        let mut identity = match sheet.column(RESOURCE).and(sheet.column(CHARGED)) {
             Some(_) => IDENTITY.iter().filter_map(|name| sheet.column(name)).collect(),
-            None => Vec::from_iter((0..sheet.header.len()).filter(|at| Some(*at) != sheet.column("InvoiceId"))),
+            None => Vec::from_iter((0..sheet.header.len()).filter(is_compared)),
         };
+        identity.sort_by_cached_key(|at| fold(&sheet.header[*at]));
         // Billing periods begin on the 1st, so only the charge dates show whether the day or the month comes first.
         let charged = sheet.column(CHARGED).unwrap_or(period);
         let (mut marks, mut orders) = (Evidence::default(), [Evidence::default(), Evidence::default()]);
@@ -331,8 +359,7 @@ mod tests {
     fn a_bill_with_many_services_and_long_names_keeps_its_total() {
         let rows = String::from_iter((1..=600).map(|n| row(&n.to_string(), &format!("{}{n}", "é".repeat(200)))));
         let bills = bills(&[format!("{HEADER}{rows}").as_bytes()]).unwrap().bills;
-        let spec: tercet_core::billing::BillSpec =
-            serde_json::from_value(bills.values().next().unwrap().spec()).unwrap();
+        let spec: BillSpec = serde_json::from_value(bills.values().next().unwrap().spec()).unwrap();
         assert_eq!((spec.services.len(), spec.total().unwrap().to_string()), (MAX_SERVICES, "180300".into()));
         assert!(spec.services.keys().all(|name| name.len() <= MAX_BILL_TEXT_BYTES));
     }

@@ -16,6 +16,8 @@ use tercet::import::BadLine;
 use tercet_core::billing::{BILL, BillSpec, Money};
 use tercet_core::declared::ObjectId;
 
+const ONLY_CORRECTIONS: &str = "the files hold only corrections; give the month's original files too, with --replace";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet cost import focus.csv
@@ -28,7 +30,7 @@ pub struct Import {
     /// CSV files in FOCUS 1.0 or later, plain or compressed with gzip; - means stdin
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// The files hold the whole month of each account: replace its bills, and delete those that the files no longer have
+    /// The files hold the whole month of each account: replace its bills, also in another currency, and delete those that the files no longer have
     #[arg(long)]
     replace: bool,
     /// Add up files or bills that look like two versions of one export, instead of refusing them
@@ -52,7 +54,10 @@ pub async fn run(globals: &Globals, command: &Import) -> Result<(), Failure> {
     }
     if let Some((bill, file)) = overlap.filter(|_| !command.count_again) {
         let advice = "give only the latest version of an export, or pass --count-again if these are different charges";
-        return Err(Failure::new(REFUSED, format!("{file} repeats an earlier file's rows of bill {bill}; {advice}")));
+        return Err(Failure::new(
+            REFUSED,
+            format!("{file} repeats or restates an earlier file's rows of bill {bill}; {advice}"),
+        ));
     }
     let mut plan = cluster.plan(bills.iter().map(|(name, bill)| (ObjectId::new(BILL, name), bill.spec()))).await?;
     restate(&cluster, command, &bills, &mut plan).await?;
@@ -94,7 +99,7 @@ async fn restate(
         }
         let change = format!("bill {name}: {} -> {} {}", old.total().unwrap_or_default(), new.total(), new.currency);
         let refusal = if new.corrections == new.rows && new.rows < old.rows {
-            "the files hold only corrections; give the month's original files too, with --replace"
+            ONLY_CORRECTIONS
         } else if !command.replace {
             "it was imported with other totals; if the files hold the whole bill, pass --replace; if they hold a part, give all \
              parts at once"
@@ -110,13 +115,25 @@ async fn restate(
         let month = (account, old.month.to_string(), old.currency.clone());
         let is_renamed = !command.count_again
             && bills.iter().any(|(own, new)| !stored.contains_key(own) && month_of(new) == month && is_same(old, new));
-        if !months.contains(&month) && !is_renamed {
+        let restating = || bills.iter().filter(|(_, new)| !command.count_again && new.may_restate(old));
+        if !months.contains(&month) && !is_renamed && restating().next().is_none() {
             continue;
         } else if command.replace {
+            if restating().any(|(_, new)| new.corrections == new.rows && new.rows < old.rows) {
+                return Err(Failure::new(REFUSED, format!("bill {name}: {ONLY_CORRECTIONS}")));
+            }
             plan.steps.extend(Step::to(cluster.known(&ObjectId::new(BILL, name)).await?, None));
         } else if is_renamed {
             let advice = "pass --replace if the provider was renamed, or --count-again if these are different charges";
             return Err(Failure::new(REFUSED, format!("bill {name} has the same account, month and costs; {advice}")));
+        } else if let Some((own, new)) = restating().find(|(own, _)| !stored.contains_key(*own)) {
+            let (before, after) = (old.total().unwrap_or_default(), new.total());
+            let why = format!(
+                "bill {own} ({after} {}) overlaps the stored bill {name} ({before} {}); nothing was imported\n\
+                 pass --replace if it restates that bill, or --count-again if these are different charges",
+                new.currency, old.currency
+            );
+            return Err(Failure::new(REFUSED, why));
         } else {
             dropped.push(name.as_str());
         }
