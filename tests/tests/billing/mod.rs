@@ -3,6 +3,7 @@
 mod costs;
 mod economics;
 mod invoices;
+mod restated;
 mod totals;
 mod usage_files;
 

@@ -46,6 +46,20 @@ impl<C: Copy + PartialEq> Evidence<C> {
         }
     }
 
+    /// The conventions that any of the columns shows.
+    pub fn joined<'a>(columns: impl Iterator<Item = &'a Self>) -> Self
+    where
+        C: 'a,
+    {
+        let mut joined = Self::default();
+        for convention in columns.flat_map(|column| &column.shown) {
+            if !joined.shown.contains(convention) {
+                joined.shown.push(*convention);
+            }
+        }
+        joined
+    }
+
     /// The one convention that this column shows or, if it shows none, that the `others` show.
     pub fn convention<'a>(&'a self, others: impl IntoIterator<Item = &'a Self>) -> Option<C> {
         let borrowed = others.into_iter().filter(|_| self.shown.is_empty()).flat_map(|other| &other.shown);

@@ -21,6 +21,7 @@ use input::Encoding;
 use numbers::Mark;
 use records::{Record, Records};
 use serde::Serialize;
+use std::collections::HashSet;
 use std::io;
 use tercet::import::BadLine;
 use tercet_core::quote::shown;
@@ -134,10 +135,10 @@ impl Sheet {
             }
             sheet.skipped.add(record.line, "a title", &record.cells);
         }
-        let folded: Vec<String> = sheet.header.iter().map(|name| fold(name)).collect();
-        let is_repeated = |at: &usize| !folded[*at].is_empty() && folded[..*at].contains(&folded[*at]);
-        if let Some(at) = (0..folded.len()).filter(is_repeated).find(|at| is_read(&sheet.header[*at])) {
-            let name = shown(&sheet.header[at]);
+        let mut seen = HashSet::new();
+        let mut named = sheet.header.iter().filter(|name| !fold(name).is_empty());
+        if let Some(name) = named.find(|name| !seen.insert(fold(name)) && is_read(name)) {
+            let name = shown(name);
             return Err(input.wrong(&format!("line {}: two columns are called {name}; rename one", header.line)));
         }
         Ok(sheet)

@@ -117,6 +117,11 @@ pub fn value(text: &str, order: Option<Order>, zone: Option<Zone>) -> Result<Str
     Ok(format!("{}T{:02}:{:02}:{:02}{fraction}Z", utc.date(), utc.hour(), utc.minute(), utc.second()))
 }
 
+/// Whether a cell has no time of day. Unix time and `20240131000000` have one, although they have no colon.
+pub fn is_date(text: &str) -> bool {
+    !text.contains(':') && text.bytes().filter(u8::is_ascii_digit).count() <= "20240131".len()
+}
+
 /// The order of a column. It is an error if a value needs one and neither this column nor the `others` show it.
 pub fn order<'a>(
     name: &str,

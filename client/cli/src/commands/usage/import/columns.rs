@@ -4,6 +4,7 @@
 use crate::sheet::{Sheet, fold, names};
 use clap::Args;
 use serde::Serialize;
+use std::collections::HashSet;
 use tercet_core::billing::{MeterSpec, customer_name};
 use tercet_core::quote::{shown, word};
 
@@ -31,7 +32,7 @@ pub struct Mapping {
     /// The column with each row's unique ID [default: id, event_id or request_id; without one, a row's values identify it]
     #[arg(long, value_name = "COLUMN")]
     pub id: Option<String>,
-    /// The CloudEvents source, to match events that were also sent directly [default: /usage/TYPE/CUSTOMER]
+    /// The CloudEvents source, to match events that were also sent directly, or to keep two systems' exports apart [default: /usage/TYPE/CUSTOMER]
     #[arg(long, value_name = "SOURCE")]
     pub source: Option<String>,
     /// Add a field to every row; may be repeated
@@ -128,9 +129,9 @@ impl Columns {
             (new.unwrap_or(&sheet.header[at]), Origin::Column(at))
         });
         let constants = mapping.set.iter().map(|(name, value)| (name, Origin::Constant(value.clone())));
-        let mut fields: Vec<Field> = Vec::new();
+        let (mut fields, mut seen) = (Vec::new(), HashSet::new());
         for (name, origin) in columns.chain(constants).filter(|(name, _)| !fold(name).is_empty()) {
-            if fields.iter().any(|field| fold(&field.name) == fold(name)) {
+            if !seen.insert(fold(name)) {
                 return Err(format!("the field {} is given twice; leave out the column with --ignore", shown(name)));
             }
             fields.push(Field { name: name.clone(), origin, role: Role::Unmetered });

@@ -2,11 +2,12 @@
 
 use super::events::Source;
 use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
+use super::rows::{has_only_date, is_derived};
 use crate::declared::Cluster;
 use crate::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use tercet_api::metering::UsageEvents;
-use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity};
+use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity, Usage};
 use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, Tag, TenantId};
 
@@ -24,6 +25,8 @@ struct Event {
     /// How many of the meters were declared before its erasure.
     meters: usize,
     readings: Readings,
+    /// The quantity that it added to each [`counter`].
+    counted: Vec<(u64, i128)>,
 }
 
 /// A row that shares a reading with an erased event.
@@ -36,6 +39,10 @@ struct Candidate {
 
 fn reading(customer: &str, day: Day, dimensions: &Dimensions, quantity: Quantity) -> u64 {
     hash(&(customer, day.0, dimensions, quantity.0))
+}
+
+fn counter(meter: usize, customer: &str, day: Day, dimensions: &Dimensions) -> u64 {
+    hash(&(meter, customer, day.0, dimensions))
 }
 
 fn values(readings: &Readings, meters: &[usize]) -> u64 {
@@ -53,7 +60,9 @@ impl Erased {
                     read.map(|it| (it.meter, reading(&usage.customer, usage.day, &it.dimensions, it.quantity))),
                 );
                 readings.sort_unstable();
-                self.events.insert(usage.tag, Event { meters: usage.meters, readings });
+                let counted = (usage.readings.iter())
+                    .map(|it| (counter(it.meter, &usage.customer, usage.day, &it.dimensions), it.quantity.0));
+                self.events.insert(usage.tag, Event { meters: usage.meters, readings, counted: counted.collect() });
             }
         }
     }
@@ -64,6 +73,7 @@ impl Erased {
         cluster: &Cluster<'_>,
         tenant: &TenantId,
         open: impl Fn() -> Result<Source, Failure>,
+        replaces: bool,
         overlap: &mut Overlap,
     ) -> Result<(), Failure> {
         if self.events.is_empty() {
@@ -100,19 +110,57 @@ impl Erased {
         }
         let likely = self.match_by_values(new_rows);
         matches.extend(likely.iter().map(|row| (row.number, Match::Values)));
-        if is_beyond_chance(&Vec::from_iter(matches.into_values())) {
+        let mut repeated = HashSet::new();
+        if !replaces && is_beyond_chance(&Vec::from_iter(matches.into_values())) {
             let example = |row: &Candidate| {
                 format!("line {}: erased usage of that day had these quantities; its time is unknown", row.line)
             };
-            overlap.likely.extend(likely.iter().map(|row| row.number));
+            repeated.extend(likely.iter().map(|row| row.number));
+            overlap.likely.extend(&repeated);
             overlap.examples.extend(likely.iter().take(MAX_EXAMPLES - overlap.examples.len()).map(example));
         }
+        let is_later_version = !overlap.certain.is_empty() || !overlap.likely.is_empty();
+        let may_restate = |number, row: &Content| {
+            let is_new = !overlap.certain.contains(&number) && !overlap.likely.contains(&number);
+            is_new && (replaces || is_derived(row.key.id()) && (is_later_version || has_only_date(row)))
+        };
+        overlap.on_erased_days = self.lines_on_erased_days(open()?, tenant, &repeated, may_restate)?;
         Ok(())
     }
 
+    /// The lines that pass `may_restate`, and whose day has more erased usage than the `repeated` rows account for.
+    fn lines_on_erased_days(
+        &self,
+        source: Source,
+        tenant: &TenantId,
+        repeated: &HashSet<u64>,
+        may_restate: impl Fn(u64, &Content) -> bool,
+    ) -> Result<Vec<u64>, Failure> {
+        let (mut sums, mut lines) = (HashMap::<u64, i128>::new(), Vec::new());
+        for (counter, quantity) in self.events.values().flat_map(|event| &event.counted) {
+            *sums.entry(*counter).or_default() += quantity;
+        }
+        each_row(source, tenant, |number, line, row| {
+            for (at, usage) in self.usage(row) {
+                let counter = counter(at, &usage.customer, usage.day, &usage.dimensions);
+                match sums.get_mut(&counter) {
+                    Some(sum) if repeated.contains(&number) => *sum -= usage.quantity.0,
+                    Some(_) if usage.quantity.0 > 0 && may_restate(number, row) => lines.push((line, counter)),
+                    _ => {}
+                }
+            }
+        })?;
+        let mut lines = Vec::from_iter(lines.into_iter().filter(|(_, counter)| sums[counter] > 0).map(|it| it.0));
+        lines.dedup();
+        Ok(lines)
+    }
+
+    fn usage(&self, row: &Content) -> impl Iterator<Item = (usize, Usage)> {
+        self.meters.iter().enumerate().filter_map(|(at, meter)| Some((at, meter.read(row).ok()??)))
+    }
+
     fn read(&self, row: &Content) -> Readings {
-        let read = self.meters.iter().enumerate().filter_map(|(at, meter)| Some((at, meter.read(row).ok()??)));
-        read.map(|(at, it)| (at, reading(&it.customer, it.day, &it.dimensions, it.quantity))).collect()
+        self.usage(row).map(|(at, it)| (at, reading(&it.customer, it.day, &it.dimensions, it.quantity))).collect()
     }
 
     /// Returns the rows that have the values of an event. Each event matches one key.

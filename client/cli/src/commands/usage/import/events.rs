@@ -1,6 +1,7 @@
 //! The events of a usage file, whatever its format. Each is read as the meters will read it, so that malformed usage is rejected while
 //! it can still be corrected.
 
+use super::reversal::Reversed;
 use super::rows::Rows;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -22,6 +23,14 @@ pub enum Source {
 }
 
 impl Source {
+    /// Gives new IDs to the rows that were taken back, so that they can count again.
+    pub fn after(mut self, reversed: &Reversed) -> Self {
+        if let Self::Csv(rows) = &mut self {
+            rows.reversed = reversed.clone();
+        }
+        self
+    }
+
     /// The line and the JSON of the next event.
     pub fn next(&mut self) -> io::Result<Option<Result<(u64, String), BadLine>>> {
         match self {

@@ -1,11 +1,16 @@
 //! `tercet usage import`. `columns.rs` and `rows.rs` turn CSV into CloudEvents, and `events.rs` checks events against the meters.
-//! `overlap.rs` and `erased.rs` find those that are counted already. This file sends them, waits until they are counted, and reports.
+//! `overlap.rs` and `erased.rs` find those that are counted already, `restated.rs` those that change an earlier import, and `decision.rs`
+//! applies the flags to both. This file sends the events, waits until they are counted, and reports.
 
 mod columns;
+mod decision;
 mod erased;
 mod events;
 mod overlap;
+mod restated;
+mod reversal;
 mod rows;
+mod series;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +29,7 @@ use events::{Events, Source, Totals};
 use overlap::Overlap;
 use rows::{Layout, Rows};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -33,7 +38,8 @@ use tercet::OneCloud;
 use tercet::client::Patience;
 use tercet::events::{MAX_LEVELS, Wait};
 use tercet::import::{
-    BadLine, DEFAULT_BATCH, IdConflict, Lines, Options, Progress, Reuse, SeenIds, import_events_with_conflicts,
+    BadLine, DEFAULT_BATCH, IdConflict, Lines, Options, Prepared, Progress, Reuse, SeenIds,
+    import_events_with_conflicts,
 };
 use tercet_core::billing::rating::PriceBook;
 use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
@@ -44,7 +50,7 @@ const REDRAW: Duration = Duration::from_millis(200);
 /// The most undeclared customers or unpriced items that a warning names.
 const MAX_NAMED: usize = 5;
 const ID_REUSED: &str = "its ID was imported before with other values, and those stay counted. \
-                         If the IDs only number the rows, leave out their column with --ignore";
+                         --replace replaces a CSV row of the same time. If the IDs only number the rows, leave out their column with --ignore";
 const ID_ERASED: &str = "its ID was imported before with other values, and those stay counted. \
                          If instead a retention erased the row during this import, --dry-run now reports it as existing";
 
@@ -53,11 +59,12 @@ const ID_ERASED: &str = "its ID was imported before with other values, and those
   tercet usage import usage-code.csv --customer code --type llm.request --time TIMESTAMP --set model=gpt-4o
   tercet usage import export.csv --customer-column Account --rename 'Prompt tokens=ContextTokens' --dry-run
   tercet usage import november.csv --decimal comma --date-order dmy --zone Europe/Berlin
+  tercet usage import month-to-date.csv --replace
   tercet usage import events.ndjson
 
 The command returns once the rows are counted. Running it again is safe: rows that were imported before count once, also if the file
-was sorted, extended or saved in another spelling. If rows only look like counted usage, nothing is imported until a flag decides.
-Two identical rows in one file count twice, unless they have the same ID.
+was sorted, extended or saved in another spelling. If rows only look like counted usage, or overlap an earlier import in customer and time,
+nothing is imported until a flag decides. Two identical rows in one file count twice, unless they have the same ID.
 Rejected rows are reported with their line, the others are imported, and the exit code is 3.")]
 pub struct Import {
     /// CSV with a header, or CloudEvents in JSON (one per line, or an array); - means stdin
@@ -66,12 +73,16 @@ pub struct Import {
     /// Show how the file is read and which rows are new, and import nothing
     #[arg(long)]
     dry_run: bool,
-    /// Rows that look like counted usage are other usage: import them
+    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them
     #[arg(long)]
     count_again: bool,
-    /// Rows that look like counted usage are that usage: import only the others
-    #[arg(long, conflicts_with = "count_again")]
+    /// Rows with the quantities of counted usage are that usage: import only the others, even with --count-again
+    #[arg(long)]
     skip_counted: bool,
+    /// The CSV file is a later version of an earlier import: take back the earlier rows that it overlaps, and count its own.
+    /// --count-again and --skip-counted then apply to the remaining rows
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     sign: SignArgs,
     #[command(flatten)]
@@ -87,6 +98,8 @@ struct Report {
     new: u64,
     existing: u64,
     failed: u64,
+    /// The rows of earlier imports that were taken back.
+    replaced: u64,
     dry_run: bool,
     /// The cut up to which usage is counted.
     cut: Option<u64>,
@@ -105,22 +118,30 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let open =
         |progress: &Arc<Progress>| open(&command, &input, &tenant, meters.as_deref().unwrap_or_default(), progress);
     let source = open(&progress)?;
-    let overlap = match meters.as_ref().is_some_and(Vec::is_empty) {
+    let mut overlap = match meters.as_ref().is_some_and(Vec::is_empty) {
+        true if command.replace => return Err(Failure::new(REFUSED, "--replace needs a meter; declare one first")),
         true => Overlap { is_incomplete: true, ..Overlap::default() },
-        false => overlap(&cluster, &tenant, || open(&Arc::default())).await?,
+        false => overlap(&cluster, &tenant, command.replace, || open(&Arc::default())).await?,
     };
     if let (Source::Csv(rows), true) = (&source, overlap.is_incomplete && !command.count_again) {
         check_added_fields(&cluster, &tenant, rows).await?;
     }
-    let counted = left_out(&command, overlap)?;
+    let counted = decision::left_out(&command, &overlap)?;
     let csv = match &source {
         Source::Csv(rows) => Some(rows.layout.clone()),
         Source::Json(_) => None,
     };
     let reuse = if csv.as_ref().is_some_and(|csv| csv.id_column.is_none()) { Reuse::Exists } else { Reuse::Fails };
-    let known = meters.clone().unwrap_or_default();
-    let events =
-        Events { source, counted, seen: SeenIds::default(), read: 0, tenant, meters: known, totals: totals.clone() };
+    let events = |source, counted, totals| {
+        let (tenant, meters) = (tenant.clone(), meters.clone().unwrap_or_default());
+        Events { source, counted, seen: SeenIds::default(), read: 0, tenant, meters, totals }
+    };
+    let replaced = overlap.restated.reversals.len() as u64;
+    if replaced > 0 {
+        let rows = events(open(&Arc::default())?, counted.clone(), Arc::default());
+        take_back(&cluster, &command, rows, reuse, &mut overlap).await?;
+    }
+    let events = events(source.after(&overlap.reversed), counted, totals.clone());
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
     let sent = match command.dry_run {
@@ -138,6 +159,12 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         }
         other => other.map(|()| None),
     };
+    let mut warnings = warnings(&cluster, meters.is_some(), &totals, summary.total + totals.left_out).await;
+    if command.replace && overlap.restated.kept > 0 {
+        let (kept, advice) =
+            (grouped(overlap.restated.kept), "to take one back, add a row with its time and quantity 0");
+        warnings.push(format!("the file lacks {kept} of the earlier rows in its period, which stay counted; {advice}"));
+    }
     let report = Report {
         total: summary.total + totals.left_out,
         new: summary.new,
@@ -145,13 +172,18 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         failed: summary.failed + quarantined,
         dry_run: command.dry_run,
         cut: cut.as_ref().ok().copied().flatten(),
-        warnings: warnings(&cluster, meters.is_some(), &totals, summary.total + totals.left_out).await,
+        replaced,
+        warnings,
         totals,
         csv,
     };
     if globals.is_json() { output::json(&report) } else { show(&report) }?;
     cut?;
-    let verb = if command.dry_run { "would be" } else { "were" };
+    verdict(&report)
+}
+
+fn verdict(report: &Report) -> Result<(), Failure> {
+    let verb = if report.dry_run { "would be" } else { "were" };
     match report.failed {
         0 => Ok(()),
         failed if failed == report.total => Err(Failure::new(REFUSED, "no row could be imported; see the lines above")),
@@ -192,6 +224,9 @@ fn open(
             return Err(input
                 .wrong("CloudEvents name their own customer, type and time; leave out the options for CSV columns"));
         }
+        if command.replace {
+            return Err(input.wrong("--replace is for CSV; correct a CloudEvent by another with a negative quantity"));
+        }
         return Ok(Source::Json(Lines::new(input.text(command.spelling.encoding, Some(position))?, tenant.clone())));
     }
     let bar = bar(Some(input.length)).with_message("checking how numbers and dates are written");
@@ -208,12 +243,13 @@ fn open(
 async fn overlap(
     cluster: &Cluster<'_>,
     tenant: &TenantId,
+    replaces: bool,
     open: impl Fn() -> Result<Source, Failure>,
 ) -> Result<Overlap, Failure> {
     let bar = bar(None).with_message("comparing the rows with the usage that is counted");
     bar.enable_steady_tick(REDRAW);
     let found = match cluster.client.count_usage().await {
-        Ok(_) => overlap::find(cluster, tenant, open).await,
+        Ok(_) => overlap::find(cluster, tenant, replaces, open).await,
         Err(error) => Err(error.into()),
     };
     bar.finish_and_clear();
@@ -223,21 +259,40 @@ async fn overlap(
     })
 }
 
-/// Returns the rows that are not sent. For rows that only resemble counted usage, `--skip-counted` or `--count-again`
-/// decides.
-fn left_out(command: &Import, Overlap { mut certain, likely, examples, .. }: Overlap) -> Result<HashSet<u64>, Failure> {
-    if command.skip_counted {
-        certain.extend(likely);
-    } else if !likely.is_empty() && !command.count_again {
-        let why = format!(
-            "{} of the rows look like counted usage, and would count twice; nothing was imported\n  {}\n\
-             pass --skip-counted if they are that usage, or --count-again if they are other usage",
-            grouped(likely.len() as u64),
-            examples.join("\n  ")
-        );
+/// Sends the reversals of `--replace`, unless one of the file's `rows` would be rejected. They go before the rows, so that an interrupted
+/// import counts nothing twice.
+async fn take_back(
+    cluster: &Cluster<'_>,
+    command: &Import,
+    mut rows: Events,
+    reuse: Reuse,
+    overlap: &mut Overlap,
+) -> Result<(), Failure> {
+    let reversals = std::mem::take(&mut overlap.restated.reversals);
+    for reversal in &reversals {
+        overlap.reversed.add(&reversal.key);
+    }
+    rows.source = rows.source.after(&overlap.reversed);
+    let (progress, bar) = (Progress::default(), indicatif::ProgressBar::hidden());
+    rehearse(cluster, rows, reuse, &progress, reporter(&bar)).await?;
+    if let failed @ 1.. = progress.failed.load(Relaxed) {
+        let why = format!("nothing was replaced or imported; correct the rejected rows ({failed}) first");
         return Err(Failure::new(REFUSED, why));
     }
-    Ok(certain)
+    let restated = &overlap.restated;
+    let (count, total) = (grouped(restated.count), &restated.total);
+    cluster.globals.tell(&format!("--replace takes back {count} of the earlier rows ({total})"));
+    restated.examples.iter().for_each(|example| cluster.globals.tell(&format!("  {example}")));
+    if command.dry_run {
+        return Ok(());
+    }
+    let (reversals, sent) = (reversals.into_iter().map(|it| Ok(Ok(it))), Arc::new(Progress::default()));
+    send(cluster, &command.sign, reversals, Reuse::Fails, sent.clone(), reporter(&bar)).await?;
+    if sent.failed.load(Relaxed) + sent.quarantined.load(Relaxed) > 0 {
+        let why = "not every earlier row was taken back, so the file was not imported; see the lines above";
+        return Err(Failure::new(REFUSED, why));
+    }
+    Ok(())
 }
 
 /// Refuses a file that was imported before and has since gained a column. It looks up the keys that the rows had then,
@@ -255,7 +310,7 @@ async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Row
 async fn send(
     cluster: &Cluster<'_>,
     sign: &SignArgs,
-    events: Events,
+    events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
     reuse: Reuse,
     progress: Arc<Progress>,
     report: impl Fn(&BadLine) + Send + Sync + 'static,
@@ -397,6 +452,7 @@ fn show(report: &Report) -> Result<(), Failure> {
     let counts =
         [("rows", report.total), ("new", report.new), ("existing", report.existing), ("failed", report.failed)];
     rows.extend(counts.map(|(name, count)| (name, grouped(count))));
+    rows.extend((report.replaced > 0).then(|| ("replaced", grouped(report.replaced))));
     rows.push(("counted", report.cut.map(|cut| format!("up to cut {cut}")).unwrap_or_default()));
     output::print(&output::fields(&rows))?;
     report.warnings.iter().for_each(|warning| tercet::tell!("warning: {warning}"));

@@ -3,14 +3,17 @@
 
 use super::erased::Erased;
 use super::events::Source;
+use super::restated::{Earlier, Restated};
+use super::reversal::Reversed;
 use super::rows::is_derived;
+use super::series::MAX_ZONE_SHIFT;
 use crate::declared::Cluster;
 use crate::exit::Failure;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tercet::{Error, OneCloud};
-use tercet_api::metering::{UsageEvent, UsageEvents};
+use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
 use tercet_core::billing::{Day, MeterSpec, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::cloudevents;
@@ -20,10 +23,11 @@ use tercet_core::quote::shown;
 use tercet_core::time::WallMillis;
 
 const MILLISECOND: u128 = 1_000_000;
-const MINUTE: u128 = 60_000 * MILLISECOND;
-const DAY: u128 = 1_440 * MINUTE;
+pub(super) const SECOND: u128 = 1_000 * MILLISECOND;
+pub(super) const MINUTE: u128 = 60 * SECOND;
+pub(super) const DAY: u128 = 1_440 * MINUTE;
 /// The precisions in which exports write times, in nanoseconds.
-const PRECISIONS: [u128; 5] = [1, MILLISECOND, 1_000 * MILLISECOND, MINUTE, DAY];
+const PRECISIONS: [u128; 5] = [1, MILLISECOND, SECOND, MINUTE, DAY];
 /// How many customers' usage is requested concurrently.
 const AT_ONCE: usize = 16;
 /// This many consecutive matching rows are not a coincidence. Exports overlap at their ends, so fewer suffice there.
@@ -32,7 +36,7 @@ const END_RUN: usize = 3;
 pub(super) const MAX_EXAMPLES: usize = 5;
 
 /// The rows of a file that are counted already. Rows are numbered from 0 in file order, including bad ones.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Overlap {
     /// The rows that are counted under the same ID, with the same values.
     pub certain: HashSet<u64>,
@@ -42,6 +46,16 @@ pub struct Overlap {
     pub examples: Vec<String>,
     /// Some counted events could not be compared in full, because they are erased or the nodes are too old.
     pub is_incomplete: bool,
+    /// The hash of the key of the event that a row matches, unless both have the same key and values.
+    pub pairs: HashMap<u64, u64>,
+    /// The rows that repeat an earlier import in another time zone.
+    pub moved: Vec<u64>,
+    /// The rows that overlap an earlier import, with other quantities.
+    pub changed: Vec<u64>,
+    /// The lines that may restate erased usage.
+    pub on_erased_days: Vec<u64>,
+    pub restated: Restated,
+    pub reversed: Reversed,
 }
 
 /// The values by which a row and a counted event are compared.
@@ -70,6 +84,8 @@ pub(super) enum Match {
 #[derive(Default)]
 pub(super) struct Survey {
     days: BTreeMap<String, (Day, Day)>,
+    /// Each customer's days, with those to which another time zone could have moved a row.
+    near_days: BTreeMap<String, (Day, Day)>,
     /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, the
     /// same with its ID, and its key.
     marks: HashSet<u64>,
@@ -92,48 +108,91 @@ pub(super) struct Counted {
     compared: BTreeSet<Vec<usize>>,
 }
 
+/// The counted usage around a file's rows.
+#[derive(Default)]
+struct History {
+    counted: Counted,
+    earlier: Earlier,
+    erased: Erased,
+    has_erased: bool,
+    reversed: Reversed,
+}
+
 pub async fn find(
     cluster: &Cluster<'_>,
     tenant: &TenantId,
+    replaces: bool,
     open: impl Fn() -> Result<Source, Failure>,
 ) -> Result<Overlap, Failure> {
     let (client, survey) = (&cluster.client, Survey::of(open()?, tenant)?);
-    let asked = iter(&survey.days).map(|(customer, days)| {
+    let asked = iter(&survey.near_days).map(|(customer, days)| {
         let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
         client.quorum("the usage that is counted", read)
     });
-    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).try_collect().await {
-        Err(Error::Refused(problem)) if problem.code == "not_found" => {
+    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await {
+        Err(Error::Refused(problem)) if problem.code == "not_found" && !replaces => {
             return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
         }
         parts => parts?,
     };
-    parts.sort_by_key(|part| **part);
-    let (mut counted, mut erased_usage, mut from, mut erased) = (Counted::default(), Erased::default(), 0, 0);
-    for part in parts {
-        let to = part.to;
-        from = part.from.max(from);
-        if from >= to {
-            continue;
-        }
-        let fetch =
-            |cloud: OneCloud, from: Option<u64>| async move { cloud.usage_events(tenant, from.unwrap_or(0), to).await };
-        let next = |page: &UsageEvents| (page.next < to).then_some(page.next);
-        let mut pages = client.agreed_pages("the usage that is counted", Some(from), fetch, next);
-        while let Some(page) = pages.try_next().await? {
-            let page = page.into_inner();
-            erased_usage.add(&survey.days, &page);
-            if counted.meters.is_empty() {
-                counted.meters = page.meters;
-            }
-            page.events.into_iter().filter_map(|it| content(tenant, it)).for_each(|it| counted.add(&survey, &it));
-            (from, erased) = (page.next, erased + page.erased);
-        }
+    parts.sort_unstable();
+    let empty = |reversed| History { earlier: Earlier::new(replaces), reversed, ..History::default() };
+    let mut history = empty(Reversed::default());
+    history.read(cluster, tenant, &survey, &parts).await?;
+    let reversed = history.reversed.clone();
+    let open = || open().map(|source| source.after(&reversed));
+    // A reversal comes after its row in the log and changes the file's IDs, so both are read again.
+    if !reversed.is_empty() {
+        history = empty(reversed.clone());
+        history.read(cluster, tenant, &Survey::of(open()?, tenant)?, &parts).await?;
     }
-    let is_empty = counted.same_key.is_empty() && counted.events.is_empty();
+    let History { counted, earlier, erased, has_erased, .. } = history;
+    let (meters, is_empty) = (counted.meters.clone(), counted.same_key.is_empty() && counted.events.is_empty());
     let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
-    erased_usage.compare(cluster, tenant, open, &mut overlap).await?;
-    Ok(Overlap { is_incomplete: erased > 0, ..overlap })
+    erased.compare(cluster, tenant, open, replaces, &mut overlap).await?;
+    earlier.compare(open, tenant, &meters, &mut overlap)?;
+    Ok(Overlap { is_incomplete: has_erased, reversed, ..overlap })
+}
+
+impl History {
+    /// Reads the sorted `parts` of the audit log, without the reversals and the rows that are known to be reversed.
+    async fn read(
+        &mut self,
+        cluster: &Cluster<'_>,
+        tenant: &TenantId,
+        survey: &Survey,
+        parts: &[UsagePositions],
+    ) -> Result<(), Failure> {
+        let mut from = 0;
+        for part in parts {
+            let to = part.to;
+            from = part.from.max(from);
+            if from >= to {
+                continue;
+            }
+            let fetch = |cloud: OneCloud, from: Option<u64>| async move {
+                cloud.usage_events(tenant, from.unwrap_or(0), to).await
+            };
+            let next = |page: &UsageEvents| (page.next < to).then_some(page.next);
+            let mut pages = cluster.client.agreed_pages("the usage that is counted", Some(from), fetch, next);
+            while let Some(page) = pages.try_next().await? {
+                let page = page.into_inner();
+                self.erased.add(&survey.days, &page);
+                if self.counted.meters.is_empty() {
+                    self.counted.meters = page.meters;
+                }
+                for event in page.events.into_iter().filter_map(|it| content(tenant, it)) {
+                    if !self.reversed.add(&event.key) && !self.reversed.contains(event.key.source(), event.key.id()) {
+                        self.counted.add(survey, &event);
+                        self.earlier.add(survey, &self.counted.meters, event);
+                    }
+                }
+                self.has_erased |= page.erased > 0;
+                from = page.next;
+            }
+        }
+        Ok(())
+    }
 }
 
 fn content(tenant: &TenantId, event: UsageEvent) -> Option<Content> {
@@ -141,7 +200,7 @@ fn content(tenant: &TenantId, event: UsageEvent) -> Option<Content> {
         tenant: tenant.clone(),
         key: EventKey::new(event.source, event.id).ok()?,
         attributes: event.attributes.into_iter().collect(),
-        content_type: String::new(),
+        content_type: cloudevents::JSON_TYPE.into(),
         payload: event.data.into_bytes(),
         supersedes: None,
     })
@@ -168,24 +227,35 @@ pub(super) fn each_row(
 impl Survey {
     pub(super) fn of(source: Source, tenant: &TenantId) -> Result<Self, Failure> {
         let mut survey = Self::default();
+        let shift = if matches!(source, Source::Csv(_)) { MAX_ZONE_SHIFT } else { 0 };
         each_row(source, tenant, |_, _, content| {
             let Some(row) = Usage::of(content, &[]) else { return };
             survey.marks.extend(row.coarsened(MINUTE).map(|time| row.minute(time)));
             survey.marks.extend([row.minute(row.time / DAY * DAY), row.id(), hash(&row.key)]);
             let precision = PRECISIONS.iter().rposition(|step| row.time.is_multiple_of(*step));
             survey.precision = survey.precision.into_iter().chain(precision).min();
-            let day = Day::of(row.millis());
-            let days = survey.days.entry(row.customer).or_insert((day, day));
-            *days = (days.0.min(day), days.1.max(day));
+            for (days, shift) in [(&mut survey.days, 0), (&mut survey.near_days, shift)] {
+                let [first, last] = [row.time.saturating_sub(shift), row.time + shift].map(|it| Day::of(millis(it)));
+                let days = days.entry(row.customer.clone()).or_insert((first, last));
+                *days = (days.0.min(first), days.1.max(last));
+            }
         })?;
         Ok(survey)
+    }
+
+    pub(super) fn has_key(&self, key: &EventKey) -> bool {
+        self.marks.contains(&hash(key))
+    }
+
+    pub(super) fn is_near(&self, customer: &str, time: u128) -> bool {
+        self.near_days.get(customer).is_some_and(|(first, last)| (*first..=*last).contains(&Day::of(millis(time))))
     }
 }
 
 impl Counted {
     pub(super) fn add(&mut self, survey: &Survey, content: &Content) {
         let Some(event) = Usage::of(content, &self.meters) else { return };
-        if survey.marks.contains(&hash(&event.key)) {
+        if survey.has_key(&event.key) {
             self.same_key.insert(hash(&event.key), hash(&(event.kind, event.time, &event.readings)));
             return;
         }
@@ -213,6 +283,7 @@ impl Counted {
             let values = hash(&(row.kind, row.time, &row.readings));
             if let Some(counted) = self.same_key.get(&hash(&row.key)) {
                 matches.push(Match::Key);
+                overlap.pairs.extend((*counted != values).then(|| (number, hash(&row.key))));
                 return overlap.certain.extend((*counted == values).then_some(number));
             }
             // A second row with the same key is the same event, so it is classified like the first.
@@ -230,22 +301,26 @@ impl Counted {
             first_rows.insert(hash(&row.key), number);
             let has_ids = !is_derived(row.key.id()) && !is_derived(event.key.id());
             let has_same_id = has_ids && row.key.id() == event.key.id();
-            let is_other = |(name, value): &(u64, u64)| event.fields.iter().any(|it| it.0 == *name && it.1 != *value);
+            let fields: HashMap<_, _> = event.fields.iter().copied().collect();
+            let is_other = |(name, value): &(u64, u64)| fields.get(name).is_some_and(|other| other != value);
             let differs = row.time != event.time || row.fields.iter().any(is_other);
             if has_same_id && !differs && row.readings == event.readings {
+                overlap.pairs.insert(number, hash(&event.key));
                 return overlap.certain.extend([number]);
             }
             let is_doubtful = !has_same_id && (differs || has_ids);
             let found = if is_doubtful { &mut doubtful } else { &mut overlap };
             found.likely.insert(number);
+            found.pairs.insert(number, hash(&event.key));
             if found.examples.len() < MAX_EXAMPLES {
                 let (time, id, source) =
-                    (event.millis().to_rfc3339(), shown(event.key.id()), shown(event.key.source()));
+                    (millis(event.time).to_rfc3339(), shown(event.key.id()), shown(event.key.source()));
                 found.examples.push(format!("line {line}: {} at {time}, counted as {id} from {source}", row.customer));
             }
         })?;
         if is_beyond_chance(&matches) {
             overlap.likely.extend(doubtful.likely);
+            overlap.pairs.extend(doubtful.pairs);
             overlap.examples.extend(doubtful.examples);
             overlap.examples.truncate(MAX_EXAMPLES);
         }
@@ -293,10 +368,7 @@ pub(super) fn is_beyond_chance(rows: &[Match]) -> bool {
 impl Usage {
     /// Extracts the values to compare. Returns `None` for an event without a customer or a time, which no meter counts.
     fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
-        let attribute = |name: &str| content.attributes.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
-        let (customer, written) = (customer_name(attribute("subject")?).ok()?, attribute("time")?);
-        let fraction = written.split_once('.').map_or("", |it| it.1).chars().take_while(char::is_ascii_digit);
-        let nanos: u128 = format!("{:0<6}", String::from_iter(fraction.skip(3).take(6))).parse().ok()?;
+        let customer = customer_name(attribute(content, "subject")?).ok()?;
         let reading = |meter: &MeterSpec| meter.read(content).ok()?.map(|it| hash(&(it.quantity.0, it.dimensions)));
         let mut fields = Vec::new();
         if !meters.is_empty()
@@ -310,9 +382,9 @@ impl Usage {
         }
         Some(Self {
             key: content.key.clone(),
-            kind: hash(&(&customer, attribute("type"))),
+            kind: hash(&(&customer, attribute(content, "type"))),
             customer,
-            time: u128::from(WallMillis::from_rfc3339(written)?.0) * MILLISECOND + nanos,
+            time: nanos(attribute(content, "time")?)?,
             readings: meters.iter().map(reading).collect(),
             fields,
         })
@@ -322,10 +394,6 @@ impl Usage {
     /// truncated.
     fn coarsened(&self, step: u128) -> [u128; 2] {
         [self.time, self.time + step % DAY / 2].map(|time| time / step * step)
-    }
-
-    fn millis(&self) -> WallMillis {
-        WallMillis((self.time / MILLISECOND) as u64)
     }
 
     fn minute(&self, time: u128) -> u64 {
@@ -339,6 +407,21 @@ impl Usage {
     fn values(&self, time: u128, meters: &[usize]) -> u64 {
         hash(&(self.kind, time, Vec::from_iter(meters.iter().map(|at| (at, self.readings[*at])))))
     }
+}
+
+pub(super) fn attribute<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
+    content.attributes.iter().find(|it| it.0 == name).map(|it| it.1.as_str())
+}
+
+/// Reads an RFC 3339 time as nanoseconds since 1970.
+pub(super) fn nanos(time: &str) -> Option<u128> {
+    let fraction = time.split_once('.').map_or("", |it| it.1).chars().take_while(char::is_ascii_digit);
+    let nanos: u128 = format!("{:0<6}", String::from_iter(fraction.skip(3).take(6))).parse().ok()?;
+    Some(u128::from(WallMillis::from_rfc3339(time)?.0) * MILLISECOND + nanos)
+}
+
+pub(super) fn millis(nanos: u128) -> WallMillis {
+    WallMillis((nanos / MILLISECOND) as u64)
 }
 
 pub(super) fn hash(value: &impl Hash) -> u64 {

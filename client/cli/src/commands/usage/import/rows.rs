@@ -5,16 +5,19 @@
 //! The fingerprint must never change, or files that were imported before would count again.
 
 use super::columns::{Columns, Field, Mapping, Origin, Role};
+use super::overlap::attribute;
+use super::reversal::Reversed;
 use crate::exit::Failure;
 use crate::sheet::numbers::{self, Mark};
 use crate::sheet::times::{self, Order};
 use crate::sheet::{Evidence, Input, Position, Row, Sheet, Skipped, Spelling, fold};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use tercet::import::BadLine;
 use tercet_core::billing::{MeterSpec, customer_name};
+use tercet_core::content::Content;
 use tercet_core::ids::EventKey;
 use tercet_core::quote::{shown, word};
 use tercet_core::wire::sha256;
@@ -23,6 +26,11 @@ use tercet_core::wire::sha256;
 const MAX_ROWS: u64 = 20_000_000;
 /// A JSON number holds this many digits exactly. Longer numbers and fractions are sent as strings.
 const EXACT_DIGITS: usize = 15;
+/// The search for added fields hashes a row once for each field that it tries. This bounds the product of the two, so of a row with
+/// more than 256 fields only the last ones are tried.
+const MAX_HASHED_FIELDS: usize = 1 << 16;
+/// The attribute of a row without an ID that holds its date if it has no time, or its local time if `--zone` moved it.
+pub const WRITTEN_TIME: &str = "writtentime";
 
 type Fingerprint = [u8; 16];
 
@@ -39,6 +47,7 @@ pub struct Rows {
     /// Rows 1, 2, 4, 8 and so on of a file without IDs.
     sample: Vec<Row>,
     pub layout: Layout,
+    pub reversed: Reversed,
 }
 
 /// How the file is read, for the summary.
@@ -52,7 +61,7 @@ pub struct Layout {
     /// Some times name no zone, and `--zone` was not given.
     pub assumes_utc: bool,
     /// Numbers, from 1, of columns that have values and no name. They are left out.
-    pub unnamed_columns: Vec<usize>,
+    pub unnamed_columns: BTreeSet<usize>,
     pub skipped: Skipped,
 }
 
@@ -119,6 +128,7 @@ impl Rows {
             seen,
             sample: Vec::new(),
             layout,
+            reversed: Reversed::default(),
         };
         rows.survey().map_err(|why| input.wrong(&why))?;
         rows.layout.skipped = std::mem::replace(&mut rows.sheet, open(second_pass)?).skipped;
@@ -143,8 +153,8 @@ impl Rows {
                 survey.add(row.line, field, &row);
             }
             for (at, (name, cell)) in self.sheet.header.iter().zip(&row.cells).enumerate() {
-                if fold(name).is_empty() && !cell.is_empty() && !self.layout.unnamed_columns.contains(&(at + 1)) {
-                    self.layout.unnamed_columns.push(at + 1);
+                if fold(name).is_empty() && !cell.is_empty() {
+                    self.layout.unnamed_columns.insert(at + 1);
                 }
             }
             if count.is_power_of_two() && self.columns.id.is_none() {
@@ -155,16 +165,18 @@ impl Rows {
         let name = &self.layout.time_columns[0];
         self.order = date_order.map_or_else(|| times::order(name, &orders, []), |given| Ok(Some(given)))?;
         let surveys: Vec<(&Field, Survey)> = self.columns.fields.iter().zip(surveys).collect();
+        // A version such as 3.5 in an unmetered column must not decide what a quantity means.
+        let [of_quantities, of_unmetered] = [Role::Quantity, Role::Unmetered].map(|role| {
+            let numeric = surveys.iter().filter(|(field, survey)| field.role == role && survey.is_numeric(role));
+            Evidence::joined(numeric.map(|(_, survey)| &survey.marks))
+        });
         for (field, survey) in &surveys {
             let is_numeric = survey.is_numeric(field.role);
-            // A version such as 3.5 in an unmetered column must not decide what a quantity means.
-            let may_settle = |other: Role| other == Role::Quantity || field.role != Role::Quantity;
-            let others =
-                surveys.iter().filter(|(other, survey)| survey.is_numeric(other.role) && may_settle(other.role));
+            let others = [&of_quantities].into_iter().chain((field.role != Role::Quantity).then_some(&of_unmetered));
             let mark = match (&field.origin, decimal) {
                 (Origin::Constant(_), _) => Some(Mark::Point),
                 (_, Some(given)) => Some(given),
-                (_, None) => numbers::mark(&field.name, &survey.marks, others.map(|(_, other)| &other.marks))
+                (_, None) => numbers::mark(&field.name, &survey.marks, others)
                     .or_else(|why| if is_numeric { Err(why) } else { Ok(None) })?,
             };
             let order = times::order(&field.name, &survey.orders, [&orders]).unwrap_or(self.order);
@@ -195,10 +207,21 @@ impl Rows {
         }
         let id = self.id_of(row, &identity.source, identity.fingerprint(&[]))?;
         let Identity { source, event_type, customer, time, .. } = identity;
-        let time = self.whole_day(row).unwrap_or(time);
-        let event = json!({
+        let id = self.reversed.current_id(&source, id);
+        let (written, time) = match self.whole_day(row) {
+            Some(midnight) => (Some(midnight[..10].to_owned()), midnight),
+            None => {
+                let local = self.spelling.zone.and_then(|_| times::value(&self.time_of(row), self.order, None).ok());
+                (local.filter(|local| *local != time), time)
+            }
+        };
+        let mut event = json!({
             "specversion": "1.0", "id": id, "source": source, "type": event_type, "subject": customer, "time": time, "data": data,
         });
+        // A row with an ID must stay the event that earlier releases made of it, or it would be rejected as changed.
+        if let Some(written) = written.filter(|_| self.columns.id.is_none()) {
+            event[WRITTEN_TIME] = written.trim_end_matches('Z').into();
+        }
         Ok(event.to_string())
     }
 
@@ -218,7 +241,8 @@ impl Rows {
     pub fn earlier_keys(&self) -> Vec<(EventKey, &[Field])> {
         let fields = &self.columns.fields[..];
         let written = fields.iter().take_while(|field| matches!(field.origin, Origin::Column(_))).count();
-        let added = fields.chunks(1).chain((0..written).map(|at| &fields[at..written]));
+        let first = written.saturating_sub(MAX_HASHED_FIELDS.div_ceil(written.max(1)));
+        let added = fields[first..].chunks(1).chain((first..written).map(|at| &fields[at..written]));
         let is_spare = |added: &&[Field]| added.iter().all(|field| field.role != Role::Quantity);
         let sample: Vec<Identity> = self.sample.iter().filter_map(|row| self.identity(row).ok()).collect();
         let keys = added.filter(is_spare).flat_map(|added| {
@@ -233,8 +257,8 @@ impl Rows {
     /// Returns midnight UTC for a date without a time, so that no time zone moves it to another day. The row's ID still
     /// comes from the instant in that zone.
     fn whole_day(&self, row: &Row) -> Option<String> {
-        let written = Some(self.time_of(row)).filter(|it| !it.contains(':'))?;
-        times::value(&written, self.order, None).ok().filter(|time| time.ends_with("T00:00:00Z"))
+        let written = Some(self.time_of(row)).filter(|it| times::is_date(it))?;
+        times::value(&written, self.order, None).ok()
     }
 
     fn time_of(&self, row: &Row) -> String {
@@ -315,7 +339,8 @@ impl Rows {
 
 impl Identity {
     fn fingerprint(&self, without: &[Field]) -> Fingerprint {
-        let values = self.values.iter().filter(|(name, _)| without.iter().all(|field| fold(&field.name) != **name));
+        let without = BTreeSet::from_iter(without.iter().map(|field| fold(&field.name)));
+        let values = self.values.iter().filter(|(name, _)| !without.contains(*name));
         fingerprint(&json!([self.event_type, self.customer, self.time, values.collect::<Vec<_>>()]))
     }
 }
@@ -354,7 +379,12 @@ fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"].into_iter().find(|word| cell.eq_ignore_ascii_case(word))
 }
 
-fn derived_id(fingerprint: Fingerprint, number: u64) -> String {
+/// Whether the event comes from a row without an ID that had a date and no time.
+pub fn has_only_date(event: &Content) -> bool {
+    attribute(event, WRITTEN_TIME).is_some_and(|written| !written.contains(':'))
+}
+
+pub fn derived_id(fingerprint: Fingerprint, number: u64) -> String {
     format!("{}-{number}", hex::encode(fingerprint))
 }
 
@@ -364,6 +394,6 @@ pub fn is_derived(id: &str) -> bool {
     id.split_once('-').is_some_and(|(fingerprint, number)| is_fingerprint(fingerprint) && number.parse::<u64>().is_ok())
 }
 
-fn fingerprint(value: &Value) -> Fingerprint {
+pub fn fingerprint(value: &Value) -> Fingerprint {
     *sha256(value.to_string().as_bytes()).0.first_chunk().expect("a hash has 32 bytes")
 }

@@ -1,0 +1,53 @@
+//! Applies `--replace`, `--skip-counted` and `--count-again` to the rows that overlap counted usage. If no flag decides, the import stops.
+
+use super::Import;
+use super::overlap::{MAX_EXAMPLES, Overlap};
+use crate::exit::{Failure, REFUSED};
+use crate::output::grouped;
+use std::collections::HashSet;
+
+const BY_HAND: &str = "leave those rows out of the file, and import any difference with --count-again";
+
+/// Returns the numbers of the rows that are not sent.
+pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u64>, Failure> {
+    let Overlap { certain, likely, moved, changed, restated, on_erased_days: lines, .. } = overlap;
+    if !lines.is_empty() && !command.count_again {
+        let example = |line| format!("line {line}: its customer has erased usage on that day");
+        let examples = Vec::from_iter(lines.iter().take(MAX_EXAMPLES).map(example));
+        let advice = format!("pass --count-again if they are other usage; otherwise {BY_HAND}");
+        return Err(refusal(lines.len(), "may overlap erased usage, which cannot be replaced", &examples, &advice));
+    }
+    let lasting = restated.count as usize - restated.reversals.len();
+    if command.replace && lasting > 0 {
+        let what = "of an earlier import cannot be taken back, because a meter counts events or groups by a quantity";
+        return Err(refusal(lasting, what, &restated.examples, BY_HAND));
+    }
+    let [moved, changed] = [moved, changed].map(|rows| if command.replace { &[] } else { &rows[..] });
+    let undecided = changed.len() + if command.skip_counted { 0 } else { moved.len() };
+    if undecided > 0 && !command.count_again {
+        let (count, total) = (grouped(restated.count), &restated.total);
+        let skip = if changed.is_empty() { "--skip-counted to keep the earlier times, " } else { "" };
+        let advice = format!(
+            "pass --replace to take back {count} of the earlier rows ({total}), {skip}or --count-again if these are other usage"
+        );
+        return Err(refusal(
+            undecided,
+            "overlap an earlier import, and would count twice",
+            &restated.examples,
+            &advice,
+        ));
+    }
+    if command.skip_counted {
+        return Ok(certain.iter().chain(likely).chain(moved).copied().collect());
+    }
+    if !likely.is_empty() && !command.count_again {
+        let advice = "pass --skip-counted if they are that usage, or --count-again if they are other usage";
+        return Err(refusal(likely.len(), "look like counted usage, and would count twice", &overlap.examples, advice));
+    }
+    Ok(certain.clone())
+}
+
+fn refusal(rows: usize, what: &str, examples: &[String], advice: &str) -> Failure {
+    let (rows, examples) = (grouped(rows as u64), examples.join("\n  "));
+    Failure::new(REFUSED, format!("{rows} of the rows {what}; nothing was imported\n  {examples}\n{advice}"))
+}
