@@ -324,6 +324,8 @@ kinds! {
         billing::PriceSpec;
         billing::CustomerSpec;
         billing::BillSpec;
+        billing::invoices::CancellationSpec;
+        billing::hold::ReleaseSpec;
         billing::pricing::PolicySpec;
         billing::pricing::AdjustmentSpec;
         billing::pricing::DecisionSpec;
@@ -356,6 +358,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
     Limit { kind: backups::BACKUP_POLICY, most: backups::MAX_POLICIES, is_per_tenant: false },
     Limit { kind: billing::BILL, most: billing::MAX_BILLS, is_per_tenant: false },
+    Limit { kind: billing::invoices::CANCELLATION, most: billing::invoices::MAX_CANCELLATIONS, is_per_tenant: false },
     Limit { kind: billing::METER, most: billing::MAX_METERS, is_per_tenant: false },
     Limit { kind: billing::PRICE, most: billing::MAX_PRICES, is_per_tenant: false },
     Limit { kind: billing::economics::SCENARIO, most: billing::economics::MAX_SCENARIOS, is_per_tenant: false },

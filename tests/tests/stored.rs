@@ -27,7 +27,17 @@ fn what_each_earlier_format_stored_opens_whole_with_either_engine() {
 /// `tests/stored/make-invoices` made the example. Its second invoice has a credit that rules 9 would work out differently.
 #[test]
 fn invoices_that_rules_8_closed_keep_their_bytes_also_at_a_renewed_cloud() {
-    let mut cluster = unpacked(&Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/invoices/2-rules-8-fjall.tar.xz"));
+    keeps_invoices("2-rules-8", ["6", "-750"]);
+}
+
+#[test]
+fn reissued_invoices_with_periods_keep_their_bytes_also_at_a_renewed_cloud() {
+    keeps_invoices("2-rules-10", ["30", "-10"]);
+}
+
+fn keeps_invoices(example: &str, totals: [&str; 2]) {
+    let example = format!("stored/invoices/{example}-fjall.tar.xz");
+    let mut cluster = unpacked(&Path::new(env!("CARGO_MANIFEST_DIR")).join(example));
     let (cli, dir) = (cluster.cli(), cluster.data_dir());
     let file = |name: &str| dir.join(name).display().to_string();
     cluster.start();
@@ -39,7 +49,7 @@ fn invoices_that_rules_8_closed_keep_their_bytes_also_at_a_renewed_cloud() {
     let renewed = renew.args(["renew", "--cloud", "gcp", "--config", &file("cluster.toml")]).output().unwrap();
     assert!(renewed.status.success(), "{renewed:?}");
     cluster.start();
-    for (month, total) in [("2026-09", "6"), ("2026-10", "-750")] {
+    for (month, total) in ["2026-09", "2026-10"].into_iter().zip(totals) {
         let before: Value = serde_json::from_slice(&std::fs::read(file(&format!("{month}.json"))).unwrap()).unwrap();
         assert_eq!(before["total"], total);
         for cloud in CLOUDS {

@@ -6,7 +6,7 @@ use crate::figures::{self, percent};
 use crate::{routing, wording};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tercet_core::billing::economics::{MARGIN_FLOOR_PPM, Outcome, ScenarioSpec, Totals};
+use tercet_core::billing::economics::{Item, MARGIN_FLOOR_PPM, Outcome, ScenarioSpec, Totals};
 use tercet_core::billing::{Day, Money, PriceSpec, mul_div_rem};
 use tercet_core::declared::MAX_NAME_BYTES;
 use tercet_core::quote::escape;
@@ -118,8 +118,10 @@ fn needed_factors<'a>(totals: &'a [Totals], scenario: &ScenarioSpec) -> BTreeMap
         let is_below = customer.under(scenario).is_some_and(|outcome| outcome.is_below(MARGIN_FLOOR_PPM));
         let mut alone = customer.clone();
         (alone.credit, alone.decimals) = (Money::ZERO, Money::DECIMALS);
+        let paid_ppm = paid_by_fees_ppm(customer, scenario).unwrap_or(0);
         for item in &customer.items {
             alone.items = vec![item.clone()];
+            alone.items[0].cost = item.cost.scale(1_000_000 - paid_ppm, 1_000_000).unwrap_or(item.cost);
             let sum = earned.entry(&item.price).or_default();
             *sum = alone.under(scenario).and_then(|outcome| sum.checked_add(outcome)).unwrap_or(*sum);
             suspects.extend(is_below.then_some(item.price.as_str()));
@@ -128,6 +130,17 @@ fn needed_factors<'a>(totals: &'a [Totals], scenario: &ScenarioSpec) -> BTreeMap
     let thin =
         earned.into_iter().filter(|(name, outcome)| suspects.contains(name) && outcome.is_below(MARGIN_FLOOR_PPM));
     thin.filter_map(|(name, outcome)| Some((name, outcome.factor_for(MARGIN_FLOOR_PPM)?))).collect()
+}
+
+/// The share of a customer's cost, in millionths, that its fee and charges pay for while they earn the margin floor.
+/// Its prices need to cover only the rest.
+fn paid_by_fees_ppm(customer: &Totals, scenario: &ScenarioSpec) -> Option<i128> {
+    let mut fees = customer.clone();
+    fees.credit = Money::ZERO;
+    fees.items.retain(|item| *item == Item::new(Money::ZERO, item.revenue));
+    let fees = fees.under(scenario)?;
+    let spare = fees.profit()?.checked_sub(fees.revenue.scale(MARGIN_FLOOR_PPM.into(), 1_000_000)?)?;
+    Some(mul_div_rem(spare.0, 1_000_000, customer.under(scenario)?.cost.0)?.0.clamp(0, 1_000_000))
 }
 
 /// Always above the exact product, which leaves room for the rounding of invoice lines.

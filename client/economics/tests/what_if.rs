@@ -145,6 +145,15 @@ fn a_customer_whose_amounts_overflow_is_named_and_blocks_nobody() {
 }
 
 #[test]
+fn a_suggested_price_covers_only_the_cost_that_the_fee_does_not() {
+    let mut books = books(&[customer("acme", "openai", "130", "100")]);
+    books.totals[0].items.push(Item::new(Money::ZERO, money("80")));
+    books.prices.extend([price("openai", "1.3", Some("1"))]);
+    // A margin of 35 % takes a revenue of 200, so 120 from usage.
+    assert_eq!(run(&books, "").unwrap().changes.prices[0].after, money("1.21"));
+}
+
+#[test]
 fn the_inputs_are_ranked_by_their_effect() {
     let mut totals = customer("acme", "openai", "60", "100");
     totals.items.extend(customer("", "azure", "10", "0").items);

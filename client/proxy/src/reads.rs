@@ -38,7 +38,8 @@ pub const ROUTES: [&str; 17] = [
     "/v1/tenants/{tenant}/services/{name}/compliance",
 ];
 /// The query parameters of those routes.
-const PARAMETERS: [&str; 9] = ["after", "deleted", "from", "kind", "level", "limit", "month", "running", "stage"];
+const PARAMETERS: [&str; 10] =
+    ["after", "deleted", "from", "kind", "level", "limit", "month", "revision", "running", "stage"];
 
 tokio::task_local! {
     /// Why the answer that this task just got may be stale.

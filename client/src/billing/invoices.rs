@@ -47,8 +47,23 @@ impl OneCloud {
 
     /// The proof that a closed invoice is in a snapshot's ledger, for `tercet audit verify`. It contains no cost.
     pub async fn invoice_bundle(&self, customer: &str, month: Month) -> Reply<Vec<u8>> {
+        self.bundle_of_invoice(customer, month, None).await
+    }
+
+    /// One revision of a month's invoice: 0 is the first invoice, 1 its credit note, 2 its replacement, and so on.
+    pub async fn invoice_revision(&self, customer: &str, month: Month, revision: u32) -> Reply<InvoiceView> {
+        let call = Call::get(&["v1", "customers", customer, "invoices", &month.to_string()]);
+        self.json(&call.query("revision", revision)).await
+    }
+
+    pub(crate) async fn bundle_of_invoice(
+        &self,
+        customer: &str,
+        month: Month,
+        revision: Option<u32>,
+    ) -> Reply<Vec<u8>> {
         let call = Call::get(&["v1", "customers", customer, "invoices", &month.to_string(), "bundle"]);
-        Ok(self.send(&call).await?.map(|answer| answer.body.into()))
+        Ok(self.send(&call.query_if("revision", revision)).await?.map(|answer| answer.body.into()))
     }
 }
 

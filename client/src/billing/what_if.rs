@@ -112,9 +112,10 @@ impl Builder {
             let usage = usage(&it.meter, &it.dimensions);
             self.books.gaps.push(format!("{name}: {} {usage} are unpriced, because {}.", it.quantity, it.reason));
         }
-        for line in
-            lines.iter().filter(|line| line.kind != LineKind::Credit && (line.is_cost_missing || line.cost.is_none()))
-        {
+        for line in lines.iter().filter(|line| {
+            matches!(line.kind, LineKind::Usage | LineKind::ServiceHours)
+                && (line.is_cost_missing || line.cost.is_none())
+        }) {
             let usage = usage(&line.meter, &line.dimensions);
             self.books.gaps.push(format!("{name}: no cost is declared for some {usage}, so its margin is too high."));
         }
@@ -134,10 +135,14 @@ pub async fn of_cluster(
     let all = client.quorum_unless_only(route, "the usage", read).await?;
     let (mut builder, month) = (Builder::new(objects, Some(all.month))?, all.month);
     for report in &all.reports {
+        if let Some((spec, tier)) = builder.books.customers.get_mut(&report.customer).zip(report.tier.as_ref()) {
+            spec.tier.clone_from(tier);
+        }
         builder.add(&report.customer, &report.lines, report.credits, &report.unpriced, None);
     }
     let mut books = builder.books;
-    if books.gaps.is_empty() && books.totals.iter().all(|it| it.items.is_empty()) {
+    let mut lines = all.reports.iter().flat_map(|report| &report.lines);
+    if books.gaps.is_empty() && lines.all(|line| matches!(line.kind, LineKind::Fee | LineKind::Manual)) {
         books.gaps.push(format!("No usage is counted in {month}; name another month with --month."));
     }
     let is_behind = |cloud: OneCloud| async move {

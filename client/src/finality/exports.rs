@@ -31,10 +31,12 @@ pub enum Proof<'a> {
     Bundle(&'a TenantId, &'a EventKey, Option<u64>),
     /// The certificate of a snapshot.
     Snapshot(u64),
-    /// The bundle of a customer's closed invoice.
+    /// The bundle of a customer's closed invoice. It may have been cancelled since, which no bundle shows.
     Invoice(&'a str, Month),
     /// The evidence with this id.
     Evidence(&'a str),
+    /// The bundle of exactly this revision of a customer's closed invoice.
+    InvoiceRevision(&'a str, Month, u32),
 }
 
 /// A proof that verifies and is about the requested subject.
@@ -83,9 +85,14 @@ impl Proof<'_> {
                 };
                 is_of(event, tenant, key) && snapshot.is_none_or(|number| number == bundle.snapshot.number)
             }
-            Self::Invoice(customer, month) => match bundle()?.subject {
+            Self::Invoice(customer, month) | Self::InvoiceRevision(customer, month, _) => match bundle()?.subject {
                 Proven::LedgerRow(row) => {
-                    Invoice::from_row(&row).is_ok_and(|it| it.customer == customer && it.month == month)
+                    let is_revision = |it: &Invoice| match self {
+                        Self::InvoiceRevision(.., revision) => it.revision == revision,
+                        _ => it.cancels.is_none(),
+                    };
+                    Invoice::from_row(&row)
+                        .is_ok_and(|it| it.customer == customer && it.month == month && is_revision(&it))
                 }
                 _ => false,
             },
@@ -98,7 +105,7 @@ impl Proof<'_> {
     fn refuse(self, why: &str) -> Error {
         let what = match self {
             Self::Certificate(..) | Self::Snapshot(_) => "certificate",
-            Self::Bundle(..) | Self::Invoice(..) => "bundle",
+            Self::Bundle(..) | Self::Invoice(..) | Self::InvoiceRevision(..) => "bundle",
             Self::Evidence(_) => "evidence",
         };
         Error::Refused(problem(Code::BadSignature, format!("the {what} that a cloud sent does not verify: {why}")))
@@ -119,6 +126,9 @@ impl OneCloud {
             Proof::Bundle(tenant, key, snapshot) => self.bundle(tenant, key, snapshot).await,
             Proof::Snapshot(number) => self.snapshot_certificate(number).await,
             Proof::Invoice(customer, month) => Ok(self.invoice_bundle(customer, month).await?.map(Bytes::from)),
+            Proof::InvoiceRevision(customer, month, revision) => {
+                Ok(self.bundle_of_invoice(customer, month, Some(revision)).await?.map(Bytes::from))
+            }
             Proof::Evidence(id) => self.evidence(id).await,
         }
     }
@@ -159,7 +169,7 @@ impl Client {
     pub async fn confirmed_invoice(&self, customer: &str, month: Option<Month>) -> Result<InvoiceView, Error> {
         let read = |cloud: OneCloud| async move { cloud.invoice(customer, month).await };
         let settled = |view: &InvoiceView| {
-            let closed = (view.status != InvoiceStatus::Draft).then(|| view.invoice.clone());
+            let closed = (view.status != InvoiceStatus::Draft).then(|| view.clone());
             // A draft's amounts change while it is read, but its seller and bank account must agree, so that one cloud
             // cannot redirect a payment.
             let payee = (view.invoice.seller.clone(), view.invoice.note.clone());

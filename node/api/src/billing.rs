@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tercet_core::billing::invoices::Invoice;
 use tercet_core::billing::rating::{Line, Rated, Unpriced};
-use tercet_core::billing::{CustomerSpec, Malformed, Money, Month};
+use tercet_core::billing::{CustomerSpec, Malformed, Money, Month, Period};
 
 /// One customer's usage in one month, by each event's own time. The totals leave out unpriced usage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct UsageReport {
     pub market: Option<String>,
     /// The sum over the lines: an event that two meters count is counted twice.
     pub events: u64,
-    /// The sum of the rounded lines, without credits.
+    /// The sum of the rounded lines, with the fee and manual lines, and without SLA credits.
     #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub revenue: Money,
     /// SLA credits, as a positive amount.
@@ -52,6 +52,10 @@ pub struct UsageReport {
     pub cut: u64,
     /// Not all clouds have seen that cut yet.
     pub provisional: bool,
+    /// The customer's periods from the month's first day on. For administrators.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub terms: Vec<Period>,
 }
 
 impl UsageReport {
@@ -81,6 +85,8 @@ impl UsageReport {
     pub fn hide_costs(&mut self) {
         (self.cost, self.margin, self.margin_ppm, self.market) = (None, None, None, None);
         self.lines.iter_mut().for_each(Line::hide_cost);
+        // Later periods may belong to another tenant.
+        self.terms.clear();
     }
 }
 
@@ -125,10 +131,20 @@ impl InvoiceStatus {
 /// An invoice. Its lines carry costs if an administrator asks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct InvoiceView {
     pub number: String,
     pub status: InvoiceStatus,
+    /// The number of the credit note that cancels this invoice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled_by: Option<String>,
+    /// The number of the invoice that replaces this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_by: Option<String>,
+    /// The draft's month is due to close, but is held after a restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     #[serde(flatten)]
     #[cfg_attr(feature = "schemas", schema(value_type = Object))]
     pub invoice: Invoice,
@@ -138,7 +154,7 @@ impl InvoiceView {
     pub fn new(mut invoice: Invoice, status: InvoiceStatus) -> Self {
         // A rollback could still give a provisional invoice's number to another one.
         invoice.running_number.take_if(|_| status != InvoiceStatus::Final);
-        Self { number: invoice.number(), status, invoice }
+        Self { number: invoice.number(), status, cancelled_by: None, replaced_by: None, is_held: false, invoice }
     }
 }
 
@@ -162,14 +178,33 @@ pub struct InvoiceSummary {
     /// The sum over the lines.
     pub events: u64,
     pub has_unpriced: bool,
+    /// The draft's month is due to close, but is held after a restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
+    /// The month's earlier revisions, oldest first: each cancelled invoice, followed by its credit note.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub earlier: Vec<InvoiceSummary>,
 }
 
 impl From<InvoiceView> for InvoiceSummary {
-    fn from(InvoiceView { number, status, invoice }: InvoiceView) -> Self {
+    fn from(InvoiceView { number, status, is_held, invoice, .. }: InvoiceView) -> Self {
         let Invoice { customer, month, currency, total, gross, lines, unpriced, .. } = invoice;
         let events = lines.iter().map(|line| line.events).sum();
         let has_unpriced = unpriced.iter().any(Unpriced::is_outstanding);
-        Self { number, customer, month, status, currency, total, gross, events, has_unpriced }
+        Self {
+            number,
+            customer,
+            month,
+            status,
+            currency,
+            total,
+            gross,
+            events,
+            has_unpriced,
+            is_held,
+            earlier: Vec::new(),
+        }
     }
 }
 

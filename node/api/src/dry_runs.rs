@@ -2,7 +2,8 @@
 
 use crate::Problem;
 use serde::{Deserialize, Serialize};
-use tercet_core::billing::{Money, Month};
+use std::collections::BTreeMap;
+use tercet_core::billing::{Money, Month, Period};
 use tercet_core::register::change::Operation;
 use tercet_core::signature::PublicKey;
 
@@ -54,6 +55,11 @@ pub struct BillingEffect {
     /// The number of customers that were compared, if there are more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_first: Option<usize>,
+    /// The periods after the changes, from the first open month on, by customer. Only for changed customers whose
+    /// periods differ, or that have several.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Object))]
+    pub terms: BTreeMap<String, Vec<Period>>,
 }
 
 /// Amounts before and after the changes.
@@ -68,7 +74,7 @@ pub struct DraftEffect {
     /// With tax.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<String>))]
     pub draft: [Money; 2],
-    /// The same usage once all declared prices and terms have started, without tax.
+    /// The same usage and the fee once all declared prices and terms have started, without tax.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<String>))]
     pub at_future_terms: [Money; 2],
 }

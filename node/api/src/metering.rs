@@ -3,6 +3,7 @@
 #[cfg(feature = "schemas")]
 use crate::schemas::HashHex;
 use serde::{Deserialize, Serialize};
+use tercet_core::billing::hold::Hold;
 use tercet_core::billing::{Day, Malformed, MeterSpec, Money, Month, Quantity, Usage};
 use tercet_core::ids::Tag;
 use tercet_core::time::WallMillis;
@@ -27,6 +28,11 @@ pub struct Metering {
     /// The earliest month that is not closed.
     #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
     pub open_month: Option<Month>,
+    /// Present while months are held after a restore: the first `month`, the hold's `cut`, and the time `since` which
+    /// usage may be missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Object>))]
+    pub hold: Option<Hold>,
     pub lag: UsageLag,
     pub meters: Vec<MeterStatus>,
 }

@@ -25,7 +25,7 @@ use crate::federation::{Federation, Shared, replacement, restore};
 use crate::peer::{Handler, Method};
 use crate::raft::leader;
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
-use billing::{future_usage, malformed_usage, pricing, unpriced};
+use billing::{future_usage, held, malformed_usage, pricing, unpriced};
 use futures::future::BoxFuture;
 use services::{compliance, placement, rollouts, survey, volumes};
 use std::any::Any;
@@ -125,6 +125,7 @@ pub(crate) fn controllers(published: Published) -> Factory {
             Box::new(root_updates::RootUpdates),
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),
+            Box::new(held::Held),
             Box::new(malformed_usage::MalformedUsage),
             Box::new(future_usage::FutureUsage::default()),
             Box::new(attention::Attention::default()),

@@ -86,6 +86,17 @@ pub(super) async fn knows_rules_of_motion(shared: &Shared, motion: &Content) -> 
     })
 }
 
+impl Shared {
+    /// Learns the newest rules if that stops no node or cloud.
+    pub(crate) async fn learn_newest_rules(&self) -> Result<(), Broken> {
+        let learnt = self.replica.read(|view| view.state.register().learnt_rules(view.records))?;
+        if learnt < register::RULES && may_switch(self).await {
+            learn(self, register::RULES).await;
+        }
+        Ok(())
+    }
+}
+
 async fn learn(shared: &Shared, rules: u32) -> bool {
     let learn = Command::Register(register::Command::Learn { rules });
     all_know(shared, rules).await && shared.replica.propose_anywhere(None, learn).await.is_ok()

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 const STARTING: [&str; 4] = ["audit", "snapshot-request", "meter", "retention"];
 /// Object kinds whose changes affect usage metering only from the next cut on. Once the audit log is switched on, a
 /// change to one of them requests a new cut, so that the change takes effect.
-const BILLING: [&str; 3] = ["billing", "customer", "price"];
+const BILLING: [&str; 5] = ["billing", "cancellation", "customer", "invoice-release", "price"];
 
 /// The audit log's layer of the state machine. All of its state is in records, and none in memory.
 #[derive(Debug, Clone, Default)]

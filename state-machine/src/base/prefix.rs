@@ -116,6 +116,8 @@ pub enum Prefix {
     InvoiceTree = b'Z',
     /// The row with the state of the invoice ledger: the closed months, and how far the closing of a month has got.
     InvoiceLedger = b'9',
+    /// The row with the number of cancellations of invoices that were carried out.
+    Cancellations = 0x88,
 
     // Erasure
     ErasureMarkers = b'3',

@@ -116,3 +116,9 @@ pub const CLAIMS_SINCE: u32 = 10;
 /// The version of the register rules that added the `volume` kind, routes to a service's primary, a drain that abandons
 /// the volumes of some services, long variables, and the `STATEFUL_FIELDS` of a service.
 pub const STATEFUL_SINCE: u32 = 10;
+/// The version of the register rules that added cancellations of invoices, the hold on months after a restore, and the
+/// descriptions of meters.
+pub const REISSUES_SINCE: u32 = 10;
+/// From this version of the register rules, a customer's terms are a list of dated periods, and a credit allows for the
+/// discounts of the invoice that it corrects.
+pub const PERIODS_SINCE: u32 = 10;

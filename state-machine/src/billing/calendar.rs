@@ -68,6 +68,11 @@ impl Month {
         Day((time::days_before(year, month, 1) - time::days_before(1970, 1, 1)) as u32)
     }
 
+    /// The day with which the month ends.
+    pub fn last_day(self) -> Day {
+        Day(self.next().first_day().0 - 1)
+    }
+
     /// The month's length in days, from 28 to 31.
     pub fn days(self) -> u32 {
         let (year, month) = self.parts();

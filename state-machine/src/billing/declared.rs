@@ -1,14 +1,14 @@
-//! The kinds `price`, `customer` and `billing`. They belong to no tenant, so only cluster administrators read and change them.
+//! The kinds `price` and `billing`, and the checks that they share with `customer`. They belong to no tenant, so
+//! only cluster administrators read and change them.
 
 use super::CORRECTIONS_SINCE;
 use super::calendar::{Day, Month};
-use super::meter::{Dimensions, MAX_DIMENSIONS, MAX_FIELD_BYTES, METER, MeterSpec, SERVICE_HOURS, customer_name};
+use super::meter::{Dimensions, MAX_DIMENSIONS, MAX_FIELD_BYTES, METER, MeterSpec, SERVICE_HOURS};
 use super::money::{Money, Quantity};
-use super::parties::{self, Charge, Party};
-use super::progress::is_used;
+use super::parties::{self, Party};
 use crate::audit::SINCE;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field, singleton};
-use crate::base::ids::{HolderId, TenantId};
+use crate::base::ids::HolderId;
 use crate::base::quote::shown;
 use crate::base::records::Broken;
 use crate::base::rejection::{Answer, Code, refuse};
@@ -30,7 +30,6 @@ pub const MAX_PRICES: usize = 20_000;
 /// The maximum number of customers in a cluster.
 pub const MAX_CUSTOMERS: usize = 100_000;
 const MAX_TIERS: usize = 256;
-const MAX_CHARGES: usize = 100;
 const MAX_DUE_DAYS: u32 = 365;
 const MAX_PREFIX_BYTES: usize = 16;
 
@@ -63,7 +62,7 @@ pub struct PriceSpec {
     pub from: Day,
 }
 
-fn one() -> Quantity {
+pub(super) fn one() -> Quantity {
     Quantity::ONE
 }
 
@@ -153,7 +152,7 @@ impl Declared for PriceSpec {
     /// affect what customers pay.
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         let (open, fixed_days) = match objects.rules() >= CORRECTIONS_SINCE {
-            true => (Month::open_at(objects.time()).first_day(), "in a closed month"),
+            true => (first_open(objects)?.first_day(), "in a closed month"),
             false => (Day::of(objects.time()).next(), "on days that have begun"),
         };
         let advice = format!("to change a price, add one with another name and `from = {open}` or later");
@@ -195,181 +194,6 @@ impl Declared for PriceSpec {
     }
 }
 
-/// A customer's terms. The object's name is the `subject` of the customer's usage events, in lower case.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct CustomerSpec {
-    /// The name of the customer's tier: a built-in one, or a `tier` object.
-    pub tier: String,
-    /// The tenant whose services are billed to this customer, and whose viewers may read the invoices.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tenant: Option<TenantId>,
-    /// The customer's region, by which a what-if scenario selects a latency change.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
-    /// The customer's market segment, such as `self-serve` or `enterprise`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub market: Option<String>,
-    /// Whether the customer has a contract, which exempts its prices from automatic changes.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub contract: bool,
-    /// The customer's spending limit for one month's usage.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub budget: Option<Money>,
-    /// The customer's monthly usage limits, by meter.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub caps: BTreeMap<String, Quantity>,
-    /// The maximum number of jobs that the customer may run at once.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub concurrency: Option<u32>,
-    /// The quantity that the customer may use free of charge each month, by meter.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub included: BTreeMap<String, Quantity>,
-    /// The price of usage beyond the included quantity, by meter.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub overage: BTreeMap<String, Overage>,
-    /// The day from which a changed tier, overage price, fee or tax applies. The default is the day after the change,
-    /// which is also used if the requested day is in a month whose invoices are already closed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub terms_from: Option<Day>,
-    /// A fixed amount on each month's invoice.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub monthly_fee: Option<Money>,
-    /// Manually entered charges and discounts, each of which is a line on one month's invoice.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub charges: Vec<Charge>,
-    /// The customer's company and address, as the invoice prints them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub buyer: Option<Party>,
-    /// The tax rate in millionths: 190,000 is 19 %.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tax_ppm: Option<u32>,
-    /// A note about tax that is printed on the invoice, such as "Reverse charge".
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tax_note: Option<String>,
-}
-
-/// The price of usage beyond a customer's included quantity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Overage {
-    /// The price for `per` units.
-    pub price: Money,
-    /// The quantity that `price` refers to. It is more than 0.
-    #[serde(default = "one")]
-    pub per: Quantity,
-}
-
-impl Default for CustomerSpec {
-    fn default() -> Self {
-        Self {
-            tier: "bronze".into(),
-            tenant: None,
-            region: None,
-            market: None,
-            contract: false,
-            budget: None,
-            caps: BTreeMap::new(),
-            concurrency: None,
-            included: BTreeMap::new(),
-            overage: BTreeMap::new(),
-            terms_from: None,
-            monthly_fee: None,
-            charges: Vec::new(),
-            buyer: None,
-            tax_ppm: None,
-            tax_note: None,
-        }
-    }
-}
-
-impl CustomerSpec {
-    fn check_invoicing(&self) -> Result<(), String> {
-        check_amounts(&self.monthly_fee, Quantity::ONE)?;
-        self.monthly_fee.into_iter().try_for_each(parties::check_amount)?;
-        if self.charges.len() > MAX_CHARGES {
-            return Err(format!("a customer has at most {MAX_CHARGES} charges; remove those of closed months"));
-        }
-        self.charges.iter().try_for_each(Charge::check)?;
-        self.buyer.iter().try_for_each(Party::check)?;
-        if self.tax_ppm.is_some_and(|ppm| ppm > 1_000_000) {
-            return Err("tax is at most 100%".into());
-        }
-        if self.tax_note.is_some() && self.tax_ppm.is_some_and(|ppm| ppm > 0) {
-            return Err("tax_note says why there is no tax; set one of the two to \"\"".into());
-        }
-        parties::check_texts(&self.tax_note)
-    }
-
-    /// Refuses customer terms that could never appear on an invoice: terms or charges for a closed month, and fees in a
-    /// cluster without a meter.
-    fn validate_invoicing(&self, id: &ObjectId, before: Option<&Self>, objects: &dyn Objects) -> Answer {
-        if before.is_some_and(|before| before.terms_from != self.terms_from) && !is_uninvoiced(objects, id)? {
-            check_terms_from(id, self.terms_from, objects)?;
-        }
-        let open = Month::open_at(objects.time());
-        let is_new = |charge: &&Charge| before.is_none_or(|before| !before.charges.contains(charge));
-        if let Some(Charge { month, .. }) = self.charges.iter().filter(is_new).find(|charge| charge.month < open) {
-            return invalid(format!(
-                "{id} has a new charge for {month}, which is closed; put it on the invoice of {open}"
-            ));
-        }
-        let charges_more = self.monthly_fee.is_some() || !self.charges.is_empty();
-        if charges_more && !is_used(objects.stored())? && objects.all(METER)?.is_empty() {
-            return invalid(format!(
-                "{id} has a fee or a charge, but invoicing starts with the first meter; declare one"
-            ));
-        }
-        Ok(())
-    }
-}
-
-impl Declared for CustomerSpec {
-    const KIND: &'static str = CUSTOMER;
-    const SINCE: u32 = SINCE;
-
-    fn since(spec: &[u8]) -> u32 {
-        since_for(spec, &["termsFrom", "monthlyFee", "charges", "buyer", "taxPpm", "taxNote"])
-    }
-
-    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        if customer_name(&id.name)? != id.name {
-            return Err("write its name in lower case".into());
-        }
-        check_amounts(&self.budget, Quantity::ONE)?;
-        self.check_invoicing()?;
-        self.overage.values().try_for_each(|overage| check_amounts([&overage.price], overage.per))?;
-        if self.caps.values().chain(self.included.values()).any(|quantity| quantity.0 < 0) {
-            return Err("caps and included quantities cannot be negative".into());
-        }
-        check_texts(self.region.iter().chain(&self.market), "region and market")?;
-        if self.caps.contains_key(SERVICE_HOURS) {
-            return Err(format!("caps apply to declared meters, not to {SERVICE_HOURS}; use a budget"));
-        }
-        let meters: BTreeSet<_> = self.caps.keys().chain(self.included.keys()).chain(self.overage.keys()).collect();
-        let declared = meters.into_iter().filter(|name| *name != SERVICE_HOURS);
-        let mut objects: Vec<_> = declared.map(|name| ObjectId::new(METER, name)).collect();
-        objects.extend(self.tenant.iter().map(|tenant| ObjectId::new("tenant", tenant.as_str())));
-        objects.extend(Standard::named(&self.tier).is_none().then(|| ObjectId::new("tier", &self.tier)));
-        Ok(Needs { objects, since: since_of(self), ..Needs::default() })
-    }
-
-    /// Checks each customer's invoicing terms, and that no two customers name the same tenant. Otherwise both would pay
-    /// for its services, and read each other's invoices.
-    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
-        for Edit { id, before, after } in edits {
-            after.iter().try_for_each(|spec| spec.validate_invoicing(id, before.as_ref(), objects))?;
-            let Some(tenant) = after.as_ref().and_then(|spec| spec.tenant.as_ref()) else { continue };
-            let needing = objects.needing(&ObjectId::new("tenant", tenant.as_str()))?;
-            if let Some(other) = needing.iter().filter(|other| other.kind == CUSTOMER && other != id).min() {
-                return invalid(format!("{id} and {other} both name tenant {tenant}; give each its own tenant"));
-            }
-        }
-        Ok(())
-    }
-}
-
 /// The cluster-wide billing settings, which are the spec of the only `billing` object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
@@ -381,7 +205,7 @@ pub struct BillingSpec {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tiers: BTreeMap<String, u32>,
     /// The day from which changed price multipliers in `tiers` apply, with the same rules as
-    /// [`CustomerSpec::terms_from`].
+    /// [`super::CustomerSpec::terms_from`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terms_from: Option<Day>,
     /// The company that issues the invoices. If it is set, invoices get a running number and a due date.
@@ -477,35 +301,40 @@ impl Declared for BillingSpec {
 
 /// Whether no billing month has closed since the object was created, so that no invoice depends on the object. Always
 /// false under register rules before version 9.
-fn is_uninvoiced(objects: &dyn Objects, id: &ObjectId) -> Result<bool, Broken> {
+pub(super) fn is_uninvoiced(objects: &dyn Objects, id: &ObjectId) -> Result<bool, Broken> {
     let created = register::created_at(objects.stored(), id)?.unwrap_or(objects.time());
-    Ok(objects.rules() >= CORRECTIONS_SINCE && Month::open_at(created) == Month::open_at(objects.time()))
+    Ok(objects.rules() >= CORRECTIONS_SINCE && Month::open_at(created) >= first_open(objects)?)
 }
 
-fn check_terms_from(id: &ObjectId, from: Option<Day>, objects: &dyn Objects) -> Answer {
-    let open = Month::open_at(objects.time()).first_day();
+/// The earliest month whose invoices a change can still affect.
+pub(super) fn first_open(objects: &dyn Objects) -> Result<Month, Broken> {
+    super::hold::open_month(objects.stored(), super::NOW, objects.time())
+}
+
+pub(super) fn check_terms_from(id: &ObjectId, from: Option<Day>, objects: &dyn Objects) -> Answer {
+    let open = first_open(objects)?.first_day();
     match from.filter(|from| *from < open) {
         Some(from) => invalid(format!("{id} has terms from {from}, in a closed month; use {open} or later")),
         None => Ok(()),
     }
 }
 
-fn since_for(spec: &[u8], fields: &[&str]) -> u32 {
+pub(super) fn since_for(spec: &[u8], fields: &[&str]) -> u32 {
     if has_any_field(spec, fields) { CORRECTIONS_SINCE } else { 0 }
 }
 
-fn since_of<T: Declared + Serialize>(spec: &T) -> u32 {
+pub(super) fn since_of<T: Declared + Serialize>(spec: &T) -> u32 {
     T::since(&serde_json::to_vec(spec).expect("specs are plain JSON"))
 }
 
-fn check_amounts<'a>(amounts: impl IntoIterator<Item = &'a Money>, per: Quantity) -> Result<(), String> {
+pub(super) fn check_amounts<'a>(amounts: impl IntoIterator<Item = &'a Money>, per: Quantity) -> Result<(), String> {
     if amounts.into_iter().any(|amount| amount.0 < 0) {
         return Err("an amount cannot be negative".into());
     }
     if per.0 > 0 { Ok(()) } else { Err("per must be more than 0".into()) }
 }
 
-fn check_texts<'a>(mut texts: impl Iterator<Item = &'a String>, fields: &str) -> Result<(), String> {
+pub(super) fn check_texts<'a>(mut texts: impl Iterator<Item = &'a String>, fields: &str) -> Result<(), String> {
     match texts.all(|text| (1..=MAX_FIELD_BYTES).contains(&text.len())) {
         true => Ok(()),
         false => Err(format!("the values of {fields} must have 1 to {MAX_FIELD_BYTES} bytes")),

@@ -275,7 +275,7 @@ fn count_event(
 /// Closes one batch of invoices for the months that are due to close at this cut. If no month remains, stores the cut's
 /// usage and invoice Merkle roots, marks the cut as counted, and returns true.
 fn finish(tx: &mut Tx<'_>, progress: &mut Progress, cut: &StoredCut, at: &At) -> Result<bool, Broken> {
-    let Some(closed) = invoices::on_cut(tx, at)? else { return Ok(false) };
+    let Some(closed) = invoices::on_cut(tx, cut, at)? else { return Ok(false) };
     let roots = Roots { usage: progress.usage.root(), ledger: closed.ledger };
     if roots != stored_roots(tx.records, at.cut)? {
         ROOTS.put(tx.records, &(!at.cut).to_be_bytes(), &roots);

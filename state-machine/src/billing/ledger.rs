@@ -1,7 +1,8 @@
-//! The ledger: an append-only Merkle tree over closed invoices, sorted by month and customer. Each invoice is two salted rows, one
+//! The ledger: an append-only Merkle tree over closed invoices, in the order of their issue. Each invoice is two salted rows, one
 //! for the customer and one with its costs, so the proof of the first reveals nothing about the second or about other customers.
 
 use super::calendar::Month;
+use super::invoices::Invoice;
 use crate::audit::bundle::{LedgerRow, ledger_leaf, steps};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
@@ -11,7 +12,7 @@ use crate::base::wire::{Writer, hmac_sha256};
 use serde::{Deserialize, Serialize};
 
 const LEDGER: Table<Ledger> = Table::new(Prefix::InvoiceLedger);
-/// The closed invoices, keyed by month and customer.
+/// The closed invoices, keyed by month, customer and revision.
 const INVOICES: Table<Stored> = Table::new(Prefix::Invoices);
 /// The hashes of the ledger tree's complete subtrees, keyed by level and index.
 const NODES: Table<Node> = Table::new(Prefix::InvoiceTree);
@@ -28,7 +29,7 @@ pub(super) struct Ledger {
 struct Closing {
     month: Month,
     cut: u64,
-    /// The number of rows in the invoice ledger after this month closed.
+    /// The number of rows in the invoice ledger after this month closed, or after a later cancellation.
     size: u64,
 }
 
@@ -66,6 +67,11 @@ impl Ledger {
         self.tree.size() / 2
     }
 
+    /// Each closed month in ascending order, with the number of the cut that closed it.
+    pub fn closing_cuts(&self) -> impl Iterator<Item = (Month, u64)> {
+        self.closings.iter().map(|closing| (closing.month, closing.cut))
+    }
+
     pub fn last_closed(&self) -> Option<Month> {
         self.closings.last().map(|closing| closing.month)
     }
@@ -75,8 +81,7 @@ impl Ledger {
     pub fn append(
         &mut self,
         records: &mut dyn RecordsMut,
-        month: Month,
-        customer: &str,
+        Invoice { month, customer, revision, .. }: &Invoice,
         secret: &Hash,
         [invoice, costs]: [Vec<u8>; 2],
     ) {
@@ -86,25 +91,48 @@ impl Ledger {
             let store = |level, index, hash| NODES.put(records, &node_key(level, index), &Node(hash));
             self.tree.append_to(ledger_leaf(row, &salt(at)), store);
         }
-        INVOICES.put(records, &key(month, customer), &Stored { index, salt: salt(index), invoice, costs });
+        INVOICES.put(records, &key(*month, customer, *revision), &Stored { index, salt: salt(index), invoice, costs });
     }
 
     pub fn close(&mut self, month: Month, cut: u64) {
         self.closings.push(Closing { month, cut, size: self.tree.size() });
         self.cursor = None;
     }
+
+    /// Records that a cut has added rows to months that were closed already, so that its root proves them.
+    pub fn extend_closed(&mut self, cut: u64) {
+        let month = self.last_closed().expect("an invoice was closed");
+        self.closings.pop_if(|last| last.cut == cut);
+        self.close(month, cut);
+    }
 }
 
 /// The two ledger rows of a closed invoice: the invoice itself, and its costs.
-pub(super) fn rows(records: &dyn Records, month: Month, customer: &str) -> Result<Option<[Vec<u8>; 2]>, Broken> {
-    Ok(INVOICES.get(records, &key(month, customer))?.map(|stored| [stored.invoice, stored.costs]))
+pub(super) fn rows(
+    records: &dyn Records,
+    month: Month,
+    customer: &str,
+    revision: u32,
+) -> Result<Option<[Vec<u8>; 2]>, Broken> {
+    Ok(INVOICES.get(records, &key(month, customer, revision))?.map(|stored| [stored.invoice, stored.costs]))
 }
 
 /// Builds an invoice's Merkle inclusion proof against the invoice ledger's root as of a cut whose usage has been
 /// counted. Returns `None` if the invoice was not in the ledger at that cut.
 pub fn proof(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Option<LedgerRow>, Broken> {
+    proof_of_revision(records, month, customer, 0, cut)
+}
+
+/// Like [`proof`], for any [revision](Invoice::revision) of the invoice.
+pub fn proof_of_revision(
+    records: &dyn Records,
+    month: Month,
+    customer: &str,
+    revision: u32,
+    cut: u64,
+) -> Result<Option<LedgerRow>, Broken> {
     let size = Ledger::read(records)?.closings.iter().rfind(|it| it.cut <= cut).map_or(0, |it| it.size);
-    let Some(stored) = INVOICES.get(records, &key(month, customer))?.filter(|it| it.index < size) else {
+    let Some(stored) = INVOICES.get(records, &key(month, customer, revision))?.filter(|it| it.index < size) else {
         return Ok(None);
     };
     let path = steps(stored.index, size, &inclusion_proof(&Tree(records), stored.index, size)?);
@@ -128,6 +156,7 @@ impl Nodes for Tree<'_> {
     }
 }
 
-fn key(month: Month, customer: &str) -> Vec<u8> {
-    [&month.0.to_be_bytes(), customer.as_bytes()].concat()
+fn key(month: Month, customer: &str, revision: u32) -> Vec<u8> {
+    let first = [&month.0.to_be_bytes(), customer.as_bytes()].concat();
+    if revision == 0 { first } else { [&first[..], &[0], &revision.to_be_bytes()].concat() }
 }

@@ -2,13 +2,14 @@
 
 use crate::billing::{billing_cluster, write};
 use serde_json::{Value, json};
+use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet_core::billing::Month;
 use tercet_core::time::WallMillis;
 use tercet_tests::process::faketime;
 use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
-use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
+use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -18,10 +19,10 @@ fn import(cluster: &Cluster, customer: &str, model: &str, row: &str) {
     cluster.cli().run(&[&file[..], &["--type", "llm.request", "--time", "TIMESTAMP", "--set", &model]].concat()).ok();
 }
 
-fn wait_for_alert(cluster: &Cluster, is_raised: bool) {
-    eventually("the alert follows the unpriced usage", LIMIT, || {
+fn wait_for_alert(cluster: &Cluster, name: &str, is_raised: bool) {
+    eventually(&format!("the alert {name} follows its cause"), LIMIT, || {
         let alerts = cluster.cli().run(&["alert", "list"]).text();
-        check(alerts.contains("usage.unpriced") == is_raised, || alerts)
+        check(alerts.contains(name) == is_raised, || alerts)
     });
 }
 
@@ -49,13 +50,16 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     import(&cluster, "acme", "gpt-4o", "2023-11-16 18:00:00,1000000,0");
     import(&cluster, "acme", "unlisted", "2023-11-16 18:00:01,2000,0");
     import(&cluster, "code", "gpt-4o", "2023-11-16 18:00:02,5000,0");
-    wait_for_alert(&cluster, true);
+    wait_for_alert(&cluster, "usage.unpriced", true);
     let draft = cli.json(&["invoice", "show", "acme"]);
     assert_eq!((&draft["status"], &draft["total"]), (&json!("draft"), &json!("3.25")));
     let month: Month = draft["month"].as_str().unwrap().parse().unwrap();
     let (month_text, bundle) = (month.to_string(), cluster.scratch().join("acme.bundle").display().to_string());
     let export = ["invoice", "export", "acme", "--month", &month_text, "--format", "bundle", "--out", &bundle];
     assert!(cli.run(&export).expect(3).stderr.contains("is a draft"));
+
+    let backup = cluster.scratch().join("aws.backup").display().to_string();
+    cli.run(&["backup", "create", &backup, "--cloud", "aws"]).ok();
 
     // Two clouds close the month alone.
     cluster.stop();
@@ -95,7 +99,7 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
         let totals = listed["invoices"].as_array().unwrap().iter().map(|it| it["total"].as_str().unwrap());
         check(totals.eq(["3.25", "50"]), || listed.to_string())
     });
-    wait_for_alert(&cluster, false);
+    wait_for_alert(&cluster, "usage.unpriced", false);
 
     cli.run(&["audit", "snapshot"]).ok();
     eventually("a snapshot covers the invoice", LIMIT, || {
@@ -105,20 +109,22 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     let trust = cluster.data_dir().join("trust.json").display().to_string();
     let verified = Cli::offline().run(&["audit", "verify", &bundle, "--trust", &trust]).ok().text();
     assert!(verified.contains("acme") && verified.contains("3.90 USD"), "{verified}");
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/vectors/check.py");
-    match std::process::Command::new("python3").args([script, "invoice", &bundle, &trust]).output() {
-        Ok(checked) => assert!(String::from_utf8_lossy(&checked.stdout).contains(r#""gross": "3.9""#), "{checked:?}"),
-        Err(_) => tercet_needs::Need::Python.skip("the independent verifier cannot run"),
-    }
+    python_verifies(&cluster, &bundle, r#""gross": "3.9""#);
     let table = cli.run(&["invoice", "export", "--all", "--month", &month_text, "--format", "csv"]).ok().text();
     assert!([",acme,tax,Tax 20 % on 3.25,", ",code,usage,"].iter().all(|it| table.contains(it)), "{table}");
     one_cloud_changes_no_closed_invoice(&cluster, &month_text);
+    a_wrong_invoice_is_reissued(&cluster, &month_text);
 
     let url = cluster.leader_url("aws");
     let get = |token: &str, path: &str| cluster.api().get(&format!("{url}/v1/{path}")).token(token).send();
-    let of_acme =
-        ["usage?month=2023-11", "invoices/current", &format!("invoices/{month}"), &format!("invoices/{month}/bundle")]
-            .map(|path| format!("customers/acme/{path}"));
+    let of_acme = [
+        "usage?month=2023-11",
+        "invoices/current",
+        &format!("invoices/{month}"),
+        &format!("invoices/{month}?revision=1"),
+        &format!("invoices/{month}/bundle"),
+    ]
+    .map(|path| format!("customers/acme/{path}"));
     let lists = ["usage?month=2023-11", "invoices", "invoices?customer=acme"].map(String::from);
     for path in of_acme.iter().chain(&lists) {
         let text = get(&own, path).text();
@@ -134,6 +140,64 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
         [&get(&other, &lists[0]).ok()["reports"], &get(&other, &lists[1]).ok()["invoices"]],
         [&Value::Array(Vec::new()); 2]
     );
+    a_restored_month_waits_for_its_release(&mut cluster, &backup, &month_text);
+}
+
+fn python_verifies(cluster: &Cluster, bundle: &str, expected: &str) {
+    let (script, trust) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/vectors/check.py"), cluster.data_dir().join("trust.json"));
+    match Command::new("python3").args([script, "invoice", bundle]).arg(trust).output() {
+        Ok(checked) => assert!(String::from_utf8_lossy(&checked.stdout).contains(expected), "{checked:?}"),
+        Err(_) => tercet_needs::Need::Python.skip("the independent verifier cannot run"),
+    }
+}
+
+fn a_wrong_invoice_is_reissued(cluster: &Cluster, month: &str) {
+    let run = |words: &[&str]| cluster.cli().run(&[&["invoice"], words, &["acme", "--month", month]].concat());
+    run(&["reissue", "--tax", "7%", "--plan"]).ok();
+    let reissue = || run(&["reissue", "--tax-note", "Reverse charge", "-o", "json"]);
+    let first = reissue();
+    assert!([0, 7].contains(&first.code), "{first:?}");
+    let new = eventually("repeating the command finds the final replacement", LIMIT, || {
+        let again = reissue();
+        check(again.code == 0, || again.stderr.clone()).map(|()| again.json()["invoices"][0].clone())
+    });
+    assert_eq!(new["earlier"].as_array().unwrap().len(), 2, "{new}");
+    let [old, note, new] = [&new["earlier"][0], &new["earlier"][1], &new].map(|it| it["number"].as_str().unwrap());
+    let bundle = cluster.scratch().join("revision.bundle").display().to_string();
+    for (number, printed, proven) in [
+        (old, format!("Cancelled by credit note {note}, and replaced by invoice {new}"), r#""gross": "3.9""#),
+        (note, format!("Cancels invoice {old}"), r#""gross": "-3.9""#),
+        (new, format!("Replaces invoice {old}"), r#""taxNote": "Reverse charge""#),
+    ] {
+        let page = run(&["export", "--number", number]).ok().text();
+        assert!(page.contains(&printed) && page.contains("<dt>Due") == (number == new), "{page}");
+        run(&["export", "--number", number, "--out", &bundle]).ok();
+        python_verifies(cluster, &bundle, proven);
+    }
+}
+
+fn a_restored_month_waits_for_its_release(cluster: &mut Cluster, backup: &str, month: &str) {
+    cluster.stop();
+    let (cli, dir) = (cluster.cli(), cluster.data_dir());
+    for cloud in CLOUDS {
+        for lost in ["raft", "state"] {
+            std::fs::remove_dir_all(dir.join(format!("nodes/{cloud}-1/{lost}"))).unwrap();
+        }
+        let mut renew = Command::new(programs::tercetd());
+        renew.args(["renew", "--cloud", cloud, "--config"]).arg(dir.join("cluster.toml"));
+        let renewed = renew.args((cloud == "aws").then(|| format!("--from-backup={backup}"))).output().unwrap();
+        assert!(renewed.status.success(), "{renewed:?}");
+    }
+    cluster.start();
+    wait_for_alert(cluster, "invoices.held", true);
+    import(cluster, "acme", "gpt-4o", "2023-11-17 18:00:00,2000000,0");
+    let show = || cli.json(&["invoice", "show", "acme", "--month", month]);
+    assert_eq!(show()["isHeld"], true);
+    assert_eq!(cli.json(&["invoice", "release"])["closed"], json!([month]));
+    let closed = show();
+    assert!(closed["total"] == "9.75" && closed["status"] != "draft", "{closed}");
+    wait_for_alert(cluster, "invoices.held", false);
 }
 
 fn one_cloud_changes_no_closed_invoice(cluster: &Cluster, month: &str) {

@@ -95,6 +95,15 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
     assert_eq!(after("tier = 'gold', terms_from = '2023-11-01'"), "26.26");
     assert_eq!(after("tier = 'bronze', terms_from = '2023-11-01'"), "5.25");
     assert_eq!(after("tier = 'silver'"), "5.25", "the day that was left in the object backdates nothing");
+
+    assert_eq!(
+        after("terms = [{ from = '2999-01-01', monthly_fee = 29 }, { from = '2023-11-01', tier = 'Gold' }]"),
+        "26.26"
+    );
+    let later = write(&cluster, "later.toml", "customer = [{ name = 'code', tax = '19%', terms_from = '2998-01-01' }]");
+    let plan = cluster.cli().run(&["apply", "-f", &later, "--plan"]).ok().text();
+    let words = Vec::from_iter(plan.split_whitespace()).join(" ");
+    assert!(words.contains("2998-01-01 silver 0.00 - - 19 % 2999-01-01 silver 29.00 - - 19 %"), "{plan}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ mod existing;
 pub mod file;
 pub mod kinds;
 mod make;
-mod money;
+pub mod money;
 pub mod one;
 pub mod plan;
 pub mod read;
@@ -39,6 +39,7 @@ use tercet::context::Context;
 use tercet::objects::Author;
 use tercet::{Agreed, Client, OneCloud, Reply};
 use tercet_api::objects::Object;
+use tercet_core::billing::{hold::RELEASE, invoices::CANCELLATION};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
 use tercet_core::leases::Asked;
@@ -88,7 +89,7 @@ pub struct FileArgs {
     /// Delete the set's objects that are no longer in the files
     #[arg(long, requires = "set")]
     prune: bool,
-    /// Restore the saved output of `tercet get -o json`: ignore its versions, and skip secrets, erasures and what the clouds decide
+    /// Restore the saved output of `tercet get -o json`: ignore its versions, and skip secrets, erasures, cancellations and what the clouds decide
     #[arg(long, conflicts_with = "set")]
     restore: bool,
 }
@@ -179,9 +180,16 @@ impl<'a> Cluster<'a> {
     pub async fn compare_files(&self, args: &FileArgs, account: &AccountArgs) -> Result<Plan, Failure> {
         let (sources, mut entries) = Sources::read(&args.files)?;
         if args.restore {
-            // A restore skips these kinds, because they refer to values, keys and events that another cluster does not
-            // have.
-            let skipped = [secrets::SECRET, secrets::SEALING_KEY, secrets::RESHARE, tercet_core::erasure::ERASURE];
+            // A restore skips these kinds, because they refer to values, keys, events and invoices that another cluster
+            // does not have.
+            let skipped = [
+                secrets::SECRET,
+                secrets::SEALING_KEY,
+                secrets::RESHARE,
+                tercet_core::erasure::ERASURE,
+                CANCELLATION,
+                RELEASE,
+            ];
             entries.retain(|entry| !skipped.contains(&entry.id.kind.as_str()) && !sets::is_by_clouds(entry));
             entries.iter_mut().for_each(|entry| entry.version = None);
         }

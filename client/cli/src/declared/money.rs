@@ -2,9 +2,9 @@
 
 use super::plan::Step;
 use crate::commands::invoice::lines::money;
-use crate::output::{decimal, grouped};
+use crate::output::{self, decimal, grouped};
 use tercet_api::dry_runs::{BillingEffect, DraftEffect};
-use tercet_core::billing::{METER, Money};
+use tercet_core::billing::{METER, Money, Period, pricing};
 use tercet_core::quote::escape;
 
 const MAX_SHOWN: usize = 20;
@@ -38,5 +38,31 @@ pub fn text(effect: &BillingEffect, steps: &[Step]) -> String {
         lines.push(format!("... and {} more drafts; -o json lists all", grouped((drafts.len() - MAX_SHOWN) as u64)));
     }
     lines.extend(effect.only_first.map(|it| format!("only the first {} customers were compared", grouped(it as u64))));
+    for (customer, terms) in effect.terms.iter().take(MAX_SHOWN) {
+        lines.push(format!("terms of {} after this change:\n{}", escape(customer), periods(terms, &effect.currency)));
+    }
+    if effect.terms.len() > MAX_SHOWN {
+        lines.push(format!("... and the terms of {} more; -o json lists all", effect.terms.len() - MAX_SHOWN));
+    }
     lines.join("\n")
+}
+
+/// Formats a customer's periods as a table.
+pub fn periods(periods: &[Period], currency: &str) -> String {
+    let row = |period: &Period| {
+        let included =
+            period.included.iter().flatten().map(|(meter, it)| format!("{} {meter}", decimal(&it.to_string())));
+        let overage = period.overage.iter().flatten().map(|(meter, it)| format!("{} per {} {meter}", it.price, it.per));
+        let tax = period.tax_ppm.filter(|ppm| *ppm > 0).map(|ppm| pricing::decimal(i64::from(ppm) * 100, 6) + " %");
+        let cells = [
+            period.from.to_string(),
+            period.tier.clone().unwrap_or_default(),
+            money(period.monthly_fee.unwrap_or_default(), currency),
+            Vec::from_iter(included).join(", "),
+            Vec::from_iter(overage).join(", "),
+            tax.or(period.tax_note.clone()).unwrap_or_default(),
+        ];
+        Vec::from(cells.map(|cell| if cell.is_empty() { "-".into() } else { escape(&cell).into_owned() }))
+    };
+    output::table(&["from", "tier", "fee", "included", "overage", "tax"], periods.iter().map(row))
 }

@@ -207,6 +207,7 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
         }
         "malformed" | "paused" | "snapshot-late" => ("to find the cause", fixed("usage status")),
         "unpriced" => ("declare the missing price or customer; this names them", fixed("invoice list")),
+        "held" => ("import the missing usage, then", fixed("invoice release --plan")),
         "exposed" => ("replace that token; this lists the tokens", fixed("token list")),
         "missing" if subject == "node.sealing-key" => ("with two root keys", fixed("secret reshare")),
         "quarantined" => ("to list them", fixed("event list --level quarantined --tenant TENANT")),

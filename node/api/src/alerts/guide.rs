@@ -10,6 +10,7 @@ pub const GUIDE: &[&str] = &[
     "DEVICE.silent",
     "ENDPOINT.fails",
     "events.quarantined",
+    "invoices.held",
     "meter.NAME.malformed",
     "QUEUE.away",
     "QUEUE.dead-letters",

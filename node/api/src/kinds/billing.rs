@@ -29,10 +29,10 @@ const BILLING: Kind = Kind::of::<BillingSpec>(
 .on_change(terms_effects);
 
 /// The fields of a customer and of `billing` that start on `terms_from`.
-const TERMS: [&str; 6] = ["tier", "overage", "monthlyFee", "taxPpm", "taxNote", "tiers"];
+const TERMS: [&str; 7] = ["tier", "included", "overage", "monthlyFee", "taxPpm", "taxNote", "tiers"];
 const TERMS_FROM: &str = "termsFrom";
 
-const PARTY: &[Field] = &[
+pub(super) const PARTY: &[Field] = &[
     Field::new("company", Text, "The legal name.").required(),
     Field::new("address", List(&Text), "The lines of the postal address."),
     Field::new("tax_id", Text, "The VAT number or another tax id."),
@@ -45,7 +45,7 @@ const CHARGE: &[Field] = &[
 ];
 
 const METER: Kind =
-    Kind::of::<MeterSpec>(billing::METER, Scope::Cluster, "Counts usage events by customer. Immutable.")
+    Kind::of::<MeterSpec>(billing::METER, Scope::Cluster, "Counts usage events by customer. Its rule is immutable.")
         .fields(&[
             Field::new("type", Text, "The CloudEvents type that it counts.").required().example("llm.request"),
             Field::new(
@@ -62,6 +62,7 @@ const METER: Kind =
                 Name,
                 "Another meter. It stops, and this one starts there, so no event counts twice.",
             ),
+            Field::new("description", Text, "The text on its invoice lines. It can change.").example("Input tokens"),
             Field::new("recount", Bool, "Count the events again that another meter has counted, and charge for them."),
         ])
         .on_change(meter_effects)
@@ -89,6 +90,16 @@ const OVERAGE: &[Field] = &[
     Field::new("per", Amount, "The quantity that the price is for.").implied("1"),
 ];
 
+const PERIOD: &[Field] = &[
+    Field::new("from", Date, "The period's first day, in UTC. A term that it leaves out stays as it was.").required(),
+    Field::new("tier", Name, "The tier whose multiplier applies to the period's usage.").example("gold"),
+    Field::new("monthly_fee", Amount, "The fee of each month that ends in the period. 0 ends the fee."),
+    Field::new("included", Map(&Amount), "All free quantities of each month that ends in the period, by meter."),
+    Field::new("overage", Map(&Table(OVERAGE)), "All prices beyond the included quantities, by meter."),
+    Field::new("tax", Percent, "The tax of each month that ends in the period.").example("19%"),
+    Field::new("tax_note", Text, "Says why there is no tax.").example("Reverse charge"),
+];
+
 const CUSTOMER: Kind =
     Kind::of::<CustomerSpec>(billing::CUSTOMER, Scope::Cluster, "A customer, whom usage events name as their subject.")
         .fields(&[
@@ -97,7 +108,7 @@ const CUSTOMER: Kind =
             Field::new("region", Name, "Where the customer is.").example("eu"),
             Field::new("market", Name, "Its market tier, such as self-serve or enterprise.").example("enterprise"),
             Field::new("contract", Bool, "Its prices never change automatically."),
-            Field::new("budget", Amount, "The monthly charge at which `tercet usage check` refuses it."),
+            Field::new("budget", Amount, "The month's net charge, with the fee, at which `tercet usage check` refuses it."),
             Field::new(
                 "caps",
                 Map(&Amount),
@@ -114,8 +125,9 @@ const CUSTOMER: Kind =
             Field::new(
                 "terms_from",
                 Date,
-                "The day of an open month, or a later one, from which a changed tier, overage, fee or tax applies. By default tomorrow.",
+                "The day of an open month, or a later one, from which a changed tier, fee, included quantity, overage or tax applies. By default tomorrow.",
             ),
+            Field::new("terms", List(&Table(PERIOD)), "Dated periods, which replace those terms from their first days on."),
         ])
         .normalize(normalize)
         .on_change(terms_effects);
@@ -127,6 +139,10 @@ fn normalize(spec: &mut Spec) {
             Value::Object(map) if !["seller", "buyer"].contains(&field.as_str()) => {
                 *map =
                     std::mem::take(map).into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
+            }
+            Value::Array(periods) if field == "terms" => {
+                periods.iter_mut().filter_map(Value::as_object_mut).for_each(normalize);
+                periods.sort_by_key(|period| period["from"].as_str().map(str::to_owned));
             }
             Value::String(code) if field == "currency" => *code = code.trim().to_ascii_uppercase(),
             _ => {}
@@ -146,11 +162,14 @@ fn meter_effects(change: &Transition<'_>) -> Vec<String> {
     change.after.filter(|_| change.before.is_none()).map(effect).into_iter().collect()
 }
 
-/// A past day that an earlier change left behind must not backdate new terms that do not ask for it.
+/// A day that an earlier change left behind must not date new terms that do not ask for it. The multipliers of
+/// `billing` have no periods, so they keep a future day.
 pub(super) fn drop_leftover_day(stored: &mut Spec, given: &Spec, today: Day) {
     let is_past = |day: &Value| day.as_str().and_then(|day| day.parse::<Day>().ok()) <= Some(today);
     let is_changed = |field: &str| given.get(field).is_some_and(|new| new != stored.get(field).unwrap_or(&Value::Null));
-    if TERMS.into_iter().any(is_changed) && stored.get(TERMS_FROM).is_some_and(is_past) {
+    if TERMS.into_iter().any(is_changed)
+        && stored.get(TERMS_FROM).is_some_and(|day| is_past(day) || !is_changed("tiers"))
+    {
         stored.remove(TERMS_FROM);
     }
 }
@@ -159,8 +178,15 @@ fn terms_effects(change: &Transition<'_>) -> Vec<String> {
     let is_changed = TERMS.iter().any(|field| change.updated(field).is_some());
     let day = change.after.and_then(|spec| spec.get(TERMS_FROM)?.as_str());
     let effect = match day {
-        Some(day) if change.updated(TERMS_FROM).is_some() => format!("the terms apply from {day}"),
-        Some(day) if is_changed => format!("the terms apply from {day}, or from tomorrow if that month is closed"),
+        Some(day) if change.updated(TERMS_FROM).is_some() => {
+            format!("the terms apply from {day}, unless that is an old day that was given before")
+        }
+        None if is_changed && TERMS.iter().all(|field| *field == "included" || change.updated(field).is_none()) => {
+            "the included quantities apply to the whole current month".into()
+        }
+        Some(day) if is_changed => {
+            format!("the new terms start tomorrow, or on {day} if that day is still to come or was given today")
+        }
         None if is_changed => "the new terms start tomorrow; to correct earlier days, set `terms_from`".into(),
         _ => return Vec::new(),
     };

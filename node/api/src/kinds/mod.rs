@@ -14,6 +14,7 @@ mod economics;
 mod effects;
 mod erasure;
 mod field;
+mod invoices;
 mod pricing;
 mod queues;
 mod roots;
@@ -60,6 +61,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         queues::KINDS,
         values::KINDS,
         billing::KINDS,
+        invoices::KINDS,
         erasure::KINDS,
         bills::KINDS,
         economics::KINDS,
@@ -201,7 +203,7 @@ impl Kind {
         }
     }
 
-    /// Like [`Kind::merge`], and also drops a stored `terms_from` that has passed, if the file changes terms without naming a day.
+    /// Like [`Kind::merge`], and also drops a stored `terms_from`, if the file changes terms without naming a day.
     pub fn merge_at(&self, now: WallMillis, mut stored: Option<Spec>, given: Spec) -> Result<Merged, String> {
         stored.iter_mut().for_each(|stored| billing::drop_leftover_day(stored, &given, Day::of(now)));
         self.merge(stored, given)

@@ -56,6 +56,7 @@ pub async fn progress(State(context): State<Arc<Context>>, caller: Caller) -> Re
         if let Work::Paused { position } = billing::work(view.state, view.records)? {
             answer.paused_at = Some(position);
         }
+        answer.hold = billing::hold::at(view.records, NOW)?;
         answer.lag = lag(&view, &progress, now)?;
         for (name, spec) in meters {
             let (counted, mut meter) =

@@ -4,7 +4,7 @@ use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects};
 use crate::base::ids::HolderId;
 use crate::base::quote::shown;
 use crate::base::rejection::{Answer, Code, refuse};
-use crate::billing::declared::{CUSTOMER, CustomerSpec, PRICE, PriceSpec};
+use crate::billing::{CUSTOMER, CustomerSpec, PRICE, PriceSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

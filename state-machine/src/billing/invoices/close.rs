@@ -1,20 +1,20 @@
 //! Closes months, a page of customers at a time. Objects are read as of the closing cut's register height, so every
 //! cloud writes the same invoices, regardless of when it does so and of its page boundaries.
 
-use super::{ACCOUNTS, Account, Rater, account, billable};
-use crate::audit;
+use super::{ACCOUNTS, Account, Invoice, Rater, account, billable, cancellation};
+use crate::audit::StoredCut;
 use crate::base::canonical::canonicalise;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{Hash, TenantId};
 use crate::base::records::{Broken, RecordsMut};
 use crate::base::wire::hmac_sha256;
-use crate::billing::CORRECTIONS_SINCE;
 use crate::billing::calendar::Day;
 use crate::billing::counters::{At, Closed};
 use crate::billing::declared::CUSTOMER;
 use crate::billing::ledger::{self, Ledger};
 use crate::billing::objects::NOW;
 use crate::billing::rating::{LineCost, PriceBook};
+use crate::billing::{BillingSpec, CORRECTIONS_SINCE, hold};
 use crate::finality::ledger::Tx;
 use crate::register::change::{self, Change};
 use crate::register::{self, CHANGES, SYSTEM};
@@ -27,16 +27,19 @@ const PAGE_COUNTERS: usize = 8_192;
 
 /// Closes one batch of invoices for the months that are due to close at a cut whose usage has been counted. Returns
 /// `None` while work remains, and the first open month and the invoice ledger's root once no month is due.
-pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken> {
+/// Cancellations come first, so that a correction gets the tax rate of the replacement.
+pub(crate) fn on_cut(tx: &mut Tx<'_>, cut: &StoredCut, at: &At) -> Result<Option<Closed>, Broken> {
+    if cancellation::carry_out_next(tx, cut)? {
+        return Ok(None);
+    }
     let mut ledger = Ledger::read(tx.records)?;
     let month = ledger.last_closed().map_or(at.open, |closed| closed.next().max(at.open));
     let due = if mutant!(MonthClosesWithoutGrace) { month.end() } else { month.closes_at() };
-    if at.time < due {
+    if at.time < due || hold::at(tx.records, at.height)?.is_some_and(|hold| hold.month <= month) {
         return Ok(Some(Closed { open: month, ledger: ledger.root() }));
     }
     let book = PriceBook::read(tx.records, if mutant!(ClosingReadsNewestObjects) { NOW } else { at.height })?;
     let (customers, mut counters) = (billable(tx.records, &[month], ledger.cursor.as_deref(), PAGE_CUSTOMERS)?, 0);
-    let cut = audit::cut(tx.records, at.cut)?.ok_or_else(|| Broken(format!("cut {} is gone", at.cut)))?;
     // Use the register rules that applied at this cut, not the latest. A renewed cloud closes old months again, and
     // must write the same invoice bytes as the other clouds did originally.
     let rules = register::rules_of(tx.records, &cut.change)?;
@@ -46,18 +49,13 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken>
     for customer in customers {
         let before = account(tx.records, &customer)?;
         let mut account = before.clone();
-        let (mut invoice, rated) =
+        let (invoice, rated) =
             Rater::under(rules, tx.records, &book, &customer)?.prepare(month, at.time, &mut account)?;
         if mutant!(UnpricedUsageDropped) {
             account.unpriced.clear();
         }
         if !invoice.lines.is_empty() {
-            (invoice.cut, invoice.closed_at) = (Some(at.cut), Some(at.time));
-            invoice.issue(book.settings(), ledger.invoices() + 1, &cut.link, Day::of(at.time));
-            let costs = Vec::from_iter(invoice.lines.iter_mut().map(|line| line.replace_cost(LineCost::default())));
-            let rows = [row(&invoice, rules), row(&costs, rules)];
-            let key = secret(tx, &customer)?;
-            ledger.append(tx.records, month, &customer, &key, rows);
+            append(tx, &mut ledger, cut, book.settings(), invoice)?;
             account.invoiced.push(month);
         }
         if account == Account::default() && account != before {
@@ -75,6 +73,22 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken>
     Ok(None)
 }
 
+/// Issues an invoice at a cut, appends it to the ledger, and returns its number.
+pub(super) fn append(
+    tx: &mut Tx<'_>,
+    ledger: &mut Ledger,
+    cut: &StoredCut,
+    settings: &BillingSpec,
+    mut invoice: Invoice,
+) -> Result<String, Broken> {
+    (invoice.cut, invoice.closed_at) = (Some(cut.cut.number), Some(cut.time));
+    invoice.issue(settings, ledger.invoices() + 1, &cut.link, Day::of(cut.time));
+    let costs = Vec::from_iter(invoice.lines.iter_mut().map(|line| line.replace_cost(LineCost::default())));
+    let (rules, key) = (register::rules_of(tx.records, &cut.change)?, secret(tx, &invoice.customer)?);
+    ledger.append(tx.records, &invoice, &key, [row(&invoice, rules), row(&costs, rules)]);
+    Ok(invoice.number())
+}
+
 /// Encodes a ledger row as canonical JSON (RFC 8785). Before register rules 9, or if the row has too many values for
 /// the canonical parser, the members stay in struct order (PROTOCOL.md section 22, "Invoices").
 fn row(value: &impl Serialize, rules: u32) -> Vec<u8> {
@@ -85,6 +99,7 @@ fn row(value: &impl Serialize, rules: u32) -> Vec<u8> {
 /// Deletes up to `limit` rows of each invoicing table, after a rollback of the register. Returns whether the tables are
 /// now empty.
 pub(crate) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
+    cancellation::clear(records);
     let deleted = ACCOUNTS.remove_range(records, &[], &[u8::MAX], limit)?;
     Ok(ledger::clear(records, limit)? && deleted < limit)
 }

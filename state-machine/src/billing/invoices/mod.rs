@@ -1,11 +1,17 @@
 //! Invoices and usage reports. A draft or a report is rated when it is read; a closed invoice is read from the ledger.
 
+mod cancellation;
 mod close;
 mod corrections;
+mod discounts;
 mod hours;
+mod reports;
 mod sending;
+mod terms;
 
+pub use cancellation::{CANCELLATION, CancellationSpec, MAX_CANCELLATIONS};
 pub(super) use close::{clear, on_cut};
+pub use reports::{at_future_terms, periods_since, usage};
 pub use sending::Tax;
 
 use super::ledger;
@@ -92,12 +98,29 @@ pub struct Invoice {
     /// The text below the total, from the billing settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// 0 for the invoice with which the month closed. Each cancellation adds a credit note, whose revision is odd, and
+    /// then a replacement.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub revision: u32,
+    /// On the credit note of a cancellation: the number of the cancelled invoice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancels: Option<String>,
+    /// On a replacement: the number of the cancelled invoice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl Invoice {
-    /// The invoice's running number or, without one, a name such as `acme-2026-11`.
+    /// The invoice's running number or, without one, a name such as `acme-2026-11`, or `acme-2026-11-R2` for a revision.
     pub fn number(&self) -> String {
-        self.running_number.clone().unwrap_or_else(|| format!("{}-{}", self.customer, self.month))
+        self.running_number.clone().unwrap_or_else(|| match self.revision {
+            0 => format!("{}-{}", self.customer, self.month),
+            revision => format!("{}-{}-R{revision}", self.customer, self.month),
+        })
     }
 
     /// The amount that the customer must pay, including taxes. It is negative on a credit note.
@@ -111,14 +134,6 @@ impl Invoice {
     }
 }
 
-/// Rates a customer's usage and service hours of one month. Usage is selected by each event's own time, regardless of
-/// which invoice charges it.
-pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Rated, Broken> {
-    let mut usage = Vec::from_iter(counters(records, By::EventMonth, month, customer)?.into_iter().map(Used::from));
-    usage.extend(hours::of(records, book.height(), customer, month, progress(records)?.time)?);
-    Rater::new(records, book, customer)?.rate(&usage, &mut Allowances::new(), usize::MAX)
-}
-
 /// The invoice of a month that is still open, as it would be if the month closed now.
 pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Invoice, Broken> {
     let (progress, mut account) = (progress(records)?, account(records, customer)?);
@@ -130,17 +145,23 @@ pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
     Ok(Rater::new(records, book, customer)?.prepare(month, progress.time, &mut account)?.0)
 }
 
-/// The amount that an open month's usage would be charged under the prices and terms that apply once all scheduled
-/// changes have started.
-pub fn at_future_terms(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Money, Broken> {
-    let usage = Vec::from_iter(counters(records, By::InvoiceMonth, month, customer)?.into_iter().map(Used::from));
-    let rater = Rater { priced_on: Some(Day::of(WallMillis(u64::MAX))), ..Rater::new(records, book, customer)? };
-    Ok(rater.rate(&usage, &mut Allowances::new(), usize::MAX)?.revenue)
+/// A closed invoice with its costs. `None` if the month is open, or if nothing was charged.
+///
+/// After a cancellation this is the latest replacement, and its corrections name the invoices that are in force now.
+/// [`revisions`] returns the invoices as they were issued.
+pub fn closed(records: &dyn Records, customer: &str, month: Month) -> Result<Option<Invoice>, Broken> {
+    let Some(mut invoice) = revisions(records, customer, month)?.pop() else { return Ok(None) };
+    cancellation::follow_replacements(records, &mut invoice)?;
+    Ok(Some(invoice))
 }
 
-/// A closed invoice with its costs. `None` if the month is open, or if nothing was charged.
-pub fn closed(records: &dyn Records, customer: &str, month: Month) -> Result<Option<Invoice>, Broken> {
-    let Some([invoice, costs]) = ledger::rows(records, month, customer)? else { return Ok(None) };
+/// The invoice with which a month closed, followed by the credit note and the replacement of each cancellation.
+pub fn revisions(records: &dyn Records, customer: &str, month: Month) -> Result<Vec<Invoice>, Broken> {
+    (0..u32::MAX).map_while(|number| revision(records, customer, month, number).transpose()).collect()
+}
+
+fn revision(records: &dyn Records, customer: &str, month: Month, number: u32) -> Result<Option<Invoice>, Broken> {
+    let Some([invoice, costs]) = ledger::rows(records, month, customer, number)? else { return Ok(None) };
     let mut invoice = Invoice::from_row(&invoice).map_err(Broken)?;
     let costs: Vec<_> =
         serde_json::from_slice(&costs).map_err(|error| Broken(format!("an invoice's costs: {error}")))?;
@@ -212,6 +233,8 @@ struct Rater<'a> {
     name: &'a str,
     customer: History<CustomerSpec>,
     terms: History<CustomerSpec>,
+    /// The first month that is rated by periods, or `None` under register rules that have none.
+    periods_from: Option<Month>,
     factors: Factors,
     has_corrections: bool,
     priced_on: Option<Day>,
@@ -223,8 +246,7 @@ impl<'a> Rater<'a> {
     }
 
     fn under(rules: u32, records: &'a dyn Records, book: &'a PriceBook, name: &'a str) -> Result<Self, Broken> {
-        let (id, height) = (ObjectId::new(CUSTOMER, name), book.height());
-        let terms = History::of_terms(records, &id, height, |spec: &CustomerSpec| spec.terms_from)?;
+        let ((terms, periods_from), height) = (terms::read(rules, records, book, name)?, book.height());
         let (customer, factors) = (history(records, name, height)?, Factors::read(records, name, height)?);
         Ok(Self {
             records,
@@ -232,6 +254,7 @@ impl<'a> Rater<'a> {
             name,
             customer,
             terms,
+            periods_from,
             factors,
             has_corrections: rules >= CORRECTIONS_SINCE,
             priced_on: None,
@@ -256,15 +279,14 @@ impl<'a> Rater<'a> {
             month,
             tenant: self.customer.in_month(month).and_then(|spec| spec.tenant.clone()),
             currency: self.book.settings().currency.clone(),
-            lines: [corrections.lines, rated.lines].concat(),
+            lines: [corrections.lines, rated.lines, self.fixed_lines(month)].concat(),
             unpriced: corrections.unpriced.into_iter().chain(rated.unpriced).take(MAX_LINES).collect(),
             ..Invoice::default()
         };
+        invoice.lines.extend(self.adjust_discounts(&account.invoiced, &invoice)?);
         self.complete(&mut invoice);
-        invoice.taxes = self.taxes(&invoice.lines, &account.invoiced)?;
-        invoice.total = Money(invoice.lines.iter().map(|line| line.amount.0).sum());
-        let tax: i128 = invoice.taxes.iter().map(|tax| tax.amount.0).sum();
-        invoice.gross = (!invoice.taxes.is_empty()).then_some(Money(invoice.total.0 + tax));
+        self.describe(&mut invoice.lines)?;
+        self.add_up(&mut invoice, &account.invoiced)?;
         Ok((invoice, size))
     }
 
@@ -275,6 +297,7 @@ impl<'a> Rater<'a> {
             book,
             customer,
             terms,
+            periods_from: self.periods_from.unwrap_or(Month(u32::MAX)),
             factors,
             credits,
             max_lines,

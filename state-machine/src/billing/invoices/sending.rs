@@ -1,11 +1,11 @@
-//! Completes an invoice for sending: adds the fee and manual lines, tax, the parties, the running number and the due
-//! date.
+//! Completes an invoice for sending: adds the tax, the parties, the running number and the due date.
 
 use super::{Invoice, Rater, closed};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
+use crate::billing::meter::description;
 use crate::billing::rating::{Line, LineKind, MILLION};
-use crate::billing::{BillingSpec, Day, Money, Month, Quantity, mul_div};
+use crate::billing::{BillingSpec, Day, Money, Month, mul_div};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -28,24 +28,35 @@ pub struct Tax {
 }
 
 impl Rater<'_> {
-    /// Adds the monthly fee, manual lines, tax rate and parties to an invoice. The fee and the tax rate are those of
-    /// the month's last day. The parties and manual lines come from the newest spec, so that they can be corrected
-    /// until the month closes.
+    /// Adds the tax rate and the parties to an invoice. The tax rate is that of the month's last day. The parties come
+    /// from the newest spec, so that they can be corrected until the month closes.
     pub(super) fn complete(&self, invoice: &mut Invoice) {
         let (settings, month) = (self.book.settings(), invoice.month);
         (invoice.seller, invoice.note) = (settings.seller.clone(), settings.note.clone());
         let Some((newest, terms)) = self.customer.nearest(Day(u32::MAX)).zip(self.terms.in_month(month)) else {
             return;
         };
-        let existed = self.customer.on_or_after(month.first_day()).is_some_and(|(day, _)| day.month() == month);
-        let fee = terms.monthly_fee.filter(|fee| existed && !fee.is_zero());
-        invoice.lines.extend(fee.map(|fee| fixed(LineKind::Fee, "monthly-fee", month, fee, settings)));
-        for charge in newest.charges.iter().filter(|charge| charge.month == month) {
-            let line = fixed(LineKind::Manual, "manual", month, charge.amount, settings);
-            invoice.lines.push(Line { text: Some(charge.text.clone()), ..line });
-        }
         invoice.lines.iter_mut().filter(|line| line.corrects.is_none()).for_each(|line| line.tax_ppm = terms.tax_ppm);
         (invoice.buyer, invoice.tax_note) = (newest.buyer.clone(), terms.tax_note.clone());
+    }
+
+    /// Gives each line of usage its meter's description.
+    pub(super) fn describe(&self, lines: &mut [Line]) -> Result<(), Broken> {
+        let is_alike = |one: &Line, other: &Line| (one.kind, &one.meter) == (other.kind, &other.meter);
+        for lines in lines.chunk_by_mut(is_alike).filter(|lines| lines[0].kind == LineKind::Usage) {
+            let text = description(self.records, &lines[0].meter, self.book.height())?;
+            lines.iter_mut().for_each(|line| line.text.clone_from(&text));
+        }
+        Ok(())
+    }
+
+    /// Computes an invoice's total, taxes and gross amount. `invoiced` are the earlier months that have an invoice.
+    pub(super) fn add_up(&self, invoice: &mut Invoice, invoiced: &[Month]) -> Result<(), Broken> {
+        invoice.taxes = self.taxes(&invoice.lines, invoiced)?;
+        invoice.total = Money(invoice.lines.iter().map(|line| line.amount.0).sum());
+        let tax: i128 = invoice.taxes.iter().map(|tax| tax.amount.0).sum();
+        invoice.gross = (!invoice.taxes.is_empty()).then_some(Money(invoice.total.0 + tax));
+        Ok(())
     }
 
     /// Computes an invoice's taxes, each rounded once, half to even. A correction's tax is the change in the tax on the
@@ -86,24 +97,7 @@ impl Invoice {
         if self.seller.is_some() {
             let prefix = settings.number_prefix.as_deref().unwrap_or_default();
             self.running_number = Some(format!("{prefix}{place:06}-{}", hex::encode_upper(&link.0[..3])));
-            self.due = Some(Day(day.0 + settings.due_days.unwrap_or(DUE_DAYS)));
+            self.due = self.cancels.is_none().then_some(Day(day.0 + settings.due_days.unwrap_or(DUE_DAYS)));
         }
-    }
-}
-
-fn fixed(kind: LineKind, meter: &str, month: Month, price: Money, settings: &BillingSpec) -> Line {
-    Line {
-        kind,
-        meter: meter.into(),
-        from: month.first_day(),
-        to: Day(month.next().first_day().0 - 1),
-        quantity: Quantity::ONE,
-        unit_price: price,
-        per: Quantity::ONE,
-        multiplier_ppm: MILLION.into(),
-        factor_ppm: MILLION,
-        exact: price,
-        amount: price.round(settings.decimals()).unwrap_or(price),
-        ..Line::default()
     }
 }

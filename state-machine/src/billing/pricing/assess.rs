@@ -1,4 +1,4 @@
-//! Assesses customers: reads their usage as of the latest snapshot and their terms as they are now, and runs the optimizer.
+//! Assesses customers: reads their usage as of the latest snapshot and tomorrow's terms, and runs the optimizer.
 
 use super::adjustment::{AdjustmentSpec, Factors, WINDOW_DAYS, days};
 use super::automatic;
@@ -13,15 +13,15 @@ use crate::audit::snapshot::{self, Snapshot};
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
 use crate::billing::economics::{MAX_SCENARIOS, SCENARIO, ScenarioSpec};
-use crate::billing::rating::{LineKind, PriceBook, Used};
+use crate::billing::rating::{History, LineKind, PriceBook, Used, periods};
 use crate::billing::{CUSTOMER, CustomerSpec, Day, Month, NOW, PRICE};
 use crate::billing::{counters_at, invoices, months_with_usage, progress, spec_at, specs_at};
 use crate::domains::services::{Standard, TierDefinition, kind::TIER};
 use crate::register;
 
-/// The days of usage that an automatic price change needs if the customer has a free monthly quantity. With fewer days,
-/// the free usage would make the customer look unprofitable.
-const MIN_DAYS_WITH_INCLUDED: i64 = 28;
+/// The days of usage that an automatic price change needs if the customer has a free monthly quantity or a fee. With
+/// fewer days, the free usage would make the margin look too low, and the fee too high.
+const MIN_DAYS_OF_MONTH: i64 = 28;
 
 /// The inputs that all customers' assessments share: the latest snapshot, the pricing policy, the scenarios and the
 /// prices.
@@ -89,10 +89,13 @@ impl Basis {
     /// Assesses one customer's prices, or returns `None` if the customer does not exist. `today` can only suppress an
     /// automatic price change and never alters its content, so clouds with different clocks still propose the same one.
     pub fn assess(&self, records: &dyn Records, name: &str, today: Day) -> Result<Option<Assessment>, Broken> {
-        let Some(customer) = spec_at(records, CUSTOMER, name, NOW)? else { return Ok(None) };
+        let Some(declared) = spec_at::<CustomerSpec>(records, CUSTOMER, name, NOW)? else { return Ok(None) };
         let (factors, usage) = (Factors::read(records, name, NOW)?, self.usage(records, name)?);
         let days = usage.iter().map(|used| used.day).min().zip(usage.iter().map(|used| used.day).max());
-        let figures = self.figures(records, name, customer, factors.on(Day(u32::MAX)), &usage)?;
+        let periods = periods(records, &self.book, name)?;
+        let customer = self.with_terms(declared.clone(), &periods, self.day().max(today.next()), &usage);
+        let mut figures = self.figures(records, name, customer, factors.on(Day(u32::MAX)), &usage)?;
+        figures.floor_ppm = self.floor.factor_in(&self.book, &periods);
         let mut it = Assessment { figures, days, proposals: Vec::new(), automatic: None, notes: Vec::new() };
         if days.is_none() {
             let number = self.snapshot.number;
@@ -106,6 +109,18 @@ impl Basis {
         match propose(&it.figures, &self.policy, &self.scenarios) {
             Some(proposals) if !proposals.is_empty() => self.keep_open(records, name, proposals, &mut it)?,
             _ => it.notes.push(format!("no proposal: {}", self.why_none(&it.figures))),
+        }
+        // An approval edits the spec's own field, and a rollback restores it. That is right only if the field applies.
+        let terms = &it.figures.customer;
+        let is_set_by_period = |proposal: &mut Proposal| match &proposal.action {
+            Action::Tier { .. } => declared.tier != terms.tier,
+            Action::Overage { meter, .. } => {
+                self.book.term(&declared.overage, meter) != self.book.term(&terms.overage, meter)
+            }
+            _ => false,
+        };
+        for Proposal { topic, action, .. } in it.proposals.extract_if(.., is_set_by_period) {
+            it.notes.push(format!("{topic}: dated periods set it; consider adding one to `terms`, with {action}"));
         }
         let price = it.proposals.iter().find(|proposal| [topic::PRICE, topic::CONTRACT].contains(&proposal.topic));
         if let Some(&Proposal { action: Action::Factor { factor_ppm, .. }, .. }) = price
@@ -123,6 +138,24 @@ impl Basis {
     /// starts on that day.
     fn day(&self) -> Day {
         Day::of(self.snapshot.time).next()
+    }
+
+    /// Gives a customer the terms under which an invoice would rate the usage of `day`.
+    fn with_terms(
+        &self,
+        mut customer: CustomerSpec,
+        periods: &History<CustomerSpec>,
+        day: Day,
+        usage: &[Used],
+    ) -> CustomerSpec {
+        if let Some((daily, monthly)) = periods.on(day).zip(periods.in_month(day.month())) {
+            (customer.tier, customer.overage) = (daily.tier.clone(), daily.overage.clone());
+            (customer.monthly_fee, customer.included) = (monthly.monthly_fee, monthly.included.clone());
+            // A period may name a meter that was replaced since, and the optimizer looks up the names in the usage.
+            let included = |used: &Used| Some((used.meter.clone(), *self.book.term(&monthly.included, &used.meter)?));
+            customer.included.extend(usage.iter().filter_map(included));
+        }
+        customer
     }
 
     /// The customer's usage in the 30 days that end with its last day of usage, however long ago that was.
@@ -152,13 +185,14 @@ impl Basis {
         let custom = custom.map(|tier| tier.p95_ms.unwrap_or(tier.like.tier().p95_ms));
         let mut figures = Figures::new(&self.book, name, customer, factor_ppm, usage, self.day());
         figures.target_ms = Standard::named(&figures.customer.tier).map(|tier| tier.tier().p95_ms).or(custom);
-        figures.floor_ppm = self.floor.factor_ppm(&figures.customer, figures.multiplier_milli);
         // SLA credits are decided only after a month ends, so take service hours and credits from the last complete
         // month.
         let month = Month::of(self.snapshot.time).previous();
         if figures.customer.tenant.is_some() && usage.iter().any(|used| used.day.month() >= month) {
             let lines = invoices::usage(records, &self.book, name, month)?.lines;
-            figures.lines.extend(lines.into_iter().filter(|line| line.kind != LineKind::Usage));
+            figures.lines.extend(
+                lines.into_iter().filter(|line| matches!(line.kind, LineKind::ServiceHours | LineKind::Credit)),
+            );
         }
         Ok(figures)
     }
@@ -215,8 +249,10 @@ impl Basis {
             "the margin is unreliable"
         } else if days(last, self.day()) > WINDOW_DAYS {
             "its usage is more than 30 days old"
-        } else if !figures.customer.included.is_empty() && days(first, last) + 1 < MIN_DAYS_WITH_INCLUDED {
+        } else if !figures.customer.included.is_empty() && days(first, last) + 1 < MIN_DAYS_OF_MONTH {
             "it has included quantities, and less than 28 days of usage"
+        } else if figures.lines.iter().any(|it| it.kind == LineKind::Fee) && days(first, last) + 1 < MIN_DAYS_OF_MONTH {
+            "it has a monthly fee, and less than 28 days of usage"
         } else if today >= self.day() {
             "there is no snapshot of today yet"
         } else {

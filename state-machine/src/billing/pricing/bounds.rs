@@ -7,7 +7,9 @@ use crate::audit;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Writers, read_spec};
 use crate::base::records::Broken;
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::billing::{BILLING, BillingSpec, CUSTOMER, CustomerSpec, Day, PRICE, SETTINGS, customer_name};
+use crate::base::rules::PERIODS_SINCE;
+use crate::billing::rating::{PriceBook, periods};
+use crate::billing::{BILLING, BillingSpec, CUSTOMER, CustomerSpec, Day, NOW, PRICE, SETTINGS, customer_name};
 use crate::domains::services::kind::TIER;
 use crate::domains::services::{Standard, TierDefinition};
 use serde::de::DeserializeOwned;
@@ -133,7 +135,8 @@ impl Declared for AdjustmentSpec {
             let customer = spec(objects, &ObjectId::new(CUSTOMER, &id.name))?;
             let customer = customer.ok_or_else(|| refusal(Code::MissingReference, "there is no such customer"))?;
             let before = before.clone().unwrap_or_default();
-            let bounds = objects.is_motion().then(|| bounds(objects, &customer, &before, after)).transpose()?;
+            let bounds =
+                objects.is_motion().then(|| bounds(objects, &id.name, &customer, &before, after)).transpose()?;
             check(&before, after, Day::of(objects.time()), bounds)
                 .map_err(|why| refusal(Code::InvalidRequest, &why))?;
         }
@@ -143,6 +146,7 @@ impl Declared for AdjustmentSpec {
 
 fn bounds(
     objects: &dyn Objects,
+    name: &str,
     customer: &CustomerSpec,
     before: &AdjustmentSpec,
     after: &AdjustmentSpec,
@@ -151,6 +155,12 @@ fn bounds(
     // Only a price cut can take a price below its cost, so an increase skips loading the price list for that check.
     if let Some(step) = after.steps.last().filter(|step| step.factor_ppm < before.factor_ppm()) {
         let prices = objects.all(PRICE)?.into_values().filter_map(|spec| serde_json::from_slice(&spec).ok());
+        if objects.rules() >= PERIODS_SINCE {
+            let book = PriceBook::read(objects.stored(), NOW)?;
+            let periods = periods(objects.stored(), &book, name)?;
+            bounds.floor_ppm = Floor::new(prices.collect(), step.from).factor_in(&book, &periods);
+            return Ok(bounds);
+        }
         let settings: BillingSpec = spec(objects, &ObjectId::new(BILLING, SETTINGS))?.unwrap_or_default();
         let custom: Option<TierDefinition> = spec(objects, &ObjectId::new(TIER, &customer.tier))?;
         let multiplier = (settings.tiers.get(&customer.tier).copied())

@@ -2,7 +2,7 @@
 
 use super::adjustment::{Factors, ONE};
 use crate::billing::economics::{Item, Outcome, ScenarioSpec, Totals};
-use crate::billing::rating::{Line, LineKind, PriceBook, Unpriced, Used, rate_on};
+use crate::billing::rating::{Line, LineKind, PriceBook, Unpriced, Used, fixed_lines, rate_on};
 use crate::billing::{CustomerSpec, Day, Money, Quantity, mul_div};
 use std::collections::BTreeMap;
 
@@ -20,13 +20,13 @@ const MAX_VOLATILITY_PPM: i128 = 500_000;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Figures {
-    /// The customer's declared terms.
+    /// The customer, with the terms of the assessed day.
     pub customer: CustomerSpec,
     /// The customer's price factor, in millionths.
     pub factor_ppm: u32,
     /// The smallest price factor at which every price covers its unit cost.
     pub floor_ppm: u32,
-    /// The rated lines for the customer's usage, service hours and SLA credits.
+    /// The rated lines for the customer's usage, fee, service hours and SLA credits.
     pub lines: Vec<Line>,
     /// Whether some usage could not be priced, so that `lines` is incomplete.
     pub has_unpriced_usage: bool,
@@ -80,6 +80,8 @@ impl Figures {
         day: Day,
     ) -> Self {
         let rated = rate_on(Some(day), book, &customer, &Factors::flat(factor_ppm), usage);
+        // Manual charges and discounts are left out, because they happen once, and a price lasts.
+        let rated = rated.with_fixed(fixed_lines(book, day.month(), customer.monthly_fee, &[]));
         let mut jobs = BTreeMap::<&str, BTreeMap<Day, u64>>::new();
         for used in usage {
             *jobs.entry(&used.meter).or_default().entry(used.day).or_default() += used.events;
@@ -136,7 +138,7 @@ impl Figures {
     }
 
     /// Simulates the customer's outcome under a scenario and an optional price change. The price change affects only
-    /// usage, not service hours or their credits.
+    /// usage, not the fee, service hours or their credits.
     pub(super) fn simulate(&self, scenario: &ScenarioSpec, repricing: Option<Repricing>) -> Option<Outcome> {
         let (region, target_ms, decimals) = (self.customer.region.clone(), self.target_ms, self.decimals);
         let mut totals = Totals { region, target_ms, decimals, ..Totals::new(&self.name) };

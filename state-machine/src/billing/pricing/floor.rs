@@ -1,6 +1,7 @@
 //! Computes the price floor: the smallest price factor at which no price is below its unit cost.
 
 use super::adjustment::{MAX_FACTOR, ONE};
+use crate::billing::rating::{History, PriceBook};
 use crate::billing::{CustomerSpec, Day, Dimensions, Money, PriceSpec, Quantity, mul_div_rem};
 
 /// The price list from a given day on, used to compute the lowest price factor at which a customer's prices cover their
@@ -38,6 +39,18 @@ impl Floor {
         // The tier's multiplier does not apply to overage prices.
         let listed = rounded_up(self.ratio_ppm, 1_000, multiplier_milli.into()).unwrap_or(i128::MAX);
         overage.fold(listed, i128::max).min(MAX_FACTOR.into()) as u32
+    }
+
+    /// The smallest price factor that covers the unit costs in all of a customer's periods that have not ended.
+    pub(super) fn factor_in(&self, book: &PriceBook, periods: &History<CustomerSpec>) -> u32 {
+        let factor = |(day, terms): (Day, &CustomerSpec)| {
+            // An overage price also applies to the meters that have replaced its own.
+            let overage = |it: &PriceSpec| Some((it.meter.clone(), *book.term(&terms.overage, &it.meter)?));
+            let terms = &CustomerSpec { overage: self.prices.iter().filter_map(overage).collect(), ..terms.clone() };
+            let multiplier = book.multiplier(&terms.tier, day).min(book.multiplier(&terms.tier, Day(u32::MAX)));
+            self.factor_ppm(terms, multiplier.unwrap_or_default())
+        };
+        periods.since(self.from).map(factor).max().unwrap_or(MAX_FACTOR)
     }
 
     fn costs<'a>(&'a self, meter: &'a str) -> impl Iterator<Item = &'a PriceSpec> {

@@ -3,9 +3,10 @@
 
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
+use crate::base::rules::{CORRECTIONS_SINCE, PERIODS_SINCE};
 use crate::base::time::WallMillis;
-use crate::billing::CORRECTIONS_SINCE;
 use crate::billing::calendar::{Day, Month};
+use crate::billing::hold::open_month;
 use crate::billing::objects::parse;
 use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 /// An object's specs, keyed by the day from which each applies. The last version of a day applies to that whole day,
 /// and a deletion from the next day on.
 #[derive(Debug, Clone)]
-pub(crate) struct History<T>(BTreeMap<Day, Option<T>>);
+pub(crate) struct History<T>(pub(super) BTreeMap<Day, Option<T>>);
 
 impl<T: DeserializeOwned> History<T> {
     pub fn always(spec: T) -> Self {
@@ -35,43 +36,34 @@ impl<T: DeserializeOwned> History<T> {
         Ok(Self(days))
     }
 
-    /// Like [`History::read`], reads an object's spec for each day, but for the fields that price usage. Usage is
-    /// counted by day, so a change starts on the next day and does not reprice earlier hours. A spec may request
-    /// another start day, which `asked` extracts, if no closed invoice covers that day. Under register rules before
-    /// version 9, a change starts on its own day. The first version also covers all earlier days.
+    /// Like [`History::read`], reads an object's spec for each day, but for the fields that price usage: each version
+    /// replaces all of them from its [`Version::from`] on.
     pub fn of_terms(
         records: &dyn Records,
         id: &ObjectId,
         height: u64,
         asked: fn(&T) -> Option<Day>,
     ) -> Result<Self, Broken> {
-        let newest = register::object_at(records, id, height)?.map_or(0, |object| object.version);
-        // `created` is the day on which the object was last created, and `earliest` is the first day that its terms may
-        // cover.
-        let (mut created, mut earliest) = (None, Day(0));
-        let (mut days, mut deleted, mut first_month) = (BTreeMap::new(), None, Month(0));
-        for number in 1..=newest {
-            let object = version(records, id, number)?;
-            let (day, open) = (Day::of(object.time), Month::open_at(object.time));
-            let Some(spec) = parse(id, Some(&object))? else {
-                deleted = Some(day);
-                continue;
-            };
-            let from = if created.is_none() || deleted.is_some() {
-                if let Some(deleted) = deleted.take().filter(|_| created != Some(day)) {
-                    earliest = deleted.next().min(day);
-                }
-                (created, first_month) = (Some(day), open);
-                earliest
-            } else if register::rules_of(records, &object.change)? < CORRECTIONS_SINCE {
-                if created == Some(day) { earliest } else { day }
-            } else {
-                asked(&spec).filter(|from| from.month() >= open || first_month == open).unwrap_or(day.next())
-            };
-            days.split_off(&from.max(earliest));
-            days.insert(from.max(earliest), Some(spec));
+        let mut days = BTreeMap::new();
+        for Version { spec, from, .. } in versions(records, id, height, asked)? {
+            days.split_off(&from);
+            days.insert(from, Some(spec));
         }
         Ok(Self(days))
+    }
+
+    /// Replaces everything from `day` on by that part of `later`.
+    pub fn continued(mut self, day: Day, mut later: Self) -> Self {
+        self.0.split_off(&day);
+        self.0.append(&mut later.0.split_off(&day));
+        self.0.entry(day).or_insert(later.0.pop_last().and_then(|(_, spec)| spec));
+        self
+    }
+
+    /// The spec on `day`, followed by each later one with its first day.
+    pub fn since(&self, day: Day) -> impl Iterator<Item = (Day, &T)> {
+        let later = self.0.range(day.next()..).filter_map(|(day, spec)| Some((*day, spec.as_ref()?)));
+        self.on(day).map(|spec| (day, spec)).into_iter().chain(later)
     }
 
     pub fn on(&self, day: Day) -> Option<&T> {
@@ -93,8 +85,68 @@ impl<T: DeserializeOwned> History<T> {
 
     /// The object's spec on a month's last day, with the same fallbacks as `nearest`.
     pub fn in_month(&self, month: Month) -> Option<&T> {
-        self.nearest(Day(month.next().first_day().0 - 1))
+        self.nearest(month.last_day())
     }
+}
+
+/// A version of an object that has terms.
+pub(super) struct Version<T> {
+    pub spec: T,
+    /// The day on which it was written, and the register rules under which it was.
+    pub day: Day,
+    pub rules: u32,
+    /// Whether it creates the object, for the first time or after a deletion.
+    pub is_creation: bool,
+    /// The first day of its terms. Usage is counted by day, so a change starts on the next day and does not reprice
+    /// earlier hours. Under register rules before version 9, it starts on its own day. A creation also covers the
+    /// earlier days on which the object did not exist.
+    pub from: Day,
+    /// Whether `from` is the day that the spec asks for.
+    pub is_dated: bool,
+}
+
+/// An object's versions up to a register height, without deletions. A spec may ask for a start day, which `asked`
+/// extracts. That day is ignored if a closed invoice covers it, or if it has begun and was given on an earlier day.
+pub(super) fn versions<T: DeserializeOwned>(
+    records: &dyn Records,
+    id: &ObjectId,
+    height: u64,
+    asked: fn(&T) -> Option<Day>,
+) -> Result<Vec<Version<T>>, Broken> {
+    let newest = register::object_at(records, id, height)?.map_or(0, |object| object.version);
+    // `created` is the day on which the object was last created, and `earliest` is the first day that its terms may
+    // cover. `given` is the latest day that a version asked for, with the day on which it first did.
+    let (mut created, mut earliest, mut given) = (None, Day(0), None);
+    let (mut found, mut deleted, mut first_month) = (Vec::new(), None, Month(0));
+    for number in 1..=newest {
+        let object = version(records, id, number)?;
+        let (day, open) = (Day::of(object.time), open_month(records, object.height, object.time)?);
+        let Some(spec) = parse(id, Some(&object))? else {
+            (deleted, given) = (Some(day), None);
+            continue;
+        };
+        if asked(&spec).is_some() && asked(&spec) != given.map(|(from, _)| from) {
+            given = asked(&spec).map(|from| (from, day));
+        }
+        let (rules, is_creation) =
+            (register::rules_of(records, &object.change)?, created.is_none() || deleted.is_some());
+        let is_old = rules >= PERIODS_SINCE && given.is_some_and(|(from, on)| from <= day && on < day);
+        let dated = asked(&spec).filter(|from| !is_old && (from.month() >= open || first_month >= open));
+        let from = if is_creation {
+            if let Some(deleted) = deleted.take().filter(|_| created != Some(day)) {
+                earliest = deleted.next().min(day);
+            }
+            (created, first_month) = (Some(day), Month::open_at(object.time));
+            earliest
+        } else if rules < CORRECTIONS_SINCE {
+            if created == Some(day) { earliest } else { day }
+        } else {
+            dated.unwrap_or(day.next())
+        };
+        let is_dated = dated.is_some() && !is_creation;
+        found.push(Version { spec, day, rules, is_creation, from: from.max(earliest), is_dated });
+    }
+    Ok(found)
 }
 
 /// A half-open time interval: its end is excluded.

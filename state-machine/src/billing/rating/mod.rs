@@ -2,11 +2,16 @@
 //! returned separately, with the reason.
 
 mod book;
+mod fixed;
 mod history;
+mod periods;
 mod rate;
 
 pub use book::PriceBook;
+pub use fixed::fixed_lines;
+pub(super) use fixed::manual_line;
 pub(super) use history::{History, Span, spans};
+pub(super) use periods::periods;
 pub use rate::rate;
 pub(super) use rate::{Allowances, Terms, rate_on};
 
@@ -106,7 +111,7 @@ pub struct Line {
     pub exact: Money,
     /// The billed amount: the exact amount, rounded to the currency's minor unit.
     pub amount: Money,
-    /// The text of a manual line.
+    /// The text of a manual line, or the description of the line's meter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// Set on a correction: the number of the invoice that first charged this month's usage of the meter. The line is
@@ -220,7 +225,7 @@ impl fmt::Display for Reason {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rated {
-    /// The priced usage and the credits.
+    /// The priced usage and the credits, and in a month's report also the fee and the manual lines.
     pub lines: Vec<Line>,
     /// The usage that could not be charged, with the reasons.
     pub unpriced: Vec<Unpriced>,
@@ -237,6 +242,13 @@ pub struct Rated {
 }
 
 impl Rated {
+    /// Adds lines that have no usage and no cost, such as the monthly fee.
+    pub(super) fn with_fixed(mut self, lines: Vec<Line>) -> Self {
+        self.revenue.0 += lines.iter().map(|line| line.amount.0).sum::<i128>();
+        self.lines.extend(lines);
+        self
+    }
+
     /// The margin, (revenue − cost − credits) ÷ revenue, in parts per million. Returns `None` without revenue.
     pub fn margin_ppm(&self) -> Option<i64> {
         let profit = self.revenue.checked_sub(self.cost)?.checked_sub(self.credits)?;

@@ -4,10 +4,10 @@ use super::book::PriceBook;
 use super::history::History;
 use super::{Line, LineKind, MILLION, Rated, Reason, SLA_CREDIT, Unpriced, Used};
 use crate::billing::calendar::{Day, Month};
-use crate::billing::declared::{CustomerSpec, PriceSpec};
 use crate::billing::meter::{Dimensions, SERVICE_HOURS};
 use crate::billing::money::{Money, Quantity, mul_div, mul_div_rem};
 use crate::billing::pricing::Factors;
+use crate::billing::{CustomerSpec, PriceSpec};
 use std::collections::BTreeMap;
 
 /// The largest amount of a line, 10¹⁸ currency units. Sums of such amounts cannot overflow.
@@ -21,8 +21,10 @@ pub(crate) type Allowances = BTreeMap<(Month, String), Quantity>;
 pub(crate) struct Terms<'a> {
     pub book: &'a PriceBook,
     pub customer: &'a History<CustomerSpec>,
-    /// The customer's tier and overage prices on each day.
+    /// The customer's terms on each day.
     pub terms: &'a History<CustomerSpec>,
+    /// The first month that is rated by periods. An earlier one takes its included quantities from `customer`.
+    pub periods_from: Month,
     pub factors: &'a Factors,
     /// SLA credits in percent, by month and service.
     pub credits: &'a BTreeMap<(Month, String), u8>,
@@ -49,8 +51,18 @@ pub(crate) fn rate_on(
     usage: &[Used],
 ) -> Rated {
     let (customer, credits) = (&History::always(customer.clone()), &BTreeMap::new());
-    Terms { book, customer, terms: customer, factors, credits, max_lines: usize::MAX, bounds_credits: false, priced_on }
-        .rate(usage, &mut Allowances::new())
+    Terms {
+        book,
+        customer,
+        terms: customer,
+        periods_from: Month(0),
+        factors,
+        credits,
+        max_lines: usize::MAX,
+        bounds_credits: false,
+        priced_on,
+    }
+    .rate(usage, &mut Allowances::new())
 }
 
 /// The key by which usage is grouped into invoice lines. It omits the provider cost, so that an invoice does not reveal
@@ -135,7 +147,8 @@ impl Terms<'_> {
     /// and leaves `allowances` unchanged.
     fn line(&self, key: &Key<'_>, days: &[&Used], allowances: &mut Allowances) -> Option<Line> {
         let quantity = days.iter().try_fold(Quantity::ZERO, |sum, used| sum.checked_add(used.quantity))?;
-        let free = self.book.term(&self.customer.in_month(key.month)?.included, key.meter).copied().unwrap_or_default();
+        let terms = if key.month < self.periods_from { self.customer } else { self.terms };
+        let free = self.book.term(&terms.in_month(key.month)?.included, key.meter).copied().unwrap_or_default();
         let allowance = (key.month, self.book.original(key.meter).to_owned());
         let before = allowances.get(&allowance).copied().unwrap_or_default();
         let after = before.checked_add(quantity)?;
@@ -265,6 +278,7 @@ mod tests {
             book,
             customer,
             terms: customer,
+            periods_from: Month(0),
             factors,
             credits: &BTreeMap::new(),
             max_lines: 2,

@@ -1,12 +1,9 @@
 //! Corrections of closed months, changes of terms, and what an invoice says beside usage.
 
 use super::invoices::{FEBRUARY, JANUARY, MARCH, Shop, price, shown};
-use crate::clouds::NAMES;
-use crate::register::audit::{at, list};
 use crate::register::cluster::Value;
 use serde_json::json;
-use std::collections::BTreeMap;
-use tercet_core::billing::invoices::{self, Invoice};
+use tercet_core::billing::invoices::Invoice;
 use tercet_core::billing::rating::Reason;
 use tercet_core::billing::{Money, Month};
 use tercet_core::rejection::Code::InvalidRequest;
@@ -45,13 +42,7 @@ fn a_renewed_cloud_closes_each_month_under_the_rules_that_it_closed_under() {
     let months = [JANUARY, FEBRUARY, MARCH];
     let before = months.map(|month| shop.closed("acme", month).unwrap());
     assert_eq!(before.iter().map(|it| it.total.0).sum::<i128>(), Money::whole(3).0, "the old mistake is made good");
-    let clouds = &mut shop.cluster.0.clouds;
-    clouds.lose("gcp");
-    clouds.reopen("gcp");
-    ["aws", "azure"].iter().for_each(|label| clouds.introduce_all(label));
-    shop.cluster.0.settle(&NAMES);
-    list(&mut shop.cluster.0, "gcp", &["aws", "azure"]);
-    shop.count_at("gcp");
+    shop.renew_gcp();
     assert_eq!(months.map(|month| shop.closed("acme", month).unwrap()), before);
 }
 
@@ -103,7 +94,7 @@ fn new_terms_start_tomorrow_unless_the_change_names_another_open_day() {
         "110"
     );
     let mut same_day =
-        |tier| total_after("01-13T09:00", "customer", "acme", json!({ "tier": tier, "termsFrom": "1970-01-10" }));
+        |tier| total_after("01-12T10:00", "customer", "acme", json!({ "tier": tier, "termsFrom": "1970-01-10" }));
     assert_eq!([same_day("bronze"), same_day("silver")], ["50", "110"]);
     assert_eq!(total_after("01-14T09:00", "customer", "acme", json!({ "tier": "gold" })), "160");
     assert_eq!(total_after("01-14T10:00", "billing", "cluster", json!({})), "160");
@@ -157,135 +148,36 @@ fn an_invoice_has_a_running_number_parties_and_tax_and_a_credit_note_returns_the
     shop.cluster.refuses("ann", &[("customer", "zed", both)], InvalidRequest, "why there is no tax");
 }
 
-/// What the customer owes, worked out from the changes alone. Amounts are in cents, and days count from 1970-01-01.
-#[derive(Default)]
-struct Oracle {
-    /// By day, the meter that first counted it, and model.
-    usage: BTreeMap<(u32, &'static str, &'static str), i64>,
-    /// By model and first day.
-    prices: BTreeMap<(&'static str, u32), i64>,
-    /// By first day.
-    multipliers: BTreeMap<u32, i64>,
-    /// By first month.
-    included: BTreeMap<usize, i64>,
-}
-
-const METERS: [&str; 2] = ["tokens", "tokens-2"];
-const MONTHS: [u32; 7] = [0, 31, 59, 90, 120, 151, 181];
-
-fn date(day: u32) -> String {
-    let month = MONTHS.iter().rposition(|first| *first <= day).unwrap();
-    format!("{:02}-{:02}", month + 1, day - MONTHS[month] + 1)
-}
-
-impl Oracle {
-    /// The included quantity goes to the lines in the order of their first days.
-    fn owed(&self, month: usize) -> i64 {
-        let mut lines = Vec::<((&str, &str, u32, i64, i64), i64)>::new();
-        for (&(day, meter, model), tokens) in self.usage.range((MONTHS[month], "", "")..(MONTHS[month + 1], "", "")) {
-            let ((_, since), cents) = self.prices.range(..=(model, day)).next_back().unwrap();
-            let key = (meter, model, *since, *cents, *self.multipliers.range(..=day).next_back().unwrap().1);
-            match lines.iter_mut().find(|line| line.0 == key) {
-                Some(line) => line.1 += tokens,
-                None => lines.push((key, *tokens)),
-            }
+#[test]
+fn a_credit_takes_back_the_unused_discount_and_late_usage_gets_it_again() {
+    for rules in [9, 10] {
+        let mut shop = Shop::with_rules(rules);
+        let discount = json!([{ "month": "1970-01", "text": "Trial", "amount": "-70" }]);
+        shop.put("customer", "acme", json!({ "taxPpm": 190_000, "charges": discount }));
+        for (tokens, closing) in [(100, "02"), (-20, "03"), (-80, "04"), (90, "05")] {
+            shop.uses("acme", "01-02", "a", tokens);
+            shop.go_to(&format!("{closing}-05T00:00"));
+            shop.count();
         }
-        let mut free = *self.included.range(..=month).next_back().unwrap().1;
-        let charge = |((.., cents, multiplier), tokens): ((&str, &str, u32, i64, i64), i64)| {
-            let included = tokens.min(free);
-            free -= included;
-            (tokens - included) * cents * multiplier
-        };
-        lines.into_iter().map(charge).sum()
-    }
-}
-
-/// Declares one price for each of these meters.
-fn put_price(shop: &mut Shop, meters: &[&str], (model, from): (&str, u32), cents: i64) {
-    for meter in meters {
-        let mut spec = price(model, &format!("{}.{:02}", cents / 100, cents % 100), &format!("1970-{}", date(from)));
-        spec["meter"] = json!(meter);
-        shop.put("price", &format!("{meter}-{model}-{from}"), spec);
+        let payable = [0, 1, 2, 3].map(|month| shop.closed("acme", Month(month)).unwrap().payable().to_string());
+        let expected =
+            if rules == 9 { ["35.7", "-23.8", "-95.2", "107.1"] } else { ["35.7", "-23.8", "-11.9", "23.8"] };
+        assert_eq!(payable, expected);
+        assert_eq!(shop.report("acme", JANUARY).revenue, Money::whole(20));
     }
 }
 
 #[test]
-fn after_any_usage_corrections_and_changes_the_invoices_add_up_to_rating_each_month_once() {
-    let mut credits = 0;
-    for seed in 0..6 {
-        let (mut random, mut shop, mut oracle) = (fastrand::Rng::with_seed(seed), Shop::new(), Oracle::default());
-        shop.put("price", "b", price("b", "0.07", "1970-01-01"));
-        (oracle.prices, oracle.multipliers) = ([(("a", 0), 100), (("b", 0), 7)].into(), [(0, 1)].into());
-        oracle.included.insert(0, 0);
-        let (mut today, mut customer, mut meter) = (0, json!({}), METERS[0]);
-        let replaced_on = random.u32(..MONTHS[3]);
-        while today < MONTHS[4] {
-            today += random.u32(1..=5);
-            shop.go_to(&format!("{}T08:00", date(today)));
-            let month = MONTHS.iter().rposition(|first| *first <= today).unwrap();
-            let (day, model) = (random.u32(..=today), ["a", "b"][random.usize(..2)]);
-            match random.u8(..10) {
-                _ if today >= replaced_on && meter == METERS[0] => {
-                    shop.count();
-                    meter = METERS[1];
-                    customer["included"] = json!({ meter: oracle.included.values().last() });
-                    let spec = json!({ "tenant": "shop", "type": "llm", "quantity": "n", "by": ["model"], "replaces": METERS[0] });
-                    let change = [
-                        ("meter", METERS[0], Value::Null),
-                        ("meter", meter, spec),
-                        ("customer", "acme", customer.clone()),
-                    ];
-                    shop.cluster.must("ann", &change);
-                    oracle.prices.iter().for_each(|(key, cents)| put_price(&mut shop, &[meter], *key, *cents));
-                }
-                0 => {
-                    let (tier, multiplier) = [("bronze", 1), ("gold", 5)][random.usize(..2)];
-                    customer["tier"] = json!(tier);
-                    oracle.multipliers.insert(today + 1, multiplier);
-                }
-                1 => {
-                    let tokens = random.i64(0..300);
-                    customer["included"] = json!({ meter: tokens });
-                    oracle.included.insert(month, tokens);
-                }
-                // A new price, or a correction of this month's.
-                2 if month > 0 => {
-                    let (cents, from) = (random.i64(1..100), MONTHS[month]);
-                    put_price(&mut shop, &METERS[..=usize::from(meter == METERS[1])], (model, from), cents);
-                    oracle.prices.insert((model, from), cents);
-                }
-                3..=5 if !oracle.usage.is_empty() => {
-                    let at = random.usize(..oracle.usage.len());
-                    let (&(day, _, model), tokens) = oracle.usage.iter_mut().nth(at).unwrap();
-                    let taken = random.i64(0..=*tokens);
-                    *tokens -= taken;
-                    shop.uses("acme", &date(day), model, -taken);
-                }
-                // The oracle could not tell which meter a correction of such a day belongs to.
-                _ if meter == METERS[1] && oracle.usage.contains_key(&(day, METERS[0], model)) => {}
-                _ => {
-                    let tokens = random.i64(1..200);
-                    *oracle.usage.entry((day, meter, model)).or_default() += tokens;
-                    shop.uses("acme", &date(day), model, tokens);
-                }
-            }
-            shop.put("customer", "acme", customer.clone());
-            if random.bool() {
-                shop.count();
-            }
-        }
-        shop.go_to("06-05T00:00");
-        shop.count();
-        let mut charged = [0; 5];
-        for month in invoices::invoiced_months(at(&shop.cluster.0, "aws").1, "acme").unwrap() {
-            for line in shop.closed("acme", month).unwrap().lines {
-                let Month(own) = line.from.month();
-                charged[own as usize] += (line.amount.0 * 100 / Money::ONE.0) as i64;
-                credits += u32::from(line.amount < Money::ZERO);
-            }
-            assert!(charged.iter().all(|cents| *cents >= 0), "seed {seed}: {month} credits more than was charged");
-        }
-        assert_eq!(charged, [0, 1, 2, 3, 4].map(|month| oracle.owed(month)), "seed {seed}");
-    }
-    assert!(credits > 5, "only {credits} credits were tried");
+fn imported_history_that_a_discount_waived_is_not_refunded() {
+    let mut shop = Shop::new();
+    shop.go_to("02-05T00:00");
+    shop.count();
+    shop.uses("acme", "01-02", "a", 100);
+    shop.put("customer", "acme", json!({ "charges": [{ "month": "1970-02", "text": "Trial", "amount": "-100" }] }));
+    shop.go_to("03-05T00:00");
+    shop.count();
+    shop.uses("acme", "01-02", "a", -100);
+    shop.count();
+    assert_eq!(shown(&shop.draft("acme", MARCH)), ["01-02 -100 1 -100", "02-01 1 0 100"]);
+    assert_eq!([JANUARY, FEBRUARY].map(|month| shop.report("acme", month).revenue), [Money::ZERO; 2]);
 }

@@ -70,8 +70,12 @@ impl Shop {
     }
 
     fn reports(&mut self, label: &str, customer: &str, day: &str, model: &str, tokens: i64) {
+        self.reports_as(&(self.events + 1).to_string(), label, customer, day, model, tokens);
+    }
+
+    pub fn reports_as(&mut self, id: &str, label: &str, customer: &str, day: &str, model: &str, tokens: i64) {
         self.events += 1;
-        let event = json!({ "specversion": "1.0", "source": "/gateway", "id": self.events.to_string(), "type": "llm",
+        let event = json!({ "specversion": "1.0", "source": "/gateway", "id": id, "type": "llm",
             "subject": customer, "time": format!("1970-{day}T10:00:00Z"), "data": { "n": tokens, "model": model } });
         let content = from_structured(&TenantId::new("shop").unwrap(), event.to_string().as_bytes()).unwrap();
         let (created_at, clouds) = (self.now(), &mut self.cluster.0.clouds);
@@ -111,6 +115,22 @@ impl Shop {
             NAMES.map(|label| invoices::closed(at(&self.cluster.0, label).1, customer, month).unwrap());
         assert_eq!(others, [first.clone(), first.clone()]);
         first
+    }
+
+    pub fn report(&self, customer: &str, month: Month) -> rating::Rated {
+        let records = at(&self.cluster.0, "azure").1;
+        invoices::usage(records, &PriceBook::read(records, NOW).unwrap(), customer, month).unwrap()
+    }
+
+    /// Lets `gcp` lose everything, and count the whole log again.
+    pub fn renew_gcp(&mut self) {
+        let clouds = &mut self.cluster.0.clouds;
+        clouds.lose("gcp");
+        clouds.reopen("gcp");
+        ["aws", "azure"].iter().for_each(|label| clouds.introduce_all(label));
+        self.cluster.0.settle(&NAMES);
+        list(&mut self.cluster.0, "gcp", &["aws", "azure"]);
+        self.count_at("gcp");
     }
 
     pub fn draft(&self, customer: &str, month: Month) -> Invoice {

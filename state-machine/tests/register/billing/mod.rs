@@ -3,3 +3,6 @@
 mod corrections;
 mod invoices;
 mod metering;
+mod oracle;
+mod reissues;
+mod terms;

@@ -178,3 +178,13 @@ fn the_administrator_of_a_customers_tenant_changes_no_price() {
         }
     }
 }
+
+#[test]
+fn a_cut_must_cover_the_unit_costs_in_a_scheduled_period_too() {
+    let mut shop = Shop::new();
+    let terms = json!([{ "from": "1970-03-01", "tier": "bronze" }]);
+    shop.0.must("ann", &[("customer", "code", json!({ "tier": "silver", "terms": terms }))]);
+    assert!(!shop.steps_to(960_000));
+    shop.0.must("ann", &[("customer", "code", json!({ "tier": "silver" }))]);
+    assert!(shop.steps_to(960_000));
+}

@@ -202,6 +202,8 @@ fn describe(subject: &Proven) -> Shown {
             let fields = vec![
                 ("VERIFIED", "the invoice is in the snapshot's ledger".to_owned()),
                 ("invoice", invoice.number()),
+                ("cancels", invoice.cancels.clone().unwrap_or_default()),
+                ("replaces", invoice.replaces.clone().unwrap_or_default()),
                 ("customer", format!("{}, for {}", invoice.customer, invoice.month)),
                 ("total", format!("{} {}", money(invoice.payable(), &invoice.currency), invoice.currency)),
             ];

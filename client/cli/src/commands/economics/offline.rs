@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use tercet::what_if::{Builder, Objects};
 use tercet_api::kinds::units::parse_duration;
 use tercet_core::billing::pricing::Factors;
-use tercet_core::billing::rating::{PriceBook, Used, rate};
+use tercet_core::billing::rating::{PriceBook, Used, fixed_lines, rate};
 use tercet_core::billing::{Day, Dimensions, METER, MeterSpec, Month, Quantity, SERVICE_HOURS};
 use tercet_core::quote::shown;
 use tercet_economics::Books;
@@ -47,7 +47,8 @@ pub fn read(paths: &[PathBuf], month: Option<Month>) -> Result<(Objects, Books),
     let mut builder = Builder::new(&objects, month)?;
     let book = PriceBook::new(builder.books.prices.clone(), objects.settings()?);
     let book = builder.tiers.clone().into_iter().fold(book, |book, (name, tier)| book.with_tier(name, tier));
-    let day = month.map_or_else(|| Day::of(tercet::clock::now()), |month| Day(month.next().first_day().0 - 1));
+    let day = month.map_or_else(|| Day::of(tercet::clock::now()), Month::last_day);
+    builder.books.customers.values_mut().for_each(|spec| *spec = spec.on(day));
     let mut meters: Meters = objects.of::<MeterSpec>(METER)?.into_iter().map(|(name, spec)| (name, spec.by)).collect();
     meters.insert(SERVICE_HOURS.into(), vec!["service".into(), "tier".into()]);
     for entry in &usage {
@@ -63,7 +64,8 @@ pub fn read(paths: &[PathBuf], month: Option<Month>) -> Result<(Objects, Books),
             )));
         }
         let (used, p95_ms) = totals(entry, &meters, day).map_err(failed)?;
-        let rated = rate(&book, customer, &Factors::default(), &used);
+        let mut rated = rate(&book, customer, &Factors::default(), &used);
+        rated.lines.extend(fixed_lines(&book, day.month(), customer.monthly_fee, &customer.charges));
         builder.add(&name, &rated.lines, rated.credits, &rated.unpriced, p95_ms);
     }
     Ok((objects, builder.books))

@@ -16,7 +16,11 @@ pub fn money(amount: Money, currency: &str) -> String {
 
 /// Returns the title of a tax line, such as `Tax 19 % on 100.00`.
 pub fn tax_title(tax: &Tax, currency: &str) -> String {
-    format!("Tax {} % on {}", decimal(i64::from(tax.rate_ppm) * 100, 6), output::decimal(&money(tax.net, currency)))
+    format!("Tax {} on {}", percent(tax.rate_ppm), output::decimal(&money(tax.net, currency)))
+}
+
+pub fn percent(ppm: u32) -> String {
+    format!("{} %", decimal(i64::from(ppm) * 100, 6))
 }
 
 /// Returns the suffix that names the invoice that a line corrects, or an empty string.
@@ -31,7 +35,7 @@ pub fn status(status: InvoiceStatus) -> String {
 pub fn table(lines: &[Line], currency: &str, with_costs: bool) -> String {
     let has_included = lines.iter().any(|line| !line.included.is_zero());
     let row = |line: &Line| {
-        let item = line.text.clone().unwrap_or_else(|| item(&line.meter, &line.dimensions)) + &corrects(line);
+        let item = item(line.text.as_ref().unwrap_or(&line.meter), &line.dimensions) + &corrects(line);
         let mut row = vec![item, days(line.from, line.to)];
         row.extend(match line.kind {
             LineKind::Usage => [grouped(line.events), quantity(line.quantity)],

@@ -35,14 +35,24 @@ pub async fn run(globals: &Globals, List { customer, month }: List) -> Result<()
     globals.show(pages.map(all), table)
 }
 
-fn table(all: &Invoices) -> String {
+pub(super) fn table(all: &Invoices) -> String {
     if all.invoices.is_empty() {
         return "no invoices".to_owned();
     }
-    let row = |it: &InvoiceSummary| {
+    let row = |it: &InvoiceSummary, note: String| {
         let total = format!("{} {}", money(it.gross.unwrap_or(it.total), &it.currency), it.currency);
-        let note = if it.has_unpriced { paint(Colour::Yellow, "some usage is unpriced") } else { String::new() };
         vec![it.customer.clone(), it.month.to_string(), status(it.status), total, it.number.clone(), note]
     };
-    output::table(&["customer", "month", "status", "total", "number", "note"], all.invoices.iter().map(row))
+    let mut rows = Vec::new();
+    for it in &all.invoices {
+        let mut notes = Vec::new();
+        for [cancelled, note] in it.earlier.as_chunks::<2>().0 {
+            rows.extend([row(cancelled, "cancelled".into()), row(note, format!("cancels {}", cancelled.number))]);
+            notes = vec![format!("replaces {}", cancelled.number)];
+        }
+        notes.extend(it.is_held.then(|| paint(Colour::Yellow, "held after a restore")));
+        notes.extend(it.has_unpriced.then(|| paint(Colour::Yellow, "some usage is unpriced")));
+        rows.push(row(it, notes.join(", ")));
+    }
+    output::table(&["customer", "month", "status", "total", "number", "note"], rows)
 }

@@ -3,13 +3,16 @@
 mod export;
 pub mod lines;
 mod list;
+mod reissue;
+mod release;
+mod revisions;
 mod show;
 
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::Subcommand;
 
-/// List, show and export invoices
+/// List, show, export and reissue invoices
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List closed invoices and drafts
@@ -18,12 +21,18 @@ pub enum Command {
     Show(show::Show),
     /// Write an invoice as a printable page, CSV, FOCUS or an audit bundle
     Export(export::Export),
+    /// Cancel a final invoice with a credit note, and issue it again with corrected parties or tax
+    Reissue(reissue::Reissue),
+    /// Close the months that are held after a restore
+    Release(release::Release),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Export(command) => export::run(globals, &command).await,
         Command::List(command) => list::run(globals, command).await,
+        Command::Reissue(command) => reissue::run(globals, &command).await,
+        Command::Release(command) => release::run(globals, &command).await,
         Command::Show(command) => show::run(globals, command).await,
     }
 }

@@ -1,6 +1,7 @@
 //! `tercet invoice show`.
 
 use super::lines::{self, money, status};
+use super::revisions;
 use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
@@ -22,6 +23,9 @@ pub struct Show {
     /// The invoice's month, as YYYY-MM [default: the earliest open month]
     #[arg(long)]
     month: Option<Month>,
+    /// The number of a cancelled invoice or a credit note of that month [default: the invoice in force]
+    #[arg(long, requires = "month")]
+    number: Option<String>,
 }
 
 pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
@@ -29,16 +33,19 @@ pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let (customer, month) = (&command.customer, command.month);
     let read = |cloud: OneCloud| async move { cloud.invoice(customer, month).await };
     let found = client.quorum_unless_only(&globals.reading(), &format!("the invoice of {customer}"), read).await?;
+    let found = revisions::numbered(&client, found, command.number.as_deref()).await?;
     if globals.is_json() {
         return output::json(&found);
     }
     let (invoice, currency) = (&found.invoice, &found.invoice.currency);
     let closing = match invoice.closed_at.map(Day::of) {
+        None if found.is_held => "held after a restore until `tercet invoice release`".into(),
         None => format!("the month closes on {}", Day::of(invoice.month.closes_at())),
         Some(day) if found.status == InvoiceStatus::Final => format!("closed on {day}"),
         Some(day) => format!("closed on {day} by a cut that not all clouds have seen yet"),
     };
     let mut parts = vec![format!("invoice {}: {}, {closing}", found.number, status(found.status))];
+    parts.extend(Some(escape(&revisions::references(&found)).to_string()).filter(|text| !text.is_empty()));
     parts.extend((!invoice.lines.is_empty()).then(|| lines::table(&invoice.lines, currency, false)));
     let mut sums = Vec::from_iter(invoice.gross.map(|_| ("net".to_owned(), invoice.total)));
     sums.extend(invoice.taxes.iter().map(|tax| (lines::tax_title(tax, currency).to_lowercase() + ":", tax.amount)));
@@ -46,7 +53,8 @@ pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let mut sums =
         Vec::from_iter(sums.iter().map(|(name, sum)| format!("{name} {} {currency}", money(*sum, currency))));
     sums.extend(invoice.tax_note.as_deref().map(|note| escape(note).to_string()));
-    sums.extend(invoice.due.filter(|_| invoice.payable() > Money::ZERO).map(|day| format!("due on {day}")));
+    let is_owed = invoice.payable() > Money::ZERO && found.cancelled_by.is_none();
+    sums.extend(invoice.due.filter(|_| is_owed).map(|day| format!("due on {day}")));
     parts.push(sums.join("\n"));
     parts.extend(lines::unpriced("Unpriced, and left for a later invoice:", &invoice.unpriced));
     output::print(&parts.join("\n\n"))

@@ -87,7 +87,13 @@ async fn as_before(cluster: &Cluster<'_>, ids: Vec<ObjectId>, entry: &PricingEnt
         let Some(at) = versions.iter().position(|version| version.change == entry.id) else { continue };
         let Some((now, changed)) = spec_of(versions.first()).zip(spec_of(versions.get(at))) else { continue };
         // There may be no earlier version, because a traffic shift creates the route of a host that has none.
-        let restored = undo(now.clone(), &changed, &spec_of(versions.get(at + 1)).unwrap_or_default());
+        let mut restored = undo(now.clone(), &changed, &spec_of(versions.get(at + 1)).unwrap_or_default());
+        // Restored terms start tomorrow, whichever day another change has named.
+        if ["tier", "overage"].iter().any(|term| restored.get(*term) != now.get(*term))
+            || !now.contains_key("termsFrom")
+        {
+            restored.remove("termsFrom");
+        }
         updates.extend((restored != now).then(|| Update::new(id, versions.into_iter().next(), &restored)));
         is_found = true;
     }

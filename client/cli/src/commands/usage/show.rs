@@ -1,6 +1,7 @@
 //! `tercet usage show`.
 
 use crate::commands::invoice::lines::{self, money};
+use crate::declared::money::periods;
 use crate::exit::Failure;
 use crate::output::{self, Colour, grouped, paint};
 use crate::session::Globals;
@@ -55,6 +56,7 @@ fn one(report: &UsageReport) -> String {
     } else if !report.unpriced.iter().any(Unpriced::is_outstanding) {
         parts.push(format!("no usage is counted for {month}; name another month with --month"));
     }
+    parts.extend((report.terms.len() > 1).then(|| format!("Terms:\n{}", periods(&report.terms, currency))));
     parts.extend(lines::unpriced("Unpriced, and not in the totals:", &report.unpriced));
     parts.extend(malformed(&report.malformed, report.more_malformed));
     parts.join("\n\n")

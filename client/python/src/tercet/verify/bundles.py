@@ -187,9 +187,17 @@ def verify_invoice(data: bytes, trust: Trust) -> Record:
     invoice = read_json(bytes.fromhex(proven.pop("row")).decode())
     try:
         check_amounts(invoice)
+        check_references(invoice)
     except (KeyError, TypeError, ValueError, ZeroDivisionError) as error:
         raise Refused(f"the row is not an invoice: {error!r}") from None
     return {"kind": "invoice", "invoice": invoice, **proven}
+
+
+def check_references(invoice: Record) -> None:
+    """An odd revision is a credit note that cancels an invoice, and the next one replaces that invoice."""
+    revision = invoice.get("revision", 0)
+    expected = (revision % 2 == 1, revision > 0 and revision % 2 == 0)
+    require(("cancels" in invoice, "replaces" in invoice) == expected, "the references do not fit the revision")
 
 
 def check_amounts(invoice: Record) -> None:

@@ -44,5 +44,12 @@ pub fn of(
             }
         }
     }
+    for ObjectId { name, .. } in changed.iter().filter(|id| id.kind == CUSTOMER).take(MAX_CUSTOMERS) {
+        let [was, is] = sides.each_ref().map(|(records, book)| invoices::periods_since(*records, book, name, open));
+        let (was, is) = (was?, is?);
+        if super::customers::is_declared(after, name)? && (is.len() > 1 || (was != is && !was.is_empty())) {
+            effect.terms.insert(name.clone(), is);
+        }
+    }
     Ok(Some(effect))
 }

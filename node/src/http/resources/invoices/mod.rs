@@ -17,7 +17,7 @@ use axum::response::Response;
 use customers::{PAGE, is_administrator};
 use serde::Deserialize;
 use std::sync::Arc;
-use tercet_api::billing::{InvoiceStatus, InvoiceView, Invoices};
+use tercet_api::billing::{InvoiceStatus, InvoiceSummary, InvoiceView, Invoices};
 use tercet_api::schemas::Bytes;
 use tercet_core::audit::{self, bundle::Subject, snapshot};
 use tercet_core::billing::rating::{Line, PriceBook, Unpriced};
@@ -50,6 +50,13 @@ pub struct InvoiceSearch {
     after: Option<String>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct Revision {
+    /// 0 is the invoice with which the month closed, 1 its credit note, 2 its replacement, and so on. By default the latest.
+    revision: Option<u32>,
+}
+
 /// Lists the closed invoices that the caller may read, and the drafts that are not empty.
 #[utoipa::path(
     get, path = "/v1/invoices", tag = "invoices",
@@ -74,8 +81,11 @@ pub async fn list(
         let mut months = replica.read(|view| invoices::invoiced_months(view.records, name))?;
         months.retain(|month| *month < open && search.month.is_none_or(|wanted| wanted == *month));
         for month in months.into_iter().chain(drafts.iter().copied()) {
-            let found = replica.read(|view| find(&view, &caller, &book, name, month, open))?;
-            page.invoices.extend(found.filter(|found| !is_empty(found)).map(Into::into));
+            let mut found = replica.read(|view| find(&view, &caller, &book, name, month, open))?;
+            if let Some(mut latest) = found.pop().filter(|latest| !is_empty(latest)).map(InvoiceSummary::from) {
+                latest.earlier.extend(found.into_iter().map(InvoiceSummary::from));
+                page.invoices.push(latest);
+            }
             tokio::task::yield_now().await;
         }
         if search.customer.is_some() && page.invoices.is_empty() {
@@ -89,21 +99,22 @@ pub async fn list(
 /// Returns an invoice, or the draft of an open month. Only administrators get the costs of its lines.
 #[utoipa::path(
     get, path = "/v1/customers/{name}/invoices/{month}", tag = "invoices",
-    params(("name" = String, Path), ("month" = String, Path, description = "such as `2026-11`, or `current` for the earliest open month")),
+    params(("name" = String, Path), ("month" = String, Path, description = "such as `2026-11`, or `current` for the earliest open month"), Revision),
     responses((status = 200, body = InvoiceView)),
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Params((name, month)): Params<(String, String)>,
+    Search(Revision { revision }): Search<Revision>,
 ) -> Result<Json<InvoiceView>, Problem> {
-    one(&context, &caller, &name, &month).map(Json)
+    one(&context, &caller, &name, &month, revision).map(Json)
 }
 
 /// Returns a bundle that proves a closed invoice offline. It contains no cost. Only the leader answers.
 #[utoipa::path(
     get, path = "/v1/customers/{name}/invoices/{month}/bundle", tag = "invoices",
-    params(("name" = String, Path), ("month" = String, Path, description = "such as `2026-11`")),
+    params(("name" = String, Path), ("month" = String, Path, description = "such as `2026-11`"), Revision),
     responses((status = 200, content_type = "application/vnd.tercet.bundle", body = Bytes)),
 )]
 pub async fn bundle(
@@ -111,8 +122,14 @@ pub async fn bundle(
     caller: Caller,
     stopping: Stopping,
     Params((name, month)): Params<(String, String)>,
+    Search(Revision { revision }): Search<Revision>,
 ) -> Result<Response, Problem> {
-    let InvoiceView { number, status, invoice, .. } = one(&context, &caller, &name, &month)?;
+    let InvoiceView { number, status, is_held, invoice, .. } = one(&context, &caller, &name, &month, revision)?;
+    if is_held {
+        return Err(Problem::invalid(format!(
+            "invoice {number} is held after a restore; see `tercet invoice release`"
+        )));
+    }
     let Some(cut) = invoice.cut else {
         let day = billing::Day::of(invoice.month.closes_at());
         let detail = format!("invoice {number} is a draft; it has a bundle once its month closes on {day}");
@@ -125,7 +142,8 @@ pub async fn bundle(
     }
     let proven = context.api.replica.read(|view| {
         let Some(snapshot) = snapshot::first(view.records, |snapshot| snapshot.cut >= cut)? else { return Ok(None) };
-        let row = ledger::proof(view.records, invoice.month, &invoice.customer, snapshot.cut)?;
+        let row =
+            ledger::proof_of_revision(view.records, invoice.month, &invoice.customer, invoice.revision, snapshot.cut)?;
         Ok(row.filter(|row| row.root() == snapshot.ledger_root).map(|row| (row, snapshot)))
     })?;
     let (row, snapshot) = proven.ok_or_else(|| {
@@ -137,15 +155,26 @@ pub async fn bundle(
     bundles::assemble(&context, &stopping, Subject::LedgerRow(row), &snapshot).await
 }
 
-fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<InvoiceView, Problem> {
+fn one(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    month: &str,
+    revision: Option<u32>,
+) -> Result<InvoiceView, Problem> {
     let (name, open) = (customers::name(name)?, open_month(context)?);
     let month = if month == CURRENT { open } else { month.parse().map_err(Problem::invalid)? };
     let replica = &context.api.replica;
-    let found = replica.read(|view| find(&view, caller, &*context.prices.current(&view)?, &name, month, open))?;
-    if found.as_ref().is_none_or(is_empty) {
+    let mut found = replica.read(|view| find(&view, caller, &*context.prices.current(&view)?, &name, month, open))?;
+    if found.last().is_none_or(is_empty) {
         must_know(context, caller, &name, month)?;
     }
-    found.ok_or_else(|| {
+    if let Some(revision) = revision {
+        let missing =
+            || Problem::new(Code::NotFound, format!("{name} has no revision {revision} of an invoice for {month}"));
+        return found.into_iter().nth(revision as usize).ok_or_else(missing);
+    }
+    found.pop().ok_or_else(|| {
         let detail = format!(
             "{name} has no invoice for {month}: nothing was charged when that month closed, and usage that comes later goes on \
              the next invoice; `{}` shows that month's usage",
@@ -155,8 +184,8 @@ fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<In
     })
 }
 
-/// Returns a customer's invoice or draft for a month. Returns `None` if the caller may not read it, or if the month
-/// closed without an invoice.
+/// Returns a customer's draft for a month, or all revisions of its invoice. Returns none if the caller may not read
+/// them, or if the month closed without an invoice.
 fn find(
     view: &View<'_>,
     caller: &Caller,
@@ -164,24 +193,34 @@ fn find(
     name: &str,
     month: Month,
     open: Month,
-) -> Result<Option<InvoiceView>, Broken> {
+) -> Result<Vec<InvoiceView>, Broken> {
     if !customers::may_read(view.records, caller, name, month)? {
-        return Ok(None);
+        return Ok(Vec::new());
     }
-    let mut invoice = match invoices::closed(view.records, name, month)? {
-        Some(closed) => closed,
-        None if month >= open => invoices::draft(view.records, book, name, month)?,
-        None => return Ok(None),
-    };
-    if !is_administrator(caller) {
-        invoice.lines.iter_mut().for_each(Line::hide_cost);
+    let (mut revisions, mut found) = (invoices::revisions(view.records, name, month)?, Vec::<InvoiceView>::new());
+    if revisions.is_empty() && month >= open {
+        revisions.push(invoices::draft(view.records, book, name, month)?);
     }
-    let status = match invoice.cut {
-        None => InvoiceStatus::Draft,
-        Some(cut) if is_provisional(view, cut)? => InvoiceStatus::Provisional,
-        Some(_) => InvoiceStatus::Final,
-    };
-    Ok(Some(InvoiceView::new(invoice, status)))
+    for mut invoice in revisions {
+        if !is_administrator(caller) {
+            invoice.lines.iter_mut().for_each(Line::hide_cost);
+        }
+        let status = match invoice.cut {
+            None => InvoiceStatus::Draft,
+            Some(cut) if is_provisional(view, cut)? => InvoiceStatus::Provisional,
+            Some(_) => InvoiceStatus::Final,
+        };
+        let mut next = InvoiceView::new(invoice, status);
+        // Only a hold keeps a counted cut from closing a month that is due.
+        next.is_held = status == InvoiceStatus::Draft && month.closes_at() <= billing::progress(view.records)?.time;
+        if let [.., cancelled, note] = &mut found[..]
+            && next.invoice.replaces.is_some()
+        {
+            (cancelled.cancelled_by, cancelled.replaced_by) = (Some(note.number.clone()), Some(next.number.clone()));
+        }
+        found.push(next);
+    }
+    Ok(found)
 }
 
 fn is_empty(found: &InvoiceView) -> bool {

@@ -125,6 +125,10 @@ fn rated(
     }
     let spec = invoices::spec_in(records, name, month)?;
     let mut report = UsageReport::of(name, spec, month, &book.settings().currency, rated);
+    report.terms = invoices::periods_since(records, book, name, month)?;
+    if let Some(last) = report.terms.iter().rfind(|period| period.from <= month.last_day()) {
+        report.tier.clone_from(&last.tier);
+    }
     report.cut = billing::progress(records)?.cut;
     report.provisional = report.cut > 0 && is_provisional(view, report.cut)?;
     if !is_administrator(caller) {

@@ -5,6 +5,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+use super::revisions;
 use crate::commands::audit::export::{bundle, stock_files, verify_command};
 use crate::commands::audit::full::current_trust;
 use crate::commands::event::import::bar;
@@ -43,12 +44,15 @@ pub struct Export {
     /// The customer
     #[arg(value_name = "CUSTOMER", value_parser = customer_name, required_unless_present = "all")]
     customer: Option<String>,
-    /// Export a month for all customers: one table, or a folder of pages or bundles
+    /// Export a month for all customers: one table, or a folder of pages or bundles, with any cancelled invoices and credit notes
     #[arg(long, conflicts_with = "customer")]
     all: bool,
     /// The invoice's month, such as 2026-11 [default: the open month]
     #[arg(long, value_name = "MONTH")]
     month: Option<Month>,
+    /// The number of a cancelled invoice or a credit note of that month [default: the invoice in force]
+    #[arg(long, requires = "month", conflicts_with = "all")]
+    number: Option<String>,
     /// What to write [default: by the extension of --out, else html]
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<Format>,
@@ -99,7 +103,11 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     };
     let (mut views, progress) = (Vec::new(), bar(Some(customers.len() as u64)));
     for customer in &customers {
-        views.push(read(&cluster, customer, month).await?);
+        let latest = read(&cluster, customer, month).await?;
+        views.push(match command.all {
+            true => revisions::up_to(&cluster.client, latest).await?,
+            false => vec![revisions::numbered(&cluster.client, latest, command.number.as_deref()).await?],
+        });
         progress.inc(1);
     }
     progress.finish_and_clear();
@@ -114,12 +122,15 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
             .map_err(|error| Failure::usage(format!("cannot create {}: {error}", folder.display())))?;
         let extension = if format == Format::Html { "html" } else { "bundle" };
         let month = month.expect("--all has a month");
-        for (customer, view) in customers.iter().zip(&views) {
-            let path = folder.join(format!("{customer}-{month}.{extension}"));
-            written.extend(write(&cluster, command, format, trust, std::slice::from_ref(view), Some(&path)).await?);
+        for (customer, views) in customers.iter().zip(&views) {
+            for (at, view) in views.iter().enumerate() {
+                let revision = if at + 1 < views.len() { format!("-R{at}") } else { String::new() };
+                let path = folder.join(format!("{customer}-{month}{revision}.{extension}"));
+                written.extend(write(&cluster, command, format, trust, std::slice::from_ref(view), Some(&path)).await?);
+            }
         }
     } else {
-        written = write(&cluster, command, format, trust, &views, out).await?;
+        written = write(&cluster, command, format, trust, &views.concat(), out).await?;
     }
     match &written[..] {
         _ if !globals.is_json() || out.is_none() => Ok(()),
@@ -181,9 +192,9 @@ async fn write(
         Format::Bundle => {
             output::check_binary("a bundle", out)?;
             let (trust, invoice) = (trust.expect("it is read for a bundle"), &views[0].invoice);
-            let fetch = async |cloud: &OneCloud| cloud.invoice_bundle(&invoice.customer, invoice.month).await;
-            let (bytes, proven) =
-                bundle(cluster, trust, Proof::Invoice(&invoice.customer, invoice.month), &fetch).await?;
+            let proof = Proof::InvoiceRevision(&invoice.customer, invoice.month, invoice.revision);
+            let fetch = async |cloud: &OneCloud| Ok(cloud.unverified_proof(proof).await?.map(Vec::from));
+            let (bytes, proven) = bundle(cluster, trust, proof, &fetch).await?;
             verified = Some(proven);
             bytes
         }
@@ -221,7 +232,7 @@ impl Letterhead {
     }
 }
 
-fn party(Party { company, address, tax_id, .. }: &Party) -> Vec<String> {
+pub(super) fn party(Party { company, address, tax_id, .. }: &Party) -> Vec<String> {
     [company].into_iter().chain(address).cloned().chain(tax_id.iter().map(|id| format!("Tax ID: {id}"))).collect()
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Letterhead, amount, details, rate, title, total};
 use crate::commands::invoice::lines::{days, tax_title};
+use crate::commands::invoice::revisions::references;
 use crate::output::decimal;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
 use tercet_core::billing::rating::{Line, LineKind};
@@ -34,6 +35,8 @@ pub fn html(view: &InvoiceView, letterhead: &Letterhead) -> String {
     let invoice = &view.invoice;
     let (number, currency, total) = (text(&view.number), text(&invoice.currency), decimal(&total(view)));
     let (heading, notice) = match view.status {
+        InvoiceStatus::Final if view.cancelled_by.is_some() => ("Cancelled invoice", ""),
+        InvoiceStatus::Final if invoice.cancels.is_some() && invoice.payable() >= Money::ZERO => ("Cancellation", ""),
         InvoiceStatus::Final if invoice.payable() < Money::ZERO => ("Credit note", ""),
         InvoiceStatus::Final => ("Invoice", ""),
         InvoiceStatus::Draft => {
@@ -41,10 +44,11 @@ pub fn html(view: &InvoiceView, letterhead: &Letterhead) -> String {
         }
         _ => ("Provisional invoice", "This invoice awaits its last confirmation, and may still change."),
     };
+    let notice = text(format!("{notice} {}", references(view)).trim());
     let notice = if notice.is_empty() { String::new() } else { format!("<p class=\"notice\">{notice}</p>\n") };
     let (issuer, customer) = (address(&letterhead.seller(invoice)), address(&letterhead.buyer(invoice)));
     let issued = invoice.closed_at.map(|time| format!("<dt>Issued</dt><dd>{}</dd>", Day::of(time))).unwrap_or_default();
-    let due = invoice.due.filter(|_| invoice.payable() > Money::ZERO);
+    let due = invoice.due.filter(|_| invoice.payable() > Money::ZERO && view.cancelled_by.is_none());
     let due = due.map(|day| format!("<dt>Due</dt><dd>{day}</dd>")).unwrap_or_default();
     let sum = |(name, sum): (String, Money)| {
         format!("<tr class=\"part\"><th colspan=\"3\">{name}</th><td>{}</td></tr>", decimal(&amount(view, sum)))
@@ -58,7 +62,7 @@ pub fn html(view: &InvoiceView, letterhead: &Letterhead) -> String {
         lines = "<tr><td colspan=\"4\">No charges in this period.</td></tr>\n".into();
     }
     // The seller's note says how to pay.
-    let payment = invoice.note.as_ref().filter(|_| invoice.payable() >= Money::ZERO);
+    let payment = invoice.note.as_ref().filter(|_| invoice.payable() >= Money::ZERO && view.cancelled_by.is_none());
     let notes = invoice.tax_note.iter().chain(payment).chain(&letterhead.note);
     let notes: String = notes.map(|note| format!("<p>{}</p>\n", text(note))).collect();
     let unpriced = unpriced(view);

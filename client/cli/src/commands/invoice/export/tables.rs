@@ -140,8 +140,8 @@ fn focus_rows(view: &InvoiceView, letterhead: &Letterhead) -> Vec<Vec<String>> {
         _ => (line, "Usage", "Usage-Based"),
     });
     let rows = lines.chain(taxes.iter().map(|line| (line, "Tax", "Recurring"))).map(|(line, category, frequency)| {
-        // Late usage corrects a billing period that was invoiced before.
-        let class = if line.from.month() < invoice.month { "Correction" } else { "" };
+        // Late usage and cancellations correct a billing period that was invoiced before.
+        let class = if line.from.month() < invoice.month || invoice.revision > 0 { "Correction" } else { "" };
         let description = text(format!("{} {}", title(line), remarks(line)).trim_end());
         let charge =
             ["Other", "Other (Other)", &text(title(line)), category, class, frequency, &description].map(String::from);

@@ -1,0 +1,59 @@
+//! `tercet invoice release`.
+
+use super::reissue::send_and_count;
+use crate::commands::audit::snapshot;
+use crate::declared::{ChangeArgs, Cluster, carry_out};
+use crate::exit::{Failure, REFUSED};
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use tercet::OneCloud;
+use tercet_core::billing::hold::{Hold, RELEASE};
+use tercet_core::billing::{Month, SETTINGS};
+use tercet_core::declared::ObjectId;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet invoice release --plan
+  tercet invoice release --why 'usage up to the outage is imported again'
+
+First import the usage that the backup lacks, apply the lost changes of prices and customers, and compare
+`tercet invoice list` with the invoices that you have sent. A month that has closed is never reopened.")]
+pub struct Release {
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, Release { change }: &Release) -> Result<(), Failure> {
+    let cluster = &Cluster::of(globals)?;
+    let (Some(hold), _) = state(cluster).await? else {
+        return Err(Failure::new(
+            REFUSED,
+            "no month is held, so there is nothing to release; see `tercet invoice list`",
+        ));
+    };
+    if !globals.is_json() {
+        let (month, since) = (hold.month, hold.since.to_rfc3339());
+        output::part(&format!("The months from {month} on are held. The backup's usage ends at about {since}.\n\n"))?;
+    }
+    let plan = cluster.plan([(ObjectId::new(RELEASE, SETTINGS), json!({ "cut": hold.cut }))]).await?;
+    if change.plan {
+        return carry_out(cluster, change, plan).await;
+    }
+    // A large import takes several cuts, and all of it must be counted before the months close.
+    snapshot::take(cluster, &change.account).await?;
+    send_and_count(cluster, change, plan).await?;
+    let open = state(cluster).await?.1.unwrap_or(hold.month);
+    let closed = Vec::from_iter((hold.month.0..open.0).map(|month| Month(month).to_string()));
+    match globals.is_json() {
+        true => output::json(&json!({ "closed": closed })),
+        false => output::print(&format!("closed {}; see `tercet invoice list`", closed.join(", "))),
+    }
+}
+
+/// The hold, and the earliest open month.
+async fn state(cluster: &Cluster<'_>) -> Result<(Option<Hold>, Option<Month>), Failure> {
+    let read = |cloud: OneCloud| async move { Ok(cloud.metering().await?.map(|it| (it.hold, it.open_month))) };
+    Ok(cluster.client.quorum("the held months", read).await?.into_inner())
+}

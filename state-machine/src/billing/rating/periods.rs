@@ -1,0 +1,237 @@
+//! A customer's terms as a list of dated periods (docs/billing.md, "Change a customer's terms").
+//!
+//! Periods come from the spec's `terms`, and from each version that edits a term outside that list. Every term has its
+//! own dates, so one scheduled change never moves another. Closed invoices depend on this module, so any change of its
+//! results needs new register rules.
+
+use super::book::PriceBook;
+use super::history::{History, Version, versions};
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records};
+use crate::base::rules::PERIODS_SINCE;
+use crate::billing::{CUSTOMER, CustomerSpec, Day};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Reads a customer's periods at the price book's height. Only the terms of each spec are set.
+pub(crate) fn periods(records: &dyn Records, book: &PriceBook, name: &str) -> Result<History<CustomerSpec>, Broken> {
+    let id = ObjectId::new(CUSTOMER, name);
+    let all = versions(records, &id, book.height(), |spec: &CustomerSpec| spec.terms_from)?;
+    let mut found = History::<CustomerSpec>(BTreeMap::new());
+    for life in all.chunk_by(|_, next| !next.is_creation) {
+        let mut schedule = Schedule::new(book, &life[0]);
+        life.windows(2).for_each(|pair| schedule.add(&pair[0].spec, &pair[1]));
+        let (from, mut own) = (life[0].from, schedule.periods(&life[life.len() - 1].spec));
+        // The month of a deletion keeps its fee, included quantities and tax if the customer returns in a later one.
+        let month = from.month();
+        if from > month.first_day()
+            && schedule.start.max(life[0].day).month() > month
+            && let Some(kept) = found.in_month(month)
+        {
+            let later = own.clone();
+            for spec in own.0.values_mut().flatten() {
+                *spec = CustomerSpec { tier: spec.tier.clone(), overage: spec.overage.clone(), ..kept.clone() };
+            }
+            own = own.continued(month.next().first_day(), later);
+        }
+        found = found.continued(from, own);
+    }
+    Ok(found)
+}
+
+/// A part of the terms that changes on its own. A meter is named by the first one in its chain of replacements.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Term<'a> {
+    Tier,
+    Fee,
+    Tax,
+    Included(&'a str),
+    Overage(&'a str),
+}
+
+impl<'a> Term<'a> {
+    fn all_of(book: &'a PriceBook, spec: &'a CustomerSpec) -> impl Iterator<Item = Self> {
+        let included = spec.included.keys().map(|meter| Self::Included(book.original(meter)));
+        let overage = spec.overage.keys().map(|meter| Self::Overage(book.original(meter)));
+        [Self::Tier, Self::Fee, Self::Tax].into_iter().chain(included).chain(overage)
+    }
+
+    fn differs(self, book: &PriceBook, a: &CustomerSpec, b: &CustomerSpec) -> bool {
+        fn differ<T: PartialEq>(book: &PriceBook, meter: &str, both: [&BTreeMap<String, T>; 2]) -> bool {
+            let [a, b] = both.map(|all| all.iter().filter(|it| book.original(it.0) == meter).map(|it| it.1));
+            a.ne(b)
+        }
+        match self {
+            Self::Tier => a.tier != b.tier,
+            Self::Fee => a.monthly_fee != b.monthly_fee,
+            Self::Tax => (a.tax_ppm, &a.tax_note) != (b.tax_ppm, &b.tax_note),
+            Self::Included(meter) => differ(book, meter, [&a.included, &b.included]),
+            Self::Overage(meter) => differ(book, meter, [&a.overage, &b.overage]),
+        }
+    }
+
+    fn copy(self, book: &PriceBook, from: &CustomerSpec, to: &mut CustomerSpec) {
+        fn replace<T: Clone>(book: &PriceBook, meter: &str, from: &BTreeMap<String, T>, to: &mut BTreeMap<String, T>) {
+            to.retain(|name, _| book.original(name) != meter);
+            to.extend(from.clone().into_iter().filter(|(name, _)| book.original(name) == meter));
+        }
+        match self {
+            Self::Tier => to.tier.clone_from(&from.tier),
+            Self::Fee => to.monthly_fee = from.monthly_fee,
+            Self::Tax => (to.tax_ppm, to.tax_note) = (from.tax_ppm, from.tax_note.clone()),
+            Self::Included(meter) => replace(book, meter, &from.included, &mut to.included),
+            Self::Overage(meter) => replace(book, meter, &from.overage, &mut to.overage),
+        }
+    }
+}
+
+/// A new value of one term, which is read from `spec`.
+#[derive(Clone, Copy)]
+struct Change<'a> {
+    spec: &'a CustomerSpec,
+    /// Whether an administrator chose its day. Until that day, such a change is *scheduled*.
+    is_dated: bool,
+}
+
+/// The changes that a customer's versions have made since it was last created.
+struct Schedule<'a> {
+    book: &'a PriceBook,
+    creation: &'a Version<CustomerSpec>,
+    changes: BTreeMap<Term<'a>, BTreeMap<Day, Change<'a>>>,
+    /// The first day of the contract. There is no fee and no included quantity before it.
+    start: Day,
+    /// The first day of the latest change.
+    latest: Day,
+}
+
+impl<'a> Schedule<'a> {
+    fn new(book: &'a PriceBook, creation: &'a Version<CustomerSpec>) -> Self {
+        let spec = &creation.spec;
+        let start = spec.terms_from.filter(|from| *from > creation.day).unwrap_or(creation.from);
+        let first = |term| match term {
+            Term::Fee | Term::Included(_) => (term, [(start, Change { spec, is_dated: true })].into()),
+            _ => (term, [(creation.from, Change { spec, is_dated: false })].into()),
+        };
+        Self { book, creation, changes: Term::all_of(book, spec).map(first).collect(), start, latest: start }
+    }
+
+    fn add(&mut self, before: &'a CustomerSpec, version: &'a Version<CustomerSpec>) {
+        let (book, Version { spec, day, from, is_dated, .. }) = (self.book, version);
+        let all = BTreeSet::from_iter(Term::all_of(book, spec).chain(self.changes.keys().copied()));
+        let (edited, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|term| term.differs(book, before, spec));
+        if edited.is_empty() {
+            // Under earlier rules, removing the day also moved a scheduled change, to tomorrow.
+            if spec.terms_from == before.terms_from || !(*is_dated || version.rules < PERIODS_SINCE) {
+                return;
+            }
+            self.redate(version, &others);
+        } else {
+            // A change without a day does not start a contract early.
+            let is_early = !is_dated && self.start > *from;
+            self.latest = if is_early { self.start } else { *from };
+            let is_only_included = edited.iter().all(|term| matches!(term, Term::Included(_)));
+            for term in edited {
+                let from = match term {
+                    Term::Fee | Term::Included(_) if is_early => self.start,
+                    Term::Included(_) => self.included_from(version, is_only_included),
+                    _ => *from,
+                };
+                self.set(term, from, version);
+            }
+        }
+        if *is_dated && from <= day {
+            others.into_iter().for_each(|term| self.backdate(term, version));
+        }
+    }
+
+    /// An included quantity that changes without a day covers the current month, and on the customer's first day also
+    /// the earlier ones. Under earlier rules, a past day had that effect too.
+    fn included_from(&self, version: &Version<CustomerSpec>, is_alone: bool) -> Day {
+        let Version { day, from, is_dated, rules, .. } = *version;
+        if is_dated && (from > day || rules >= PERIODS_SINCE) {
+            from
+        } else if day == self.creation.day && (is_alone || from.month() <= day.month()) {
+            self.creation.from
+        } else if is_alone {
+            from.clamp(day, day.month().last_day())
+        } else {
+            from.max(day)
+        }
+    }
+
+    /// Gives a term the version's value from a day on. Later scheduled changes stay, unless the version only returns
+    /// to the value that applies anyway, which withdraws them. Under earlier rules, they never stayed.
+    fn set(&mut self, term: Term<'a>, from: Day, version: &'a Version<CustomerSpec>) {
+        let is_same = self.has(term, from, &version.spec);
+        let changes = self.changes.entry(term).or_default();
+        let is_repeated = version.is_dated && changes.contains_key(&from);
+        let keeps = version.rules >= PERIODS_SINCE && (!is_same || is_repeated);
+        changes.retain(|day, change| *day < from || (keeps && change.is_dated && *day > version.day));
+        changes.insert(from, Change { spec: &version.spec, is_dated: version.is_dated || from == self.start });
+    }
+
+    /// Handles a version that changes only the day. It moves the latest change, if that has not started, and
+    /// otherwise applies the version's terms from that day.
+    fn redate(&mut self, version: &'a Version<CustomerSpec>, terms: &[Term<'a>]) {
+        let Version { day, from, is_dated, .. } = *version;
+        // An earlier file that is applied again names the day of its own change, and must not move another one there.
+        let is_taken = self.changes.values().any(|changes| changes.get(&from).is_some_and(|it| it.is_dated));
+        if is_taken || self.creation.spec.terms_from == Some(from) && from <= self.creation.day {
+            return;
+        }
+        let is_new_contract = self.latest == self.start && self.creation.day == day && from > day;
+        if self.latest > day || is_new_contract {
+            for (term, changes) in &mut self.changes {
+                if (self.latest > day || matches!(term, Term::Fee | Term::Included(_)))
+                    && let Some(change) = changes.remove(&self.latest)
+                {
+                    changes.retain(|other, it| *other < from || (it.is_dated && *other > day));
+                    changes.insert(from, Change { is_dated, ..change });
+                }
+            }
+            self.start = if self.latest == self.start { from } else { self.start };
+            self.latest = from;
+            return;
+        }
+        for term in terms {
+            let is_settled = self.changes.get(term).is_none_or(|it| it.range(day.next()..).next().is_none());
+            if is_settled && !self.has(*term, day, &version.spec) {
+                self.set(*term, from, version);
+                self.latest = from;
+            }
+        }
+    }
+
+    /// A past day also dates the terms that changed after it, except for scheduled changes.
+    fn backdate(&mut self, term: Term<'a>, version: &Version<CustomerSpec>) {
+        if version.rules < PERIODS_SINCE && matches!(term, Term::Included(_)) {
+            return;
+        }
+        let changes = self.changes.entry(term).or_default();
+        let later = changes.split_off(&version.from).into_iter();
+        for (day, change) in later {
+            changes.insert(if change.is_dated && day > version.day { day } else { version.from }, change);
+        }
+    }
+
+    /// Whether a term has its value of `spec` on a day.
+    fn has(&self, term: Term<'a>, day: Day, spec: &CustomerSpec) -> bool {
+        let change = self.changes.get(&term).and_then(|changes| changes.range(..=day).next_back());
+        !term.differs(self.book, change.map_or(&CustomerSpec::default(), |(_, change)| change.spec), spec)
+    }
+
+    /// Merges the changes with the periods that the newest spec lists. On the same day, the list wins.
+    fn periods(&self, newest: &CustomerSpec) -> History<CustomerSpec> {
+        let listed = BTreeMap::from_iter(newest.terms.iter().map(|it| (it.from, it)));
+        let days = self.changes.values().flat_map(BTreeMap::keys).chain(listed.keys());
+        let (mut terms, mut found) = (CustomerSpec::default(), BTreeMap::new());
+        for day in BTreeSet::from_iter(days.map(|day| self.creation.from.max(*day))) {
+            for (term, change) in self.changes.iter().filter_map(|(term, changes)| Some((term, changes.get(&day)?))) {
+                term.copy(self.book, change.spec, &mut terms);
+            }
+            let first = if day == self.creation.from { Day(0) } else { day };
+            terms = listed.range(first..=day).fold(terms, |terms, (_, period)| period.laid_over(terms));
+            found.insert(day, Some(terms.clone()));
+        }
+        History(found)
+    }
+}
