@@ -178,7 +178,7 @@ fn a_wrong_invoice_is_reissued(cluster: &Cluster, month: &str) {
 }
 
 fn a_restored_month_waits_for_its_release(cluster: &mut Cluster, backup: &str, month: &str) {
-    cluster.stop();
+    CLOUDS.iter().for_each(|cloud| cluster.kill_cloud(cloud));
     let (cli, dir) = (cluster.cli(), cluster.data_dir());
     for cloud in CLOUDS {
         for lost in ["raft", "state"] {
