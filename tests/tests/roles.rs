@@ -1,5 +1,7 @@
 //! Roles with the real command line: one holder at a time, whatever is killed.
 
+mod jobs;
+
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;

@@ -8,6 +8,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::ffi::OsStr;
 use std::os::fd::AsFd;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,6 +17,10 @@ use tokio::process::{Child, ChildStdin, Command};
 
 /// How long the supervisor may take beyond the deadline to stop the command, before it is killed itself.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The supervisor ends with this signal if it enforced its deadline, because any exit code could be the command's.
+pub const EXPIRED: Signal = Signal::SIGALRM;
+/// The exit code of a command that was killed, as shells report it.
+pub const KILLED: i32 = 128 + Signal::SIGKILL as i32;
 
 /// The kind of command that is supervised.
 #[derive(Clone, Copy)]
@@ -110,21 +115,33 @@ impl Kept {
     /// Waits for the command to exit, and returns its exit code. If the supervisor was killed, it returns 1, and first
     /// kills the remaining descendants unless the command is a hook.
     pub async fn ended(&mut self) -> i32 {
-        match self.child.wait().await.ok().and_then(|status| status.code()) {
-            Some(code) => code,
+        self.exited().await.unwrap_or(KILLED)
+    }
+
+    /// Like `ended`, but returns `None` if the command was killed, or never started, because its deadline had passed.
+    pub async fn exited(&mut self) -> Option<i32> {
+        let status = self.child.wait().await.ok();
+        match status.and_then(|status| status.code()) {
+            Some(code) => Some(code),
+            None if status.and_then(|status| status.signal()) == Some(EXPIRED as i32) => None,
             None => {
                 if !self.is_hook {
                     kill_all(None).await;
                 }
-                1
+                Some(1)
             }
         }
+    }
+
+    /// Sends SIGTERM to the command and its descendants. The deadline stays as it is.
+    pub async fn terminate(&mut self) {
+        self.send_line("end\n").await;
     }
 
     /// Sends SIGTERM to the command and its descendants, and SIGKILL after `within`.
     pub async fn end(mut self, within: Duration) {
         self.allow(within).await;
-        self.send_line("end\n").await;
+        self.terminate().await;
         if tokio::time::timeout(within + EXIT_TIMEOUT, self.child.wait()).await.is_err() {
             // The supervisor itself hangs, so kill its whole process group.
             if let Some(group) = self.child.id().and_then(|id| i32::try_from(id).ok()) {

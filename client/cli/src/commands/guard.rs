@@ -1,13 +1,13 @@
 //! `tercet guard`: runs a command only on the holder of a role.
 
-use crate::commands::role::parse_lease;
+use crate::commands::role::{default_candidate, parse_lease};
 use crate::exit::{Failure, NOT_LEADER};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use tercet::leases::Views;
+use tercet::leases::{Views, candidate_name};
 use tercet_core::ids::{HolderId, LeaseId};
 
 #[derive(Debug, Args)]
@@ -22,8 +22,8 @@ pub struct Guard {
     /// The role's name
     #[arg(value_name = "NAME", value_parser = parse_lease)]
     name: LeaseId,
-    /// The candidate that must hold the role
-    #[arg(long, value_name = "ID")]
+    /// The candidate that must hold the role, or the host name of a `role run` without --candidate
+    #[arg(long, value_name = "ID", value_parser = candidate_name)]
     candidate: HolderId,
     #[command(flatten)]
     tenant: TenantArgs,
@@ -39,8 +39,9 @@ pub async fn run(globals: &Globals, guard: &Guard) -> Result<(), Failure> {
     if let Some(why) = views.unknown(clouds).or_else(|| views.unconfirmed(clouds)) {
         return Err(why.into());
     }
+    let of_host = default_candidate(guard.candidate.as_str());
     let token = match views.holder(clouds) {
-        Some((holder, token)) if *holder == guard.candidate => token,
+        Some((holder, token)) if *holder == guard.candidate || Some(holder) == of_host.as_ref() => token,
         Some((holder, _)) => {
             return Err(Failure::new(NOT_LEADER, format!("not-leader: {holder} holds {}", guard.name)));
         }

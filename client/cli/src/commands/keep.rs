@@ -7,7 +7,7 @@
 
 use crate::exit::Failure;
 use clap::Args;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, raise};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::IsTerminal;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tercet::cgroup::Group;
 use tercet::descendants::{adopt_orphans, collect, kill_all, signal_all, take_name};
 use tercet::leases::boottime;
-use tercet::supervised::this_program;
+use tercet::supervised::{EXPIRED, this_program};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -69,6 +69,7 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
     // The command does not start if its deadline has passed, or if the lease holder has closed stdin.
     let first = orders.next_line().await.ok().flatten();
     let Some(mut until) = first.as_deref().and_then(time_of).filter(|until| *until > boottime()) else {
+        let _ = raise(EXPIRED);
         return Err(Failure::new(1, ""));
     };
     // Root needs no cgroup, because it can kill the command even after the command changes its user.
@@ -115,6 +116,7 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
             _ = collecting.tick() => collect(child.id()),
         }
     };
+    let is_late = ended.is_none() && until <= boottime();
     if ended.is_none() || !keep.hook {
         group.iter().for_each(Group::kill);
         kill_all(child.id()).await;
@@ -125,6 +127,9 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
         None => child.wait().await.map_err(|error| trouble("cannot wait for the command", &error))?,
     };
     use std::os::unix::process::ExitStatusExt;
+    if status.signal().is_some_and(|signal| is_late || !keep.inner && signal == EXPIRED as i32) {
+        let _ = raise(EXPIRED);
+    }
     // Death by a signal is reported as 128 plus the signal's number, as shells do.
     match status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) {
         0 => Ok(()),

@@ -9,6 +9,7 @@ mod candidate;
 mod clock;
 mod fenced;
 mod handover;
+mod name;
 mod state;
 mod views;
 
@@ -17,5 +18,6 @@ pub use candidate::{Candidate, Held, Lost, Session, SessionError, Waiting};
 pub use clock::boottime;
 pub use fenced::{FencedResource, NotAdmitted};
 pub use handover::{Handover, HandoverReport, expect_caught_up};
+pub use name::candidate_name;
 pub use state::RoleState;
 pub use views::{Ballot, Holder, Views};

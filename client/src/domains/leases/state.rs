@@ -1,11 +1,11 @@
 //! A quorum read of a role, for programs that must tell a free role from one whose holder is unknown.
 
 use super::{LeaseView, Views};
-use crate::connection::client::Client;
+use crate::connection::client::{Client, Patience};
 use crate::connection::error::Error;
 use std::time::Duration;
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// The wait for the last cloud in each attempt. It starts short, because votes differ for a moment at every change of holder, and a
 /// silent cloud must not delay a failover.
@@ -15,6 +15,8 @@ const GRACES: [Duration; 4] =
 const DECIDED_GRACE: Duration = Duration::from_millis(10);
 /// The same for a new role, so that the read also starts the wait of a distant cloud.
 const STARTING_GRACE: Duration = Duration::from_millis(700);
+/// How long the clouds have to say why a candidate was not elected.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What enough clouds for a grant say about a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +51,21 @@ impl RoleState {
             sleep_until(next).await;
         }
         Err(why.unwrap_or_else(|| Error::NoQuorum(format!("the clouds disagree on who holds role {role}; ask again"))))
+    }
+
+    /// Reads the state, with a sentence that tells a candidate why it was not elected.
+    #[doc(hidden)]
+    pub async fn explain(client: &Client, tenant: &TenantId, role: &LeaseId) -> Result<(Self, String), Error> {
+        let client = client.with_patience(Patience::once(EXPLAIN_TIMEOUT));
+        let read = timeout(EXPLAIN_TIMEOUT, Box::pin(Self::read(&client, tenant, role))).await;
+        let (state, lease) =
+            read.map_err(|_| Error::NoQuorum(format!("too few clouds say who holds role {role}")))??;
+        let why = match &state {
+            Self::Held(holder, _) => format!("role {role} is held by {holder}"),
+            Self::Free => format!("role {role} has no holder, but the election did not end in time"),
+            Self::Starting => format!("role {role} is new: its first holder waits one lease, which is {lease:?}"),
+        };
+        Ok((state, why))
     }
 
     fn of(views: &Views, clouds: usize) -> Option<Self> {

@@ -1,6 +1,6 @@
 //! `tercet role freeze`, `thaw`, `prefer` and `handover`.
 
-use super::run::stopped;
+use super::stopped;
 use super::{Views, Which, put_everywhere};
 use crate::exit::Failure;
 use crate::output;
@@ -48,7 +48,7 @@ pub struct Prefer {
     #[command(flatten)]
     which: Which,
     /// The preferred candidate
-    #[arg(value_name = "ID", required_unless_present = "nobody")]
+    #[arg(value_name = "ID", required_unless_present = "nobody", value_parser = tercet::leases::candidate_name)]
     holder: Option<HolderId>,
     /// Remove the preference
     #[arg(long, conflicts_with = "holder")]

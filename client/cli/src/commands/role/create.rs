@@ -36,7 +36,7 @@ pub struct Create {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     lease: Option<Duration>,
     /// The candidate that gets the first chance when the role is free
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = tercet::leases::candidate_name)]
     preferred: Option<HolderId>,
     #[command(flatten)]
     which: Which,
@@ -108,6 +108,10 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
             "role": spec.lease, "tenant": spec.tenant, "scope": spec.scope, "leaseDurationMs": spec.duration_ms,
             "preferredHolder": spec.preferred, "clouds": clouds, "planned": command.which.plan,
         }));
+    }
+    if !exists && !command.which.plan {
+        let lease = Duration::from_millis(spec.duration_ms.into());
+        tercet::tell!("the first holder of a new role waits one lease, which is {lease:?}");
     }
     output::print(&output::fields(&[
         (

@@ -4,11 +4,14 @@ mod change;
 mod create;
 mod history;
 mod list;
+mod period;
 mod run;
 mod show;
+mod stop;
 pub mod verify;
 
-pub use run::{stopped, stopping};
+pub use run::default_candidate;
+pub use stop::{GraceArgs, interrupted, stop_signal, stopped, stopping};
 
 use crate::everywhere;
 use crate::exit::Failure;

@@ -1,22 +1,23 @@
 //! `tercet role run`: runs a command only while this process holds a role.
 
-use super::parse_lease;
-use crate::exit::{Failure, OTHER};
+use super::period::{Period, parse_length};
+use super::{GraceArgs, interrupted, parse_lease, stop_signal};
+use crate::declared::AccountArgs;
+use crate::exit::{Failure, NOT_LEADER, OTHER, REFUSED, TIMED_OUT, WAITING};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
+use nix::sys::signal::Signal;
 use std::ffi::OsString;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 use tercet::client::Patience;
-use tercet::leases::{Candidate, Held, Waiting, boottime};
-use tercet::supervised::Kept;
-use tercet_core::ids::{HolderId, LeaseId};
+use tercet::leases::{Candidate, Held, RoleState, Waiting, boottime, candidate_name};
+use tercet::supervised::{KILLED, Kept};
+use tercet::{Client, Error};
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::quote::Command;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::time::sleep;
 
-/// How long a command may take to end after SIGTERM, if the lease gives it that long.
-const GRACE: Duration = Duration::from_secs(10);
 /// How long one call to a cloud may take.
 const CALL: Duration = Duration::from_secs(15);
 
@@ -25,13 +26,24 @@ const CALL: Duration = Duration::from_secs(15);
   tercet role run primary -- ./serve --port 8080
   tercet role run primary -- sh -c 'echo $TERCET_FENCING_TOKEN; exec ./job'
   tercet role run primary --candidate web-1 -- ./serve
-  tercet role run nightly --once -- ./backup.sh
+  tercet role run migrate --once --grace 5m -- ./migrate && ./deploy
+  tercet role run nightly --once-per 1d -- ./backup.sh
 
 Waits until it acquires the role, or until --timeout if that is given. Then runs the command with TERCET_ROLE, TERCET_HOLDER, \
 TERCET_FENCING_TOKEN and TERCET_GRANT set. If the lease cannot be renewed, the command and all its descendants get SIGTERM \
 when a quarter of the lease is left, and SIGKILL when it expires. The candidate then waits for the role again, or exits with \
 code 1 if --once is given. When the command exits by itself, the role is released and the exit code is passed on. The command \
 inherits standard input, unless that is a terminal.
+
+On SIGTERM, the command gets SIGTERM and keeps the role until it exits, and its exit code is passed on. After --grace, or at \
+Ctrl-C during that time, it is killed. A candidate that is still waiting exits with 143 if --once is given, and otherwise with 0.
+
+With --once-per, the same crontab line on several machines runs the command once per period. Periods are counted in UTC, and \
+TERCET_PERIOD has this one's start. Exit code 0 of the command marks it as done in the value periods/NAME, and the other \
+candidates then exit with 0. If the command fails or its machine dies, the next candidate runs it again.
+
+After --timeout, the exit code is 5 if another candidate holds the role, 4 if too few clouds vote, 7 if the role is new, and 3 \
+if it is frozen or forbidden.
 
 Two supervisor processes enforce the deadline, so the command is stopped even if this program and one of them are paused or \
 killed. As root they kill every descendant, whatever its user or capabilities. As another user they kill that user's \
@@ -46,11 +58,18 @@ pub struct Run {
     #[arg(value_name = "NAME", value_parser = parse_lease)]
     name: LeaseId,
     /// This candidate's name [default: the host name]
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = candidate_name)]
     candidate: Option<HolderId>,
     /// Exit when the role is lost, instead of waiting for it again
     #[arg(long)]
     once: bool,
+    /// Run the command only if no candidate has finished it in this period, such as 1h or 1d. Implies --once
+    #[arg(long, value_name = "DURATION", value_parser = parse_length)]
+    once_per: Option<Duration>,
+    #[command(flatten)]
+    grace: GraceArgs,
+    #[command(flatten)]
+    account: AccountArgs,
     #[command(flatten)]
     tenant: TenantArgs,
     /// The command and its arguments
@@ -58,11 +77,13 @@ pub struct Run {
     command: Vec<OsString>,
 }
 
-/// How a command ended.
+type Role<'a> = (&'a Client, &'a TenantId, &'a LeaseId);
+
+/// How a tenure ended.
 enum Ended {
-    ByItself(i32),
+    /// The command's exit code, also after a stop.
+    Exited(i32),
     Lost,
-    Stopped,
 }
 
 pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
@@ -76,52 +97,101 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let holder = command.candidate.clone().map_or_else(this_machine, Ok)?;
     let (trust, name) = (context.trust_bundle()?, command.name.clone());
     let thaw = globals.suggest(&command.tenant, Command::new("tercet role thaw").arg(&name));
+    let period = match command.once_per {
+        Some(length) => {
+            Some(Period::current(&client, command.account.author(&context)?, (&tenant, &name), &holder, length))
+        }
+        None => None,
+    };
     // One signal listener lives for the whole run, because a signal between two listeners would be lost.
-    let mut stop = std::pin::pin!(stopped());
+    let mut stop = pin!(stop_signal());
     // The candidate is created only once, because the clouds may not answer yet after an outage.
     let candidate = tokio::select! {
-        candidate = Candidate::new(client, trust, tenant, name.clone(), holder.clone()) => candidate?,
-        () = &mut stop => return Ok(()),
+        candidate = Candidate::new(client.clone(), trust, tenant.clone(), name.clone(), holder.clone()) => candidate?,
+        signal = &mut stop => return command.stop_waiting(signal),
     };
     let mut patience = globals.timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
+    if let Some(period) = &period {
+        tokio::select! {
+            is_done = period.is_done() => if is_done? { return Ok(()) },
+            signal = &mut stop => return command.stop_waiting(signal),
+        }
+    }
+    let role = (&*client, &tenant, &name);
     loop {
         tercet::tell!("{holder} waits for {name}");
-        let held = tokio::select! {
-            held = candidate.acquire(patience) => held?,
-            () = tell(&candidate, &thaw) => unreachable!("it tells for as long as it is asked to"),
-            () = &mut stop => {
+        let acquired = tokio::select! {
+            biased;
+            signal = &mut stop => {
                 // Withdraw before exiting, because votes for this candidate would block other candidates.
                 candidate.withdraw().await;
-                return Ok(());
+                return command.stop_waiting(signal);
             }
+            acquired = candidate.acquire(patience) => acquired,
+            () = tell(&candidate, role, &thaw) => unreachable!("it tells for as long as it is asked to"),
         };
-        let (ended, held) = hold(&command, held, stop.as_mut()).await?;
-        match ended {
-            Ended::Lost => {
-                tercet::tell!("{name} is lost: it could not be renewed in time");
-                held.release(None).await;
-                if command.once {
-                    return Err(Failure::new(OTHER, ""));
-                }
-                patience = globals.timeout;
-            }
-            Ended::ByItself(code) => {
-                held.release(None).await;
+        let held = match acquired {
+            Ok(held) => held,
+            Err(error) => return Err(not_elected(&candidate, role, error).await),
+        };
+        let ended = match &period {
+            Some(period) => hold_for_period(&command, &held, period, stop.as_mut()).await,
+            None => hold(&command, &held, None, stop.as_mut()).await,
+        };
+        if let Ok(Ended::Lost) = ended {
+            tercet::tell!("{name} is lost: it could not be renewed in time");
+        }
+        held.release(None).await;
+        match ended? {
+            Ended::Lost if command.is_once() => return Err(Failure::new(OTHER, "")),
+            Ended::Lost => patience = globals.timeout,
+            Ended::Exited(code) => {
                 tercet::tell!("{name} is released");
                 return if code == 0 { Ok(()) } else { Err(Failure::new(u8::try_from(code).unwrap_or(OTHER), "")) };
-            }
-            Ended::Stopped => {
-                held.release(None).await;
-                tercet::tell!("{name} is released");
-                return Ok(());
             }
         }
     }
 }
 
+impl Run {
+    fn is_once(&self) -> bool {
+        self.once || self.once_per.is_some()
+    }
+
+    /// A service's standby has nothing left undone when it is stopped, but a job has.
+    fn stop_waiting(&self, signal: Signal) -> Result<(), Failure> {
+        if self.is_once() { Err(never_ran(signal)) } else { Ok(()) }
+    }
+}
+
+fn never_ran(signal: Signal) -> Failure {
+    Failure::new(128 + signal as u8, format!("stopped by {signal} before the command ran"))
+}
+
+/// Chooses the exit code after `--timeout`. Only a quorum can say that another candidate holds the role.
+async fn not_elected(candidate: &Candidate, (client, tenant, name): Role<'_>, error: Error) -> Failure {
+    let waiting = candidate.waiting().borrow().clone();
+    match &waiting {
+        Waiting::Clouds(why) if candidate.is_forbidden() => return Failure::new(REFUSED, why),
+        Waiting::Clouds(_) => return error.into(),
+        Waiting::Turn | Waiting::Frozen => {}
+    }
+    match RoleState::explain(client, tenant, name).await {
+        Ok((RoleState::Held(..), why)) => Failure::new(NOT_LEADER, why),
+        _ if waiting == Waiting::Frozen => Failure::new(REFUSED, format!("role {name} is frozen")),
+        Ok((RoleState::Starting, why)) => {
+            Failure::new(WAITING, format!("{why}; the command did not run, so try again"))
+        }
+        _ => error.into(),
+    }
+}
+
 /// Says why the role is not held yet, whenever that changes.
-async fn tell(candidate: &Candidate, thaw: &Command) {
+async fn tell(candidate: &Candidate, (client, tenant, name): Role<'_>, thaw: &Command) {
     let mut waiting = candidate.waiting();
+    if let Ok((RoleState::Starting, why)) = RoleState::explain(client, tenant, name).await {
+        tercet::tell!("{why}");
+    }
     while waiting.changed().await.is_ok() {
         match &*waiting.borrow_and_update() {
             Waiting::Turn => tercet::tell!("the clouds answer; waiting for the role"),
@@ -131,25 +201,42 @@ async fn tell(candidate: &Candidate, thaw: &Command) {
     }
 }
 
+/// Runs the command unless the period is done, and records its success before the role is released.
+async fn hold_for_period(
+    command: &Run,
+    held: &Held,
+    period: &Period,
+    mut stop: Pin<&mut impl Future<Output = Signal>>,
+) -> Result<Ended, Failure> {
+    tokio::select! {
+        biased;
+        signal = &mut stop => return Err(never_ran(signal)),
+        is_due = period.record(false) => if !is_due? { return Ok(Ended::Exited(0)) },
+    }
+    let ended = hold(command, held, Some(period.name()), stop).await?;
+    if let Ended::Exited(0) = ended {
+        period.record(true).await.map_err(|failure| {
+            let what = "the command succeeded, but that may not be recorded, so another candidate may run it again";
+            Failure::new(TIMED_OUT, format!("{what}: {}", failure.message))
+        })?;
+    }
+    Ok(ended)
+}
+
 /// Runs the command for as long as the lease is held.
 async fn hold(
     command: &Run,
-    held: Held,
-    mut stop: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(Ended, Held), Failure> {
-    let Ok(grant) = held.check() else { return Ok((Ended::Lost, held)) };
+    held: &Held,
+    period: Option<&str>,
+    mut stop: Pin<&mut impl Future<Output = Signal>>,
+) -> Result<Ended, Failure> {
+    let Ok(grant) = held.check() else { return Ok(Ended::Lost) };
     let lease = held.duration();
     tercet::tell!("{} holds {} with fencing token {}", grant.claim.holder, command.name, grant.claim.token);
-    let env = tercet::agent::variables(&grant);
-    // Track the keeper's deadline here too, because the keeper kills the command if a renewal reaches it too late.
-    let mut deadline = boottime() + held.left();
-    let mut kept = match Kept::start(&command.command, &env, held.left()).await {
-        Ok(kept) => kept,
-        Err(error) => {
-            held.release(None).await;
-            return Err(Failure::usage(format!("cannot start a process: {error}")));
-        }
-    };
+    let period = period.map(|start| ("TERCET_PERIOD", start.to_owned()));
+    let env = Vec::from_iter(tercet::agent::variables(&grant).into_iter().chain(period));
+    let kept = Kept::start(&command.command, &env, held.left()).await;
+    let mut kept = kept.map_err(|error| Failure::usage(format!("cannot start a process: {error}")))?;
     loop {
         tokio::select! {
             // Expiry is checked first, so that a command that ends as the lease runs out counts as lost, not as
@@ -157,55 +244,55 @@ async fn hold(
             biased;
             () = held.ends_within(lease / 4) => {
                 kept.end(held.left()).await;
-                return Ok((Ended::Lost, held));
+                return Ok(Ended::Lost);
             }
-            code = kept.ended() => {
-                let was_killed = code != 0 && boottime() >= deadline;
-                return Ok((if was_killed { Ended::Lost } else { Ended::ByItself(code) }, held));
-            }
-            () = &mut stop => {
-                kept.end(held.left().min(GRACE)).await;
-                return Ok((Ended::Stopped, held));
-            }
-            () = tokio::time::sleep(lease / 8) => {}
+            // The keeper also kills the command if a renewal reaches it too late.
+            code = kept.exited() => return Ok(code.map_or(Ended::Lost, Ended::Exited)),
+            _ = &mut stop => return Ok(Ended::Exited(finish(kept, held, command.grace.grace).await)),
+            () = sleep(lease / 8) => kept.allow(held.left()).await,
         }
-        if boottime() < deadline {
-            deadline = boottime() + held.left();
-        }
-        kept.allow(held.left()).await;
     }
 }
 
-/// Resolves when this program is asked to end, or its terminal is closed.
-pub async fn stopped() {
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    let [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] = kinds.map(signal) else {
-        return std::future::pending().await;
+/// Sends SIGTERM, and lets the command run until the lease or the grace period ends. Returns its exit code.
+async fn finish(mut kept: Kept, held: &Held, grace: Duration) -> i32 {
+    tercet::tell!("stopping: the command has {grace:?} to finish");
+    let (deadline, mut interrupted) = (boottime() + grace, pin!(interrupted()));
+    kept.terminate().await;
+    let why = loop {
+        let left = held.left().min(deadline.saturating_sub(boottime()));
+        kept.allow(left).await;
+        let is_over = tokio::select! {
+            biased;
+            code = kept.exited() => match code {
+                Some(code) => return code,
+                None => true,
+            },
+            () = &mut interrupted => break "it was interrupted",
+            () = sleep(left.min(held.duration() / 8)) => left.is_zero(),
+        };
+        // The keeper rounds its deadline down to a millisecond.
+        match (is_over, boottime().as_millis() >= deadline.as_millis()) {
+            (true, true) => break "the grace period is over; --grace sets a longer one",
+            (true, false) => break "the role could not be renewed in time",
+            (false, _) => {}
+        }
     };
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-        _ = hangup.recv() => {}
-    }
-}
-
-/// Returns a flag that turns true when this program is asked to stop. It then prints `what`.
-pub fn stopping(what: &'static str) -> watch::Receiver<bool> {
-    let (stop, stopping) = watch::channel(false);
-    tokio::spawn(async move {
-        stopped().await;
-        tercet::tell!("stopping: {what}");
-        stop.send_replace(true);
-    });
-    stopping
+    kept.end(Duration::ZERO).await;
+    tercet::tell!("the command is killed: {why}");
+    KILLED
 }
 
 /// Returns the host name, converted into a valid holder id.
 fn this_machine() -> Result<HolderId, Failure> {
     let name = nix::unistd::gethostname()
         .map_err(|error| Failure::usage(format!("cannot read the host name: {error}; pass --candidate ID")))?;
-    let name = name.to_string_lossy().to_ascii_lowercase();
-    let clean: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(64).collect();
-    HolderId::new(clean.trim_matches('-'))
-        .map_err(|_| Failure::usage("the host name is not a valid candidate name; pass --candidate ID"))
+    default_candidate(&name.to_string_lossy())
+        .ok_or_else(|| Failure::usage("the host name is not a valid candidate name; pass --candidate ID"))
+}
+
+/// The name under which a host campaigns without `--candidate`. It is a plain name, which nodes of every release accept.
+pub fn default_candidate(host: &str) -> Option<HolderId> {
+    let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    HolderId::new(String::from_iter(host.chars().map(plain).take(HolderId::MAX_BYTES)).trim_matches('-')).ok()
 }
