@@ -1,4 +1,4 @@
-//! Discovers the CLI's nouns: each directory in `src/commands` is one.
+//! Discovers the CLI's nouns: each directory in `src/commands` that has a `mod.rs` is one.
 
 use std::path::Path;
 use std::{env, fs, io};
@@ -10,7 +10,7 @@ fn main() -> io::Result<()> {
     let mut nouns = Vec::new();
     for entry in fs::read_dir(COMMANDS)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() {
+        if entry.path().join("mod.rs").exists() {
             nouns.push(entry.file_name().to_string_lossy().into_owned());
         }
     }

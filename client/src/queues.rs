@@ -2,10 +2,14 @@
 //! cloud if one does not answer.
 
 mod counted;
+mod dead;
 mod publish;
 mod receive;
 mod verify;
 
+pub use dead::DeadReason;
+#[doc(hidden)]
+pub use dead::{ShownMessage, ShownMessages};
 pub use publish::{Accepted, Outgoing, Publishing};
 pub use receive::Received;
 pub use tercet_api::queues::{Guarantee, Message, NewMessage, QueueStats, Stage};

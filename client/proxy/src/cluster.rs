@@ -1,8 +1,10 @@
 //! What all routes share: the client, the user's keys, and verification. An event is verified by its certificate. Anything else that is
 //! verified needs the same answer from a quorum of clouds, so that one cloud alone cannot make it up.
 
+use crate::drain::Drain;
 use crate::error::Failure;
 use crate::lock;
+use crate::queues::OpenQueues;
 use axum::Json;
 use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
@@ -35,6 +37,8 @@ pub struct Cluster {
     pub client: Arc<Client>,
     /// How long a request tries, unless it names its own time.
     pub timeout: Duration,
+    pub drain: Drain,
+    pub(crate) queues: OpenQueues,
     account_key: Option<PathBuf>,
     /// From the context's trust bundle. Nothing that a cloud sends can replace it.
     genesis: Genesis,
@@ -90,6 +94,8 @@ impl Cluster {
             context,
             client: Arc::new(client),
             timeout,
+            drain: Drain::default(),
+            queues: OpenQueues::default(),
             account_key,
             genesis: trust.genesis.clone(),
             trust: Mutex::new(Arc::new(trust)),

@@ -31,6 +31,13 @@ impl Failure {
         self
     }
 
+    /// Replaces the code's title where that would name the wrong cause.
+    #[must_use]
+    pub fn titled(mut self, title: &str) -> Self {
+        self.0.title = title.to_owned();
+        self
+    }
+
     pub fn is(&self, code: Code) -> bool {
         self.0.code == code.as_str()
     }

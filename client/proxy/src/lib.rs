@@ -7,7 +7,9 @@
 
 #![doc(hidden)]
 
+pub mod adapter;
 mod cluster;
+mod drain;
 mod error;
 mod events;
 mod listener;
@@ -26,6 +28,7 @@ mod statuses;
 mod usage;
 mod values;
 
+pub use drain::MAX_GRACE;
 pub use listener::Listener;
 pub use server::{Options, Proxy};
 

@@ -1,15 +1,19 @@
-//! The socket that the proxy listens on. Whoever can use it acts with the user's keys, so a Unix socket is private to its owner, and a
-//! loopback port, which every local user can reach, needs a token.
+//! The socket that the proxy listens on. Whoever can use it acts with the user's keys, so a Unix socket is private to its owner or
+//! a group, and a loopback port, which every local user can reach, needs a token.
 
+use futures::future::BoxFuture;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tercet::files::{self, Readers};
 use tercet::{Context, Error, loopback};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 
 /// Connections that may wait to be accepted.
 const BACKLOG: u32 = 1024;
@@ -19,7 +23,10 @@ const MIN_TOKEN_BYTES: usize = 16;
 const MAX_PATH_BYTES: usize = 107;
 
 /// A bound socket. Dropping it removes the file of a Unix socket.
-pub struct Listener(Socket);
+pub struct Listener {
+    socket: Socket,
+    tls: Option<TlsAcceptor>,
+}
 
 enum Socket {
     Unix { listener: UnixListener, path: PathBuf, inode: u64 },
@@ -43,7 +50,10 @@ impl Listener {
             // Nobody can connect before `listen`, so the socket is never open to others.
             fs::set_permissions(path, Permissions::from_mode(0o600))?;
             let inode = fs::metadata(path)?.ino();
-            Ok(Self(Socket::Unix { listener: socket.listen(BACKLOG)?, path: path.to_owned(), inode }))
+            Ok(Self {
+                socket: Socket::Unix { listener: socket.listen(BACKLOG)?, path: path.to_owned(), inode },
+                tls: None,
+            })
         };
         bound.await.map_err(|error| Error::Invalid(format!("cannot listen on {}: {error}", path.display())))
     }
@@ -52,11 +62,29 @@ impl Listener {
     pub async fn loopback(address: SocketAddr, context: &Context, token_file: &Path) -> Result<Self, Error> {
         let failed = |why: String| Error::Invalid(format!("cannot listen on {address}: {why}"));
         if !address.ip().is_loopback() {
-            return Err(failed("the proxy has no TLS, so it listens only on loopback".into()));
+            return Err(failed("the proxy listens only on loopback".into()));
         }
         let listener = TcpListener::bind(address).await.map_err(|error| failed(error.to_string()))?;
         let address = listener.local_addr().map_err(|error| failed(error.to_string()))?;
-        Ok(Self(Socket::Tcp { listener, address, token: token(context, token_file)? }))
+        Ok(Self { socket: Socket::Tcp { listener, address, token: token(context, token_file)? }, tls: None })
+    }
+
+    /// Lets the members of a group use a Unix socket too.
+    pub fn share_with(&self, gid: u32) -> io::Result<()> {
+        let Socket::Unix { path, .. } = &self.socket else { return Err(ErrorKind::Unsupported.into()) };
+        std::os::unix::fs::lchown(path, None, Some(gid))?;
+        fs::set_permissions(path, Permissions::from_mode(0o660))
+    }
+
+    #[must_use]
+    pub fn with_tls(mut self, config: Arc<ServerConfig>) -> Self {
+        self.tls = Some(config.into());
+        self
+    }
+
+    /// The token of a loopback listener.
+    pub fn token(&self) -> Option<&str> {
+        self.credentials().map(|(_, token)| token)
     }
 
     /// The address of a loopback listener, with the port that it got.
@@ -65,28 +93,34 @@ impl Listener {
     }
 
     pub(crate) fn credentials(&self) -> Option<(SocketAddr, &str)> {
-        match &self.0 {
+        match &self.socket {
             Socket::Unix { .. } => None,
             Socket::Tcp { address, token, .. } => Some((*address, token)),
         }
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<Box<dyn Connection>> {
-        Ok(match &self.0 {
+    /// Accepts a connection, and returns its handshake, so that a slow client delays no other.
+    pub(crate) async fn accept(&self) -> io::Result<BoxFuture<'static, io::Result<Box<dyn Connection>>>> {
+        let stream: Box<dyn Connection> = match &self.socket {
             Socket::Unix { listener, .. } => Box::new(listener.accept().await?.0),
             Socket::Tcp { listener, .. } => {
                 let (stream, _) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 Box::new(stream)
             }
-        })
+        };
+        let tls = self.tls.clone();
+        Ok(Box::pin(async move {
+            let Some(tls) = tls else { return Ok(stream) };
+            Ok(Box::new(tls.accept(stream).await?) as Box<dyn Connection>)
+        }))
     }
 }
 
 impl Drop for Listener {
     fn drop(&mut self) {
         // The path may belong to a newer proxy by now.
-        if let Socket::Unix { path, inode, .. } = &self.0
+        if let Socket::Unix { path, inode, .. } = &self.socket
             && fs::symlink_metadata(path).is_ok_and(|file| file.ino() == *inode)
         {
             let _ = fs::remove_file(path);

@@ -18,23 +18,33 @@ pub const LIVEZ: &str = "/livez";
 
 type Labels = Vec<(&'static str, String)>;
 
-struct Metrics {
+pub struct Metrics {
     registry: Registry,
     requests: Family<Labels, Counter>,
     seconds: Family<Labels, Histogram>,
 }
 
-/// Adds both routes, and measures all others.
-pub fn around(router: Router) -> Router {
-    let (mut registry, requests) = (Registry::with_prefix("tercet_proxy"), Family::default());
-    let seconds = Family::<_, _>::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 17)));
-    registry.register("requests", "Requests that were answered, by route and HTTP status", requests.clone());
-    registry.register("request_duration_seconds", "Time to the answer, by route", seconds.clone());
-    let metrics = Arc::new(Metrics { registry, requests, seconds });
-    router
-        .layer(middleware::from_fn_with_state(metrics.clone(), measure))
-        .route("/metrics", get(scrape).with_state(metrics))
-        .route(LIVEZ, get(async || Json(serde_json::json!({ "status": "ok" }))))
+impl Metrics {
+    pub fn new() -> Arc<Self> {
+        let (mut registry, requests) = (Registry::with_prefix("tercet_proxy"), Family::default());
+        let seconds = Family::<_, _>::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 17)));
+        registry.register("requests", "Requests that were answered, by route and HTTP status", requests.clone());
+        registry.register("request_duration_seconds", "Time to the answer, by route", seconds.clone());
+        Arc::new(Self { registry, requests, seconds })
+    }
+
+    /// Measures all routes of `router`.
+    pub fn around(self: &Arc<Self>, router: Router) -> Router {
+        router.layer(middleware::from_fn_with_state(self.clone(), measure))
+    }
+
+    pub fn route(self: &Arc<Self>) -> Router {
+        Router::new().route("/metrics", get(scrape)).with_state(self.clone())
+    }
+}
+
+pub fn livez() -> Router {
+    Router::new().route(LIVEZ, get(async || Json(serde_json::json!({ "status": "ok" }))))
 }
 
 async fn measure(State(metrics): State<Arc<Metrics>>, request: Request, next: Next) -> Response {

@@ -5,57 +5,97 @@ use crate::cluster::{Cluster, Proof, answered};
 use crate::error::Failure;
 use crate::events::{has_member, respond};
 use crate::lock;
-use crate::request::{Body, Nothing, Params, Search};
+use crate::request::{Body, MAX_WAIT, Nothing, Params, Search};
 use axum::Router;
 use axum::extract::{MatchedPath, State};
 use axum::http::Method;
 use axum::response::Response;
 use axum::routing::post;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::Unverified;
 use tercet::client::Route;
 use tercet::http::Call;
-use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName};
-use tercet_api::queues::{Receive, Settle};
+use tercet::queues::{
+    Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName, ShownMessage, ShownMessages,
+};
+use tercet_api::queues::{Messages, Receive, Redrive, Settle};
 use tercet_core::canonical;
+use tercet_core::rejection::Code;
 use tokio::time::Instant;
 
 /// How long an opened queue is reused. Opening asks all clouds.
 const REOPEN_AFTER: Duration = Duration::from_secs(10);
 /// The most queues that are kept open.
 const MAX_OPEN: usize = 1024;
+/// A long poll is sent in parts of this length, so that it can end when the proxy stops. Cancelling it could waste a delivery.
+const POLL_PART: Duration = Duration::from_secs(3);
 
-struct Queues {
-    cluster: Arc<Cluster>,
-    open: Mutex<BTreeMap<QueueName, (Instant, Queue)>>,
-}
+/// Each open queue, with the time at which it was opened.
+pub type OpenQueues = Mutex<BTreeMap<QueueName, (Instant, Queue)>>;
 
-pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
+pub fn routes() -> Router<Arc<Cluster>> {
     Router::new()
         .route("/v1/queues/{tenant}/{queue}/messages", post(publish))
         .route("/v1/queues/{tenant}/{queue}/messages:receive", post(receive))
         .route("/v1/queues/{tenant}/{queue}/messages:acknowledge", post(settle))
         .route("/v1/queues/{tenant}/{queue}/messages:give-back", post(settle))
         .route("/v1/queues/{tenant}/{queue}/messages:extend", post(settle))
-        .with_state(Arc::new(Queues { cluster: cluster.clone(), open: Mutex::default() }))
+        .route("/v1/queues/{tenant}/{queue}/messages:redrive", post(redrive))
+        .route("/v1/queues/{tenant}/{queue}/messages:purge", post(purge))
 }
 
-impl Queues {
-    async fn open(&self, name: &QueueName) -> Result<Queue, Failure> {
-        let known = lock(&self.open).get(name).cloned();
+/// The key under which a stopping proxy waits for a delivery.
+pub fn delivery_key(queue: &QueueName, receipt: &str) -> String {
+    format!("{queue} {receipt}")
+}
+
+impl Cluster {
+    /// Receives messages, unless the proxy is stopping, and tracks their deliveries.
+    pub async fn receive(
+        &self,
+        queue: &Queue,
+        max: usize,
+        wait: Duration,
+        lease: Duration,
+    ) -> Result<tercet::queues::Received, Failure> {
+        self.drain.admit()?;
+        let mut left = wait.min(MAX_WAIT);
+        loop {
+            let begun = Instant::now();
+            let received = queue.fetch(max, left.min(POLL_PART), lease).await?;
+            for message in &received.messages {
+                self.drain.track(&delivery_key(queue.name(), &message.receipt), lease);
+            }
+            left = left.saturating_sub(begun.elapsed().max(POLL_PART));
+            let is_empty = received.messages.is_empty() && received.withheld.is_empty();
+            if !is_empty || left.is_zero() || self.drain.is_stopping() {
+                return Ok(received);
+            }
+        }
+    }
+
+    /// Makes the next request read the queue's settings again.
+    pub fn forget_queue(&self, name: &QueueName) {
+        lock(&self.queues).remove(name);
+    }
+
+    /// Opens a queue, or reuses one that was opened recently.
+    pub async fn queue(&self, name: &QueueName) -> Result<Queue, Failure> {
+        let known = lock(&self.queues).get(name).cloned();
         if let Some((_, queue)) = known.as_ref().filter(|(since, _)| since.elapsed() < REOPEN_AFTER) {
             return Ok(queue.clone());
         }
-        let queue = match (self.cluster.client.queue(&self.cluster.context, &name.to_string()).await, known) {
+        let queue = match (self.client.queue(&self.context, &name.to_string()).await, known) {
             (Ok(queue), Some((_, known))) => queue.succeeding(&known),
             // A guarantee cannot be changed, so the one that a quorum gave earlier serves while only one cloud answers.
             (Err(error), Some((_, known))) if error.is_retryable() => known,
             (opened, _) => opened?.with_certificates(),
         };
-        let mut open = lock(&self.open);
+        let mut open = lock(&self.queues);
         if open.len() >= MAX_OPEN {
             open.retain(|_, (since, _)| since.elapsed() < REOPEN_AFTER);
         }
@@ -78,12 +118,12 @@ struct PublishSearch {
 }
 
 async fn publish(
-    State(queues): State<Arc<Queues>>,
+    State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,
     Search(PublishSearch { copied }): Search<PublishSearch>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let (batch, queue) = (body.batch("messages", MAX_BATCH)?, queues.open(&name).await?);
+    let (batch, queue) = (body.batch("messages", MAX_BATCH)?, cluster.queue(&name).await?);
     let is_batch = batch.is_some();
     let (mut valid, mut invalid) = (Vec::new(), Vec::new());
     for text in batch.unwrap_or_else(|| vec![&body.0]) {
@@ -119,23 +159,24 @@ struct Received {
 }
 
 async fn receive(
-    State(queues): State<Arc<Queues>>,
+    State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,
     _: Search<Nothing>,
     body: Body,
 ) -> Result<Response, Failure> {
     let Receive { max, lease_ms, wait_ms } = body.parse()?;
-    let queue = queues.open(&name).await?;
+    let queue = cluster.queue(&name).await?;
     let (wait, lease) =
         (Duration::from_millis(wait_ms.unwrap_or(0)), lease_ms.map_or(queue.lease(), Duration::from_millis));
-    let tercet::queues::Received { messages, cloud, withheld, .. } = queue.fetch(max.unwrap_or(1), wait, lease).await?;
+    let tercet::queues::Received { messages, cloud, withheld, .. } =
+        cluster.receive(&queue, max.unwrap_or(1), wait, lease).await?;
     let id = |message: Unverified<Message>| message.believe("it only labels an error that names the cloud").id;
     let withheld = withheld.into_iter().map(|(message, why)| (id(message), why.into())).collect();
     Ok(answered(Unverified::new(&cloud, proof(&queue).json(Received { messages, withheld }))))
 }
 
 async fn settle(
-    State(queues): State<Arc<Queues>>,
+    State(cluster): State<Arc<Cluster>>,
     route: MatchedPath,
     Params(name): Params<QueueName>,
     _: Search<Nothing>,
@@ -143,8 +184,62 @@ async fn settle(
 ) -> Result<Response, Failure> {
     let verb = route.as_str().rsplit('/').next().unwrap_or_default();
     let call = Call::new(Method::POST, &["v1", "queues", name.tenant.as_str(), name.queue.as_str(), verb]);
-    let call = call.json(&body.parse::<Settle>()?).avoiding_cut_off();
-    let cloud = lock(&queues.open).get(&name).map(|(_, queue)| queue.settling());
-    let cloud = cloud.unwrap_or_else(|| queues.cluster.client.one_cloud(&Route::Any));
-    Ok(Proof::No.relay(cloud.send(&call).await.map_err(tercet::Error::from)?))
+    let (asked, queue) = (body.parse::<Settle>()?, lock(&cluster.queues).get(&name).map(|(_, queue)| queue.clone()));
+    let cloud = queue.as_ref().map_or_else(|| cluster.client.one_cloud(&Route::Any), Queue::settling);
+    let answer = cloud.send(&call.json(&asked).avoiding_cut_off()).await;
+    let answer = answer.map_err(|error| Failure::from(tercet::Error::from(error)));
+    let lease = asked.lease_ms.map(Duration::from_millis).or(queue.as_ref().map(Queue::lease));
+    for key in asked.receipts.iter().map(|receipt| delivery_key(&name, receipt)) {
+        match &answer {
+            Ok(_) if verb == "messages:extend" => cluster.drain.track(&key, lease.unwrap_or(MAX_WAIT)),
+            Err(failure) if !failure.is(Code::StaleReceipt) => {}
+            _ => cluster.drain.finish(&key),
+        }
+    }
+    Ok(Proof::No.relay(answer?))
+}
+
+async fn redrive(
+    State(cluster): State<Arc<Cluster>>,
+    Params(name): Params<QueueName>,
+    _: Search<Nothing>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let Redrive { ids } = body.parse()?;
+    Ok(moved(cluster.queue(&name).await?.requeue(ids).await?))
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Purge {
+    dead: bool,
+    confirm: bool,
+}
+
+async fn purge(
+    State(cluster): State<Arc<Cluster>>,
+    Params(name): Params<QueueName>,
+    _: Search<Nothing>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let Purge { dead, confirm } = body.parse()?;
+    if !confirm {
+        let what = if dead { "the dead letters" } else { "all messages except the dead letters" };
+        return Err(Failure::invalid(format!(
+            "this permanently discards {what} of queue {name}; add \"confirm\": true"
+        )));
+    }
+    Ok(moved(cluster.queue(&name).await?.discard(dead).await?))
+}
+
+fn moved(count: Unverified<u64>) -> Response {
+    answered(count.map(|count| Proof::No.json(json!({ "count": count }))))
+}
+
+/// Adds `reason` to the dead letters in a node's JSON of a message, or of a list of them. Returns `None` for other JSON.
+pub fn with_reasons(json: &[u8]) -> Option<Vec<u8>> {
+    match serde_json::from_slice(json) {
+        Ok(Messages { messages }) => serde_json::to_vec(&ShownMessages::from(messages)).ok(),
+        Err(_) => serde_json::to_vec(&ShownMessage::from(serde_json::from_slice::<Message>(json).ok()?)).ok(),
+    }
 }

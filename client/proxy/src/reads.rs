@@ -3,6 +3,7 @@
 
 use crate::cluster::{Cluster, Proof, TURN, answered};
 use crate::error::Failure;
+use crate::queues::with_reasons;
 use crate::request::{Params, Search};
 use axum::extract::{MatchedPath, State};
 use axum::http::HeaderValue;
@@ -12,7 +13,7 @@ use axum::{Json, Router};
 use std::cell::Cell;
 use std::sync::Arc;
 use tercet::client::{Patience, Route};
-use tercet::http::Call;
+use tercet::http::{Answer, Call};
 use tercet::{Client, Error, OneCloud};
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::objects::Objects;
@@ -79,6 +80,13 @@ async fn read(
         let unknown = || Failure::invalid(format!("unknown query parameter {}", shown(&name)));
         call = call.query(known.ok_or_else(unknown)?, value);
     }
+    if route.as_str().starts_with("/v1/queues/{tenant}/{queue}/messages") {
+        return relay_with(&cluster, &call, |mut answer| {
+            answer.body = with_reasons(&answer.body).map_or(answer.body, Into::into);
+            answer
+        })
+        .await;
+    }
     if needs_quorum { objects(&cluster, &call).await } else { relay(&cluster, &call).await }
 }
 
@@ -92,6 +100,10 @@ async fn objects(cluster: &Cluster, call: &Call) -> Result<Response, Failure> {
 
 /// Reads from the first cloud that does not mark its answer as stale. If all that answer do, the response carries the mark.
 pub async fn relay(cluster: &Cluster, call: &Call) -> Result<Response, Failure> {
+    relay_with(cluster, call, |answer| answer).await
+}
+
+async fn relay_with(cluster: &Cluster, call: &Call, edit: fn(Answer) -> Answer) -> Result<Response, Failure> {
     // A URL cannot carry these segments, so the node would get another path.
     if call.path.iter().any(|segment| matches!(segment.as_str(), "." | "..")) {
         return Err(Failure::invalid("a name in the path cannot be . or .."));
@@ -109,11 +121,11 @@ pub async fn relay(cluster: &Cluster, call: &Call) -> Result<Response, Failure> 
             (Err(error), None) if fallback.is_some() && error.is_retryable() => {}
             // It takes the refusals of both other clouds to overrule a stale answer.
             (Err(_), None) if fallback.is_some() && !was_refused => was_refused = true,
-            (answer, None) => return Ok(Proof::No.relay(answer?)),
+            (answer, None) => return Ok(Proof::No.relay(answer?.map(edit))),
         }
     }
     let (answer, stale) = fallback.expect("a context has a cloud");
-    let mut response = Proof::No.relay(answer?);
+    let mut response = Proof::No.relay(answer?.map(edit));
     response.headers_mut().insert(STALE_HEADER, HeaderValue::from_static(stale.as_str()));
     Ok(response)
 }

@@ -20,7 +20,7 @@ const MAX_BODY_BYTES: usize = 4 << 20;
 const MAX_DISCARDED_BYTES: usize = 64 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that a request may ask to wait.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+pub const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The shortest wait in which the clouds can answer.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 

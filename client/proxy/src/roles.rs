@@ -5,6 +5,7 @@
 //! shared. That time never exceeds what is left of the lease, and the role is never released before it is over unless the program asks.
 
 use crate::cluster::{Cluster, Proof};
+use crate::drain::Drain;
 use crate::error::Failure;
 use crate::lock;
 use crate::reads::relay;
@@ -14,19 +15,20 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::routing::{get, post};
+use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
-use tercet::leases::{Candidate, Held, RoleState, Waiting, boottime};
+use tercet::leases::{Candidate, Held, RoleState, Waiting, boottime, candidate_name};
 use tercet::{loopback, tell};
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::leases::{ABANDONED, Grant};
 use tercet_core::rejection::Code;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The most roles that one proxy holds.
 pub const MAX_SESSIONS: usize = 1024;
@@ -39,10 +41,12 @@ const WATCH_PAUSE: Duration = Duration::from_millis(200);
 const WATCH_OVERRUN: Duration = Duration::from_secs(3);
 /// This fraction of the lease is not promised to the program, in case its clock runs slower.
 const MARGIN_DIVISOR: u32 = 20;
+/// How long a stopping proxy waits for the clouds to take a release.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Role = (TenantId, LeaseId);
 
-struct Roles {
+pub struct Roles {
     cluster: Arc<Cluster>,
     /// By their random ids.
     sessions: Mutex<BTreeMap<String, Session>>,
@@ -56,6 +60,8 @@ struct Session {
     held: Held,
     /// The time of the program's last call.
     heard: Duration,
+    /// The time by which every `validForMs` has passed, with its margin.
+    promised: Duration,
 }
 
 /// The answer to `acquire` and `renew`.
@@ -82,14 +88,14 @@ impl Tenure {
     }
 }
 
-pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
+pub fn routes(roles: &Arc<Roles>) -> Router<Arc<Cluster>> {
     Router::new()
         .route("/v1/tenants/{tenant}/roles/{name}", get(leader))
         .route("/v1/tenants/{tenant}/roles/{name}/watch", get(watch))
         .route("/v1/tenants/{tenant}/roles/{name}/acquire", post(acquire))
         .route("/v1/tenants/{tenant}/roles/{name}/renew", post(renew))
         .route("/v1/tenants/{tenant}/roles/{name}/release", post(release))
-        .with_state(Arc::new(Roles { cluster: cluster.clone(), sessions: Mutex::default() }))
+        .with_state(roles.clone())
 }
 
 impl Session {
@@ -99,12 +105,16 @@ impl Session {
     }
 
     /// Records a sign of life, unless it comes too late or the lease is lost.
-    fn renew(&mut self, id: &str) -> Option<Tenure> {
+    fn renew(&mut self, id: &str, drain: &Drain) -> Option<Tenure> {
         let grant = self.held.check().ok().filter(|_| !self.expires_in().is_zero())?;
         let lease = self.held.duration();
         let valid_for = self.held.left().min(lease).saturating_sub(lease / MARGIN_DIVISOR);
         self.heard = boottime();
-        Some(Tenure::new(id, &grant, valid_for, lease))
+        // A stopping proxy promises nothing beyond its grace period, so that it can release the role then.
+        let most = drain.left().map_or(lease, |grace| grace.min(lease));
+        self.promised = self.promised.max(self.heard + most);
+        drain.track(id, lease + RELEASE_TIMEOUT);
+        Some(Tenure::new(id, &grant, valid_for.min(most - most / MARGIN_DIVISOR), lease))
     }
 
     /// Returns the lease, for the caller to release.
@@ -140,7 +150,7 @@ async fn watch(
     loop {
         let read = timeout_at(deadline + WATCH_OVERRUN, RoleState::read(client, &tenant, &name)).await;
         let silent = |_| Failure::new(Code::NoLeader, format!("too few clouds say who holds role {tenant}/{name}"));
-        let is_late = Instant::now() >= deadline;
+        let is_late = Instant::now() >= deadline || roles.cluster.drain.is_stopping();
         match read.map_err(silent)? {
             Ok((state, lease)) => {
                 let (state, leader, token) = match state {
@@ -166,8 +176,23 @@ async fn watch(
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Acquire {
+    #[serde(deserialize_with = "host_name")]
     candidate: HolderId,
     wait_ms: Option<u64>,
+}
+
+fn host_name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<HolderId, D::Error> {
+    candidate_name(&String::deserialize(from)?).map_err(serde::de::Error::custom)
+}
+
+/// The refusal of a campaign that did not win although the clouds answer. `why` describes the state.
+pub fn not_free(state: RoleState, why: &str) -> Failure {
+    let failure = Failure::new(Code::LeaseHeld, format!("{why}; ask again"));
+    match state {
+        RoleState::Held(holder, _) => failure.with("state", "held").with("leader", holder),
+        RoleState::Starting => failure.titled("The role is starting").with("state", "starting"),
+        RoleState::Free => failure.titled("The election has not ended").with("state", "free"),
+    }
 }
 
 async fn acquire(
@@ -182,18 +207,31 @@ async fn acquire(
     if let Some(tenure) = roles.resume(&role, &asked.candidate, key.as_deref())? {
         return Ok(Proof::Quorum.json(tenure));
     }
+    roles.cluster.drain.admit()?;
     // A task of its own, because votes must be given back even if the program hangs up.
     let (mut reply, answer) = oneshot::channel();
     tokio::spawn(async move {
         let won = roles.campaign(&role, &asked, reply.closed()).await;
         let _ = reply.send(won.and_then(|held| {
-            roles.admit(Session { role, candidate: asked.candidate, idempotency_key: key, held, heard: boottime() })
+            let (heard, promised) = (boottime(), Duration::ZERO);
+            roles.admit(Session { role, candidate: asked.candidate, idempotency_key: key, held, heard, promised })
         }));
     });
     Ok(Proof::Quorum.json(answer.await.map_err(|error| Failure::new(Code::Internal, error))??))
 }
 
 impl Roles {
+    pub fn new(cluster: &Arc<Cluster>) -> Arc<Self> {
+        Arc::new(Self { cluster: cluster.clone(), sessions: Mutex::default() })
+    }
+
+    /// Ends all sessions. A role whose program may still act is not released, and expires by itself.
+    pub async fn release_all(&self) {
+        let sessions = std::mem::take(&mut *lock(&self.sessions));
+        let ended = sessions.into_values().filter(|session| session.promised <= boottime());
+        let _ = timeout(RELEASE_TIMEOUT, join_all(ended.map(|it| it.end("the proxy stopped").release(None)))).await;
+    }
+
     /// Finds the session of an `acquire` that is repeated because its answer was lost. Otherwise checks that there is room for a new one.
     fn resume(&self, role: &Role, candidate: &HolderId, key: Option<&str>) -> Result<Option<Tenure>, Failure> {
         let mut sessions = lock(&self.sessions);
@@ -202,7 +240,7 @@ impl Roles {
             key.is_some()
                 && (&session.role, &session.candidate, session.idempotency_key.as_deref()) == (role, candidate, key)
         });
-        match same.and_then(|(id, session)| session.renew(id)) {
+        match same.and_then(|(id, session)| session.renew(id, &self.cluster.drain)) {
             None if is_full => {
                 Err(Failure::new(Code::Overloaded, format!("a proxy holds at most {MAX_SESSIONS} roles")))
             }
@@ -220,11 +258,16 @@ impl Roles {
             held = candidate.acquire(None) => return Ok(held?),
             () = sleep(request::wait(asked.wait_ms, DEFAULT_WAIT)) => {}
             () = hung_up => {}
+            () = self.cluster.drain.stopping() => {}
         }
         candidate.withdraw().await;
+        self.cluster.drain.admit()?;
         let (waiting, name) = (candidate.waiting().borrow().clone(), format!("role {}/{}", role.0, role.1));
         Err(match waiting {
-            Waiting::Turn => Failure::new(Code::LeaseHeld, format!("{name} was not free in time; ask again")),
+            Waiting::Turn => {
+                let (state, why) = RoleState::explain(&self.cluster.client, &role.0, &role.1).await?;
+                not_free(state, &why)
+            }
             Waiting::Frozen => Failure::new(Code::LeaseFrozen, format!("{name} is frozen; ask again")),
             Waiting::Clouds(why) if candidate.is_forbidden() => Failure::new(Code::Forbidden, why),
             Waiting::Clouds(why) => Failure::new(Code::NoLeader, format!("too few clouds vote on {name}: {why}")),
@@ -234,7 +277,7 @@ impl Roles {
     fn admit(self: &Arc<Self>, mut session: Session) -> Result<Tenure, Failure> {
         let id = loopback::token();
         let too_slow = || Failure::new(Code::NoLeader, "the votes arrived after the lease had ended; ask again");
-        let tenure = session.renew(&id).ok_or_else(too_slow)?;
+        let tenure = session.renew(&id, &self.cluster.drain).ok_or_else(too_slow)?;
         let (candidate, (tenant, name)) = (&session.candidate, &session.role);
         tell!("{candidate} holds {tenant}/{name} with fencing token {}", tenure.fencing_token);
         lock(&self.sessions).insert(id.clone(), session);
@@ -256,12 +299,14 @@ impl Roles {
         };
         if let Some(session) = expired {
             session.end(ABANDONED).abandon().await;
+            self.cluster.drain.finish(&id);
         }
     }
 
     fn remove(&self, role: &Role, id: &str) -> Option<Session> {
         let mut sessions = lock(&self.sessions);
         sessions.get(id).filter(|session| session.role == *role)?;
+        self.cluster.drain.finish(id);
         sessions.remove(id)
     }
 }
@@ -279,7 +324,10 @@ async fn renew(
     body: Body,
 ) -> Result<Response, Failure> {
     let OfSession { session: id } = body.parse()?;
-    let tenure = lock(&roles.sessions).get_mut(&id).filter(|it| it.role == role).and_then(|it| it.renew(&id));
+    let tenure = lock(&roles.sessions)
+        .get_mut(&id)
+        .filter(|it| it.role == role)
+        .and_then(|it| it.renew(&id, &roles.cluster.drain));
     if let Some(tenure) = tenure {
         return Ok(Proof::Quorum.json(tenure));
     }

@@ -1,15 +1,20 @@
 //! Accepts connections, turns away browsers and callers without the token, and routes the rest.
 
+use crate::adapter::{Access, Adapter};
 use crate::cluster::Cluster;
 use crate::error::Failure;
 use crate::listener::Listener;
+use crate::monitoring::Metrics;
 use crate::request::{buffer, discard};
+use crate::roles::Roles;
+use crate::sessions::Sessions;
 use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, sessions, statuses, usage, values};
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use futures::future::join_all;
 use hyper_util::service::TowerToHyperService;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +25,7 @@ use tercet::{Client, Context, Error};
 use tercet_core::ids::CloudId;
 use tercet_core::quote::shown;
 use tercet_core::rejection::Code;
+use tokio::net::TcpListener;
 
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -40,6 +46,17 @@ impl Default for Options {
 
 pub struct Proxy {
     cluster: Arc<Cluster>,
+    sessions: Arc<Sessions>,
+    adapters: Vec<Adapter>,
+    health: Option<TcpListener>,
+}
+
+/// The access rules of one listener.
+struct Admission {
+    cluster: Arc<Cluster>,
+    loopback: Option<Loopback>,
+    access: Access,
+    refuse: fn(Failure) -> Response,
 }
 
 /// What a request over loopback must pass.
@@ -50,16 +67,34 @@ struct Loopback {
 
 impl Proxy {
     /// Reads the context's files. It contacts no cloud, so a proxy can start during an outage.
-    pub fn new(context: Context, options: Options) -> Result<Self, Error> {
+    pub fn new(context: Context, options: Options, session_folder: PathBuf) -> Result<Self, Error> {
         let client = Client::new(&context, options.cloud.as_ref(), Patience::interactive(options.timeout))?;
         reads::watch_for_stale(&client);
-        Ok(Self { cluster: Arc::new(Cluster::new(context, client, options.timeout, options.account_key)?) })
+        let cluster = Arc::new(Cluster::new(context, client, options.timeout, options.account_key)?);
+        Ok(Self { sessions: Sessions::new(&cluster, session_folder), cluster, adapters: Vec::new(), health: None })
     }
 
-    /// Serves until the future is dropped. Roles are not released then, because their programs may act until their deadlines.
-    pub async fn serve(self, listener: Listener, session_folder: PathBuf) {
-        let loopback =
-            listener.credentials().map(|(address, token)| Loopback { guard: Guard::new(address), token: token.into() });
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    pub fn sessions(&self) -> &Arc<Sessions> {
+        &self.sessions
+    }
+
+    pub fn add(&mut self, adapter: Adapter) {
+        self.adapters.push(adapter);
+    }
+
+    /// Also answers `/livez`, and nothing else, on this listener, which other machines may reach.
+    pub fn add_health(&mut self, listener: TcpListener) {
+        self.health = Some(listener);
+    }
+
+    /// Serves until `stop` returns, and then for up to `grace` while programs finish their work. Dropping the future releases no role,
+    /// because programs may act until their deadlines.
+    pub async fn serve(self, listener: Listener, stop: impl Future<Output = ()>, grace: Duration) {
+        let (cluster, roles, metrics) = (&self.cluster, Roles::new(&self.cluster), Metrics::new());
         let router = Router::new()
             .merge(events::routes())
             .merge(objects::routes())
@@ -68,37 +103,57 @@ impl Proxy {
             .merge(usage::routes())
             .merge(values::routes())
             .merge(statuses::routes(&self.cluster))
-            .merge(queues::routes(&self.cluster))
-            .merge(roles::routes(&self.cluster))
-            .merge(sessions::routes(&self.cluster, session_folder))
+            .merge(queues::routes())
+            .merge(roles::routes(&roles))
+            .merge(sessions::routes(&self.sessions))
             .route("/openapi.json", axum::routing::get(async || axum::Json(openapi::document())))
             .fallback(unknown_route)
             .method_not_allowed_fallback(unknown_method)
-            .with_state(self.cluster);
-        let router = monitoring::around(router).layer(middleware::from_fn_with_state(Arc::new(loopback), admit));
-        let callers = if listener.address().is_some() { Callers::AllLocalUsers } else { Callers::Owner };
-        loopback::serve(|| listener.accept(), callers, TowerToHyperService::new(router)).await;
+            .with_state(cluster.clone());
+        let router = metrics.around(router).merge(metrics.route());
+        let own = Adapter { listener, router, access: Access::Bearer, refuse: Failure::into_response };
+        let adapters = self.adapters.into_iter().map(|it| Adapter { router: metrics.around(it.router), ..it });
+        let serving = join_all(adapters.chain([own]).map(|adapter| serve(cluster, adapter)));
+        let stopping = async {
+            stop.await;
+            cluster.drain.stop(grace).await;
+            roles.release_all().await;
+        };
+        tokio::select! {
+            _ = futures::future::join(serving, stopping) => {}
+            () = serve_health(self.health) => {}
+        }
     }
 }
 
-async fn admit(State(loopback): State<Arc<Option<Loopback>>>, request: Request, next: Next) -> Response {
+async fn serve(cluster: &Arc<Cluster>, Adapter { listener, router, access, refuse }: Adapter) {
+    let loopback =
+        listener.credentials().map(|(address, token)| Loopback { guard: Guard::new(address), token: token.into() });
+    let callers = if loopback.is_some() { Callers::AllLocalUsers } else { Callers::Owner };
+    let admission = Arc::new(Admission { cluster: cluster.clone(), loopback, access, refuse });
+    // `buffer` has the limit.
+    let router = router.merge(monitoring::livez()).layer(DefaultBodyLimit::disable());
+    let service = TowerToHyperService::new(router.layer(middleware::from_fn_with_state(admission, admit)));
+    loopback::serve_until(|| listener.accept(), callers, service, cluster.drain.over()).await;
+}
+
+async fn serve_health(listener: Option<TcpListener>) {
+    let Some(listener) = listener else { return std::future::pending().await };
+    let accept = || async { listener.accept().await.map(|(stream, _)| stream) };
+    loopback::serve(accept, Callers::AllLocalUsers, TowerToHyperService::new(monitoring::livez())).await;
+}
+
+async fn admit(State(admission): State<Arc<Admission>>, request: Request, next: Next) -> Response {
     if request.uri().path() == monitoring::LIVEZ {
         return next.run(request).await;
     }
-    let checked = check(Option::as_ref(&loopback), request.headers());
-    let admitted = match checked {
-        Ok(()) => {
-            loopback::admit(request.extensions());
-            buffer(request).await
+    let mut response = tokio::select! {
+        biased;
+        response = admission.answer(request, next) => response,
+        () = admission.cluster.drain.over() => {
+            let detail = "the proxy stopped before it had the answer; send the request again once it has restarted";
+            (admission.refuse)(Failure::new(Code::OutcomeUnknown, detail))
         }
-        Err(failure) => {
-            discard(request.into_body().into_data_stream()).await;
-            Err(failure)
-        }
-    };
-    let mut response = match admitted {
-        Ok(request) => next.run(request).await,
-        Err(failure) => failure.into_response(),
     };
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -106,19 +161,50 @@ async fn admit(State(loopback): State<Arc<Option<Loopback>>>, request: Request, 
     response
 }
 
-fn check(loopback: Option<&Loopback>, headers: &HeaderMap) -> Result<(), Failure> {
-    // The proxy serves no page, so any page that calls it has another origin.
-    if headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
-        return Err(Failure::new(Code::Forbidden, "the proxy does not answer web browsers; call it from a program"));
+impl Admission {
+    async fn answer(&self, request: Request, next: Next) -> Response {
+        let open = self.check(request.headers()).and_then(|()| self.cluster.drain.request());
+        let refusal = match (&open, &self.access) {
+            (Err(failure), _) => Some((self.refuse)(failure.clone())),
+            (Ok(_), Access::Signed(check)) => check(request.headers()),
+            (Ok(_), Access::Bearer) => {
+                loopback::admit(request.extensions());
+                None
+            }
+        };
+        if let Some(refusal) = refusal {
+            drop(open);
+            discard(request.into_body().into_data_stream()).await;
+            return refusal;
+        }
+        match buffer(request).await {
+            Ok(request) => next.run(request).await,
+            Err(failure) => (self.refuse)(failure),
+        }
     }
-    let Some(Loopback { guard, token }) = loopback else { return Ok(()) };
-    let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    guard.check(text(header::HOST), None).map_err(|refusal| Failure::new(Code::Forbidden, refusal))?;
-    match text(header::AUTHORIZATION).and_then(|value| value.split_once(' ')) {
-        Some((scheme, given)) if scheme.eq_ignore_ascii_case("bearer") && loopback::same(given.trim(), token) => Ok(()),
-        _ => {
-            let detail = "send the header `Authorization: Bearer TOKEN`, with the token in the proxy's --token-file";
-            Err(Failure::new(Code::Unauthenticated, detail))
+
+    fn check(&self, headers: &HeaderMap) -> Result<(), Failure> {
+        // The proxy serves no page, so any page that calls it has another origin.
+        if headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
+            return Err(Failure::new(
+                Code::Forbidden,
+                "the proxy does not answer web browsers; call it from a program",
+            ));
+        }
+        let Some(Loopback { guard, token }) = &self.loopback else { return Ok(()) };
+        let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
+        guard.check(text(header::HOST), None).map_err(|refusal| Failure::new(Code::Forbidden, refusal))?;
+        if let Access::Signed(_) = self.access {
+            return Ok(());
+        }
+        match text(header::AUTHORIZATION).and_then(|value| value.split_once(' ')) {
+            Some((scheme, given)) if scheme.eq_ignore_ascii_case("bearer") && loopback::same(given.trim(), token) => {
+                Ok(())
+            }
+            _ => {
+                let detail = "send the header `Authorization: Bearer TOKEN`, with the token in this port's token file";
+                Err(Failure::new(Code::Unauthenticated, detail))
+            }
         }
     }
 }

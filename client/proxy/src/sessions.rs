@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, Proof};
 use crate::error::Failure;
 use crate::lock;
 use crate::request::{self, Body, Nothing, Params, Search};
-use crate::roles::{DEFAULT_WAIT, MAX_SESSIONS, Tenure};
+use crate::roles::{DEFAULT_WAIT, MAX_SESSIONS, Tenure, not_free};
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
@@ -16,23 +16,35 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet::leases::{Session, SessionError};
+use tercet::leases::{RoleState, Session, SessionError, candidate_name};
 use tercet::tell;
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Grant, MIN_DURATION_MS};
 use tercet_core::rejection::Code;
 use tokio::sync::{OwnedMappedMutexGuard, OwnedMutexGuard};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-type Name = (TenantId, LeaseId, HolderId);
+/// How long a refusal waits for its explanation. It is short, because the caller's time may be up already.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(300);
+
+pub type SessionName = (TenantId, LeaseId, HolderId);
+/// The same with the candidate's name as the program wrote it.
+type Path = (TenantId, LeaseId, String);
 /// Calls for one session take turns. The first one opens it.
 type Slot = Arc<tokio::sync::Mutex<Option<Session>>>;
-type Turn = OwnedMappedMutexGuard<Option<Session>, Session>;
+pub type Turn = OwnedMappedMutexGuard<Option<Session>, Session>;
 
-struct Sessions {
+/// The right to act for `valid_for`, counted from before the call.
+pub struct Granted {
+    pub grant: Grant,
+    pub valid_for: Duration,
+    pub lease: Duration,
+}
+
+pub struct Sessions {
     cluster: Arc<Cluster>,
     folder: PathBuf,
-    slots: Mutex<BTreeMap<Name, Slot>>,
+    slots: Mutex<BTreeMap<SessionName, Slot>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -49,12 +61,12 @@ struct Release {
     grant: Option<String>,
 }
 
-pub fn routes(cluster: &Arc<Cluster>, folder: PathBuf) -> Router<Arc<Cluster>> {
+pub fn routes(sessions: &Arc<Sessions>) -> Router<Arc<Cluster>> {
     Router::new()
         .route("/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/acquire", post(acquire))
         .route("/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/renew", post(renew))
         .route("/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/release", post(release))
-        .with_state(Arc::new(Sessions { cluster: cluster.clone(), folder, slots: Mutex::default() }))
+        .with_state(sessions.clone())
 }
 
 impl From<SessionError> for Failure {
@@ -77,7 +89,86 @@ impl Wanted {
 }
 
 impl Sessions {
-    fn slot(&self, name: &Name) -> Result<Slot, Failure> {
+    pub(crate) fn new(cluster: &Arc<Cluster>, folder: PathBuf) -> Arc<Self> {
+        Arc::new(Self { cluster: cluster.clone(), folder, slots: Mutex::default() })
+    }
+
+    /// Renews the role if the session holds it, and otherwise campaigns. The default duration is the role's lease.
+    pub async fn acquire(
+        &self,
+        name: &SessionName,
+        duration: Option<Duration>,
+        deadline: Instant,
+    ) -> Result<Granted, Failure> {
+        let mut session = self.turn(name, deadline).await?;
+        let ((tenant, role, candidate), lease) = (name, session.lease());
+        let duration = duration.unwrap_or(lease);
+        if duration > lease {
+            let (asked, most) = (duration.as_millis(), lease.as_millis());
+            return Err(Failure::invalid(format!(
+                "durationMs is {asked}, but the lease of role {tenant}/{role} is {most} ms; ask for less"
+            )));
+        }
+        let (is_new, cluster) = (session.left().is_zero(), self.cluster.clone());
+        // A task of its own, because votes must be given back even if the program hangs up.
+        let won = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = cluster.drain.stopping(), if is_new => {}
+                won = session.acquire(duration, deadline - Instant::now()) => return won,
+            }
+            session.release().await.map(|_| None)
+        });
+        let Some(grant) = won.await.map_err(|error| Failure::new(Code::Internal, error))?? else {
+            self.cluster.drain.admit()?;
+            return Err(match timeout(EXPLAIN_TIMEOUT, RoleState::explain(&self.cluster.client, tenant, role)).await {
+                Ok(Ok((state, why))) => not_free(state, &why),
+                _ => Failure::new(Code::LeaseHeld, format!("role {tenant}/{role} is not free; ask again"))
+                    .titled("The role is not free"),
+            });
+        };
+        if is_new {
+            tell!("{candidate} holds {tenant}/{role} with fencing token {}", grant.claim.token);
+        }
+        Ok(self.track(name, Granted { grant, valid_for: duration, lease }))
+    }
+
+    /// Renews the role for `duration`, or for its lease if that is shorter. It never campaigns.
+    pub async fn renew(
+        &self,
+        name: &SessionName,
+        duration: Option<Duration>,
+        deadline: Instant,
+    ) -> Result<Granted, Failure> {
+        let mut session = self.turn(name, deadline).await?;
+        let ((tenant, role, _), lease) = (name, session.lease());
+        let duration = duration.unwrap_or(lease).min(lease);
+        let Some(grant) = session.renew(duration, deadline - Instant::now()).await? else {
+            let detail = format!("this session does not hold role {tenant}/{role}; stop acting, and acquire it again");
+            return Err(Failure::new(Code::StaleToken, detail));
+        };
+        Ok(self.track(name, Granted { grant, valid_for: duration, lease }))
+    }
+
+    /// Releases the role, unless the session has a later grant than `known`. Returns whether it did.
+    pub async fn release(&self, name: &SessionName, known: Option<&Grant>) -> Result<bool, Failure> {
+        let mut session = self.turn(name, Instant::now() + DEFAULT_WAIT).await?;
+        let is_outdated = known.zip(session.grant()).is_some_and(|(known, latest)| known.claim != latest.claim);
+        let released = !is_outdated && session.release().await?;
+        if released {
+            self.cluster.drain.finish(&key(name));
+            tell!("{} no longer holds {}/{}: the program released it", name.2, name.0, name.1);
+        }
+        Ok(released)
+    }
+
+    /// A stopping proxy waits only half of a grant for the next call, so that the next proxy can still continue the tenure.
+    fn track(&self, name: &SessionName, granted: Granted) -> Granted {
+        self.cluster.drain.track(&key(name), granted.valid_for / 2);
+        granted
+    }
+
+    fn slot(&self, name: &SessionName) -> Result<Slot, Failure> {
         let mut slots = lock(&self.slots);
         if !slots.contains_key(name) {
             // Each open session has an open file, so those that hold nothing are closed before they become many.
@@ -96,7 +187,8 @@ impl Sessions {
         Ok(slots.entry(name.clone()).or_default().clone())
     }
 
-    async fn turn(&self, name: &Name, deadline: Instant) -> Result<Turn, Failure> {
+    /// Opens the session, and waits for earlier calls to end.
+    pub async fn turn(&self, name: &SessionName, deadline: Instant) -> Result<Turn, Failure> {
         let (tenant, role, candidate) = name;
         let busy = |_| {
             Failure::new(
@@ -109,7 +201,7 @@ impl Sessions {
             Some(session) => session,
             None => {
                 let (client, trust) = (self.cluster.client.clone(), Arc::unwrap_or_clone(self.cluster.trust()));
-                let path = self.folder.join(format!("{tenant}.{role}.{candidate}"));
+                let path = self.folder.join(key(name));
                 let opened =
                     timeout_at(deadline, Session::open(client, trust, (tenant, role), candidate.clone(), &path)).await;
                 opened.map_err(|_| {
@@ -121,64 +213,40 @@ impl Sessions {
     }
 }
 
+fn key((tenant, role, candidate): &SessionName) -> String {
+    format!("{tenant}.{role}.{candidate}")
+}
+
 async fn acquire(
     State(sessions): State<Arc<Sessions>>,
-    Params(name): Params<Name>,
+    Params((tenant, role, candidate)): Params<Path>,
     _: Search<Nothing>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let (duration, deadline) = Wanted::read(&body)?;
-    let mut session = sessions.turn(&name, deadline).await?;
-    let ((tenant, role, candidate), lease) = (name, session.lease());
-    let duration = duration.unwrap_or(lease);
-    if duration > lease {
-        let (asked, most) = (duration.as_millis(), lease.as_millis());
-        return Err(Failure::invalid(format!(
-            "durationMs is {asked}, but the lease of role {tenant}/{role} is {most} ms; ask for less"
-        )));
-    }
-    let is_new = session.left().is_zero();
-    // A task of its own, because votes must be given back even if the program hangs up.
-    let won = tokio::spawn(async move { session.acquire(duration, deadline - Instant::now()).await });
-    let Some(grant) = won.await.map_err(|error| Failure::new(Code::Internal, error))?? else {
-        return Err(Failure::new(Code::LeaseHeld, format!("role {tenant}/{role} is not free; ask again")));
-    };
-    if is_new {
-        tell!("{candidate} holds {tenant}/{role} with fencing token {}", grant.claim.token);
-    }
-    Ok(Proof::Quorum.json(Tenure::new(candidate.as_str(), &grant, duration, lease)))
+    let (name, (duration, deadline)) = ((tenant, role, candidate_name(&candidate)?), Wanted::read(&body)?);
+    let Granted { grant, valid_for, lease } = sessions.acquire(&name, duration, deadline).await?;
+    Ok(Proof::Quorum.json(Tenure::new(&candidate, &grant, valid_for, lease)))
 }
 
 async fn renew(
     State(sessions): State<Arc<Sessions>>,
-    Params(name): Params<Name>,
+    Params((tenant, role, candidate)): Params<Path>,
     _: Search<Nothing>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let (duration, deadline) = Wanted::read(&body)?;
-    let mut session = sessions.turn(&name, deadline).await?;
-    let ((tenant, role, candidate), lease) = (name, session.lease());
-    let duration = duration.unwrap_or(lease).min(lease);
-    let Some(grant) = session.renew(duration, deadline - Instant::now()).await? else {
-        let detail = format!("this session does not hold role {tenant}/{role}; stop acting, and acquire it again");
-        return Err(Failure::new(Code::StaleToken, detail));
-    };
-    Ok(Proof::Quorum.json(Tenure::new(candidate.as_str(), &grant, duration, lease)))
+    let (name, (duration, deadline)) = ((tenant, role, candidate_name(&candidate)?), Wanted::read(&body)?);
+    let Granted { grant, valid_for, lease } = sessions.renew(&name, duration, deadline).await?;
+    Ok(Proof::Quorum.json(Tenure::new(&candidate, &grant, valid_for, lease)))
 }
 
 async fn release(
     State(sessions): State<Arc<Sessions>>,
-    Params(name): Params<Name>,
+    Params((tenant, role, candidate)): Params<Path>,
     _: Search<Nothing>,
     body: Body,
 ) -> Result<Response, Failure> {
     let Release { grant } = body.parse()?;
     let known = grant.as_deref().map(Grant::from_text).transpose().map_err(Failure::invalid)?;
-    let mut session = sessions.turn(&name, Instant::now() + DEFAULT_WAIT).await?;
-    let is_outdated = known.zip(session.grant()).is_some_and(|(known, latest)| known.claim != latest.claim);
-    let released = !is_outdated && session.release().await?;
-    if released {
-        tell!("{} no longer holds {}/{}: the program released it", name.2, name.0, name.1);
-    }
+    let released = sessions.release(&(tenant, role, candidate_name(&candidate)?), known.as_ref()).await?;
     Ok(Proof::No.json(json!({ "released": released })))
 }

@@ -59,6 +59,18 @@ def test_a_message_that_is_given_back_is_delivered_again(client: Client) -> None
     assert queue.receive() == []
 
 
+def test_a_dead_letter_has_its_reason_and_is_redriven_or_purged(client: Client) -> None:
+    name = unique()
+    client.call("PUT", f"/v1/objects/queue/default/{name}", {"home": "aws", "lease": "60s", "max_deliveries": 1})
+    queue = client.queue(name)
+    for id in ("a", "b"):
+        queue.publish(id, 1)
+        queue.give_back(*queue.receive(wait=20))
+    assert [(it.id, it.reason) for it in queue.dead_letters()] == [("a", "max-deliveries"), ("b", "max-deliveries")]
+    assert (queue.redrive([]), queue.redrive(["b", "unknown"]), queue.purge(dead=True)) == (0, 1, 1)
+    assert [it.id for it in queue.receive(max=2, wait=20)] == ["b"]
+
+
 def test_a_loop_that_hangs_loses_the_role_and_goes_on_with_a_higher_token(client: Client) -> None:
     role = client.role(unique())
     client.call("PUT", f"/v1/objects/role/default/{role.name}", {"lease": "3s"})

@@ -1,6 +1,7 @@
 //! `tercet proxy`, called as a program in another language would: with plain HTTP over a socket.
 
 mod statuses;
+mod stopping;
 mod values;
 
 mod sessions;
@@ -373,6 +374,8 @@ fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {
         proxy.get(&format!("{EVENTS}/five")),
         proxy.post("tenants/open/events", json!({ "id": "x" })),
         proxy.post("queues/default/jobs/messages:receive", ""),
+        proxy.post("queues/default/jobs/messages:redrive", ""),
+        proxy.post("queues/default/jobs/messages:purge", json!({ "confirm": true })),
         proxy.call("PUT", "objects/role/open/r", json!({})),
         proxy.post("tenants/default/roles/lead/acquire", json!({ "candidate": "vic" })),
         proxy.post("tenants/default/roles/lead/sessions/vic/acquire", ""),

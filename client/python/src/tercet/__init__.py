@@ -2,7 +2,7 @@
 
 from .client import Client
 from .events import Event, Events, Receipt
-from .queues import Message, Queue
+from .queues import DeadLetter, Message, Queue
 from .roles import Leader, Role, Session, Status, Statuses, Tenure
 from .transport import Conflict, Error
 from .values import Value, Values
@@ -10,6 +10,7 @@ from .values import Value, Values
 __all__ = [
     "Client",
     "Conflict",
+    "DeadLetter",
     "Error",
     "Event",
     "Events",

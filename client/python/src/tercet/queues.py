@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,6 +19,16 @@ class Message:
     payload: Any
     deliveries: int
     receipt: str
+
+
+@dataclass(frozen=True)
+class DeadLetter:
+    """`reason` is `max-deliveries`, `max-wait` or `unknown`."""
+
+    id: str
+    payload: Any
+    deliveries: int
+    reason: str
 
 
 class Queue:
@@ -55,6 +65,21 @@ class Queue:
 
     def extend(self, message: Message, lease: float) -> None:
         self._settle("extend", message, leaseMs=millis(lease))
+
+    def dead_letters(self) -> Iterator[DeadLetter]:
+        """Yields the dead letters as one cloud has them, the oldest first."""
+        after = 0
+        while page := self._transport.call("GET", f"{self._path}?stage=dead&after={after}")["messages"]:
+            yield from (DeadLetter(it["id"], payloads.decode(it), it["deliveries"], it["reason"]) for it in page)
+            after = page[-1]["seq"]
+
+    def redrive(self, ids: Sequence[str] | None = None) -> int:
+        """Requeues these dead letters, or all of them. Returns how many there were."""
+        return int(self._transport.call("POST", self._path + ":redrive", given(ids=ids))["count"])
+
+    def purge(self, *, dead: bool) -> int:
+        """Permanently discards the dead letters, or else all other messages. Returns how many there were."""
+        return int(self._transport.call("POST", self._path + ":purge", {"dead": dead, "confirm": True})["count"])
 
     def _settle(self, verb: str, message: Message, **fields: object) -> None:
         self._transport.send("POST", f"{self._path}:{verb}", given(receipts=[message.receipt], **fields))

@@ -1,6 +1,7 @@
 //! Accepts and bounds the connections of a local HTTP server. Every local user can connect to a loopback port, so a connection is
 //! anonymous until one of its requests shows the server's secret, and anonymous connections are closed to make room for new ones.
 
+use futures::TryFutureExt;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -9,12 +10,14 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The most open connections, and so the most requests at once. Further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 512;
@@ -26,11 +29,13 @@ const GRACE: Duration = Duration::from_millis(250);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause while no connection can be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+/// How long a server that stops waits for its last responses to be sent.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The users that can connect to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
-    /// Only the listener's owner, so no connection is anonymous.
+    /// Only the listener's owner or group, so no connection is anonymous.
     Owner,
     AllLocalUsers,
 }
@@ -57,37 +62,78 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
+    let accept = || accept().map_ok(|stream| std::future::ready(Ok(stream)));
+    serve_until(accept, callers, service, std::future::pending()).await;
+}
+
+/// Like [`serve`], but `accept` returns each connection's handshake. After `stop`, it sends the last responses and returns.
+pub async fn serve_until<F, H, C, S, B>(
+    accept: impl Fn() -> F,
+    callers: Callers,
+    service: S,
+    stop: impl Future<Output = ()>,
+) where
+    F: Future<Output = io::Result<H>>,
+    H: Future<Output = io::Result<C>> + Send + 'static,
+    C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+    B: Body + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
     let (mut tasks, mut anonymous) = (JoinSet::new(), VecDeque::<(Instant, Admitted, AbortHandle)>::new());
-    loop {
-        while tasks.try_join_next().is_some() {}
-        anonymous.retain(|(_, admitted, task)| !admitted.0.load(Ordering::Relaxed) && !task.is_finished());
-        // `accept` fails when the process is out of file descriptors, which also makes the code below close an
-        // anonymous connection.
-        if tasks.len() < MAX_CONNECTIONS
-            && anonymous.len() < MAX_ANONYMOUS
-            && let Ok(stream) = accept().await
-        {
-            let admitted = Admitted(Arc::new(AtomicBool::new(callers == Callers::Owner)));
-            let (service, extension) = (service.clone(), admitted.clone());
-            let service = service_fn(move |mut request: Request<Incoming>| {
-                request.extensions_mut().insert(extension.clone());
-                service.call(request)
-            });
-            let mut http = http1::Builder::new();
-            http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-            let task = tasks.spawn(http.serve_connection(TokioIo::new(stream), service));
-            anonymous.push_back((Instant::now(), admitted, task));
-            continue;
-        }
-        match anonymous.front() {
-            Some((since, admitted, task)) if since.elapsed() >= GRACE && !admitted.0.load(Ordering::Relaxed) => {
-                task.abort();
-                anonymous.pop_front();
-                tasks.join_next().await;
+    let close = watch::Sender::new(());
+    let (open, closing) = (&mut tasks, &close);
+    let accepting = async move {
+        loop {
+            while open.try_join_next().is_some() {}
+            anonymous.retain(|(_, admitted, task)| !admitted.0.load(Ordering::Relaxed) && !task.is_finished());
+            // `accept` fails when the process is out of file descriptors, which also makes the code below close an
+            // anonymous connection.
+            if open.len() < MAX_CONNECTIONS
+                && anonymous.len() < MAX_ANONYMOUS
+                && let Ok(handshake) = accept().await
+            {
+                let admitted = Admitted(Arc::new(AtomicBool::new(callers == Callers::Owner)));
+                let (service, extension) = (service.clone(), admitted.clone());
+                let service = service_fn(move |mut request: Request<Incoming>| {
+                    request.extensions_mut().insert(extension.clone());
+                    service.call(request)
+                });
+                let mut http = http1::Builder::new();
+                http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+                let mut closing = closing.subscribe();
+                let task = open.spawn(async move {
+                    let Ok(Ok(stream)) = timeout(IDLE_TIMEOUT, handshake).await else { return };
+                    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
+                    tokio::select! {
+                        biased;
+                        _ = connection.as_mut() => return,
+                        _ = closing.changed() => {}
+                    }
+                    connection.as_mut().graceful_shutdown();
+                    let _ = connection.await;
+                });
+                anonymous.push_back((Instant::now(), admitted, task));
+                continue;
             }
-            _ => sleep(ACCEPT_PAUSE).await,
+            match anonymous.front() {
+                Some((since, admitted, task)) if since.elapsed() >= GRACE && !admitted.0.load(Ordering::Relaxed) => {
+                    task.abort();
+                    anonymous.pop_front();
+                    open.join_next().await;
+                }
+                _ => sleep(ACCEPT_PAUSE).await,
+            }
         }
+    };
+    tokio::select! {
+        () = accepting => {}
+        () = stop => {}
     }
+    close.send_replace(());
+    let _ = timeout(CLOSE_TIMEOUT, async { while tasks.join_next().await.is_some() {} }).await;
 }
 
 #[cfg(test)]

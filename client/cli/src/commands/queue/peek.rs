@@ -7,8 +7,7 @@ use crate::session::Globals;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tercet::OneCloud;
-use tercet::queues::{Message, QueueName, Stage};
-use tercet_api::queues::Messages;
+use tercet::queues::{DeadReason, Message, QueueName, ShownMessage, ShownMessages, Stage};
 
 /// How many characters of a payload a table shows.
 const MAX_CHARS: usize = 60;
@@ -56,7 +55,7 @@ pub async fn peek(globals: &Globals, command: &Peek) -> Result<(), Failure> {
         return list(globals, &command.named, command.stage, command.limit as usize).await;
     };
     let (cloud, name) = command.named.reader(globals)?;
-    globals.show(cloud.message(&name, id).await?, fields)
+    globals.show(cloud.message(&name, id).await?.map(ShownMessage::from), |it| fields(&it.message))
 }
 
 fn fields(message: &Message) -> String {
@@ -95,11 +94,11 @@ async fn list(globals: &Globals, named: &Named, stage: Option<Stage>, limit: usi
     if all.as_ref().map(|all| all.len() > limit).believe("it only adds a note to this cloud's list") {
         tercet::tell!("showing the first {limit} messages; raise --limit to see more");
     }
-    let shown = all.map(|all| Messages { messages: all.into_iter().take(limit).collect() });
+    let shown = all.map(|all| ShownMessages::from(Vec::from_iter(all.into_iter().take(limit))));
     globals.show(shown, |shown| table(name, stage, &shown.messages))
 }
 
-fn table(name: &QueueName, stage: Option<Stage>, messages: &[Message]) -> String {
+fn table(name: &QueueName, stage: Option<Stage>, messages: &[ShownMessage]) -> String {
     if messages.is_empty() {
         return format!("queue {name} has no {} messages", stage.map_or("pending", Stage::as_str));
     }
@@ -113,15 +112,18 @@ fn table(name: &QueueName, stage: Option<Stage>, messages: &[Message]) -> String
         let group = it.attributes.get("group").cloned().unwrap_or_default();
         vec![it.id.clone(), stage_of(it), it.deliveries.to_string(), group, waits_for, payload]
     };
-    output::table(&["id", "stage", "deliveries", "group", "waits for", "payload"], messages.iter().map(row))
+    output::table(
+        &["id", "stage", "deliveries", "group", "waits for", "payload"],
+        messages.iter().map(|it| row(&it.message)),
+    )
 }
 
 /// Returns a message's stage. For a dead letter it adds the reason, if that can still be inferred.
 fn stage_of(message: &Message) -> String {
-    match message.stage {
-        Stage::Dead if !message.waits_for.is_empty() => "dead: waited too long",
-        Stage::Dead if message.deliveries > 0 || !message.attributes.contains_key("after") => "dead: failed too often",
-        stage => stage.as_str(),
+    match DeadReason::of(message) {
+        Some(DeadReason::MaxWait) => "dead: waited too long",
+        Some(DeadReason::MaxDeliveries) => "dead: failed too often",
+        _ => message.stage.as_str(),
     }
     .into()
 }
