@@ -77,6 +77,7 @@ fn the_examples_of_the_guides_run_as_typed() {
     let expected = [
         "VERIFIED",
         "web-2 cleans with token 1",
+        "backing up",
         "refused: Bob was first",
         "shop/checkout (trusting)",
         "pay-17: {\"pay\":17}\nship-17: {\"ship\":17}",
@@ -108,18 +109,20 @@ fn the_billing_guides_run_as_typed() {
 fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
     let expected = [
         "All clouds are up",
-        "SEALED",
-        "VERIFIED",
         "starts with token",
         "is done",
         "starts with token",
         "is done",
         "exit code 5",
+        "sending {\"to\":\"ann\"}",
+        "SEALED",
+        "VERIFIED",
         "default/web (demo)",
         "azure.down",
         "order-2",
         "FINAL",
         "elected without azure",
+        "sending {\"to\":\"bob\"}",
         "SEALED",
     ];
     run(&script(&["docs/tutorial.md"]), &expected);
@@ -155,14 +158,14 @@ fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
 #[test]
 fn the_curl_examples_of_the_proxy_run_as_typed() {
     let expected = [
+        r#""fencingToken":"#,
+        r#""released":true"#,
+        r#""payload":{"resize":"cat.png"}"#,
         r#""payload":{"amount":19.99}"#,
         r#""planned":true"#,
         r#""standing":"in-force""#,
-        r#""payload":{"resize":"cat.png"}"#,
         r#""id":"request-81""#,
         r#""allowed":true"#,
-        r#""fencingToken":"#,
-        r#""released":true"#,
         r#""rests_on":"declared""#,
         r#""success":true"#,
         r#""id":"order-1""#,
