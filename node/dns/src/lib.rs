@@ -13,6 +13,8 @@ mod value;
 mod wire;
 mod zones;
 
+#[doc(hidden)]
+pub use publish::sigv4;
 pub use publish::{Publisher, keep_published, keep_published_confirmed, publisher_entries, publishers};
 pub use server::Server;
 pub use wire::{ask, ask_texts};

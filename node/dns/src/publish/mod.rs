@@ -7,7 +7,7 @@ mod reconcile;
 mod rfc2136;
 mod route53;
 mod schedule;
-mod sigv4;
+pub mod sigv4;
 
 pub use config::{publisher_entries, publishers};
 pub use schedule::{keep_published, keep_published_confirmed};

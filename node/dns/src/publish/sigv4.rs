@@ -1,4 +1,5 @@
-//! Signs requests to Route 53 (AWS Signature Version 4), with credentials from the configured file only.
+//! AWS Signature Version 4. It signs requests to Route 53, with credentials from the configured file only. The proxy's SQS API
+//! verifies requests with the same code.
 
 use hmac::{Hmac, KeyInit, Mac};
 use reqwest::{Method, Url};
@@ -30,9 +31,7 @@ impl Credentials {
 
     /// Signs a request, and returns the headers to send. The URL's query must come from [`query`].
     pub fn sign(&self, region: &str, method: &Method, url: &Url, body: &str) -> Vec<(&'static str, String)> {
-        let now = OffsetDateTime::now_utc();
-        let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
-        let moment = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
+        let moment = moment(OffsetDateTime::now_utc());
         let mut headers = vec![("host", url.authority().to_owned()), ("x-amz-date", moment.clone())];
         if body.is_empty() {
             // AWS does not need this header, but without it the emulator moto hashes the query in place of an empty
@@ -40,17 +39,43 @@ impl Credentials {
             headers.insert(1, ("x-amz-content-sha256", digest(body)));
         }
         headers.extend(self.token.clone().map(|token| ("x-amz-security-token", token)));
-        let lines = Vec::from_iter(headers.iter().map(|(name, value)| format!("{name}:{value}\n"))).concat();
-        let names = Vec::from_iter(headers.iter().map(|(name, _)| *name)).join(";");
-        let request =
-            [method.as_str(), url.path(), url.query().unwrap_or(""), &lines, &names, &digest(body)].join("\n");
-        let scope = format!("{day}/{region}/route53/aws4_request");
-        let key = scope.split('/').fold(format!("AWS4{}", self.secret).into_bytes(), |key, part| mac(&key, part));
-        let signature = hex::encode(mac(&key, &format!("AWS4-HMAC-SHA256\n{moment}\n{scope}\n{}", digest(&request))));
+        let scope = format!("{}/{region}/route53/aws4_request", &moment[..8]);
+        let (path, query) = (url.path(), url.query().unwrap_or(""));
+        let request = Request { method: method.as_str(), path, query, headers: &headers, body };
+        let (names, signature) = (request.header_names(), request.signature(&self.secret, &moment, &scope));
         let proof = format!("Credential={}/{scope}, SignedHeaders={names}, Signature={signature}", self.id);
         headers.push(("authorization", format!("AWS4-HMAC-SHA256 {proof}")));
         headers
     }
+}
+
+/// The parts of a request that a signature covers, each in its canonical form.
+pub struct Request<'a> {
+    pub method: &'a str,
+    pub path: &'a str,
+    pub query: &'a str,
+    pub headers: &'a [(&'a str, String)],
+    pub body: &'a str,
+}
+
+impl Request<'_> {
+    /// The signature in hexadecimal. `scope` is `DAY/REGION/SERVICE/aws4_request`.
+    pub fn signature(&self, secret: &str, moment: &str, scope: &str) -> String {
+        let lines = Vec::from_iter(self.headers.iter().map(|(name, value)| format!("{name}:{value}\n"))).concat();
+        let request = [self.method, self.path, self.query, &lines, &self.header_names(), &digest(self.body)].join("\n");
+        let key = scope.split('/').fold(format!("AWS4{secret}").into_bytes(), |key, part| mac(&key, part));
+        hex::encode(mac(&key, &format!("AWS4-HMAC-SHA256\n{moment}\n{scope}\n{}", digest(&request))))
+    }
+
+    fn header_names(&self) -> String {
+        Vec::from_iter(self.headers.iter().map(|(name, _)| *name)).join(";")
+    }
+}
+
+/// A time in UTC as the header `X-Amz-Date` writes it.
+pub fn moment(time: OffsetDateTime) -> String {
+    let day = format!("{:04}{:02}{:02}", time.year(), u8::from(time.month()), time.day());
+    format!("{day}T{:02}{:02}{:02}Z", time.hour(), time.minute(), time.second())
 }
 
 /// Builds a canonical query string, sorted and escaped as the signature requires.

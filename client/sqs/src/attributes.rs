@@ -1,0 +1,192 @@
+//! Translates between the attributes of an SQS queue, and a Tercet queue with its settings. An attribute that would have no effect is
+//! refused.
+
+use crate::error::{Error, Kind, invalid};
+use crate::name::Name;
+use crate::receive::{MAX_VISIBILITY_SECONDS, MAX_WAIT_SECONDS, lease};
+use crate::send::{MAX_DELAY_SECONDS, MAX_MESSAGE_BYTES};
+use crate::settings::Settings;
+use crate::{Answer, Call};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tercet::queues::{Queue, Stage};
+use tercet_core::queues::QueueSpec;
+use tercet_core::quote::shown;
+
+/// Without a redrive policy, SQS delivers a message any number of times. This is the most that Tercet allows.
+pub const MAX_DELIVERIES: u64 = 10_000;
+const MAX_RECEIVE_COUNT: u64 = 1000;
+const MAX_RETENTION_SECONDS: u64 = 14 * 86_400;
+
+const VISIBLE: &str = "ApproximateNumberOfMessages";
+const IN_FLIGHT: &str = "ApproximateNumberOfMessagesNotVisible";
+const DELAYED: &str = "ApproximateNumberOfMessagesDelayed";
+/// Attributes of SQS that no queue here has.
+const ABSENT: [&str; 6] = [
+    "CreatedTimestamp",
+    "KmsDataKeyReusePeriodSeconds",
+    "KmsMasterKeyId",
+    "LastModifiedTimestamp",
+    "Policy",
+    "RedriveAllowPolicy",
+];
+
+pub type Attributes = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Definition {
+    pub spec: QueueSpec,
+    pub settings: Settings,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Get {
+    attribute_names: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct RedrivePolicy {
+    dead_letter_target_arn: String,
+    /// A number, or a string of digits.
+    max_receive_count: Option<Value>,
+}
+
+impl Call<'_> {
+    pub(crate) async fn get_attributes(&self) -> Answer {
+        let (name, asked) = (self.queue_name()?, self.parse::<Get>()?.attribute_names.unwrap_or_default());
+        let is_asked = |attribute: &str| asked.iter().any(|it| it == attribute || it == "All");
+        let mut all = self.describe(&name, &self.sqs.stored(&name).await?.existing()?);
+        if [VISIBLE, IN_FLIGHT, DELAYED].into_iter().any(is_asked) {
+            let opened = self.sqs.open(name).await?;
+            let own = counts(&opened.queue).await?;
+            let mut visible = own(&[Stage::Ready]);
+            for (_, source) in self.sqs.sources(&opened).await? {
+                visible = visible.saturating_add(counts(&source).await?(&[Stage::Dead]));
+            }
+            let counted = [
+                (VISIBLE, visible),
+                (IN_FLIGHT, own(&[Stage::InFlight])),
+                (DELAYED, own(&[Stage::Delayed, Stage::Waiting])),
+            ];
+            all.extend(counted.map(|(attribute, count)| (attribute, Some(count.to_string()))));
+        }
+        if let Some(unknown) = asked.iter().find(|it| *it != "All" && !all.contains_key(it.as_str())) {
+            return Err(
+                Kind::InvalidAttributeName.because(format!("{} is not an attribute of a queue", shown(unknown)))
+            );
+        }
+        all.retain(|attribute, value| value.is_some() && is_asked(attribute));
+        Ok(if all.is_empty() { json!({}) } else { json!({ "Attributes": all }) })
+    }
+
+    pub(crate) fn with_attributes(
+        &self,
+        name: &Name,
+        queue: Definition,
+        attributes: &Attributes,
+    ) -> Result<Definition, Error> {
+        let Definition { mut spec, mut settings } = queue;
+        for (attribute, text) in attributes {
+            let wrong = |rule: String| {
+                Kind::InvalidAttributeValue.because(format!("{attribute} must be {rule}, but is {}", shown(text)))
+            };
+            let number = |least: u64, most: u64| {
+                let number = text.parse::<u64>().ok().filter(|it| (least..=most).contains(it));
+                number.ok_or_else(|| wrong(format!("between {least} and {most}")))
+            };
+            let choice = |yes: &str, no: &str| match [yes, no].map(|it| it.eq_ignore_ascii_case(text)) {
+                [false, false] => Err(wrong(format!("{yes} or {no}"))),
+                [is_yes, _] => Ok(is_yes),
+            };
+            match attribute.as_str() {
+                "DelaySeconds" => settings.delay_seconds = number(0, MAX_DELAY_SECONDS)?,
+                "MaximumMessageSize" => {
+                    settings.max_message_bytes =
+                        Some(number(1024, MAX_MESSAGE_BYTES)?).filter(|it| *it < MAX_MESSAGE_BYTES);
+                }
+                "MessageRetentionPeriod" => spec.ttl_ms = Some(number(60, MAX_RETENTION_SECONDS)? * 1000),
+                "ReceiveMessageWaitTimeSeconds" => settings.wait_seconds = number(0, MAX_WAIT_SECONDS)?,
+                "RedrivePolicy" => {
+                    (settings.dead_letter_queue, spec.max_deliveries) = self.redrive_policy(name, text)?
+                }
+                "VisibilityTimeout" => spec.lease_ms = lease(number(0, MAX_VISIBILITY_SECONDS)?).as_millis() as u64,
+                "ContentBasedDeduplication" if name.is_fifo() => {
+                    settings.deduplicates_by_content = choice("true", "false")?
+                }
+                "DeduplicationScope" if name.is_fifo() => {
+                    settings.deduplicates_per_group = choice("messageGroup", "queue")?
+                }
+                // There is no quota on throughput, so both choices hold.
+                "FifoThroughputLimit" if name.is_fifo() => _ = choice("perMessageGroupId", "perQueue")?,
+                "FifoQueue" if choice("true", "false")? == name.is_fifo() => {}
+                "SqsManagedSseEnabled" if !choice("true", "false")? => {}
+                other if other == "SqsManagedSseEnabled" || ABSENT.contains(&other) => {
+                    return Err(
+                        Kind::UnsupportedOperation.because(format!("Tercet's queues have no {other}; leave it out"))
+                    );
+                }
+                other => {
+                    let why = format!("{} is not an attribute that can be set on this queue", shown(other));
+                    return Err(Kind::InvalidAttributeName.because(why));
+                }
+            }
+        }
+        Ok(Definition { spec, settings })
+    }
+
+    /// The dead-letter queue and the most deliveries. An empty text removes the policy.
+    fn redrive_policy(&self, source: &Name, text: &str) -> Result<(Option<Name>, u64), Error> {
+        if text.is_empty() {
+            return Ok((None, MAX_DELIVERIES));
+        }
+        let policy: RedrivePolicy =
+            serde_json::from_str(text).map_err(|error| invalid(format!("RedrivePolicy: {error}")))?;
+        let count = policy.max_receive_count.map_or(Some(10), |it| it.as_u64().or_else(|| it.as_str()?.parse().ok()));
+        let count = count.filter(|it| (1..=MAX_RECEIVE_COUNT).contains(it));
+        let count =
+            count.ok_or_else(|| invalid(format!("maxReceiveCount must be between 1 and {MAX_RECEIVE_COUNT}")))?;
+        let target = self.name_in_arn(&policy.dead_letter_target_arn).map_err(|error| invalid(error.message))?;
+        if target == *source || target.is_fifo() != source.is_fifo() {
+            return Err(invalid("the dead-letter queue must be another queue of the same type, standard or FIFO"));
+        }
+        Ok((Some(target), count))
+    }
+
+    /// Every attribute but the counts, with `None` for those that this queue lacks.
+    fn describe(
+        &self,
+        name: &Name,
+        Definition { spec, settings }: &Definition,
+    ) -> BTreeMap<&'static str, Option<String>> {
+        let number = |number: u64| Some(number.to_string());
+        let if_fifo = |text: &str| name.is_fifo().then(|| text.to_owned());
+        let policy = |target: &Name| {
+            json!({ "deadLetterTargetArn": self.arn(target), "maxReceiveCount": spec.max_deliveries }).to_string()
+        };
+        let described = [
+            ("ContentBasedDeduplication", if_fifo(&settings.deduplicates_by_content.to_string())),
+            ("DeduplicationScope", if_fifo(if settings.deduplicates_per_group { "messageGroup" } else { "queue" })),
+            ("DelaySeconds", number(settings.delay_seconds)),
+            ("FifoQueue", if_fifo("true")),
+            ("FifoThroughputLimit", None),
+            ("MaximumMessageSize", number(settings.max_message_bytes.unwrap_or(MAX_MESSAGE_BYTES))),
+            ("MessageRetentionPeriod", spec.ttl_ms.and_then(|ms| number(ms / 1000))),
+            ("QueueArn", Some(self.arn(name))),
+            ("ReceiveMessageWaitTimeSeconds", number(settings.wait_seconds)),
+            ("RedrivePolicy", settings.dead_letter_queue.as_ref().map(policy)),
+            ("SqsManagedSseEnabled", Some("false".into())),
+            ("VisibilityTimeout", number(spec.lease_ms / 1000)),
+        ];
+        described.into_iter().chain(ABSENT.map(|attribute| (attribute, None))).collect()
+    }
+}
+
+/// Reads a queue's counts, and returns a function that adds up those of some stages.
+async fn counts(queue: &Queue) -> Result<impl Fn(&[Stage]) -> u64 + use<>, Error> {
+    let stats = queue.settling().queue_stats(queue.name()).await?;
+    let counts = stats.believe("SQS calls these counts approximate, and the proxy decides nothing by them").messages;
+    Ok(move |stages: &[Stage]| stages.iter().filter_map(|it| counts.get(it).copied()).fold(0, u64::saturating_add))
+}

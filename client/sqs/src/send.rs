@@ -1,0 +1,224 @@
+//! Sends messages. A send succeeds only once two clouds hold the message.
+//!
+//! SQS drops a FIFO message whose deduplication id it saw in the last five minutes, but Tercet remembers a message id for ever. So the
+//! message id is a hash of the deduplication id and the current minute, unless the queue has that of one of the four minutes before.
+
+use crate::error::{Error, Kind, invalid, required, within};
+use crate::message::{DEDUPLICATION_ID, MessageAttributes, SENT, TRACE, UNORDERED_GROUP, check_characters, md5_hex};
+use crate::settings::Opened;
+use crate::{Answer, Call, Sqs, batch, uuid};
+use futures::future::try_join_all;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tercet::queues::{Guarantee, Message, Outgoing, Publishing, Queue, Stage, payload};
+use tercet::{OneCloud, clock, lock, loopback};
+use tercet_core::content::MAX_PAYLOAD_BYTES;
+use tercet_core::queues::message::{DELAY, GROUP, PLAIN};
+use tercet_core::rejection::Code;
+use tercet_dns::sigv4::digest;
+
+pub const MAX_MESSAGE_BYTES: u64 = MAX_PAYLOAD_BYTES as u64;
+pub const MAX_DELAY_SECONDS: u64 = 900;
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// The longest group id or deduplication id.
+const MAX_ID_BYTES: usize = 128;
+const DEDUPLICATION_MINUTES: u64 = 5;
+const COPIED: Publishing = Publishing { copied: true, hops: None, quorum_timeout: None };
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Entry {
+    message_body: String,
+    delay_seconds: Option<i64>,
+    message_attributes: MessageAttributes,
+    message_system_attributes: MessageAttributes,
+    message_deduplication_id: Option<String>,
+    message_group_id: Option<String>,
+}
+
+/// The CloudEvents attributes of a message.
+type Stored = BTreeMap<String, String>;
+
+impl Call<'_> {
+    pub(crate) async fn send(&self) -> Answer {
+        self.send_all(&[self.parse()?]).await?.remove(0)
+    }
+
+    pub(crate) async fn send_batch(&self) -> Answer {
+        let (ids, entries) = self.entries()?;
+        let bytes: usize = entries.iter().map(Entry::size).sum();
+        if bytes > MAX_BATCH_BYTES {
+            let why = format!("the messages have {bytes} bytes, and the limit is {MAX_BATCH_BYTES}; split the batch");
+            return Err(Kind::BatchRequestTooLong.because(why));
+        }
+        batch::results(ids, self.send_all(&entries).await?)
+    }
+
+    async fn send_all(&self, entries: &[Entry]) -> Result<Vec<Answer>, Error> {
+        let opened = self.sqs.open(self.queue_name()?).await?;
+        let (queue, now_ms) = (&opened.queue, clock::now().0);
+        let stored =
+            Vec::from_iter(entries.iter().map(|entry| entry.attributes(&opened, self.sqs.next_time_us(now_ms))));
+        // A failed lookup fails the whole batch, so that no message overtakes another of its group.
+        let ids = Vec::from_iter(stored.iter().flatten().map(|stored| message_id(&opened, stored, now_ms)));
+        let mut ids = try_join_all(ids).await?.into_iter();
+        let (mut answers, mut valid) = (Vec::new(), Vec::new());
+        for (entry, stored) in entries.iter().zip(stored) {
+            answers.push(stored.and_then(|stored| {
+                let id = ids.next().expect("each valid entry has an id");
+                valid.push(outgoing(queue, &id, &stored, &entry.message_body)?);
+                Ok(entry.answer(id, stored.get(SENT).filter(|_| opened.name.is_fifo())))
+            }));
+        }
+        let results = queue.publish_all(&valid, COPIED).await?;
+        let open = Vec::from_iter(answers.iter_mut().filter(|it| it.is_ok()));
+        for ((answer, message), result) in open.into_iter().zip(&valid).zip(results) {
+            let held = match result {
+                Err(error) if opened.name.is_fifo() && error.code() == Some(Code::IdReuse.as_str()) => {
+                    Box::pin(self.sqs.confirm_original(queue, &message.id)).await
+                }
+                result => result.map(drop).map_err(Error::from),
+            };
+            if let Err(error) = held {
+                *answer = Err(error);
+            }
+        }
+        Ok(answers)
+    }
+}
+
+impl Sqs {
+    /// The current time, raised so that it increases with each message.
+    fn next_time_us(&self, now_ms: u64) -> u64 {
+        let mut last = lock(&self.last_sent_us);
+        *last = (*last + 1).max(now_ms * 1000);
+        *last
+    }
+
+    /// A duplicate may be the retry of a send that failed for lack of a copy. So it succeeds only if the original has ended, or if two
+    /// clouds hold it.
+    async fn confirm_original(&self, queue: &Queue, id: &str) -> Result<(), Error> {
+        let read = |cloud: OneCloud| async move { cloud.message(queue.name(), id).await };
+        let content = |it: &Message| match it.stage {
+            Stage::Voting => None,
+            stage if Stage::HELD.contains(&stage) => {
+                Some(Ok((it.attributes.clone(), String::from_utf8(payload(it).ok()?).ok()?)))
+            }
+            ended => Some(Err(ended)),
+        };
+        match self.cluster.client.quorum_by("the original of a duplicate", read, content).await?.0.into_inner() {
+            Err(Stage::TimeoutExceeded) => {
+                let why = "a message with this deduplication id missed its quorum; send it again in a minute";
+                Err(Kind::ServiceUnavailable.because(why))
+            }
+            // Publishing it again waits for the copy. A global-quorum message is FINAL by now, and the proxy must not sign a content
+            // that only the home vouches for.
+            Ok((stored, body)) if queue.guarantee() != Guarantee::GlobalQuorum => {
+                queue.publish_all(&[outgoing(queue, id, &stored, &body)?], COPIED).await?.remove(0)?;
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Entry {
+    /// Checks the message, and returns the attributes to store with its body.
+    fn attributes(&self, opened: &Opened, sent_us: u64) -> Result<Stored, Error> {
+        let settings = &opened.configured.settings;
+        self.check(settings.max_message_bytes.unwrap_or(MAX_MESSAGE_BYTES))?;
+        let mut delay = within("DelaySeconds", self.delay_seconds, 0..=MAX_DELAY_SECONDS)?;
+        let mut stored = Stored::from([(SENT.into(), sent_us.to_string())]);
+        if opened.name.is_fifo() {
+            if delay.take().is_some_and(|seconds| seconds > 0) {
+                return Err(invalid("a message of a FIFO queue takes no DelaySeconds; set that on the queue"));
+            }
+            stored.insert(GROUP.into(), required("MessageGroupId", self.message_group_id.clone())?);
+            let by_content = || settings.deduplicates_by_content.then(|| digest(&self.message_body));
+            let id = self.message_deduplication_id.clone().or_else(by_content);
+            let why = "send a MessageDeduplicationId, or set ContentBasedDeduplication on the queue";
+            stored.insert(DEDUPLICATION_ID.into(), id.ok_or_else(|| invalid(why))?);
+        } else if self.message_deduplication_id.is_some() {
+            return Err(invalid("only a FIFO queue takes a MessageDeduplicationId"));
+        } else {
+            stored.extend(self.message_group_id.clone().map(|group| (UNORDERED_GROUP.into(), group)));
+        }
+        if let seconds @ 1.. = delay.unwrap_or(settings.delay_seconds) {
+            stored.insert(DELAY.into(), seconds.saturating_mul(1000).to_string());
+        }
+        for (name, attribute) in &self.message_system_attributes.0 {
+            let trace = attribute.string_value.clone().filter(|_| name == "AWSTraceHeader");
+            let why = "the only message system attribute is the string AWSTraceHeader";
+            stored.insert(TRACE.into(), trace.ok_or_else(|| invalid(why))?);
+        }
+        self.message_attributes.write(&mut stored)?;
+        Ok(stored)
+    }
+
+    fn check(&self, max_bytes: u64) -> Result<(), Error> {
+        let bytes = self.size();
+        if bytes as u64 > max_bytes {
+            return Err(invalid(format!(
+                "the message has {bytes} bytes, and the limit is {max_bytes}; store the data elsewhere and send its address"
+            )));
+        }
+        check_characters(required("MessageBody", Some(&self.message_body).filter(|it| !it.is_empty()))?)?;
+        let is_id = |id: &String| (1..=MAX_ID_BYTES).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_graphic());
+        for (name, id) in
+            [("MessageGroupId", &self.message_group_id), ("MessageDeduplicationId", &self.message_deduplication_id)]
+        {
+            if !id.iter().all(is_id) {
+                return Err(invalid(format!(
+                    "{name} must be 1 to {MAX_ID_BYTES} ASCII letters, digits or punctuation marks"
+                )));
+            }
+        }
+        self.message_attributes.check()
+    }
+
+    fn size(&self) -> usize {
+        self.message_body.len() + self.message_attributes.size()
+    }
+
+    fn answer(&self, id: String, sequence_number: Option<&String>) -> Value {
+        let members = [
+            ("MessageId", Some(id)),
+            ("MD5OfMessageBody", Some(md5_hex(self.message_body.as_bytes()))),
+            ("MD5OfMessageAttributes", self.message_attributes.md5()),
+            ("MD5OfMessageSystemAttributes", self.message_system_attributes.md5()),
+            ("SequenceNumber", sequence_number.cloned()),
+        ];
+        members.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+}
+
+async fn message_id(opened: &Opened, stored: &Stored, now_ms: u64) -> Result<String, Error> {
+    let Some(key) = stored.get(DEDUPLICATION_ID) else { return Ok(uuid(&loopback::token())) };
+    let settings = &opened.configured.settings;
+    let group = stored.get(GROUP).filter(|_| settings.deduplicates_per_group);
+    let id = |minutes_ago: u64| {
+        let minute = (now_ms / 60_000).saturating_sub(minutes_ago);
+        uuid(&digest(&json!([opened.name, settings.generation, group, key, minute]).to_string()))
+    };
+    let earlier = Vec::from_iter((1..DEDUPLICATION_MINUTES).map(|ago| if_accepted(&opened.queue, id(ago))));
+    Ok(try_join_all(earlier).await?.into_iter().flatten().next().unwrap_or_else(|| id(0)))
+}
+
+/// Returns the id if the queue has accepted a message under it.
+async fn if_accepted(queue: &Queue, id: String) -> Result<Option<String>, Error> {
+    let found =
+        queue.settling().message(queue.name(), &id).await.map(|it| it.map(|it| it.stage != Stage::TimeoutExceeded));
+    let found = found.or_else(|error| error.recover(|it| (it.code == Code::NotFound.as_str()).then_some(false)))?;
+    Ok(found
+        .believe("the message is published under some id in any case, so a lie causes at most a duplicate")
+        .then_some(id))
+}
+
+fn outgoing(queue: &Queue, id: &str, stored: &Stored, body: &str) -> Result<Outgoing, Error> {
+    let source = queue.name().source();
+    let mut event = BTreeMap::from_iter(stored.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    event.extend([("specversion", "1.0"), ("id", id), ("source", &source), ("type", PLAIN)]);
+    event.extend([("datacontenttype", "text/plain"), ("data", body)]);
+    Ok(queue.read(&serde_json::to_string(&event)?)?)
+}
