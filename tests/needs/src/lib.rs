@@ -49,6 +49,7 @@ needs! {
     Focus: "Install Python 3.12 or micromamba, then the FOCUS validator (tests/focus/setup).",
     Go: "Install Go and golang.org/x/mod (tests/stock/setup-go).",
     IsoCodes: "Install the package iso-codes.",
+    Kubernetes: "Install micromamba, then kube-controller-manager and Python's client (tests/kubernetes/setup).",
     LabPrograms: "Install the servers and network tools that run in a private network (.ci/setup).",
     LoopDevices: "Run as root on Linux 4.20 or newer with loop devices, and install e2fsprogs (jepsen/setup).",
     Moto: "Install moto, which stands in for Route 53 (.ci/setup).",
@@ -62,6 +63,7 @@ needs! {
     Registry: "Install docker-registry (.ci/setup).",
     Root: "Run as root.",
     SharedData: "Set TERCET_TEST_DATA to the absolute path of the third-party data files.",
+    SqsClients: "Install Node.js, then Celery and sqs-consumer (tests/sqs/setup).",
     Strace: "Install strace (jepsen/setup).",
 }
 

@@ -202,6 +202,18 @@ impl Run {
                 let done = self.dashboard.post(&self.dashboard.origin, plan.plan(), "");
                 check(done.status == 303, || done.text)?;
             }
+            Step::Request { method, path, body } if path.starts_with("apis/") => {
+                let client = crate::kubernetes::Kubeconfig::read(&self.cluster.scratch().join("proxy.kubeconfig"));
+                let reply = try_eventually(LIMIT, &mut || {
+                    let reply = client.call(method, path, &serde_json::from_str(body).unwrap_or_default());
+                    check(reply.status != 409, || reply.text()).map(|()| reply)
+                })?;
+                check(reply.status < 300 && !is_forged(&reply.text()), || reply.text())?;
+            }
+            Step::Request { path, body, .. } if path.starts_with("AmazonSQS.") => {
+                let said = crate::sqs::call(&self.cluster.scratch(), path, body)?;
+                check(!is_forged(&said), || said)?;
+            }
             Step::Request { method, path, body } => {
                 let (mut curl, socket) = (Command::new("curl"), self.cluster.scratch().join("proxy.sock"));
                 eventually("the proxy listens", LIMIT, || UnixStream::connect(&socket).map_err(|it| it.to_string()));

@@ -1,0 +1,223 @@
+"""What moto cannot judge: Tercet's guarantees, limits and rights, and its other API."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+import sidecar
+from botocore.exceptions import ClientError
+from sidecar import Proxy, declare, tercet
+
+FIFO = {"FifoQueue": "true", "ContentBasedDeduplication": "true"}
+UNSUPPORTED = "AWS.SimpleQueueService.UnsupportedOperation"
+MISSING = "AWS.SimpleQueueService.NonExistentQueue"
+
+
+@pytest.fixture(scope="module")
+def proxy() -> Iterator[Proxy]:
+    with sidecar.proxy() as proxy:
+        yield proxy
+
+
+@pytest.fixture(scope="module")
+def sqs(proxy: Proxy) -> Any:
+    return proxy.client()
+
+
+def create(sqs: Any, name: str, **attributes: str) -> str:
+    return str(sqs.create_queue(QueueName=name, Attributes=attributes)["QueueUrl"])
+
+
+def attribute(sqs: Any, url: str, name: str = "ApproximateNumberOfMessages") -> str:
+    return str(sqs.get_queue_attributes(QueueUrl=url, AttributeNames=[name])["Attributes"][name])
+
+
+def take(sqs: Any, url: str) -> Any:
+    answer = sqs.receive_message(
+        QueueUrl=url, WaitTimeSeconds=20, MessageAttributeNames=["All"], AttributeNames=["All"]
+    )
+    return answer["Messages"][0]
+
+
+def refusal(action: Any, **parameters: Any) -> str:
+    with pytest.raises(ClientError) as caught:
+        action(**parameters)
+    return str(caught.value.response["Error"]["Code"])
+
+
+@pytest.mark.parametrize("guarantee", ["at-least-once", "broadcast", "global-quorum"])
+def test_a_message_from_either_api_is_read_through_the_other(sqs: Any, guarantee: str, tmp_path: Path) -> None:
+    declare(f"default/{guarantee}", guarantee)
+    url, body = sqs.get_queue_url(QueueName=guarantee)["QueueUrl"], '{"z": 1.50,\r\n "a": "😀"} '
+    attributes = {"k": {"DataType": "Binary", "BinaryValue": bytes(2000)}}
+    for _ in range(2):
+        sqs.send_message(QueueUrl=url, MessageBody=body, MessageAttributes=attributes)
+    assert tercet("queue", "consume", guarantee, "--count", "1", "--cloud", "aws", "--", "cat") == body
+    assert take(sqs, url)["MessageAttributes"] == attributes
+
+    tercet("queue", "publish", guarantee, '{"a": 1}', "--id", "json", "--group", "g")
+    got = take(sqs, url)
+    assert (got["MessageId"], got["Body"], got["Attributes"]["MessageGroupId"]) == ("json", '{"a":1}', "g")
+    (tmp_path / "binary").write_bytes(b"\xff\x00")
+    tercet("queue", "publish", guarantee, "--file", str(tmp_path / "binary"), "--content-type", "image/png")
+    got = take(sqs, url)
+    assert (got["Body"], got["MessageAttributes"]["tercet.encoding"]["StringValue"]) == ("/wA=", "base64")
+
+
+def test_a_bad_entry_fails_alone_and_the_largest_body_fits(sqs: Any) -> None:
+    url, largest = create(sqs, "limits"), '"' * 2**18
+    entries: list[dict[str, Any]] = [{"MessageBody": body} for body in (largest + "x", "\0", "", largest)]
+    for name, kind, text in [("a", "String", "x" * 30_000), ("AWS.a", "String", "x"), ("a", "Number", "x")]:
+        entries.append({"MessageBody": "x", "MessageAttributes": {name: {"DataType": kind, "StringValue": text}}})
+    answer = sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": str(at), **it} for at, it in enumerate(entries)])
+    invalid = "InvalidParameterValue"
+    assert [it["Code"] for it in answer["Failed"]] == [
+        invalid,
+        "InvalidMessageContents",
+        "MissingParameter",
+        *[invalid] * 3,
+    ]
+    assert [it["Id"] for it in answer["Successful"]] == ["3"]
+    assert take(sqs, url)["Body"] == largest
+    assert refusal(sqs.send_message, QueueUrl=url, MessageBody="x" * 5_000_000) == invalid
+    assert refusal(sqs.set_queue_attributes, QueueUrl=url, Attributes={"KmsMasterKeyId": "k"}) == UNSUPPORTED
+    assert refusal(sqs.tag_queue, QueueUrl=url, Tags={"a": "b"}) == UNSUPPORTED
+
+
+def test_another_proxy_applies_the_attributes_and_takes_the_receipt(sqs: Any) -> None:
+    url = create(sqs, "Slow_Jobs", DelaySeconds="1", ReceiveMessageWaitTimeSeconds="20")
+    with sidecar.proxy() as other:
+        client, begun = other.client(), time.monotonic()
+        client.send_message(QueueUrl=url, MessageBody="x")
+        [first] = client.receive_message(QueueUrl=url, VisibilityTimeout=0)["Messages"]
+        assert time.monotonic() - begun > 0.9
+        second = take(client, url)
+    late = {"QueueUrl": url, "ReceiptHandle": first["ReceiptHandle"]}
+    assert refusal(sqs.delete_message, **late) == "ReceiptHandleIsInvalid"
+    assert refusal(sqs.change_message_visibility, **late, VisibilityTimeout=5).endswith("MessageNotInflight")
+    for _ in range(2):
+        sqs.delete_message(QueueUrl=url, ReceiptHandle=second["ReceiptHandle"])
+    assert attribute(sqs, url, "ApproximateNumberOfMessagesNotVisible") == "0"
+
+
+@pytest.mark.parametrize("guarantee", ["at-least-once", "global-quorum"])
+def test_a_duplicate_is_dropped_also_after_its_original_is_deleted(sqs: Any, guarantee: str) -> None:
+    declare(f"default/{guarantee}--fifo", guarantee)
+    url, ids = f"{guarantee}.fifo", {"MessageGroupId": "g", "MessageDeduplicationId": "1"}
+    answer = sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": it, "MessageBody": it, **ids} for it in "ab"])
+    got = take(sqs, url)
+    assert (got["Body"], [it["MessageId"] for it in answer["Successful"]]) == ("a", [got["MessageId"]] * 2)
+    sqs.delete_message(QueueUrl=url, ReceiptHandle=got["ReceiptHandle"])
+    sqs.send_message(QueueUrl=url, MessageBody="a", **ids)
+    assert attribute(sqs, url) == "0"
+
+
+@pytest.mark.skipif("SQS_FAKETIME" not in os.environ, reason="it needs the path of libfaketime")
+def test_the_same_body_is_new_after_five_minutes(sqs: Any) -> None:
+    url = create(sqs, "window.fifo", **FIFO)
+    sqs.send_message(QueueUrl=url, MessageBody="x", MessageGroupId="g")
+    for later, count in [("+3m", "1"), ("+5m", "2")]:
+        env = {"LD_PRELOAD": os.environ["SQS_FAKETIME"], "FAKETIME": later, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+        with sidecar.proxy(env=env) as other:
+            other.client().send_message(QueueUrl=url, MessageBody="x", MessageGroupId="g")
+        assert attribute(sqs, url) == count
+
+
+def test_a_queue_that_is_created_again_starts_empty(sqs: Any) -> None:
+    for _ in range(2):
+        with ThreadPoolExecutor() as pool:
+            [url] = set(pool.map(lambda _: create(sqs, "again.fifo", **FIFO), range(3)))
+        assert attribute(sqs, url) == "0"
+        sqs.send_message(QueueUrl=url, MessageBody="x", MessageGroupId="g")
+        assert attribute(sqs, url) == "1"
+        sqs.delete_queue(QueueUrl=url)
+        assert refusal(sqs.delete_queue, QueueUrl=url) == MISSING
+
+
+def test_a_dead_letter_queue_counts_redrives_and_purges(sqs: Any) -> None:
+    dead = create(sqs, "work-dead")
+    arn = attribute(sqs, dead, "QueueArn")
+    url = create(sqs, "work", RedrivePolicy=json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": "1"}))
+    assert sqs.list_dead_letter_source_queues(QueueUrl=dead)["queueUrls"] == [url]
+    pages = sqs.get_paginator("list_queues").paginate(QueueNamePrefix="work", PaginationConfig={"PageSize": 1})
+    assert [page["QueueUrls"] for page in pages] == [[url], [dead]]
+
+    def fail() -> None:
+        sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=take(sqs, url)["ReceiptHandle"], VisibilityTimeout=0)
+
+    sqs.send_message(QueueUrl=url, MessageBody="x")
+    fail()
+    sqs.purge_queue(QueueUrl=url)
+    assert refusal(sqs.receive_message, QueueUrl=dead) == UNSUPPORTED
+    assert refusal(sqs.delete_queue, QueueUrl=url) == UNSUPPORTED
+    assert refusal(sqs.start_message_move_task, SourceArn=arn, DestinationArn=arn) == UNSUPPORTED
+    assert (attribute(sqs, url), attribute(sqs, dead)) == ("0", "1")
+    sqs.start_message_move_task(SourceArn=arn)
+    assert (attribute(sqs, url), attribute(sqs, dead)) == ("1", "0")
+    fail()
+    sqs.purge_queue(QueueUrl=dead)
+    assert "Messages" not in sqs.receive_message(QueueUrl=dead)
+
+
+def test_a_caller_needs_the_secret(proxy: Proxy) -> None:
+    assert refusal(sidecar.client(proxy.url, "wrong").list_queues) == "SignatureDoesNotMatch"
+    for headers, kind in [({}, "MissingAuthenticationToken"), ({"Origin": "null"}, "AccessDenied")]:
+        with pytest.raises(urllib.error.HTTPError) as caught:
+            urllib.request.urlopen(urllib.request.Request(proxy.url, b"{}", headers))
+        assert (caught.value.code, json.load(caught.value)["__type"]) == (403, f"com.amazonaws.sqs#{kind}")
+
+
+def test_a_caller_has_only_the_rights_of_the_proxy(sqs: Any, tmp_path: Path) -> None:
+    url = create(sqs, "guarded")
+    sqs.send_message(QueueUrl=url, MessageBody="x")
+    tercet("apply", "-f", "-", stdin='[[tenant]]\nname = "other"\n')
+    for name, right in [("viewer", "default=viewer"), ("stranger", "other=tenant-admin")]:
+        context = str(tmp_path / name)
+        tercet("account", "create", name, "--right", right, "--context-out", context)
+        with sidecar.proxy("--context", context, "--sqs-tenant", "default") as limited:
+            client = limited.client()
+            assert refusal(client.send_message, QueueUrl=url, MessageBody="x") == "AccessDenied"
+            assert refusal(client.create_queue, QueueName="new") == "AccessDenied"
+            for action in (client.receive_message, client.purge_queue, client.delete_queue):
+                assert refusal(action, QueueUrl=url) == "AccessDenied"
+            if name == "viewer":
+                assert attribute(client, url) == "1"
+    with sidecar.proxy("--context", context, "--sqs-tenant", "other") as own:
+        client = own.client()
+        created = create(client, "guarded", DelaySeconds="1")
+        assert client.list_queues()["QueueUrls"] == [created]
+        assert refusal(sqs.purge_queue, QueueUrl=created) == MISSING
+    assert attribute(sqs, url) == "1"
+
+
+def test_an_operator_cannot_delete_a_queue_and_the_attempt_purges_nothing(sqs: Any, tmp_path: Path) -> None:
+    url, context = create(sqs, "kept"), str(tmp_path / "operator")
+    tercet("account", "create", "worker", "--right", "default=operator", "--context-out", context)
+    with sidecar.proxy("--context", context, "--sqs-tenant", "default") as limited:
+        client = limited.client()
+        client.send_message(QueueUrl=create(client, "kept"), MessageBody="x")
+        assert refusal(client.delete_queue, QueueUrl=url) == "AccessDenied"
+        assert take(client, url)["Body"] == "x"
+
+
+def test_a_stopping_proxy_waits_for_the_deletion(sqs: Any) -> None:
+    url = create(sqs, "stopping", VisibilityTimeout="600")
+    sqs.send_message(QueueUrl=url, MessageBody="x")
+    with sidecar.proxy("--grace", "10m") as stopping:
+        client = stopping.client()
+        handle = take(client, url)["ReceiptHandle"]
+        stopping.process.terminate()
+        with pytest.raises(ClientError, match="ServiceUnavailable"):
+            for _ in range(10):
+                client.receive_message(QueueUrl=url, WaitTimeSeconds=5)
+        client.delete_message(QueueUrl=url, ReceiptHandle=handle)
+        assert stopping.process.wait(60) == 0
