@@ -12,6 +12,7 @@ use axum::{Json, Router};
 use std::sync::Arc;
 use tercet::statuses::Role;
 use tercet_core::ids::{LeaseId, TenantId};
+use tercet_core::quote::Command;
 
 const SERVED: &str = "Tercet's proxy serves only get, create and update of leases in coordination.k8s.io/v1";
 
@@ -83,8 +84,10 @@ fn role(namespace: &str, name: &str) -> Result<Role, Status> {
 fn answer((tenant, role): &Role, name: String, record: Result<Record, Status>) -> Result<Json<Lease>, Status> {
     let Record { resource_version, spec } = record.map_err(|status| match status.reason {
         Reason::NotFound => Reason::NotFound.with(format!(
-            "lease {name} needs the role {tenant}/{role}; run `tercet tenant create {tenant}` if that tenant is new, and \
-             `tercet role create {role} --tenant {tenant} --lease 30s`, or longer than the program's lease duration"
+            "lease {name} needs the role {tenant}/{role}, with a longer lease than the program's; run `{}`, \
+             after `{}` if the tenant is new",
+            Command::new("tercet role create").arg(role).option("--tenant", tenant).words("--lease 30s"),
+            Command::new("tercet tenant create").arg(tenant),
         )),
         _ => status,
     })?;
