@@ -44,18 +44,10 @@ pub struct Request<'a> {
 impl Api {
     /// Trusts the cluster's own authority alone, and carries the admin token, bound to the cloud that it asks.
     pub fn new(data_dir: &Path) -> Self {
-        // It fails if another test of this process was first, which chose the same.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let context = read_context(data_dir);
         let file = |key: &str| data_dir.join(context[key].as_str().expect("a path"));
         let pem = std::fs::read(file("ca")).expect("the context's authority is readable");
         let token = std::fs::read_to_string(file("token_file")).expect("the context's token is readable");
-        let client = reqwest::Client::builder()
-            .tls_certs_only(reqwest::Certificate::from_pem_bundle(&pem).expect("the authority is PEM"))
-            .no_proxy()
-            .timeout(REQUEST_LIMIT)
-            .build()
-            .expect("TLS can be set up");
         let lists = std::fs::read(data_dir.join(LISTS_FILE)).ok();
         let lists: MemberLists = lists.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let mut clouds = Vec::new();
@@ -66,7 +58,20 @@ impl Api {
             let replaced = lists.root_updates.iter().filter(|it| it.cloud == name && it.successor.is_some()).count();
             clouds.extend(urls.map(|url| (format!("{url}/"), name.clone(), replaced as u32)));
         }
-        Self { client, token: token.trim().to_owned(), clouds }
+        Self { clouds, ..Self::trusting(&pem, token.trim()) }
+    }
+
+    /// Trusts only the authorities in `pem`, and sends this token unchanged.
+    pub fn trusting(pem: &[u8], token: &str) -> Self {
+        // It fails if another test of this process was first, which chose the same.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let client = reqwest::Client::builder()
+            .tls_certs_only(reqwest::Certificate::from_pem_bundle(pem).expect("the authority is PEM"))
+            .no_proxy()
+            .timeout(REQUEST_LIMIT)
+            .build()
+            .expect("TLS can be set up");
+        Self { client, token: token.to_owned(), clouds: Vec::new() }
     }
 
     pub fn get(&self, url: &str) -> Request<'_> {
