@@ -247,7 +247,7 @@ impl<'a> Rater<'a> {
 
     fn under(rules: u32, records: &'a dyn Records, book: &'a PriceBook, name: &'a str) -> Result<Self, Broken> {
         let ((terms, periods_from), height) = (terms::read(rules, records, book, name)?, book.height());
-        let (customer, factors) = (history(records, name, height)?, Factors::read(records, name, height)?);
+        let (customer, factors) = (terms::existence(records, name, height)?, Factors::read(records, name, height)?);
         Ok(Self {
             records,
             book,

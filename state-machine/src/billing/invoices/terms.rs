@@ -6,7 +6,7 @@ use crate::base::records::{Broken, Records};
 use crate::base::rules::PERIODS_SINCE;
 use crate::billing::ledger::Ledger;
 use crate::billing::rating::{History, Line, PriceBook, fixed_lines, periods};
-use crate::billing::{CUSTOMER, CustomerSpec, Day, Month};
+use crate::billing::{CUSTOMER, CustomerSpec, Day, Month, hold};
 use crate::{audit, register};
 
 /// A customer's terms on each day, and the first month that is rated by periods, if `rules` have them.
@@ -26,6 +26,20 @@ pub(super) fn read(
         Some(first) => (earlier()?.continued(first.first_day(), periods), Some(first)),
         None => (periods, Some(Month(0))),
     })
+}
+
+/// A customer's spec on each day. One that is first declared while months are held may have been lost in the restore,
+/// so it exists from its `terms_from` on.
+pub(super) fn existence(records: &dyn Records, name: &str, height: u64) -> Result<History<CustomerSpec>, Broken> {
+    let history = super::history(records, name, height)?;
+    if let Some((day, spec)) = history.on_or_after(Day(0))
+        && let Some(from) = spec.terms_from.filter(|from| *from < day)
+        && let Some(created) = register::version(records, &ObjectId::new(CUSTOMER, name), 1)?
+        && let Some(held) = hold::at(records, created.height)?
+    {
+        return Ok(history.starting(from.max(held.month.first_day())));
+    }
+    Ok(history)
 }
 
 /// The last month that closed under rules without periods, if the customer was declared by then.

@@ -52,6 +52,13 @@ impl<T: DeserializeOwned> History<T> {
         Ok(Self(days))
     }
 
+    /// Moves the first spec to an earlier day.
+    pub fn starting(mut self, day: Day) -> Self {
+        let first = self.0.pop_first();
+        self.0.extend(first.map(|(own, spec)| (own.min(day), spec)));
+        self
+    }
+
     /// Replaces everything from `day` on by that part of `later`.
     pub fn continued(mut self, day: Day, mut later: Self) -> Self {
         self.0.split_off(&day);

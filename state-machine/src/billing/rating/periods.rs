@@ -118,6 +118,7 @@ impl<'a> Schedule<'a> {
         let (book, Version { spec, day, from, is_dated, .. }) = (self.book, version);
         let all = BTreeSet::from_iter(Term::all_of(book, spec).chain(self.changes.keys().copied()));
         let (edited, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|term| term.differs(book, before, spec));
+        let keeps_months = version.rules >= PERIODS_SINCE && !edited.is_empty();
         if edited.is_empty() {
             // Under earlier rules, removing the day also moved a scheduled change, to tomorrow.
             if spec.terms_from == before.terms_from || !(*is_dated || version.rules < PERIODS_SINCE) {
@@ -139,7 +140,7 @@ impl<'a> Schedule<'a> {
             }
         }
         if *is_dated && from <= day {
-            others.into_iter().for_each(|term| self.backdate(term, version));
+            others.into_iter().for_each(|term| self.backdate(term, version, keeps_months));
         }
     }
 
@@ -202,14 +203,16 @@ impl<'a> Schedule<'a> {
     }
 
     /// A past day also dates the terms that changed after it, except for scheduled changes.
-    fn backdate(&mut self, term: Term<'a>, version: &Version<CustomerSpec>) {
+    /// With `keeps_months`, changes that are dated in a later month stay too.
+    fn backdate(&mut self, term: Term<'a>, version: &Version<CustomerSpec>, keeps_months: bool) {
         if version.rules < PERIODS_SINCE && matches!(term, Term::Included(_)) {
             return;
         }
         let changes = self.changes.entry(term).or_default();
         let later = changes.split_off(&version.from).into_iter();
         for (day, change) in later {
-            changes.insert(if change.is_dated && day > version.day { day } else { version.from }, change);
+            let stays = day > version.day || (keeps_months && day.month() > version.from.month());
+            changes.insert(if change.is_dated && stays { day } else { version.from }, change);
         }
     }
 

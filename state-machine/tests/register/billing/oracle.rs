@@ -84,8 +84,9 @@ impl Oracle {
         }
         if way == Way::Dated && from <= today {
             self.agreed.sort_by_key(|it| it.1);
+            let last = today.min(MONTHS[month_of(from) + 1] - 1);
             let begun =
-                self.agreed.iter_mut().filter(|it| it.3 == Way::Undated || (it.3 == Way::Dated && it.1 <= today));
+                self.agreed.iter_mut().filter(|it| it.3 == Way::Undated || (it.3 == Way::Dated && it.1 <= last));
             begun.for_each(|it| it.1 = it.1.min(from));
         }
         self.agreed.push((term, from, value, way));

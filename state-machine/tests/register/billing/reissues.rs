@@ -142,6 +142,7 @@ fn after_a_restore_due_months_wait_for_the_lost_usage_and_terms_until_they_are_r
     shop.put("price", "later", price("a", "2", "1970-02-15"));
     let charges = json!([{ "month": FEBRUARY, "text": "Setup", "amount": 7 }]);
     shop.put("customer", "acme", json!({ "tier": "gold", "termsFrom": "1970-02-15", "charges": charges }));
+    shop.put("customer", "lost", json!({ "monthlyFee": "40", "termsFrom": "1970-02-15" }));
     close(&mut shop, "04");
     assert_eq!((held(&shop), shop.closed("acme", FEBRUARY)), (Some(FEBRUARY), None));
     let release = |cut| [("invoice-release", "cluster", json!({ "cut": cut }))];
@@ -150,6 +151,7 @@ fn after_a_restore_due_months_wait_for_the_lost_usage_and_terms_until_they_are_r
     shop.count();
     shop.renew_gcp();
     assert_eq!([FEBRUARY, MARCH].map(|month| shop.closed("acme", month).unwrap().total), [67, 10].map(Money::whole));
+    assert_eq!(shop.closed("lost", FEBRUARY).unwrap().total, Money::whole(40));
     shop.count();
     restore_at(&mut shop, "05-10T00:00");
     assert_eq!(held(&shop), Some(MARCH.next()), "the first release does not cover a second restore");

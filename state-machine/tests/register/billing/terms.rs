@@ -39,6 +39,15 @@ fn scheduled_changes_keep_their_days_until_they_are_moved_or_withdrawn() {
 }
 
 #[test]
+fn backdating_one_term_leaves_another_in_its_later_month() {
+    let mut shop = Shop::new();
+    declare(&mut shop, "01-01T08:00", plan("bronze", 10, None));
+    declare(&mut shop, "01-10T08:00", plan("bronze", 300, Some("02-01")));
+    let periods = declare(&mut shop, "02-02T08:00", plan("gold", 300, Some("01-20")));
+    assert_eq!(periods, ["01-01 bronze 10", "01-20 gold 10", "02-01 gold 300"]);
+}
+
+#[test]
 fn an_old_day_dates_no_new_change() {
     let mut shop = Shop::new();
     let multiplier = |milli: u32| json!({ "tiers": { "bronze": milli }, "termsFrom": "1970-01-01" });

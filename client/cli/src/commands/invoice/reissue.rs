@@ -60,6 +60,15 @@ pub async fn run(globals: &Globals, command: &Reissue) -> Result<(), Failure> {
     (order.customer, order.month, order.invoice) = (customer.clone(), *month, old.number.clone());
     order.buyer = spec::<CustomerSpec>(cluster, CUSTOMER, customer).await?.buyer;
     (order.tax_ppm, order.tax_note) = (command.tax, command.tax_note.clone());
+    let lines = &old.invoice.lines;
+    if (command.tax.is_some() || command.tax_note.is_some())
+        && lines.iter().all(|line| line.corrects.is_some())
+        && let Some(line) = lines.iter().find(|line| line.tax_ppm.unwrap_or(0) != command.tax.unwrap_or(0))
+        && let Some(first) = &line.corrects
+    {
+        let why = format!("invoice {} takes its tax from {first}, which it corrects; reissue that one", old.number);
+        return Err(Failure::new(REFUSED, why));
+    }
     let corrected = order.corrected(&old.invoice, &settings);
     if corrected == old.invoice {
         tercet::tell!("nothing to correct in invoice {}; declare other parties, or pass another --tax", old.number);

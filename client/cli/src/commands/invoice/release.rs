@@ -30,7 +30,7 @@ pub async fn run(globals: &Globals, Release { change }: &Release) -> Result<(), 
     let (Some(hold), _) = state(cluster).await? else {
         return Err(Failure::new(
             REFUSED,
-            "no month is held, so there is nothing to release; see `tercet invoice list`",
+            "no month is held, so there is nothing to release; just after a restore, run `tercet audit snapshot` first",
         ));
     };
     if !globals.is_json() {
