@@ -76,7 +76,7 @@ impl Call<'_> {
         for ((answer, message), result) in open.into_iter().zip(&valid).zip(results) {
             let held = match result {
                 Err(error) if opened.name.is_fifo() && error.code() == Some(Code::IdReuse.as_str()) => {
-                    Box::pin(self.sqs.confirm_original(queue, &message.id)).await
+                    Box::pin(self.sqs.confirm_original(&opened, &message.id)).await
                 }
                 result => result.map(drop).map_err(Error::from),
             };
@@ -98,7 +98,12 @@ impl Sqs {
 
     /// A duplicate may be the retry of a send that failed for lack of a copy. So it succeeds only if the original has ended, or if two
     /// clouds hold it.
-    async fn confirm_original(&self, queue: &Queue, id: &str) -> Result<(), Error> {
+    async fn confirm_original(&self, opened: &Opened, id: &str) -> Result<(), Error> {
+        // With cached settings, the original may belong to a queue that another proxy has deleted since.
+        let Opened { queue, configured, .. } = &self.open_current(opened.name.clone()).await?;
+        if configured.settings.generation != opened.configured.settings.generation {
+            return Err(Kind::ServiceUnavailable.because("the queue was just created again; repeat the send"));
+        }
         let read = |cloud: OneCloud| async move { cloud.message(queue.name(), id).await };
         let content = |it: &Message| match it.stage {
             Stage::Voting => None,
