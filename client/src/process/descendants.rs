@@ -75,7 +75,7 @@ pub fn collect(child: Option<u32>) {
 }
 
 /// Lists the running descendants. Without `/proc`, it lists only `child`.
-fn running(child: Option<u32>) -> Vec<Pid> {
+pub fn running(child: Option<u32>) -> Vec<Pid> {
     let processes = processes();
     if processes.is_empty() {
         return child.and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw).into_iter().collect();

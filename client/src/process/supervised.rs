@@ -135,13 +135,13 @@ impl Kept {
 
     /// Sends SIGTERM to the command and its descendants. The deadline stays as it is.
     pub async fn terminate(&mut self) {
-        self.send_line("end\n").await;
+        self.send_line("finish\n").await;
     }
 
     /// Sends SIGTERM to the command and its descendants, and SIGKILL after `within`.
     pub async fn end(mut self, within: Duration) {
         self.allow(within).await;
-        self.terminate().await;
+        self.send_line("end\n").await;
         if tokio::time::timeout(within + EXIT_TIMEOUT, self.child.wait()).await.is_err() {
             // The supervisor itself hangs, so kill its whole process group.
             if let Some(group) = self.child.id().and_then(|id| i32::try_from(id).ok()) {

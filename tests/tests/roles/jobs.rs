@@ -81,6 +81,13 @@ fn a_stopped_command_keeps_the_role_until_it_exits(cluster: &Cluster) {
     exits(rival, 5, "is held by db1-example");
     std::fs::write(file, "").unwrap();
     exits(leader, 9, "batch is released");
+
+    // The outer shell dies of the signal at once.
+    let job = r#"sh -c 'trap "sleep 1; echo finished; exit" TERM; echo begun; while :; do sleep 0.2; done'; true"#;
+    let wrapped = start(&cli, "batch --once", job);
+    says(&wrapped, "begun");
+    process::signal(wrapped.pid(), Signal::SIGTERM);
+    exits(wrapped, 143, "finished");
 }
 
 fn a_period_is_repeated_until_it_succeeds(cluster: &Cluster) {
@@ -98,6 +105,8 @@ fn a_period_is_repeated_until_it_succeeds(cluster: &Cluster) {
     };
     exits(job(&account("other", "default/other/"), "refused", "true"), 3, "error");
     exits(job(&account("cron", "default/periods/nightly"), "fails", "exit 9"), 9, "begun");
+    let limited = Cli::with_context(cluster.scratch().join("cron.toml"));
+    exits(start(&limited, &format!("batch {ONCE_PER}"), "true"), 3, "error");
     let dying = job(&cli, "dies", "exec sleep 600");
     says(&dying, "begun");
     let standbys = [(); 2].map(|()| job(&cli, "succeeds", "true"));

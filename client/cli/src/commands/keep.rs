@@ -11,11 +11,12 @@ use nix::sys::signal::{Signal, raise};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::IsTerminal;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use tercet::cgroup::Group;
-use tercet::descendants::{adopt_orphans, collect, kill_all, signal_all, take_name};
+use tercet::descendants::{adopt_orphans, collect, kill_all, running, signal_all, take_name};
 use tercet::leases::boottime;
 use tercet::supervised::{EXPIRED, this_program};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -91,19 +92,30 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
     }
     pass_on(&mut inner, first.as_deref()).await;
     let mut collecting = tokio::time::interval(COLLECT);
+    let (mut is_finishing, mut terminated) = (false, None);
     let ended = loop {
+        if terminated.is_some() && running(None).is_empty() {
+            break terminated;
+        }
         let left = until.saturating_sub(boottime());
         if left.is_zero() {
             break None;
         }
         tokio::select! {
             // If the inner keeper was killed by a signal, the command may still run, so this counts as not ended.
-            status = child.wait() => break status.ok().filter(|status| keep.inner || status.code().is_some()),
+            status = child.wait(), if terminated.is_none() => match status.ok() {
+                // A shell dies of SIGTERM at once, while the program that it started is still finishing.
+                Some(status) if is_finishing && status.signal() == Some(Signal::SIGTERM as i32) => terminated = Some(status),
+                status => break status.filter(|status| keep.inner || status.code().is_some()),
+            },
             order = orders.next_line() => {
                 let order = order.ok().flatten();
                 match order.as_deref() {
-                    Some("end") if keep.inner => signal_all(child.id(), Signal::SIGTERM),
-                    Some("end") => {}
+                    Some(order @ ("end" | "finish")) if keep.inner => {
+                        is_finishing = order == "finish";
+                        signal_all(child.id(), Signal::SIGTERM);
+                    }
+                    Some("end" | "finish") => {}
                     Some(order) => match time_of(order) {
                         Some(time) => until = time,
                         None => break None,
@@ -126,7 +138,6 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
         Some(status) => status,
         None => child.wait().await.map_err(|error| trouble("cannot wait for the command", &error))?,
     };
-    use std::os::unix::process::ExitStatusExt;
     if status.signal().is_some_and(|signal| is_late || !keep.inner && signal == EXPIRED as i32) {
         let _ = raise(EXPIRED);
     }

@@ -43,7 +43,7 @@ TERCET_PERIOD has this one's start. Exit code 0 of the command marks it as done 
 candidates then exit with 0. If the command fails or its machine dies, the next candidate runs it again.
 
 After --timeout, the exit code is 5 if another candidate holds the role, 4 if too few clouds vote, 7 if the role is new, and 3 \
-if it is frozen or forbidden.
+if it is frozen or forbidden. Even without --timeout, it is 4 if too few clouds answer in the first 15 s.
 
 Two supervisor processes enforce the deadline, so the command is stopped even if this program and one of them are paused or \
 killed. As root they kill every descendant, whatever its user or capabilities. As another user they kill that user's \
@@ -128,7 +128,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
                 return command.stop_waiting(signal);
             }
             acquired = candidate.acquire(patience) => acquired,
-            () = tell(&candidate, role, &thaw) => unreachable!("it tells for as long as it is asked to"),
+            refusal = tell(&candidate, role, &thaw, period.is_some()) => return Err(refusal),
         };
         let held = match acquired {
             Ok(held) => held,
@@ -186,8 +186,9 @@ async fn not_elected(candidate: &Candidate, (client, tenant, name): Role<'_>, er
     }
 }
 
-/// Says why the role is not held yet, whenever that changes.
-async fn tell(candidate: &Candidate, (client, tenant, name): Role<'_>, thaw: &Command) {
+/// Says why the role is not held yet, whenever that changes. It ends only for a periodic job that may not campaign,
+/// because such jobs would pile up.
+async fn tell(candidate: &Candidate, (client, tenant, name): Role<'_>, thaw: &Command, is_periodic: bool) -> Failure {
     let mut waiting = candidate.waiting();
     if let Ok((RoleState::Starting, why)) = RoleState::explain(client, tenant, name).await {
         tercet::tell!("{why}");
@@ -195,10 +196,12 @@ async fn tell(candidate: &Candidate, (client, tenant, name): Role<'_>, thaw: &Co
     while waiting.changed().await.is_ok() {
         match &*waiting.borrow_and_update() {
             Waiting::Turn => tercet::tell!("the clouds answer; waiting for the role"),
+            Waiting::Clouds(why) if is_periodic && candidate.is_forbidden() => return Failure::new(REFUSED, why),
             Waiting::Clouds(why) => tercet::tell!("too few clouds vote: {why}"),
             Waiting::Frozen => tercet::tell!("the role is frozen: no new holder is elected until you run `{thaw}`"),
         }
     }
+    unreachable!("the candidate keeps the channel open")
 }
 
 /// Runs the command unless the period is done, and records its success before the role is released.
