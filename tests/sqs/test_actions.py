@@ -143,6 +143,15 @@ def test_a_queue_that_is_created_again_starts_empty(sqs: Any) -> None:
         assert refusal(sqs.delete_queue, QueueUrl=url) == MISSING
 
 
+def test_a_message_of_a_deleted_queue_is_no_duplicate_at_another_proxy(sqs: Any) -> None:
+    with sidecar.proxy() as other:
+        for _ in range(2):
+            url = create(sqs, "stale.fifo", **FIFO)
+            other.client(attempts=2).send_message(QueueUrl=url, MessageBody="x", MessageGroupId="g")
+            assert take(sqs, url)["Body"] == "x"
+            sqs.delete_queue(QueueUrl=url)
+
+
 def test_a_dead_letter_queue_counts_redrives_and_purges(sqs: Any) -> None:
     dead = create(sqs, "work-dead")
     arn = attribute(sqs, dead, "QueueArn")
