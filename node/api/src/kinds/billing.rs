@@ -187,7 +187,9 @@ fn terms_effects(change: &Transition<'_>) -> Vec<String> {
         Some(day) if is_changed => {
             format!("the new terms start tomorrow, or on {day} if that day is still to come or was given today")
         }
-        None if is_changed => "the new terms start tomorrow; to correct earlier days, set `terms_from`".into(),
+        None if is_changed => {
+            "the new terms start tomorrow at the earliest; to correct earlier days, set `terms_from`".into()
+        }
         _ => return Vec::new(),
     };
     vec![effect]

@@ -119,7 +119,12 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         |progress: &Arc<Progress>| open(&command, &input, &tenant, meters.as_deref().unwrap_or_default(), progress);
     let source = open(&progress)?;
     let mut overlap = match meters.as_ref().is_some_and(Vec::is_empty) {
-        true if command.replace => return Err(Failure::new(REFUSED, "--replace needs a meter; declare one first")),
+        true if command.replace => {
+            return Err(Failure::new(
+                REFUSED,
+                "--replace needs a meter in this tenant, and the operator right on the tenant",
+            ));
+        }
         true => Overlap { is_incomplete: true, ..Overlap::default() },
         false => overlap(&cluster, &tenant, command.replace, || open(&Arc::default())).await?,
     };
