@@ -17,6 +17,7 @@ const MONTHS: [u32; 7] = [0, 31, 59, 90, 120, 151, 181];
 
 #[test]
 fn after_any_usage_corrections_and_changes_the_invoices_add_up_to_rating_each_month_once() {
+    #[allow(clippy::disallowed_methods, reason = "it chooses the test's seed, outside the state machine")]
     let first = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse::<u64>().unwrap());
     let mut seen = BTreeMap::new();
     for seed in (0..HISTORIES).map(|number| first.wrapping_mul(HISTORIES) + number) {
