@@ -410,6 +410,38 @@ fn an_ordinary_image_gets_its_user_files_and_identity_and_a_command_probes_it(de
     });
 }
 
+#[test]
+fn a_services_role_is_handed_from_replica_to_replica() {
+    let Some([first, second]) = Engine::some() else { return };
+    let Some(device) = Device::on(Some(first)) else { return };
+    second.docker(&["import", &device.path("root.tar"), "web:1"]).unwrap();
+    device.apply(
+        r#"
+        agent = [{ name = "shop/two", witness = true }]
+        device = [{ name = "two", cloud = "azure", agent = "shop/two", address = "127.0.0.8" }]
+        tier = [{ name = "pair", like = "bronze", replicas = 2 }]
+        role = [{ name = "shop/primary", lease = "6s" }]
+        [[service]]
+        name = "shop/web"
+        tier = "pair"
+        image = "web:1"
+        network = "none"
+        command = ["/bin/sleep", "999"]
+        role = "primary"
+        "#,
+    );
+    let (cli, socket, images) = (device.cluster.cli(), second.socket(), device.path("images"));
+    let _agent = cli.start(&["device", "run", "two", "--engine", socket.to_str().unwrap(), "--images", &images]);
+    cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
+    let has_token = |engine: &Engine| engine.docker(&["exec", CONTAINER, "cat", "/run/tercet/token"]).is_ok();
+    let holders = || [&device.engine, &second].map(has_token);
+    let holder = eventually("a replica leads", LIMIT, || holders().iter().position(|it| *it).ok_or(device.output()));
+    for to in [1 - holder, holder] {
+        cli.run(&["role", "handover", "primary", "--tenant", "shop", "--to", ["on-one", "on-two"][to]]).ok();
+        eventually("only the new holder has a token", LIMIT, || check(holders() == [to == 0, to == 1], String::new));
+    }
+}
+
 fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_holds_the_replica_back(
     mut device: Device,
 ) {
