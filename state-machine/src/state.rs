@@ -179,13 +179,15 @@ impl State {
         }
     }
 
-    /// Drops cached replies about erased events, because their receipts contain unsalted hashes.
+    /// Drops cached replies about erased events, because their receipts contain unsalted hashes, and the usage that was
+    /// read ahead from those events.
     fn forget_erased(&mut self, facts: &[Fact]) {
         let erased = facts.iter().filter_map(|fact| match fact {
             Fact::Erasure(erasure::Fact::EventErased { tag, .. }) => Some(*tag),
             _ => None,
         });
         let erased = BTreeSet::from_iter(erased);
+        erased.iter().for_each(|tag| self.domains.billing.forget(tag));
         self.replies.retain(|(_, reply)| match reply {
             Ok(Reply::Submitted(receipts)) => !receipts.iter().flatten().any(|receipt| erased.contains(&receipt.tag)),
             _ => true,

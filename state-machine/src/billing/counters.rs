@@ -6,18 +6,21 @@ use super::meter::{Dimensions, METER, Usage};
 use super::money::Quantity;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, Hash, TenantId};
-use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::records::{Broken, ByHash, Records, RecordsMut};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Frontier, leaf_hash};
 use crate::base::wire::Writer;
 use crate::{audit, register};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 /// The maximum number of usage counters per month, customer and meter. An event that would need one more is recorded as
 /// malformed.
 pub const MAX_COUNTERS: u32 = 10_000;
+/// The decoded counters that stay in memory between pages, of about 500 bytes each. As many totals stay.
+const MAX_DECODED: usize = 32_768;
 
 /// The usage counters, keyed by the event's month, customer, meter, day, invoice month, and the hash of the dimensions.
 const COUNTERS: Table<Stored> = Table::new(Prefix::Counters);
@@ -57,10 +60,11 @@ pub struct Counter {
     pub root: Hash,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Stored {
     meter: String,
-    dimensions: Dimensions,
+    /// Sorted by name. It is encoded like [`Dimensions`], and takes less memory.
+    dimensions: Vec<(String, String)>,
     day: Day,
     invoice_month: Month,
     sum: Quantity,
@@ -77,10 +81,15 @@ struct Earlier {
 }
 
 impl Stored {
+    fn has(&self, dimensions: &Dimensions) -> bool {
+        self.dimensions.len() == dimensions.len()
+            && self.dimensions.iter().zip(dimensions).all(|(own, other)| (&own.0, &own.1) == other)
+    }
+
     fn of(self, customer: &str) -> Counter {
         let Self { meter, dimensions, day, invoice_month, sum, events, .. } = self;
         let (customer, count, root) = (customer.into(), events.size(), events.root());
-        Counter { customer, meter, dimensions, day, invoice_month, count, sum, root }
+        Counter { customer, meter, dimensions: dimensions.into_iter().collect(), day, invoice_month, count, sum, root }
     }
 }
 
@@ -152,57 +161,138 @@ impl Record for Total {}
 impl Record for Month {}
 impl Record for Malformed {}
 
-/// Adds one event's usage to its counter, and returns a leaf with the counter's new state for the Merkle tree of usage
-/// (PROTOCOL.md, "The ledger and the usage tree"). On an error no counter changes.
-pub(super) fn add(
-    records: &mut dyn RecordsMut,
-    (position, meter): (u64, &str),
-    usage: Usage,
-    at: &At,
-) -> Result<Result<Hash, String>, Broken> {
-    let Usage { customer, day, dimensions, quantity } = usage;
-    let (month, invoice_month) =
-        (day.month(), if mutant!(LateUsageInClosedMonth) { day.month() } else { day.month().max(at.open) });
-    let total_key = total_key(month, &customer, meter);
-    let texts = dimensions.iter().flat_map(|(name, value)| [name, value]);
-    let digest = texts.fold(Writer::new("tercet/v1/dimensions"), |out, text| out.lp(text.as_bytes())).hash();
-    let key = [&total_key[..], &day.0.to_be_bytes(), &invoice_month.0.to_be_bytes(), &digest.0[..16]].concat();
-    let (known, mut total) = (COUNTERS.get(records, &key)?, TOTALS.get(records, &total_key)?.unwrap_or_default());
-    let is_new = known.is_none();
-    if is_new && total.counters >= MAX_COUNTERS {
-        let why =
-            format!("the customer has {MAX_COUNTERS} counters for {month}; count by dimensions with fewer values");
-        return Ok(Err(why));
-    }
-    let (first, latest) = known.as_ref().map_or((at.cut, at.cut), |known| known.cuts);
-    let (before, events) = known.map(|known| (known.sum, known.events)).unwrap_or_default();
-    let Some((sum, total_sum)) = before.checked_add(quantity).zip(total.sum.checked_add(quantity)) else {
-        return Ok(Err("the month's total would overflow".into()));
-    };
-    if latest < at.cut {
-        let earlier = Earlier { count: events.size(), sum: before, root: events.root() };
-        EARLIER.put(records, &[&key[..], &at.cut.to_be_bytes()].concat(), &earlier);
-    }
-    let mut counter =
-        Stored { meter: meter.into(), dimensions, day, invoice_month, sum, events, cuts: (first, at.cut) };
-    let event = leaf_hash(&[&position.to_be_bytes()[..], &quantity.0.to_be_bytes()].concat());
-    counter.events.append(event);
-    total = Total { count: total.count + 1, sum: total_sum, counters: total.counters + u32::from(is_new) };
-    COUNTERS.put(records, &key, &counter);
-    TOTALS.put(records, &total_key, &total);
-    if is_new {
-        INVOICED.put(records, &[&prefix(invoice_month, &customer)[..], &month.0.to_be_bytes()].concat(), &month);
-    }
-    let state = Writer::new("tercet/v1/counter").lp(&key).u64(counter.events.size()).raw(&sum.0.to_be_bytes());
-    Ok(Ok(leaf_hash(&state.raw(&event.0).finish())))
+/// Changes counters and totals. It sums a page's events in memory, and keeps the decoded rows for the next page, so
+/// nothing else may write these tables.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Sums {
+    counters: Decoded<Stored>,
+    totals: Decoded<Total>,
+    /// The hashes of the dimensions in the current page. Most events share theirs with others.
+    digests: BTreeMap<Dimensions, Hash>,
 }
 
-/// The quantity that a meter has counted so far for the same customer, day and dimensions as `usage`.
-pub(super) fn counted(records: &dyn Records, meter: &str, usage: &Usage) -> Result<Quantity, Broken> {
-    let day = [&total_key(usage.day.month(), &usage.customer, meter)[..], &usage.day.0.to_be_bytes()].concat();
-    let all = COUNTERS.starting(records, &day, None, usize::MAX)?.into_iter();
-    let same = all.filter(|(_, stored)| stored.dimensions == usage.dimensions);
-    Ok(Quantity(same.fold(0, |sum, (_, stored)| sum.saturating_add(stored.sum.0))))
+impl Sums {
+    /// Adds one event's usage to its counter, and returns a leaf with the counter's new state for the Merkle tree of
+    /// usage (PROTOCOL.md, "The ledger and the usage tree"). On an error no counter changes. The same command must
+    /// call [`Self::write`] afterwards.
+    pub fn add(
+        &mut self,
+        records: &mut dyn RecordsMut,
+        (position, meter): (u64, &str),
+        usage: &Usage,
+        at: &At,
+    ) -> Result<Result<Hash, String>, Broken> {
+        let &Usage { ref customer, day, ref dimensions, quantity } = usage;
+        let month = day.month();
+        let invoice_month = if mutant!(LateUsageInClosedMonth) { month } else { month.max(at.open) };
+        let (total_key, digest) = (total_key(month, customer, meter), self.digest(dimensions));
+        let key = [&total_key[..], &day.0.to_be_bytes(), &invoice_month.0.to_be_bytes(), &digest.0[..16]].concat();
+        let place = self.counters.load(&COUNTERS, records, &key)?;
+        let total_place = self.totals.load(&TOTALS, records, &total_key)?;
+        let (known, total) = (self.counters.get(place), self.totals.get(total_place).copied().unwrap_or_default());
+        let (is_new, before) = (known.is_none(), known.map_or(Quantity::ZERO, |known| known.sum));
+        if is_new && total.counters >= MAX_COUNTERS {
+            let why =
+                format!("the customer has {MAX_COUNTERS} counters for {month}; count by dimensions with fewer values");
+            return Ok(Err(why));
+        }
+        let Some((sum, total_sum)) = before.checked_add(quantity).zip(total.sum.checked_add(quantity)) else {
+            return Ok(Err("the month's total would overflow".into()));
+        };
+        let counter = self.counters.change(place).get_or_insert_with(|| {
+            let (events, cuts) = (Frontier::default(), (at.cut, at.cut));
+            Stored { meter: meter.into(), dimensions: Vec::new(), day, invoice_month, sum, events, cuts }
+        });
+        if !counter.has(dimensions) {
+            counter.dimensions = dimensions.clone().into_iter().collect();
+        }
+        if counter.cuts.1 < at.cut {
+            let earlier = Earlier { count: counter.events.size(), sum: before, root: counter.events.root() };
+            EARLIER.put(records, &[&key[..], &at.cut.to_be_bytes()].concat(), &earlier);
+        }
+        let event = leaf_hash(&[&position.to_be_bytes()[..], &quantity.0.to_be_bytes()].concat());
+        counter.events.append(event);
+        (counter.sum, counter.cuts.1) = (sum, at.cut);
+        *self.totals.change(total_place) =
+            Some(Total { count: total.count + 1, sum: total_sum, counters: total.counters + u32::from(is_new) });
+        if is_new {
+            INVOICED.put(records, &[&prefix(invoice_month, customer)[..], &month.0.to_be_bytes()].concat(), &month);
+        }
+        let state = Writer::new("tercet/v1/counter").lp(&key).u64(counter.events.size()).raw(&sum.0.to_be_bytes());
+        Ok(Ok(state.raw(&event.0).read(leaf_hash)))
+    }
+
+    /// Writes each changed counter and total once.
+    pub fn write(&mut self, records: &mut dyn RecordsMut) {
+        self.counters.write(&COUNTERS, records);
+        self.totals.write(&TOTALS, records);
+        self.digests.clear();
+    }
+
+    /// The quantity that a meter has counted so far for the same customer, day and dimensions as `usage`.
+    pub fn counted(&mut self, records: &mut dyn RecordsMut, meter: &str, usage: &Usage) -> Result<Quantity, Broken> {
+        self.write(records);
+        let day = [&total_key(usage.day.month(), &usage.customer, meter)[..], &usage.day.0.to_be_bytes()].concat();
+        let all = COUNTERS.starting(records, &day, None, usize::MAX)?.into_iter();
+        let same = all.filter(|(_, stored)| stored.has(&usage.dimensions));
+        Ok(Quantity(same.fold(0, |sum, (_, stored)| sum.saturating_add(stored.sum.0))))
+    }
+
+    fn digest(&mut self, dimensions: &Dimensions) -> Hash {
+        if let Some(digest) = self.digests.get(dimensions) {
+            return *digest;
+        }
+        let texts = dimensions.iter().flat_map(|(name, value)| [name, value]);
+        let digest = texts.fold(Writer::new("tercet/v1/dimensions"), |out, text| out.lp(text.as_bytes())).hash();
+        self.digests.insert(dimensions.clone(), digest);
+        digest
+    }
+}
+
+/// Decoded rows of one table. `None` stands for a row that does not exist.
+#[derive(Debug, Clone)]
+struct Decoded<R> {
+    places: ByHash<Vec<u8>, usize>,
+    rows: Vec<(Vec<u8>, Option<R>)>,
+    changed: Vec<usize>,
+}
+
+impl<R> Default for Decoded<R> {
+    fn default() -> Self {
+        Self { places: ByHash::default(), rows: Vec::new(), changed: Vec::new() }
+    }
+}
+
+impl<R: Record> Decoded<R> {
+    /// Returns a row's place, which is valid until the next write.
+    fn load(&mut self, table: &Table<R>, records: &dyn Records, key: &[u8]) -> Result<usize, Broken> {
+        if let Some(place) = self.places.get(key) {
+            return Ok(*place);
+        }
+        self.rows.push((key.to_vec(), table.get(records, key)?));
+        self.places.insert(key.to_vec(), self.rows.len() - 1);
+        Ok(self.rows.len() - 1)
+    }
+
+    fn get(&self, place: usize) -> Option<&R> {
+        self.rows[place].1.as_ref()
+    }
+
+    fn change(&mut self, place: usize) -> &mut Option<R> {
+        self.changed.push(place);
+        &mut self.rows[place].1
+    }
+
+    fn write(&mut self, table: &Table<R>, records: &mut dyn RecordsMut) {
+        self.changed.sort_unstable();
+        self.changed.dedup();
+        for (key, row) in self.changed.drain(..).map(|place| &self.rows[place]) {
+            table.put(records, key, row.as_ref().expect("a change leaves a row"));
+        }
+        if self.rows.len() > MAX_DECODED {
+            *self = Self::default();
+        }
+    }
 }
 
 /// Stores an event that a meter could not count, and returns the leaf that records this in the Merkle tree of usage.

@@ -3,17 +3,18 @@
 //! page is counted and how long it is, and neither choice affects a counter or a root.
 
 use super::calendar::{Day, Month};
-use super::counters::{self, At, Malformed};
+use super::counters::{self, At, Malformed, Sums};
 use super::erased::{Counted, Unread, erased_key};
 use super::invoices;
 use super::meter::{MAX_METERS, METER, MeterSpec};
 use super::objects::{deletion_at, specs_at};
 use super::progress::{PROGRESS, Progress, ROOTS, Roots, first_height, progress, stored_roots};
+use super::read_ahead::ReadAhead;
 use super::succession::{attribute, predecessors};
 use crate::audit::erasure::marker;
 use crate::audit::{self, Found, StoredCut};
 use crate::base::declared::ObjectId;
-use crate::base::ids::{EventKey, TenantId};
+use crate::base::ids::{EventKey, Tag, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::Answer;
 use crate::domains::scope::Facts;
@@ -28,10 +29,20 @@ pub const MAX_PAGE: u32 = 1_024;
 /// up the Raft log.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
-/// The metering layer of the state machine. All of its state is in records, and none in memory.
+/// The metering layer of the state machine. All of its state is in records, and its memory only saves work.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
-pub struct Metering;
+pub struct Metering {
+    ahead: ReadAhead,
+    sums: Sums,
+}
+
+impl Metering {
+    /// Drops what was read from an event that is now erased.
+    pub(crate) fn forget(&mut self, tag: &Tag) {
+        self.ahead.remove(tag);
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -93,23 +104,29 @@ impl Stateful for Metering {
     type Reply = ();
 
     fn load(_: &dyn Records) -> Result<Self, Broken> {
-        Ok(Self)
+        Ok(Self::default())
     }
 
     fn apply(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>, Command::Count { limit }: &Command) -> Answer {
         let (mut progress, limit) = (progress(tx.records)?, (*limit).clamp(1, MAX_PAGE) as usize);
         if progress.is_clearing {
+            self.sums = Sums::default();
             return Ok(clear(tx.records, limit)?);
         }
         let Some(cut) = next_cut(tx.records, &progress)? else { return Ok(()) };
         progress.started = Some((cut.cut.number, cut.link));
         let open = *progress.open.get_or_insert(Month::open_at(cut.time));
         let at = At { cut: cut.cut.number, height: cut.height, time: cut.time, open };
-        if count_page(tx, &mut progress, &cut, &at, limit)? && finish(tx, &mut progress, &cut, &at)? {
+        if count_page(self, tx, &mut progress, &cut, &at, limit)? && finish(tx, &mut progress, &cut, &at)? {
+            self.ahead.expire(at.cut);
             facts.tell(Fact::UsageCounted { cut: at.cut });
         }
         PROGRESS.put(tx.records, &[], &progress);
         Ok(())
+    }
+
+    fn after_finality(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>) -> Result<(), Broken> {
+        self.ahead.read(tx)
     }
 
     /// Restarts metering from the beginning if the register rolled back a cut that was counted. Only a Byzantine cloud
@@ -180,6 +197,7 @@ impl Meters {
 
 /// Counts the usage in up to `limit` audit log entries. Returns whether every meter has reached the end of the cut.
 fn count_page(
+    Metering { ahead, sums }: &mut Metering,
     tx: &mut Tx<'_>,
     progress: &mut Progress,
     cut: &StoredCut,
@@ -194,37 +212,53 @@ fn count_page(
     }
     let unread = meters.all.iter().map(|(name, spec, _)| Unread::of(tx.records, name, &spec.tenant));
     let unread = unread.collect::<Result<Vec<_>, _>>()?;
+    ahead.use_meters(meters.all.iter().map(|(_, spec, _)| spec));
     for entry in audit::entries(tx.records, position, limit)? {
         let is_reading = |next: u64| next <= position || mutant!(NewMeterRecountsOthers);
-        match meters.body(tx.ledger, tx.records, &entry)? {
-            Found::Unwanted => {}
-            Found::Missing => match marker(tx.records, &entry.tag)? {
-                None if mutant!(MissingBodySkipped) => {}
-                None => break,
-                Some(marker) => {
-                    for (name, counted) in Counted::all_of(&marker)? {
-                        if let Some((_, spec, _)) = meters.all.iter().find(|it| it.0 == name && is_reading(it.2)) {
-                            let read = |old: &str, _: &MeterSpec| {
-                                Some(Counted::all_of(&marker).ok()?.into_iter().find(|it| it.0 == old)?.1)
-                            };
-                            let (name, counted) = attribute(tx.records, (&name, spec), counted, read)?;
-                            let event = (position, &marker.tenant, &erased_key());
-                            count_event(tx.records, progress, &name, event, counted, at)?;
+        if let Some(held) = ahead.take(&entry) {
+            for (meter, usage) in held.usage()? {
+                let (name, _, next) = &meters.all[meter];
+                if is_reading(*next) && !unread[meter].contains(tx.records, position, &entry.tag)? {
+                    let counted = Counted { usage: Ok(usage), customer: None, day: None };
+                    let key = |records: &dyn Records| {
+                        let key = audit::key_of(tx.ledger, records, &entry)?;
+                        key.ok_or_else(|| Broken(format!("event {} was read, and is not stored", entry.tag)))
+                    };
+                    count_event(tx.records, sums, progress, (position, name), key, counted, at)?;
+                }
+            }
+            bytes += held.payload_bytes * meters.all.iter().filter(|it| is_reading(it.2)).count();
+        } else {
+            match meters.body(tx.ledger, tx.records, &entry)? {
+                Found::Unwanted => {}
+                Found::Missing => match marker(tx.records, &entry.tag)? {
+                    None if mutant!(MissingBodySkipped) => {}
+                    None => break,
+                    Some(marker) => {
+                        for (name, counted) in Counted::all_of(&marker)? {
+                            if let Some((_, spec, _)) = meters.all.iter().find(|it| it.0 == name && is_reading(it.2)) {
+                                let read = |old: &str, _: &MeterSpec| {
+                                    Some(Counted::all_of(&marker).ok()?.into_iter().find(|it| it.0 == old)?.1)
+                                };
+                                let (name, counted) = attribute(tx.records, sums, (&name, spec), counted, read)?;
+                                let key = |_: &dyn Records| Ok((marker.tenant.clone(), erased_key()));
+                                count_event(tx.records, sums, progress, (position, &name), key, counted, at)?;
+                            }
                         }
                     }
-                }
-            },
-            Found::Body(body) => {
-                let event = (position, &body.content.tenant, &body.content.key);
-                for ((name, spec, _), unread) in meters.all.iter().zip(&unread).filter(|it| is_reading(it.0.2)) {
-                    if let Some(counted) = Counted::of(spec, &body.content)
-                        && !unread.contains(tx.records, position, &entry.tag)?
-                    {
-                        let read = |_: &str, old: &MeterSpec| Counted::of(old, &body.content);
-                        let (name, counted) = attribute(tx.records, (name, spec), counted, read)?;
-                        count_event(tx.records, progress, &name, event, counted, at)?;
+                },
+                Found::Body(body) => {
+                    let key = |_: &dyn Records| Ok((body.content.tenant.clone(), body.content.key.clone()));
+                    for ((name, spec, _), unread) in meters.all.iter().zip(&unread).filter(|it| is_reading(it.0.2)) {
+                        if let Some(counted) = Counted::of(spec, &body.content)
+                            && !unread.contains(tx.records, position, &entry.tag)?
+                        {
+                            let read = |_: &str, old: &MeterSpec| Counted::of(old, &body.content);
+                            let (name, counted) = attribute(tx.records, sums, (name, spec), counted, read)?;
+                            count_event(tx.records, sums, progress, (position, &name), key, counted, at)?;
+                        }
+                        bytes += body.content.payload.len();
                     }
-                    bytes += body.content.payload.len();
                 }
             }
         }
@@ -233,24 +267,31 @@ fn count_page(
             break;
         }
     }
+    sums.write(tx.records);
     for (name, _, before) in meters.all {
         progress.meters.entry(name).or_default().position = before.max(position);
     }
     Ok(position >= cut.cut.size)
 }
 
+/// Counts one meter's reading of an event. `key` is called only if the event must be listed as malformed.
 fn count_event(
     records: &mut dyn RecordsMut,
+    sums: &mut Sums,
     progress: &mut Progress,
-    name: &str,
-    (position, tenant, key): (u64, &TenantId, &EventKey),
+    (position, name): (u64, &str),
+    key: impl FnOnce(&dyn Records) -> Result<(TenantId, EventKey), Broken>,
     Counted { usage, mut customer, mut day }: Counted,
     at: &At,
 ) -> Result<(), Broken> {
     let counted = match usage {
         Ok(usage) => {
-            (customer, day) = (Some(usage.customer.clone()), Some(usage.day));
-            counters::add(records, (position, name), usage, at)?
+            let added = sums.add(records, (position, name), &usage, at)?;
+            if added.is_ok() {
+                invoices::note_correction(records, name, &usage, at)?;
+            }
+            (customer, day) = (Some(usage.customer), Some(usage.day));
+            added
         }
         Err(why) => Err(why),
     };
@@ -263,7 +304,7 @@ fn count_event(
         Err(_) if mutant!(MalformedUsageDropped) => {}
         Err(why) => {
             (meter.malformed, meter.malformed_in) = (meter.malformed + 1, Some(at.open));
-            let (meter, tenant, key) = (name.into(), tenant.clone(), key.clone());
+            let (meter, (tenant, key)) = (name.into(), key(records)?);
             let month = day.map_or(Month::of(at.time), Day::month);
             let malformed = Malformed { position, meter, tenant, key, customer, month, why };
             progress.usage.append(counters::reject(records, &malformed));

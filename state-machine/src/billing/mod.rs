@@ -19,6 +19,7 @@ mod parties;
 pub mod pricing;
 mod progress;
 pub mod rating;
+mod read_ahead;
 mod succession;
 
 pub use calendar::{Day, GRACE_MS, Month};

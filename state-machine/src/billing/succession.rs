@@ -1,13 +1,14 @@
 //! The rules for replacing a meter (docs/billing.md, "Replace a meter"). A new meter reads all earlier events, so a
 //! replacement would bill them twice. It must therefore declare whether it continues the old meter or counts again.
 
+use super::CORRECTIONS_SINCE;
+use super::counters::Sums;
 use super::declared::invalid;
 use super::erased::Counted;
 use super::meter::{METER, MeterSpec};
-use super::{CORRECTIONS_SINCE, counters};
 use crate::base::declared::{Edit, ObjectId, Objects, read_spec};
 use crate::base::quote::shown;
-use crate::base::records::{Broken, Records};
+use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::Answer;
 use crate::register;
 use std::collections::BTreeMap;
@@ -32,7 +33,8 @@ pub(super) fn predecessors(records: &dyn Records, meter: &MeterSpec) -> Result<V
 /// usage that exceeds its own meter's count for that day goes to a meter that this one replaced, if that has a positive
 /// count. `read` applies a replaced meter to the event.
 pub(super) fn attribute(
-    records: &dyn Records,
+    records: &mut dyn RecordsMut,
+    sums: &mut Sums,
     (name, meter): (&str, &MeterSpec),
     counted: Counted,
     read: impl Fn(&str, &MeterSpec) -> Option<Counted>,
@@ -40,14 +42,14 @@ pub(super) fn attribute(
     if let Ok(usage) = &counted.usage
         && usage.quantity.0 < 0
         && meter.replaces.is_some()
-        && counters::counted(records, name, usage)?.0 < -usage.quantity.0
+        && sums.counted(records, name, usage)?.0 < -usage.quantity.0
     {
         for old in predecessors(records, meter)? {
             // The replaced meter may be unable to read an event that has only its successor's quantity field. In that
             // case, use the usage that the successor read.
             let own = spec(records, &old)?.and_then(|spec| read(&old, &spec)?.usage.ok());
             let usage = own.unwrap_or_else(|| usage.clone());
-            if counters::counted(records, &old, &usage)?.0 > 0 {
+            if sums.counted(records, &old, &usage)?.0 > 0 {
                 return Ok((old, Counted { usage: Ok(usage), customer: None, day: None }));
             }
         }

@@ -12,6 +12,7 @@ use tercet_core::command::{Command, Reply};
 use tercet_core::content::Content;
 use tercet_core::events::{self, Submission};
 use tercet_core::ids::TenantId;
+use tercet_core::records::BODIES;
 use tercet_core::rejection::Code::{InvalidRequest, MissingReference};
 use tercet_core::tenants::{self, Confirm, TenantSignature};
 use tercet_core::time::WallMillis;
@@ -161,6 +162,54 @@ fn erased_usage_counts_alike_before_its_erasure_after_it_and_on_a_renewed_cloud(
         let stored = ["good-prompt", "jane-doe", "kept-prompt"].map(|text| erasure::stores(&cluster.0, label, text));
         assert_eq!(stored, [false, false, true], "{label}");
     }
+}
+
+#[test]
+fn usage_that_was_read_ahead_is_counted_without_its_body() {
+    let mut cluster = metered();
+    cut_and_count(&mut cluster);
+    for label in NAMES {
+        report(&mut cluster, label, label, json!({ "in": 7 }), Value::Null);
+    }
+    cut(&mut cluster.0);
+    let clouds = &mut cluster.0.clouds;
+    clouds.clouds.get_mut("aws").unwrap().0.records.0.retain(|key, _| key[0] != BODIES);
+    clouds.must("aws", Command::Billing(billing::Command::Count { limit: MAX_PAGE }));
+    assert_eq!(total(&cluster, "aws", "input"), (3, "21".into()));
+}
+
+/// The fixture compares the rows after every command. Large payloads end a page early, unless they are erased.
+#[test]
+fn a_replica_that_has_read_ahead_writes_the_same_rows_as_one_that_just_started() {
+    let mut cluster = metered();
+    let names = Vec::from_iter((0..63).map(|n| format!("other-{n}")));
+    let other = |name| json!({ "tenant": "shop", "type": name });
+    cluster.must("ann", &Vec::from_iter(names.iter().map(|name| ("meter", name.as_str(), other(name)))));
+    cut_and_count(&mut cluster);
+    for round in 0..3 {
+        for (n, quantity) in ["5", "7", "11", "-2", "many"].into_iter().enumerate() {
+            let data = json!({ "in": quantity, "out": 1, "model": n % 2, "text": "x".repeat(25_000) });
+            report(&mut cluster, NAMES[n % 3], &format!("{round}-{n}"), data, Value::Null);
+            cluster.0.settle(&NAMES);
+        }
+        if round == 2 {
+            cluster.must("ann", &[("meter", "a-later-one", meter("out"))]);
+        }
+        cut(&mut cluster.0);
+        if round == 1 {
+            for content in ["1-0", "1-1", "1-2"].map(|id| event(id, json!({}), Value::Null)) {
+                let tag = at(&cluster.0, "aws").0.tag(&content.tenant, &content.key).unwrap();
+                erasure::order(&mut cluster.0, "aws", &tag);
+            }
+            cluster.0.settle(&NAMES);
+            erasure::work_everywhere(&mut cluster.0);
+        }
+        cluster.0.clouds.buffers = true;
+        assert_eq!(count(&mut cluster, "aws", MAX_PAGE), Work::Idle);
+        cluster.0.clouds.buffers = false;
+    }
+    let totals = ["input", "a-later-one"].map(|meter| total(&cluster, "aws", meter));
+    assert_eq!(totals, [(12, "63".into()), (12, "12".into())]);
 }
 
 #[test]
