@@ -15,10 +15,13 @@ use crate::finality::logs::StoredNodes;
 use crate::register::LINKS;
 use std::ops::Range;
 
-/// A cut's audit log entries are derived in short steps. These are the vote log leaves that one step reads, and the
-/// tags for which one step decides whether they enter the audit log.
-const STEP_LEAVES: u64 = 2_048;
-const STEP_TAGS: usize = 256;
+/// A cut's audit log entries are derived in steps of a few milliseconds. Each step waits for the state lock, so with
+/// shorter ones a busy cloud misses its turn to propose, and the others derive cuts of their own.
+///
+/// These are the vote log leaves that one step reads, the tags that it decides, and how many of those may need a lookup.
+const STEP_LEAVES: u64 = 8_192;
+const STEP_TAGS: usize = 2_048;
+const STEP_LOOKUPS: usize = 256;
 /// A cut that covers more new vote log leaves than this is worth proposing, even if it adds only the register's own
 /// blocks and proposals to the audit log.
 const MAX_UNCUT: u64 = 1_024;
@@ -91,15 +94,29 @@ impl Derivation {
             self.unread.extend((to < end).then_some((cloud, epoch, to..end)));
             return Ok(false);
         }
+        let (genesis, mut lookups) = (&ledger.genesis, 0);
+        let any_two_suffice = genesis.clouds().all(|cloud| genesis.lives_without(cloud));
         for _ in 0..STEP_TAGS {
             let Some((tag, votes)) = self.next_tag() else {
                 (self.cut.size, self.cut.root) = (self.frontier.size(), self.frontier.root());
                 return Ok(true);
             };
-            if let Some(content) = self.decide(ledger, records, &tag, votes)? {
+            // If all three clouds voted alike on the event within this cut, earlier votes need no lookup. Only a
+            // Byzantine cloud can also have voted on it earlier. That vote alone cannot have put the event into the
+            // audit log, and the other two clouds form a quorum.
+            let content = if any_two_suffice && votes.iter().all(|vote| *vote == votes[0]) {
+                votes[0].flatten()
+            } else {
+                lookups += 1;
+                self.decide(ledger, records, &tag, votes)?
+            };
+            if let Some(content) = content {
                 let entry = Entry { tag, content };
                 self.frontier.append_to(entry.leaf_hash(), |level, _, hash| self.levels[usize::from(level)].push(hash));
                 self.entries.push(entry);
+            }
+            if lookups == STEP_LOOKUPS {
+                break;
             }
         }
         Ok(false)
@@ -135,12 +152,6 @@ impl Derivation {
         mut votes: [FirstVote; CLOUDS],
     ) -> Result<Option<Hash>, Broken> {
         let genesis = &ledger.genesis;
-        // Fast path: all three clouds voted alike on the event within this cut, so earlier votes need no lookup. Only a
-        // Byzantine cloud can also have voted on it earlier. That vote alone cannot have put the event into the audit
-        // log, and the other two clouds form a quorum.
-        if votes.iter().all(|vote| *vote == votes[0]) && genesis.clouds().all(|cloud| genesis.lives_without(cloud)) {
-            return Ok(votes[0].flatten());
-        }
         if position_below(records, tag, self.before.size)?.is_some() && !mutant!(LateVotesListAgain) {
             return Ok(None);
         }
