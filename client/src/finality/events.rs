@@ -39,6 +39,8 @@ pub const MAX_PAGE: u32 = tercet_api::events::MAX_PAGE as u32;
 const POLL: Duration = Duration::from_secs(20);
 /// How long one node may take to answer a batch.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(15);
+/// Room for a batch's signature and the JSON around its events.
+const FRAME_BYTES: usize = 512;
 /// The pause between two questions about an event that is on its way.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The extra time allowed for an answer, beyond the requested wait.
@@ -569,7 +571,8 @@ fn signed_batch(signer: &Signer, items: &[&BatchItem], with_paths: bool) -> Vec<
         true => (None, signer.sign_each(&contents).into_iter()),
         false => (signer.sign_salted(&contents), Vec::new().into_iter()),
     };
-    let mut body = br#"{"events":["#.to_vec();
+    let mut body = Vec::with_capacity(items.iter().map(|item| item.json.get().len() + 1).sum::<usize>() + FRAME_BYTES);
+    body.extend_from_slice(br#"{"events":["#);
     for (at, item) in items.iter().enumerate() {
         body.extend((at > 0).then_some(b','));
         let json = item.json.get();

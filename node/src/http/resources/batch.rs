@@ -64,18 +64,22 @@ pub async fn submit_batch(
     let (events, signature) = read_batch(&tenant, &headers, &bytes)?;
     drop(bytes);
     let events = events.into_iter().map(|event| event.map(|(content, signature)| (content.hash(), content, signature)));
-    let events = match signature {
-        Some(signature) => sign_each(events, &signature)?,
-        None => events.collect(),
+    let mut verifier = Verifier::new(context.fed, &known);
+    let (events, is_verified) = match signature {
+        Some(signature) => sign_each(events, &signature, &verifier)?,
+        None => (events.collect(), false),
     };
     let keys: Vec<_> = events.iter().flatten().map(|(_, content, _)| &content.key).collect();
     let mut over_quota = context.over_quota(&known, &keys)?.into_iter();
-    let mut verifier = Verifier::new(context.fed, &known);
-    let (mut items, mut said, mut results) = (Vec::new(), Vec::new(), Vec::new());
+    let count = events.len();
+    let (mut items, mut said, mut results) =
+        (Vec::with_capacity(count), Vec::with_capacity(count), Vec::with_capacity(count));
     for event in events {
         let checked = event.and_then(|(hash, content, signature)| {
             over_quota.next().flatten().map_or(Ok(()), Err)?;
-            verifier.check(&hash, signature.as_ref())?;
+            if !is_verified {
+                verifier.check(&hash, signature.as_ref())?;
+            }
             said.push(hash);
             Ok((Spelled::new(&content, hash), Submission { content, signature }))
         });
@@ -196,9 +200,14 @@ fn read_item(tenant: &TenantId, item: Value<'_>) -> Parsed {
     Ok((content, signature))
 }
 
-/// Derives each event's own signature (its path to the root) from the batch's.
-fn sign_each(events: impl Iterator<Item = Hashed>, signature: &SaltedSignature) -> Result<Vec<Hashed>, Problem> {
-    let (mut hashes, mut contents) = (Vec::new(), Vec::new());
+/// Derives each event's own signature (its path to the root) from the batch's. Also returns whether the tenant signed
+/// that root, so that the paths need not be hashed again. If not, checking each event gives its error.
+fn sign_each(
+    events: impl ExactSizeIterator<Item = Hashed>,
+    signature: &SaltedSignature,
+    verifier: &Verifier<'_>,
+) -> Result<(Vec<Hashed>, bool), Problem> {
+    let (mut hashes, mut contents) = (Vec::with_capacity(events.len()), Vec::with_capacity(events.len()));
     for (at, event) in events.enumerate() {
         let (hash, content, own) = event.map_err(|mut problem| {
             // One unreadable event fails the whole batch, because the signed Merkle root cannot be computed without it.
@@ -213,7 +222,8 @@ fn sign_each(events: impl Iterator<Item = Hashed>, signature: &SaltedSignature) 
         hashes.push(hash);
         contents.push(content);
     }
-    let signatures = BatchTree::new(&hashes, signature.salt.as_ref()).signatures(signature.key, signature.signature);
-    let signed = hashes.iter().zip(contents).zip(signatures);
-    Ok(signed.map(|((hash, content), signature)| Ok((*hash, content, Some(signature)))).collect())
+    let tree = BatchTree::new(&hashes, signature.salt.as_ref());
+    let is_verified = verifier.is_signed(&tree, &signature.key, &signature.signature);
+    let signed = hashes.iter().zip(contents).zip(tree.signatures(signature.key, signature.signature));
+    Ok((signed.map(|((hash, content), signature)| Ok((*hash, content, Some(signature)))).collect(), is_verified))
 }

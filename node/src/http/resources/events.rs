@@ -32,7 +32,7 @@ use tercet_core::read::EventView;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::signature::{PublicKey, Signature};
 use tercet_core::state;
-use tercet_core::tenants::{Tenant, TenantSignature};
+use tercet_core::tenants::{BatchTree, Tenant, TenantSignature};
 use tercet_core::transparency::Paths;
 use utoipa::IntoParams;
 
@@ -215,12 +215,17 @@ impl<'a> Verifier<'a> {
             return Ok(());
         }
         let wrong =
-            format!("the signature does not cover content hash {content}; check how the client computes the hash");
-        key.verify(&message, &bytes).map_err(|_| bad(wrong))?;
+            || format!("the signature does not cover content hash {content}; check how the client computes the hash");
+        key.verify(&message, &bytes).map_err(|_| bad(wrong()))?;
         if matches!(signature, TenantSignature::Batch { .. }) {
             self.verified = Some((key, bytes, message));
         }
         Ok(())
+    }
+
+    /// Whether one of the tenant's keys has signed the root of this tree, and with it every content in the tree.
+    pub fn is_signed(&self, tree: &BatchTree, key: &PublicKey, signature: &Signature) -> bool {
+        self.check_key(key).is_ok() && key.verify(&tree.message(&self.fed), signature).is_ok()
     }
 
     fn check_key(&self, key: &PublicKey) -> Result<(), Problem> {
@@ -348,8 +353,12 @@ pub async fn levels(
     // The state lock is released after each chunk, so that `apply` is never blocked for long.
     for run in asked.chunks(super::listing::READ_RUN) {
         context.api.replica.read(|View { state, records, .. }| {
-            for (key, content) in run {
-                let tag = state.tag(&tenant, key);
+            // The client of a queue asks about two contents of each key.
+            let tagged = run.chunk_by(|one, next| one.0 == next.0).flat_map(|same| {
+                let tag = state.tag(&tenant, &same[0].0);
+                same.iter().map(move |asked| (asked, tag))
+            });
+            for ((key, content), tag) in tagged {
                 let level = tag.map_or(Ok(None), |tag| state.level_of(records, &tag, content.as_ref()))?;
                 if level.is_none() && tercet_core::erasure::is_erased((state, state.erasure()), records, &tenant, key)?
                 {

@@ -156,6 +156,14 @@ async fn a_node_derives_the_paths_of_a_salted_batch() {
         json!({"events": events, "batchSignature": {"key": key.public(), "signature": signature, "salt": salt}});
     let answer = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
     assert!((0..3).all(|at| answer["results"][at]["ok"]["new"] == true), "{answer}");
+
+    let other = tercet_core::signature::SigningKey::from_seed(&[201; 32]);
+    let signature = other.sign(&tree.message(&clouds.directory.genesis.fed_id()));
+    for key in [other.public(), key.public()] {
+        let batch = json!({"events": events, "batchSignature": {"key": key, "signature": signature, "salt": salt}});
+        let answer = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
+        assert!((0..3).all(|at| answer["results"][at]["error"]["code"] == "bad_signature"), "{answer}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
