@@ -7,6 +7,7 @@ use crate::tercet::{self, Events};
 use crate::{BATCHES, CLIENTS, Cli, progress, started};
 use ::tercet::load::Load;
 use anyhow::Result;
+use std::time::Duration;
 use tercet_tests::Cluster;
 use tokio::runtime::Runtime;
 
@@ -14,6 +15,9 @@ use tokio::runtime::Runtime;
 const QUIET: f64 = 0.15;
 /// Clients that overload the cluster, and for how many seconds.
 const OVERLOAD: (u32, u64) = (768, 12);
+/// The steady rate leaves out the first of this many parts of a run. In it, every client builds its first batch, and
+/// the queues fill.
+const PARTS: u32 = 3;
 
 /// Puts per second.
 struct Peer {
@@ -101,17 +105,22 @@ fn clouds(cli: &Cli, peer: &Peer, is_small: bool, report: &mut Report) -> Result
     Ok(())
 }
 
-/// Far more clients than three nodes can serve, against the better of two usual runs around them.
+/// Far more clients than three nodes can serve, against two usual runs around them. The store grows meanwhile,
+/// so the steady rate is compared with their mean.
 pub fn overload(cli: &Cli, report: &mut Report) -> Result<()> {
     let cluster = started("Tercet", Cluster::small)?;
     let rate = |clients, seconds| {
         progress(&format!("Tercet, {clients} clients with batches"));
         let events = Events { seconds, ..Events::full(cli, (clients, BATCHES.1)) };
-        tercet::bench(&cluster, events, None).map(|measured| measured.per_second())
+        let end = Duration::from_secs(seconds);
+        tercet::bench(&cluster, events, None).map(|it| (it.per_second(), it.per_second_between(end / PARTS, end)))
     };
     let usual = || rate(BATCHES.0, cli.duration.as_secs());
     let (before, overloaded, after) = (usual()?, rate(OVERLOAD.0, OVERLOAD.1)?, usual()?);
     let what = format!("Overload: {} clients with batches for {} s, against {}", OVERLOAD.0, OVERLOAD.1, BATCHES.0);
-    report.add(Row::ratio("throughput_under_overload", what, (overloaded, before.max(after), "/s"), 0.8));
+    report.add(Row::ratio("throughput_under_overload", what, (overloaded.0, before.0.max(after.0), "/s"), 0.8));
+    let what = "Overload: the same without the first third of each run, against the mean of both usual runs".to_owned();
+    let steady = (overloaded.1, before.1.midpoint(after.1), "/s");
+    report.add(Row::ratio("steady_throughput_under_overload", what, steady, 0.9));
     Ok(())
 }

@@ -57,11 +57,24 @@ impl Bench {
 
     /// Events in a slot of the run on average, between two points of it.
     pub fn mean(&self, from: Duration, to: Duration) -> f64 {
-        let course: Vec<u64> = self.0["course"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
-        let slot_ms = u128::from(self.0["slotMs"].as_u64().unwrap_or(100));
-        let at = |time: Duration| ((time.as_millis() / slot_ms) as usize).min(course.len());
-        let slots = course.get(at(from)..at(to)).unwrap_or(&[]);
+        let slots = self.slots(from, to);
         slots.iter().sum::<u64>() as f64 / slots.len().max(1) as f64
+    }
+
+    /// Events per second between two points of the run.
+    pub fn per_second_between(&self, from: Duration, to: Duration) -> f64 {
+        let ms = (to.as_millis() / self.slot_ms() - from.as_millis() / self.slot_ms()) * self.slot_ms();
+        self.slots(from, to).iter().sum::<u64>() as f64 * 1000.0 / ms as f64
+    }
+
+    fn slots(&self, from: Duration, to: Duration) -> Vec<u64> {
+        let course = self.0["course"].as_array().into_iter().flatten().filter_map(Value::as_u64);
+        let at = |time: Duration| (time.as_millis() / self.slot_ms()) as usize;
+        course.take(at(to)).skip(at(from)).collect()
+    }
+
+    fn slot_ms(&self) -> u128 {
+        self.0["slotMs"].as_u64().unwrap_or(100).into()
     }
 }
 
