@@ -82,6 +82,6 @@ fn an_event_costs_a_bounded_number_of_allocations_rows_and_bytes() {
     eprintln!(
         "an event: {submitted:.1} allocations to submit, {exchanged:.1} until SEALED on three clouds; {rows:.2} rows, {bytes:.0} bytes"
     );
-    assert!(submitted <= 26.0 && exchanged <= 130.0, "{submitted:.1} and {exchanged:.1} allocations");
+    assert!(submitted <= 22.0 && exchanged <= 81.0, "{submitted:.1} and {exchanged:.1} allocations");
     assert!(rows <= 2.5 && bytes <= 1_125.0, "{rows:.2} rows, {bytes:.0} bytes");
 }

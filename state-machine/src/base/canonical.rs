@@ -470,6 +470,8 @@ fn plain_prefix(bytes: &[u8]) -> usize {
 }
 
 fn write_string(text: &str, out: &mut Vec<u8>) {
+    // The quotes, and the separator or bracket that follows.
+    out.reserve(text.len() + 3);
     out.push(b'"');
     let bytes = text.as_bytes();
     let mut run = 0;

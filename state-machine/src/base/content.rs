@@ -5,10 +5,8 @@ use crate::base::attributes::settled_time;
 use crate::base::ids::{CloudId, EventKey, FedId, Hash, Tag, TenantId};
 use crate::base::quote::shown;
 use crate::base::time::WallMillis;
-use crate::base::wire::{Writer, domain};
-use hmac::{Hmac, KeyInit, Mac};
+use crate::base::wire::{HmacKey, Writer, domain};
 use serde::{Deserialize, Serialize};
-use sha2::Sha256;
 use std::cell::RefCell;
 
 /// The maximum size of an event's payload, in bytes.
@@ -193,13 +191,12 @@ impl TenantSecret {
     /// Derives a salt as the HMAC-SHA-256 of `message`, keyed by the tenant's secret. Half of the work depends only on
     /// the secret, so each thread caches that state for the most recent secret.
     fn salt(&self, message: Writer) -> Hash {
-        thread_local!(static KEYED: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) });
-        let mac = KEYED.with_borrow_mut(|keyed| {
+        thread_local!(static KEYED: RefCell<Option<([u8; 32], HmacKey)>> = const { RefCell::new(None) });
+        KEYED.with_borrow_mut(|keyed| {
             keyed.take_if(|(key, _)| *key != self.0);
-            let new = || (self.0, Hmac::new_from_slice(&self.0).expect("HMAC takes a key of any length"));
-            keyed.get_or_insert_with(new).1.clone()
-        });
-        Hash(message.read(|bytes| mac.chain_update(bytes)).finalize().into_bytes().into())
+            let (_, key) = keyed.get_or_insert_with(|| (self.0, HmacKey::new(&self.0)));
+            message.read(|bytes| key.sign(bytes))
+        })
     }
 
     /// The salted hash that identifies an event in the clouds' logs.

@@ -3,8 +3,10 @@
 use crate::base::hex_digits;
 use crate::base::quote::{shorten, shown};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
+use std::sync::Arc;
 
 /// An invalid identifier: its kind (`what`), the rejected text, and the rule that the text breaks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -185,17 +187,19 @@ impl HolderId {
 
 /// The key of an event within its tenant: the CloudEvents pair (source, id). In the plain JSON form the source may be
 /// empty.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "RawKey")]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct EventKey {
-    source: String,
-    id: String,
+    /// The source and then the id. The text is shared, because each of an event's facts has a copy of the key.
+    text: Arc<str>,
+    source_bytes: usize,
 }
 
-#[derive(Deserialize)]
-struct RawKey {
-    source: String,
-    id: String,
+#[derive(Serialize, Deserialize)]
+struct RawKey<'a> {
+    #[serde(borrow)]
+    source: Cow<'a, str>,
+    #[serde(borrow)]
+    id: Cow<'a, str>,
 }
 
 impl EventKey {
@@ -204,53 +208,75 @@ impl EventKey {
 
     /// Validates an event's source and id. The source may be empty.
     pub fn new(source: impl Into<String>, id: impl Into<String>) -> Result<Self, InvalidId> {
-        let (source, id) = (source.into(), id.into());
+        Self::of(&source.into(), &id.into())
+    }
+
+    pub(crate) fn of(source: &str, id: &str) -> Result<Self, InvalidId> {
         // This test for printable ASCII uses `fold`, which has no early exit, so the compiler can check many bytes at
         // once.
         let is_plain = |s: &str| s.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
         let printable = |s: &str| s.len() <= Self::MAX_BYTES && (is_plain(s) || !s.chars().any(char::is_control));
         // The event ids `.` and `..` are refused because a URL path cannot name them (PROTOCOL.md section 1).
-        if id.is_empty() || !printable(&id) || [".", ".."].contains(&id.as_str()) {
+        if id.is_empty() || !printable(id) || [".", ".."].contains(&id) {
             return Err(InvalidId {
                 what: "event id",
-                value: shorten(&id),
+                value: shorten(id),
                 rule: "use 1 to 256 bytes of UTF-8 without control characters, and not `.` or `..`",
             });
         }
-        if !printable(&source) {
+        if !printable(source) {
             return Err(InvalidId {
                 what: "event source",
-                value: shorten(&source),
+                value: shorten(source),
                 rule: "use at most 256 bytes of UTF-8 without control characters",
             });
         }
-        Ok(Self { source, id })
+        let text = if source.is_empty() { id.into() } else { [source, id].concat().into() };
+        Ok(Self { text, source_bytes: source.len() })
     }
 
     /// The event's source, which may be empty.
     pub fn source(&self) -> &str {
-        &self.source
+        &self.text[..self.source_bytes]
     }
 
     /// The event's id, which is unique within its tenant and source.
     pub fn id(&self) -> &str {
-        &self.id
+        &self.text[self.source_bytes..]
     }
 }
 
-impl TryFrom<RawKey> for EventKey {
-    type Error = InvalidId;
-    fn try_from(raw: RawKey) -> Result<Self, InvalidId> {
-        Self::new(raw.source, raw.id)
+impl Ord for EventKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.source(), self.id()).cmp(&(other.source(), other.id()))
+    }
+}
+
+impl PartialOrd for EventKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Serialize for EventKey {
+    fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+        RawKey { source: self.source().into(), id: self.id().into() }.serialize(s)
+    }
+}
+
+impl<'de> Deserialize<'de> for EventKey {
+    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        let RawKey { source, id } = RawKey::deserialize(d)?;
+        Self::of(&source, &id).map_err(serde::de::Error::custom)
     }
 }
 
 impl fmt::Display for EventKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.source.is_empty() {
-            return f.write_str(&self.id);
+        if self.source().is_empty() {
+            return f.write_str(self.id());
         }
-        write!(f, "{} {}", self.source, self.id)
+        write!(f, "{} {}", self.source(), self.id())
     }
 }
 
@@ -290,7 +316,10 @@ macro_rules! hash_id {
         }
         impl Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-                if s.is_human_readable() { s.collect_str(self) } else { s.serialize_bytes(&self.0) }
+                match s.is_human_readable() {
+                    true => hex_digits::encode(&self.0, |digits| s.serialize_str(digits)),
+                    false => s.serialize_bytes(&self.0),
+                }
             }
         }
         impl<'de> Deserialize<'de> for $name {

@@ -2,8 +2,7 @@
 //! big-endian integers. docs/PROTOCOL.md specifies each object in these terms. This encoding must never change.
 
 use crate::base::ids::{EventKey, Hash, InvalidId};
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::{Digest, Sha256};
+use ring::{digest, hmac};
 use std::cell::Cell;
 use std::str::FromStr;
 
@@ -245,26 +244,59 @@ impl<'a> Reader<'a> {
     }
 }
 
+fn to_hash(digest: impl AsRef<[u8]>) -> Hash {
+    Hash(digest.as_ref().try_into().expect("SHA-256 gives 32 bytes"))
+}
+
 pub fn sha256(bytes: &[u8]) -> Hash {
-    Hash(Sha256::digest(bytes).into())
+    to_hash(digest::digest(&digest::SHA256, bytes))
 }
 
 /// The SHA-256 of the concatenation of these pieces.
 pub fn sha256_of(pieces: &[&[u8]]) -> Hash {
-    let mut hasher = Sha256::new();
+    let mut hasher = digest::Context::new(&digest::SHA256);
     pieces.iter().for_each(|piece| hasher.update(piece));
-    Hash(hasher.finalize().into())
+    to_hash(hasher.finish())
+}
+
+/// A prepared key of HMAC-SHA-256. Preparing it takes as long as authenticating a short message.
+pub(crate) struct HmacKey(hmac::Key);
+
+impl HmacKey {
+    pub fn new(key: &[u8]) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, key))
+    }
+
+    pub fn sign(&self, bytes: &[u8]) -> Hash {
+        to_hash(hmac::sign(&self.0, bytes))
+    }
 }
 
 pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Hash {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    mac.update(bytes);
-    Hash(mac.finalize().into_bytes().into())
+    HmacKey::new(key).sign(bytes)
 }
 
 /// Whether `expected` is the HMAC of the bytes. The comparison takes constant time.
 pub fn hmac_sha256_verifies(key: &[u8], bytes: &[u8], expected: &Hash) -> bool {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    mac.update(bytes);
-    mac.verify_slice(&expected.0).is_ok()
+    hmac::verify(&HmacKey::new(key).0, bytes, &expected.0).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Hash, hmac_sha256, hmac_sha256_verifies, sha256, sha256_of};
+    use hmac::{Hmac, KeyInit, Mac};
+    use sha2::{Digest, Sha256};
+
+    #[test]
+    fn hashes_of_every_short_length_are_those_of_another_implementation() {
+        for length in 0..=255 {
+            let bytes = Vec::from_iter(0..length);
+            let (key, message) = bytes.split_at(bytes.len() / 3);
+            assert_eq!([sha256(&bytes), sha256_of(&[key, message])], [Hash(Sha256::digest(&bytes).into()); 2]);
+            let mac = Hmac::<Sha256>::new_from_slice(key).unwrap().chain_update(message);
+            let mac = Hash(mac.finalize().into_bytes().into());
+            assert_eq!(hmac_sha256(key, message), mac);
+            assert!(hmac_sha256_verifies(key, message, &mac) && !hmac_sha256_verifies(b"other", message, &mac));
+        }
+    }
 }

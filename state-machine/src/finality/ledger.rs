@@ -16,6 +16,7 @@ use crate::domains::tenants::Tenant;
 use crate::finality::backlog::Backlog;
 use crate::finality::epochs::Recovery;
 use crate::finality::events::{self, Counts, EventRecord, InFlight, Level, Marks, PerVote, Touched};
+use crate::finality::leaf_hashes::LeafHashes;
 use crate::finality::logs::{Log, keys};
 use crate::finality::replacement::Replaced;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,7 @@ pub struct Ledger {
     pub(crate) replaced: Replaced,
     /// The latest regular events. Their stored records may be older.
     pub(crate) in_flight: InFlight,
+    pub(super) leaf_hashes: LeafHashes,
     /// A cache of the decoded records of the other events that are not SEALED. Each such record is updated several times
     /// within a second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
@@ -213,7 +215,7 @@ impl Ledger {
     pub(crate) fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let fed = genesis.fed_id();
         let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
-        let (epochs, signer_sets, refused_sets, replaced, in_flight, recent) = Default::default();
+        let (epochs, signer_sets, refused_sets, replaced, in_flight, leaf_hashes, recent) = Default::default();
         let roots = Roots::new(&genesis);
         Self {
             genesis,
@@ -228,6 +230,7 @@ impl Ledger {
             roots,
             replaced,
             in_flight,
+            leaf_hashes,
             recent,
             notes,
         }
@@ -366,6 +369,12 @@ impl<'a> Tx<'a> {
         }
     }
 
+    /// Makes room for the records of new events, and for their facts: accepted, voted on, and perhaps FINAL.
+    pub fn reserve(&mut self, events: usize) {
+        self.changed.reserve(events);
+        self.facts.reserve(3 * events);
+    }
+
     /// Recomputes the level of every event that this command touched, and emits a fact for each event whose level or
     /// marks changed, in the order of their tags.
     pub fn settle(&mut self) -> Result<(), Broken> {
@@ -394,7 +403,7 @@ impl<'a> Tx<'a> {
             self.put_settled(record);
         }
         self.facts[first_fact..]
-            .sort_by_key(|fact| if let Fact::LevelChanged { tag, .. } = fact { Some(*tag) } else { None });
+            .sort_by_cached_key(|fact| if let Fact::LevelChanged { tag, .. } = fact { Some(*tag) } else { None });
         Ok(())
     }
 
@@ -524,12 +533,14 @@ impl<'a> Tx<'a> {
     /// Writes the event records that this command modified to the store, or to the table of events in flight. Runs at the
     /// end of a command, and before lists of events are read.
     pub fn write_changed(&mut self) {
-        std::mem::take(&mut self.changed).into_values().for_each(|record| self.write(record));
+        let mut changed = Vec::from_iter(std::mem::take(&mut self.changed).into_values());
+        // The order of writes decides how a node packs its pages, and a seed of the simulation must always do the same.
+        changed.sort_unstable_by_key(|record| record.tag);
+        changed.into_iter().for_each(|record| self.write(record));
     }
 
     fn write(&mut self, mut record: Box<EventRecord>) {
         if self.put_in_flight(&mut record) {
-            self.ledger.recent.remove(&record.tag);
             return;
         }
         self.records.put(keys::event(&record.tag), events::encode(&record, &self.ledger.epochs));

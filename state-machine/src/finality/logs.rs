@@ -5,7 +5,9 @@ use crate::base::ids::{CloudId, EpochId, Hash, Tag, TenantId};
 use crate::base::prefix::Prefix;
 use crate::base::records::{BODIES, Broken, EVENTS, Records, RecordsMut};
 use crate::base::transparency::{Audit, Frontier, Leaf, Nodes, SignedNote, leaf_hash, node_hash, root_at};
+use crate::finality::leaf_hashes::LeafHashes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// The maximum number of signed checkpoints kept per epoch that do not match this cloud's mirror of the epoch's log.
@@ -75,6 +77,8 @@ impl Log {
 /// fourth level of the tree is stored, because each node in between can be computed from one tile.
 const TILE_HEIGHT: u8 = 4;
 const TILE: u64 = 1 << TILE_HEIGHT;
+/// The stored size of a vote's leaf, with its length.
+const VOTE_BYTES: usize = 124;
 
 /// Appends the item at position `at` to the tile (a row of up to 16 items) stored under `key`. A tile's first item is a
 /// plain put, which saves a lookup in the store.
@@ -174,25 +178,34 @@ pub(crate) struct Run {
     first: u64,
     /// The log's Merkle frontier after these leaves.
     frontier: Frontier,
-    leaves: Vec<Vec<u8>>,
+    /// The leaves as they are stored: each after its length.
+    bytes: Vec<u8>,
+    /// Where in `bytes` the leaves of each tile begin.
+    tiles: SmallVec<[usize; 2]>,
     /// The Merkle nodes that these leaves complete and that must be stored, as (level, index, hash).
     nodes: Vec<(u8, u64, Hash)>,
 }
 
 impl Run {
-    pub fn new<'l>(mut frontier: Frontier, leaves: impl IntoIterator<Item = &'l Leaf>) -> Self {
+    pub fn new(mut frontier: Frontier, leaves: &[Leaf], hashes: &mut LeafHashes) -> Self {
         let (first, mut nodes) = (frontier.size(), Vec::new());
-        let mut hash = |leaf: &Leaf| {
-            let bytes = leaf.bytes();
-            frontier.append_to(leaf_hash(&bytes), |level, at, hash| {
+        let (mut bytes, mut tiles) = (Vec::with_capacity(leaves.len() * VOTE_BYTES), SmallVec::new());
+        for leaf in leaves {
+            if tiles.is_empty() || frontier.size().is_multiple_of(TILE) {
+                tiles.push(bytes.len());
+            }
+            let hash = leaf.written().read(|written| {
+                bytes.extend_from_slice(&(written.len() as u32).to_be_bytes());
+                bytes.extend_from_slice(written);
+                hashes.of(leaf, written)
+            });
+            frontier.append_to(hash, |level, at, hash| {
                 if level > 0 && level % TILE_HEIGHT == 0 {
                     nodes.push((level, at, hash));
                 }
             });
-            bytes
-        };
-        let leaves = leaves.into_iter().map(&mut hash).collect();
-        Self { first, frontier, leaves, nodes }
+        }
+        Self { first, frontier, bytes, tiles, nodes }
     }
 
     pub fn frontier(&self) -> &Frontier {
@@ -204,17 +217,9 @@ impl Run {
         for (level, at, hash) in self.nodes {
             extend(records, keys::hashes(cloud, epoch, level, at / TILE), at, &hash.0)?;
         }
-        let (mut index, mut rest) = (self.first, self.leaves.as_slice());
-        while !rest.is_empty() {
-            let room = (TILE - index % TILE) as usize;
-            let (tile, after) = rest.split_at(room.min(rest.len()));
-            let mut row = Vec::with_capacity(tile.iter().map(|leaf| leaf.len() + 4).sum());
-            for leaf in tile {
-                row.extend_from_slice(&(leaf.len() as u32).to_be_bytes());
-                row.extend_from_slice(leaf);
-            }
-            extend(records, keys::leaves(cloud, epoch, index / TILE), index, &row)?;
-            (index, rest) = (index + tile.len() as u64, after);
+        let ends = self.tiles.iter().copied().skip(1).chain([self.bytes.len()]);
+        for ((start, end), tile) in self.tiles.iter().zip(ends).zip(self.first / TILE..) {
+            extend(records, keys::leaves(cloud, epoch, tile), self.first.max(tile * TILE), &self.bytes[*start..end])?;
         }
         Ok(self.frontier)
     }
@@ -227,9 +232,10 @@ pub(crate) fn append(
     epoch: &EpochId,
     frontier: &mut Frontier,
     leaf: &Leaf,
+    hashes: &mut LeafHashes,
 ) -> Result<u64, Broken> {
     let index = frontier.size();
-    *frontier = Run::new(std::mem::take(frontier), [leaf]).store(records, cloud, epoch)?;
+    *frontier = Run::new(std::mem::take(frontier), std::slice::from_ref(leaf), hashes).store(records, cloud, epoch)?;
     Ok(index)
 }
 

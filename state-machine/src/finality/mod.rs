@@ -6,6 +6,7 @@ pub mod certificate;
 pub mod epochs;
 pub mod events;
 pub mod evidence;
+mod leaf_hashes;
 pub mod ledger;
 pub(crate) mod logs;
 pub mod mirrors;

@@ -245,6 +245,9 @@ impl Ledger {
     /// Looks up an event's level by its tag. If `content` is given, returns the level of that content, which is
     /// QUARANTINED if a different content became FINAL or SEALED.
     pub fn level_of(&self, records: &dyn Records, tag: &Tag, content: Option<&Hash>) -> Result<Option<Level>, Broken> {
+        if let Some(slot) = self.in_flight.get(tag) {
+            return Ok(Some(slot.level_of(content)));
+        }
         let Some(record) = self.seen(records, tag)? else { return Ok(None) };
         let Some((tenant, _)) = &record.key else { return Ok(None) };
         Ok(Some(match content.zip(self.tenants.get(tenant)) {

@@ -95,15 +95,18 @@ impl Leaf {
 
     /// The leaf's encoding, which is hashed into the log and sent to the other clouds.
     pub fn bytes(&self) -> Vec<u8> {
+        self.written().finish()
+    }
+
+    pub(crate) fn written(&self) -> Writer {
         let out = Writer::new(domain::LEAF);
         match self {
             Self::Open(open) => {
                 let out = out.u8(OPEN).raw(&open.opening.0).u32(open.config).raw(&open.config_hash.0);
                 out.option(open.predecessor, |out, head| out.raw(&head.epoch.0).u64(head.size).raw(&head.root.0))
-                    .finish()
             }
-            Self::Vote(vote) => vote.write(out.u8(VOTE)).finish(),
-            Self::Held { config, tag } => out.u8(HELD).u32(*config).raw(&tag.0).finish(),
+            Self::Vote(vote) => vote.write(out.u8(VOTE)),
+            Self::Held { config, tag } => out.u8(HELD).u32(*config).raw(&tag.0),
         }
     }
 

@@ -106,7 +106,7 @@ pub(super) fn open(
         predecessor,
     });
     let log = tx.ledger.memory.logs.get_mut(&(opening.cloud.clone(), id)).expect("begin made it");
-    logs::append(tx.records, &opening.cloud, &id, &mut log.frontier, &leaf).map(|_| ())
+    logs::append(tx.records, &opening.cloud, &id, &mut log.frontier, &leaf, &mut tx.ledger.leaf_hashes).map(|_| ())
 }
 
 /// Learns an epoch of another cloud, and permanently closes that cloud's previous epoch. This cloud's next checkpoint

@@ -9,7 +9,7 @@ use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Leaf, Predecessor, Verdict, Vote};
 use crate::base::wire::sha256;
-use crate::domains::tenants::{Confirm, Tenant};
+use crate::domains::tenants::{Confirm, Tenant, TenantSignature};
 use crate::finality::backlog::{self, Places};
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
@@ -32,7 +32,10 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Res
         }
         Command::Submit { .. } if !tx.ledger.may_vote() => Err(Rejection::EpochNotOpen.into()),
         Command::Submit { created_at, items } => {
-            let receipts = items.iter().map(|item| reply(submit(tx, *created_at, item)));
+            tx.reserve(items.len());
+            let receipts = items.iter().map(|Submission { content, signature }| {
+                reply(submit(tx, *created_at, content, content.hash(), signature))
+            });
             Ok(Some(receipts.collect::<Result<_, _>>()?))
         }
         Command::Decide { .. } if !tx.ledger.may_vote() => Err(Rejection::EpochNotOpen.into()),
@@ -40,8 +43,13 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Res
     }
 }
 
-pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission) -> Answer<Receipt> {
-    let content = &item.content;
+pub(crate) fn submit(
+    tx: &mut Tx<'_>,
+    created_at: WallMillis,
+    content: &Content,
+    content_hash: Hash,
+    signature: &Option<TenantSignature>,
+) -> Answer<Receipt> {
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).cloned() else {
         return Err(Rejection::UnknownTenant(content.tenant.clone()).into());
     };
@@ -50,7 +58,6 @@ pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission)
         return refuse(Code::Forbidden, detail);
     }
     content.check().map_err(|error| Rejection::InvalidContent(error.to_string()))?;
-    let content_hash = content.hash();
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &content.key);
     let known = if mutant!(DedupOff) { None } else { tx.take_record(&tag)? };
     let pending = tx.ledger.memory.pending.get(&tenant.id).copied().unwrap_or(0);
@@ -81,10 +88,10 @@ pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission)
         append_own(tx, &Leaf::Held { config: 0, tag })?;
     }
     let envelope = new_envelope(tx, created_at);
-    let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature: &item.signature });
+    let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature });
     let (hash, origin_cloud) = (envelope.hash(&content_hash), envelope.origin_cloud.clone());
     let at_once = tenant.confirm == Confirm::Auto;
-    let level = accept(tx, &tenant, tag, known, content_hash, (content, &envelope, packed), at_once)?;
+    let level = accept(tx, &tenant, tag, known, (content_hash, hash), (content, &envelope, packed), at_once)?;
     Ok(Receipt { tag, content_hash, new: true, hash, origin_cloud, level })
 }
 
@@ -137,7 +144,8 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     let clock = &mut tx.ledger.memory.logical_clock;
     *clock = (*clock).max(remote.envelope.logical_clock);
     let body = (&remote.content, &remote.envelope, packed.bytes().to_vec());
-    accept(tx, &tenant, tag, known, content_hash, body, tenant.confirm == Confirm::Auto)?;
+    let hashes = (content_hash, remote.envelope.hash(&content_hash));
+    accept(tx, &tenant, tag, known, hashes, body, tenant.confirm == Confirm::Auto)?;
     Ok(())
 }
 
@@ -150,7 +158,7 @@ pub(crate) fn write(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) 
     let known = tx.take_record(&tag)?.map(|(record, _)| record);
     let envelope = new_envelope(tx, created_at);
     let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature: &None });
-    accept(tx, &tenant, tag, known, content_hash, (content, &envelope, packed), true)?;
+    accept(tx, &tenant, tag, known, (content_hash, envelope.hash(&content_hash)), (content, &envelope, packed), true)?;
     Ok(())
 }
 
@@ -187,7 +195,7 @@ pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, conten
     };
     let Some(at) = record.place_of(content_hash) else { return Ok(false) };
     let body = tx.ledger.body(tx.records, &record, at)?;
-    vote(tx, &tenant, &mut record, &body.content, &body.envelope, *content_hash, Verdict::Confirm)?;
+    vote(tx, &tenant, &mut record, &body.content, body.envelope.hash(content_hash), *content_hash, Verdict::Confirm)?;
     tx.put_record(record);
     tx.touched.push(tag);
     Ok(true)
@@ -212,7 +220,7 @@ fn accept(
     tenant: &Tenant,
     tag: Tag,
     known: Option<Box<EventRecord>>,
-    content_hash: Hash,
+    (content_hash, hash): (Hash, Hash),
     (content, envelope, packed): (&Content, &Envelope, Vec<u8>),
     at_once: bool,
 ) -> Result<Level, Broken> {
@@ -251,7 +259,7 @@ fn accept(
     }
     let unanswered = tx.ledger.may_vote() && !record.has_vote_of(&tx.ledger.me);
     if unanswered && at_once {
-        vote(tx, tenant, &mut record, content, envelope, content_hash, Verdict::Confirm)?;
+        vote(tx, tenant, &mut record, content, hash, content_hash, Verdict::Confirm)?;
     } else if unanswered && record.contents.len() == 1 {
         // A `held` leaf in this cloud's log, which records an event without voting on it, tells the other clouds that
         // there is a body to fetch, even if its origin cloud is gone.
@@ -266,17 +274,16 @@ fn accept(
     Ok(level)
 }
 
-/// Appends this cloud's one vote on an event to its own log.
+/// Appends this cloud's one vote on an event to its own log. `hash` covers the content and its envelope.
 fn vote(
     tx: &mut Tx<'_>,
     tenant: &Tenant,
     record: &mut EventRecord,
     content: &Content,
-    envelope: &Envelope,
+    hash: Hash,
     content_hash: Hash,
     verdict: Verdict,
 ) -> Result<(), Broken> {
-    let hash = envelope.hash(&content_hash);
     let at = record.place_of(&content_hash).expect("a cloud votes on what it holds");
     let mut salted_content = record.salted_contents(&tenant.secret)[at];
     if mutant!(RandomSalt) {
@@ -303,7 +310,7 @@ fn append_own(tx: &mut Tx<'_>, leaf: &Leaf) -> Result<(EpochId, u64), Broken> {
     let me = tx.ledger.me.clone();
     let epoch = tx.ledger.memory.current[&me];
     let log = tx.ledger.memory.logs.get_mut(&(me.clone(), epoch)).expect("may_vote saw the own log");
-    Ok((epoch, logs::append(tx.records, &me, &epoch, &mut log.frontier, leaf)?))
+    Ok((epoch, logs::append(tx.records, &me, &epoch, &mut log.frontier, leaf, &mut tx.ledger.leaf_hashes)?))
 }
 
 impl Ledger {
@@ -365,7 +372,7 @@ fn decide(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Has
         return if same { Ok(()) } else { Err(Rejection::AlreadyVoted(key.clone()).into()) };
     }
     let body = tx.ledger.body(tx.records, &record, at)?;
-    vote(tx, &tenant, &mut record, &body.content, &body.envelope, *content_hash, verdict)?;
+    vote(tx, &tenant, &mut record, &body.content, body.envelope.hash(content_hash), *content_hash, verdict)?;
     tx.put_record(record);
     tx.touched.push(tag);
     Ok(())
@@ -449,7 +456,15 @@ pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broke
             continue;
         }
         let body = tx.ledger.body(tx.records, &record, 0)?;
-        vote(tx, &tenant, &mut record, &body.content, &body.envelope, content_hash, Verdict::Confirm)?;
+        vote(
+            tx,
+            &tenant,
+            &mut record,
+            &body.content,
+            body.envelope.hash(&content_hash),
+            content_hash,
+            Verdict::Confirm,
+        )?;
         tx.put_record(record);
     }
     Ok(())

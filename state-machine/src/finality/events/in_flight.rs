@@ -4,6 +4,7 @@
 //! audit finds its events by the positions of their leaves. The record is encoded when the event is SEALED, leaves the
 //! table, or is flushed. The table only saves work: replicas may hold different events in it, and give the same results.
 
+use super::stored::{RecordRef, VoteRef};
 use super::{EventRecord, Judgement, Level, Marks, PerVote, RecordedVote, VoteFact};
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
@@ -91,11 +92,12 @@ impl Slot {
         self.vote.tag
     }
 
-    pub fn record(&self, epochs: &Epochs) -> EventRecord {
-        EventRecord { salted: vec![self.vote.content], ..self.stored(epochs) }
+    /// The level of the event, or of one content under its key. Any other than the settled one is QUARANTINED.
+    pub fn level_of(&self, content: Option<&Hash>) -> Level {
+        if self.is_settled && content.is_some_and(|it| *it != self.content) { Level::Quarantined } else { self.level }
     }
 
-    fn stored(&self, epochs: &Epochs) -> EventRecord {
+    pub fn record(&self, epochs: &Epochs) -> EventRecord {
         let vote = |&Place { log, index }| {
             let (cloud, epoch) = epochs[log].clone();
             RecordedVote { cloud, epoch, index, vote: self.vote.clone(), branch: None }
@@ -108,12 +110,27 @@ impl Slot {
             level: self.level,
             marks: self.marks,
             settled: self.is_settled.then_some(self.vote.content),
-            ..EventRecord::new(self.tag())
+            salted: vec![self.vote.content],
+            tag: self.tag(),
         }
     }
 
     fn row(&self, epochs: &Epochs) -> Row {
-        (keys::event(&self.tag()), super::encode(&self.stored(epochs), epochs))
+        let vote = |&Place { log, index }| {
+            let (cloud, epoch) = &epochs[log];
+            VoteRef { cloud, epoch, index, vote: &self.vote, branch: None }
+        };
+        let record = RecordRef {
+            key: Some(&self.key),
+            seq: Some(self.seq),
+            votes: self.votes.iter().map(vote).collect(),
+            contents: std::slice::from_ref(&self.content),
+            level: self.level,
+            marks: self.marks,
+            settled: self.is_settled.then_some(self.vote.content),
+            is_erased: false,
+        };
+        (keys::event(&self.tag()), record.encode(epochs))
     }
 
     fn write(&mut self, records: &mut dyn RecordsMut, epochs: &Epochs) {
@@ -231,6 +248,7 @@ impl Tx<'_> {
             ledger.in_flight.remove(&record.tag);
             return false;
         };
+        ledger.recent.remove(&record.tag);
         if slot.level == Level::Sealed {
             slot.write(self.records, &ledger.epochs);
         }
@@ -274,12 +292,22 @@ impl Tx<'_> {
         leaves
     }
 
+    /// Moves a changed event that is regular and still PENDING into the table, and returns the number of its slot. New
+    /// events thus get their slots in the order of the logs, in which audits will visit them.
+    fn admit(&mut self, tag: Tag) -> Option<u64> {
+        let mut record = self.changed.remove(&tag)?;
+        if record.level != Level::Pending || !self.put_in_flight(&mut record) {
+            self.put_record(record);
+        }
+        self.ledger.in_flight.numbers.get(&tag).copied()
+    }
+
     /// Recomputes the levels of the touched events in the table. Returns the tags of the other touched events.
     pub(crate) fn settle_in_flight(&mut self) -> Vec<Tag> {
         let (mut touched, mut others) = (std::mem::take(&mut self.touched_in_flight), Vec::new());
         for tag in std::mem::take(&mut self.touched) {
-            match self.ledger.in_flight.numbers.get(&tag) {
-                Some(number) => touched.push((*number, tag)),
+            match self.ledger.in_flight.numbers.get(&tag).copied().or_else(|| self.admit(tag)) {
+                Some(number) => touched.push((number, tag)),
                 None => others.push(tag),
             }
         }

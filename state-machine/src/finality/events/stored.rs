@@ -31,78 +31,114 @@ const LEVELS: [Level; 4] = [Level::Pending, Level::Quarantined, Level::Final, Le
 /// event records can name an epoch by its index.
 pub(crate) type Epochs = [(CloudId, EpochId)];
 
+/// The stored fields of an [`EventRecord`], borrowed from it or from the table of events in flight.
+pub(super) struct RecordRef<'a> {
+    pub key: Option<&'a (TenantId, EventKey)>,
+    pub seq: Option<u64>,
+    pub votes: PerVote<VoteRef<'a>>,
+    pub contents: &'a [Hash],
+    pub level: Level,
+    pub marks: Marks,
+    pub settled: Option<Hash>,
+    pub is_erased: bool,
+}
+
+/// A borrowed [`RecordedVote`].
+pub(super) struct VoteRef<'a> {
+    pub cloud: &'a CloudId,
+    pub epoch: &'a EpochId,
+    pub index: u64,
+    pub vote: &'a Vote,
+    pub branch: Option<&'a Branch>,
+}
+
 pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
-    let mut out = Vec::with_capacity(256);
-    let marks = record.marks;
-    let bits = [
-        (marks.review, REVIEW),
-        (marks.conflict, CONFLICT),
-        (marks.dissent, DISSENT),
-        (marks.actionable, ACTIONABLE),
-        (record.key.is_some(), LISTED),
-        (record.settled.is_some(), SETTLED),
-    ];
-    let level = LEVELS.iter().position(|level| *level == record.level).expect("every level is listed") as u8;
-    let version = if record.is_erased() { ERASED } else { VERSION };
-    out.extend([version, bits.into_iter().filter(|(set, _)| *set).fold(level, |all, (_, bit)| all | bit)]);
-    if let Some((tenant, key)) = &record.key {
-        for text in [tenant.as_bytes(), key.source().as_bytes(), key.id().as_bytes()] {
-            put_bytes(&mut out, text);
+    let EventRecord { ref key, seq, ref contents, level, marks, settled, .. } = *record;
+    let votes = record.votes.iter().map(|RecordedVote { cloud, epoch, index, vote, branch }| VoteRef {
+        cloud,
+        epoch,
+        index: *index,
+        vote,
+        branch: branch.as_ref(),
+    });
+    let (key, votes, is_erased) = (key.as_ref(), votes.collect(), record.is_erased());
+    RecordRef { key, seq, votes, contents, level, marks, settled, is_erased }.encode(epochs)
+}
+
+impl RecordRef<'_> {
+    pub fn encode(&self, epochs: &Epochs) -> Vec<u8> {
+        let mut out = Vec::with_capacity(256);
+        let marks = self.marks;
+        let bits = [
+            (marks.review, REVIEW),
+            (marks.conflict, CONFLICT),
+            (marks.dissent, DISSENT),
+            (marks.actionable, ACTIONABLE),
+            (self.key.is_some(), LISTED),
+            (self.settled.is_some(), SETTLED),
+        ];
+        let level = LEVELS.iter().position(|level| *level == self.level).expect("every level is listed") as u8;
+        let version = if self.is_erased { ERASED } else { VERSION };
+        out.extend([version, bits.into_iter().filter(|(set, _)| *set).fold(level, |all, (_, bit)| all | bit)]);
+        if let Some((tenant, key)) = self.key {
+            for text in [tenant.as_bytes(), key.source().as_bytes(), key.id().as_bytes()] {
+                put_bytes(&mut out, text);
+            }
+            put_number(&mut out, self.seq.unwrap_or(0));
         }
-        put_number(&mut out, record.seq.unwrap_or(0));
-    }
-    put_number(&mut out, record.contents.len() as u64);
-    record.contents.iter().for_each(|content| out.extend(content.0));
-    if let Some(settled) = &record.settled {
-        out.extend(settled.0);
-    }
-    // An event's record stores each distinct triple of configuration number, content hash and envelope hash once, and
-    // its votes refer to the triple. Usually all three clouds' votes have the same one.
-    let mut answers = PerVote::new();
-    for vote in record.votes.iter().map(answer) {
-        if !answers.contains(&vote) {
-            answers.push(vote);
+        put_number(&mut out, self.contents.len() as u64);
+        self.contents.iter().for_each(|content| out.extend(content.0));
+        if let Some(settled) = &self.settled {
+            out.extend(settled.0);
         }
-    }
-    put_number(&mut out, answers.len() as u64);
-    for (config, content, envelope) in &answers {
-        put_number(&mut out, u64::from(*config));
-        if record.settled != Some(*content) {
-            out.push(1);
-            out.extend(content.0);
-        } else {
-            out.push(0);
-        }
-        out.extend(envelope.0);
-    }
-    put_number(&mut out, record.votes.len() as u64);
-    for vote in &record.votes {
-        let rejects = if vote.verdict() == Verdict::Confirm { 0 } else { REJECTS };
-        out.push(rejects | if vote.branch.is_some() { BRANCHED } else { 0 });
-        match epochs.iter().position(|(cloud, epoch)| (epoch, cloud) == (&vote.epoch, &vote.cloud)) {
-            Some(at) => put_number(&mut out, at as u64 + 1),
-            None => {
-                put_number(&mut out, 0);
-                put_bytes(&mut out, vote.cloud.as_str().as_bytes());
-                out.extend(vote.epoch.0);
+        // An event's record stores each distinct triple of configuration number, content hash and envelope hash once, and
+        // its votes refer to the triple. Usually all three clouds' votes have the same one.
+        let mut answers = PerVote::new();
+        for vote in self.votes.iter().map(answer) {
+            if !answers.contains(&vote) {
+                answers.push(vote);
             }
         }
-        put_number(&mut out, vote.index);
-        let same = answers.iter().position(|known| *known == answer(vote));
-        put_number(&mut out, same.expect("every answer is listed") as u64);
-        if let Some(branch) = &vote.branch {
-            put_number(&mut out, branch.size);
-            out.extend(branch.root.0);
-            put_number(&mut out, branch.audited_by.len() as u64);
-            branch.audited_by.iter().for_each(|cloud| put_bytes(&mut out, cloud.as_str().as_bytes()));
+        put_number(&mut out, answers.len() as u64);
+        for (config, content, envelope) in &answers {
+            put_number(&mut out, u64::from(*config));
+            if self.settled != Some(*content) {
+                out.push(1);
+                out.extend(content.0);
+            } else {
+                out.push(0);
+            }
+            out.extend(envelope.0);
         }
+        put_number(&mut out, self.votes.len() as u64);
+        for vote in &self.votes {
+            let rejects = if vote.vote.verdict == Verdict::Confirm { 0 } else { REJECTS };
+            out.push(rejects | if vote.branch.is_some() { BRANCHED } else { 0 });
+            match epochs.iter().position(|(cloud, epoch)| (epoch, cloud) == (vote.epoch, vote.cloud)) {
+                Some(at) => put_number(&mut out, at as u64 + 1),
+                None => {
+                    put_number(&mut out, 0);
+                    put_bytes(&mut out, vote.cloud.as_str().as_bytes());
+                    out.extend(vote.epoch.0);
+                }
+            }
+            put_number(&mut out, vote.index);
+            let same = answers.iter().position(|known| *known == answer(vote));
+            put_number(&mut out, same.expect("every answer is listed") as u64);
+            if let Some(branch) = vote.branch {
+                put_number(&mut out, branch.size);
+                out.extend(branch.root.0);
+                put_number(&mut out, branch.audited_by.len() as u64);
+                branch.audited_by.iter().for_each(|cloud| put_bytes(&mut out, cloud.as_str().as_bytes()));
+            }
+        }
+        out
     }
-    out
 }
 
 /// The fields that several votes on an event can share in storage: configuration number, content hash and envelope
 /// hash.
-fn answer(vote: &RecordedVote) -> (u32, Hash, Hash) {
+fn answer(vote: &VoteRef<'_>) -> (u32, Hash, Hash) {
     (vote.vote.config, vote.vote.content, vote.vote.envelope)
 }
 
@@ -122,7 +158,7 @@ pub(crate) fn decode(tag: Tag, bytes: &[u8], epochs: &Epochs) -> Result<EventRec
     if has(LISTED) {
         let tenant = TenantId::new(from.text()?).map_err(bad)?;
         let (source, id) = (from.text()?, from.text()?);
-        record.key = Some((tenant, EventKey::new(source, id).map_err(bad)?));
+        record.key = Some((tenant, EventKey::of(source, id).map_err(bad)?));
         record.seq = Some(from.number()?);
     }
     record.contents = from.list(Source::hash)?;

@@ -26,6 +26,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Chu
     if chunks.len() > MAX_CHUNKS || sent > MAX_CHUNKS * MAX_BODIES || oversized {
         return Err(Rejection::TooLarge(format!("{} chunks with {sent} bodies", chunks.len())).into());
     }
+    tx.reserve(sent);
     let mut outcomes = Vec::with_capacity(chunks.len());
     for chunk in chunks {
         let outcome = extend(tx, chunk)?;
@@ -81,7 +82,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     if chunk.note.body.size < end || (fresh.is_empty() && chunk.note.body.size > have) {
         return Ok(if fresh.is_empty() { ChunkOutcome::Known } else { ChunkOutcome::Mismatch });
     }
-    let run = Run::new(log.frontier.clone(), fresh);
+    let run = Run::new(log.frontier.clone(), fresh, &mut tx.ledger.leaf_hashes);
     // Accept another cloud's leaves only if they hash to the root in its checkpoint, because an audit states that this
     // cloud recomputed that root (PROTOCOL.md section 9). Otherwise a cloud could send votes that its signed log does
     // not contain.

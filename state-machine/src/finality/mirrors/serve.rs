@@ -40,8 +40,8 @@ impl Ledger {
             return Ok(None);
         }
         let nodes = StoredNodes { records, cloud, epoch: &epoch };
-        let (mut leaves, mut bodies, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut run = nodes.leaves(from, size.min(from + MAX_CHUNK_LEAVES as u64))?.into_iter();
+        let (mut leaves, mut bodies, mut bytes) = (Vec::with_capacity(run.len()), Vec::new(), 0);
         while from + (leaves.len() as u64) < size
             && leaves.len() < MAX_CHUNK_LEAVES
             && bodies.len() + MAX_CONTENTS <= MAX_BODIES

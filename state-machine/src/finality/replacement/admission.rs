@@ -118,7 +118,7 @@ pub(crate) fn open_as_successor(tx: &mut Tx<'_>, opening: &Opening) -> Result<bo
     let (named, at) = (Named { heads, range }, (ledger.me.clone(), opening.id(&ledger.fed)));
     for leaf in named.leaves(ledger, opening) {
         let log = tx.ledger.memory.logs.get_mut(&at).expect("the recovery began it");
-        logs::append(tx.records, &at.0, &at.1, &mut log.frontier, &leaf)?;
+        logs::append(tx.records, &at.0, &at.1, &mut log.frontier, &leaf, &mut tx.ledger.leaf_hashes)?;
     }
     admit(tx, opening, &named).map(|()| true)
 }

@@ -117,10 +117,11 @@ pub(crate) fn take_retired_chunk(tx: &mut Tx<'_>, chunk: &RetiredChunk) -> Answe
     let (Some(cloud), true) = (cloud, tx.ledger.lacking_heads(tx.records)?.contains(head)) else {
         return refuse("this cloud does not need them");
     };
-    let fitting = |store: EpochId| {
+    let mut fitting = |store: EpochId| {
         let log = tx.ledger.memory.logs.get(&(cloud.clone(), store));
         let frontier = log.map(|log| log.frontier.clone()).unwrap_or_default();
-        let run = (frontier.size() == chunk.first_index).then(|| Run::new(frontier, leaves))?;
+        let run =
+            (frontier.size() == chunk.first_index).then(|| Run::new(frontier, leaves, &mut tx.ledger.leaf_hashes))?;
         let (size, root) = (run.frontier().size(), run.frontier().root());
         verify_consistency(size, head.size, &root, &head.root, &chunk.consistency).then_some((store, run))
     };
