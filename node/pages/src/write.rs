@@ -45,7 +45,7 @@ pub fn pack<'a>(view: &View<'_>, rows: &[RowRef<'a>], header: Header) -> Result<
         }
         batch.packed.plain.extend((!header.is_converted).then_some((key, &[][..])));
     }
-    numbered.sort_unstable_by_key(|(event, ..)| *event);
+    numbered.sort_by_key(|(event, ..)| *event);
     numbered.into_iter().try_for_each(|(event, kind, value)| batch.put_cell(event, kind, value))?;
     let Batch { mut packed, edits, .. } = batch;
     for (id, edit) in edits.into_iter().filter(|(_, edit)| !edit.changes.is_empty()) {
@@ -153,7 +153,12 @@ impl<'a> Batch<'a, '_> {
     fn edit(&mut self, id: PageId) -> Result<&mut Edit<'a>, Broken> {
         Ok(match self.edits.entry(id) {
             Entry::Occupied(edit) => edit.into_mut(),
-            Entry::Vacant(edit) => edit.insert(Edit { stored: self.view.page(id)?, changes: Vec::new() }),
+            Entry::Vacant(edit) => {
+                let numbered = self.view.shared.header.map_or(0, |header| header.events);
+                let is_new = id.0 != Kind::Bodies && id.1 * EVENTS_PER_PAGE >= numbered;
+                let stored = if is_new { Arc::default() } else { self.view.page(id)? };
+                edit.insert(Edit { stored, changes: Vec::new() })
+            }
         })
     }
 }

@@ -104,7 +104,7 @@ pub async fn restore_under(
         Stored { complete: true, applied: at, membership: StoredMembership::new(at, membership), installed: at };
     let (changed, mut more) = (overlay.freeze(), state.hot_rows());
     more.push(stored.row());
-    overlay.pages.commit(&[refs(&more), changed.sorted()].concat(), false, &mut |rows| engine.commit(rows))?;
+    overlay.pages.commit(&[refs(&more), changed.all()].concat(), false, &mut |rows| engine.commit(rows))?;
 
     let begin_log = async {
         log.purge(RESTORED)?;

@@ -174,7 +174,7 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
 async fn write(store: &Arc<Store>, frozen: Arc<Rows>, more: Vec<Row>, may_pack: bool) -> Result<(), Broken> {
     let work = move |store: &Store| {
         let mut rows = refs(&more);
-        rows.extend(frozen.sorted());
+        rows.extend(frozen.all());
         store.pages()?.commit(&rows, may_pack, &mut |rows| store.commit(rows))
     };
     blocking(store, work).await

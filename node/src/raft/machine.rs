@@ -6,13 +6,14 @@
 
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::storage::{Engine, RowRef};
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use tercet_core::codec;
-use tercet_core::records::{Broken, EVENTS, Records, RecordsMut, Row, TagHashes};
+use tercet_core::records::{BODIES, Broken, EVENTS, Prefix, Records, RecordsMut, Row, TagHashes};
 use tercet_core::state::State;
 use tercet_core::time::Millis;
 use tercet_pages::Pages;
@@ -65,11 +66,14 @@ impl Stored {
 /// A row's key. Keys of the usual length are stored inline, so comparing them in a map follows no pointer.
 type Key = SmallVec<[u8; 40]>;
 
-/// Rows written since a flush to the storage engine. Most are event records, whose keys are hashes, so those are kept
-/// in a hash map instead of in order.
+/// The tables with a row for each event. They are read only by key, and packed fastest in the order of their writes.
+const UNSORTED: [u8; 3] = [EVENTS, BODIES, Prefix::AuditPositions as u8];
+
+/// Rows written since a flush to the storage engine.
 #[derive(Default)]
 pub struct Rows {
-    events: HashMap<Key, Vec<u8>, TagHashes>,
+    /// The rows of the [`UNSORTED`] tables.
+    events: IndexMap<Key, Vec<u8>, TagHashes>,
     others: BTreeMap<Key, Vec<u8>>,
 }
 
@@ -86,32 +90,25 @@ impl Rows {
         if is_event(key) { self.events.get_mut(key) } else { self.others.get_mut(key) }
     }
 
-    fn insert(&mut self, key: &[u8], value: Vec<u8>) {
-        let key = Key::from_slice(key);
-        if is_event(&key) {
-            self.events.insert(key, value)
-        } else {
-            self.others.insert(key, value)
-        };
+    /// Returns the value that was replaced.
+    fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Option<Vec<u8>> {
+        let mut key = Key::from_vec(key);
+        // A short key moves inline.
+        key.shrink_to_fit();
+        if is_event(&key) { self.events.insert(key, value) } else { self.others.insert(key, value) }
     }
 
-    /// Returns every row, sorted by key.
-    pub fn sorted(&self) -> Vec<RowRef<'_>> {
-        let mut rows: Vec<RowRef<'_>> = self.events.iter().map(as_refs).collect();
-        rows.sort_unstable_by_key(|(key, _)| *key);
-        rows.extend(self.others.iter().map(as_refs));
-        // The event rows and the other rows are each sorted already, so this sort only merges them.
-        rows.sort_by_key(|(key, _)| *key);
-        rows
+    /// Returns every row.
+    pub fn all(&self) -> Vec<RowRef<'_>> {
+        self.others.iter().chain(&self.events).map(as_refs).collect()
     }
 
-    /// Returns at most `limit` rows of a key range, sorted by key. This is slow for event records, which are not kept
-    /// in order.
+    /// Returns at most `limit` rows of a key range, sorted by key. This is slow for the unsorted tables.
     fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Row> {
         let bounds = (Bound::Included(from), Bound::Excluded(to));
         let copy = |(key, value): (&Key, &Vec<u8>)| (key.to_vec(), value.clone());
         let mut rows: Vec<Row> = self.others.range::<[u8], _>(bounds).take(limit).map(copy).collect();
-        if from < [EVENTS + 1].as_slice() && to > [EVENTS].as_slice() {
+        if UNSORTED.into_iter().any(|table| from < [table + 1].as_slice() && to > [table].as_slice()) {
             rows.extend(self.events.iter().filter(|(key, _)| from <= key.as_slice() && key.as_slice() < to).map(copy));
             rows.sort();
             rows.truncate(limit);
@@ -121,7 +118,7 @@ impl Rows {
 }
 
 fn is_event(key: &[u8]) -> bool {
-    key.first() == Some(&EVENTS)
+    key.first().is_some_and(|table| UNSORTED.contains(table))
 }
 
 fn as_refs<'r>((key, value): (&'r Key, &'r Vec<u8>)) -> RowRef<'r> {
@@ -150,7 +147,8 @@ impl Overlay {
     /// Sets the unflushed writes aside for a flush; they stay readable until [`Self::thaw`].
     pub fn freeze(&mut self) -> Arc<Rows> {
         assert!(self.frozen.is_empty(), "one flush at a time");
-        self.frozen = Arc::new(std::mem::take(&mut self.active));
+        let events = IndexMap::with_capacity_and_hasher(self.active.events.len(), TagHashes::default());
+        self.frozen = Arc::new(std::mem::replace(&mut self.active, Rows { events, others: BTreeMap::new() }));
         self.active_bytes = 0;
         self.frozen.clone()
     }
@@ -202,13 +200,14 @@ impl Records for Overlay {
 impl RecordsMut for Overlay {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         assert!(key.first() != Some(&NODE_PREFIX), "keys from 0xff on belong to the node");
-        self.active_bytes += ROW_BYTES + key.len() + value.len();
-        self.active.insert(&key, value);
+        let beside_value = ROW_BYTES + key.len();
+        self.active_bytes += beside_value + value.len();
+        self.active_bytes -= self.active.insert(key, value).map_or(0, |replaced| beside_value + replaced.len());
     }
 
     fn append(&mut self, key: Vec<u8>, more: &[u8]) -> Result<(), Broken> {
-        self.active_bytes += more.len();
         if let Some(value) = self.active.get_mut(&key) {
+            self.active_bytes += more.len();
             value.extend_from_slice(more);
             return Ok(());
         }
@@ -294,7 +293,7 @@ mod tests {
                 }
                 3 if frozen.is_none() => frozen = Some(overlay.freeze()),
                 4 => {
-                    frozen.iter().for_each(|rows| engine.commit(&rows.sorted()).unwrap());
+                    frozen.iter().for_each(|rows| engine.commit(&rows.all()).unwrap());
                     if random.bool() && frozen.take().is_some() {
                         overlay.thaw();
                     }
@@ -304,6 +303,11 @@ mod tests {
                     model.append(from.clone(), &[step as u8]).unwrap();
                 }
             }
+            let rows = overlay.active.all().into_iter();
+            assert_eq!(
+                overlay.active_bytes(),
+                rows.map(|(key, value)| ROW_BYTES + key.len() + value.len()).sum::<usize>()
+            );
             assert_eq!(overlay.get(&from), model.get(&from));
             assert_eq!(overlay.scan(&from, &to, limit), model.scan(&from, &to, limit));
             assert_eq!(overlay.scan(&[], &[99], usize::MAX), model.scan(&[], &[99], usize::MAX));
@@ -350,7 +354,7 @@ mod tests {
             let frozen = overlay.freeze();
             put(&mut overlay, &mut model, 3, 100);
             same(&overlay, &model);
-            overlay.pages.commit(&frozen.sorted(), may_pack, &mut |rows| engine.commit(rows)).unwrap();
+            overlay.pages.commit(&frozen.all(), may_pack, &mut |rows| engine.commit(rows)).unwrap();
             same(&overlay, &model);
             overlay.thaw();
             same(&overlay, &model);

@@ -80,7 +80,7 @@ struct Writer {
 }
 
 fn is_history(key: &[u8], cursor: &[u8]) -> bool {
-    if key >= START { key < END } else { permanent::moved(cursor).any(|(start, end)| (start..end).contains(&key)) }
+    if key >= START { key < END } else { key < cursor && permanent::holds(key) }
 }
 
 fn usage_row(file: u64, usage: Option<&Usage>) -> Row {

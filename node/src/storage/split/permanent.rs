@@ -48,6 +48,11 @@ const fn bounds(table: Prefix) -> [[u8; 1]; 2] {
     [[table as u8], [table as u8 + 1]]
 }
 
+/// Whether a key is in a permanent table.
+pub(super) fn holds(key: &[u8]) -> bool {
+    TABLES.iter().any(|[start, _]| key.first() == start.first())
+}
+
 /// The ranges of keys that have moved, in order.
 pub(super) fn moved(cursor: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     TABLES.iter().map(move |[start, end]| (&start[..], cursor.min(&end[..]))).take_while(|(start, end)| start < end)
