@@ -352,6 +352,9 @@ impl Register {
 
     /// Writes the register's next block if it is this cloud's turn to do so.
     pub(super) fn write(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, at: WallMillis) -> Result<(), Broken> {
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
         let known = self.known(tx)?;
         let Some(turn) = self.turn(tx, &known)?.filter(|turn| turn.from <= tx.ledger.now()) else { return Ok(()) };
         let content = self.next_link(tx, kinds, &turn, at)?.content(turn.number);
@@ -361,7 +364,7 @@ impl Register {
     /// Votes for the lowest-numbered valid block, skipping those whose vote is delayed because they omit a long-waiting
     /// change. Returns whether this cloud voted.
     pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<bool, Broken> {
-        for (place, written) in self.votable(tx)? {
+        for (place, written) in self.votable(tx, &self.known(tx)?)? {
             if self.fits(tx, kinds, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
                 return events::confirm(tx, &own(LINKS), &link::key(place.number), &place.link);
             }
@@ -371,13 +374,12 @@ impl Register {
 
     /// The blocks that this cloud may vote for (ordering.md, rules 1 and 2): those numbered above all that it has voted
     /// for, whose parent is the highest block with a quorum of votes.
-    fn votable(&self, tx: &Tx<'_>) -> Result<Vec<(Place, Written)>, Broken> {
+    fn votable(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Vec<(Place, Written)>, Broken> {
         let Some(me) = tx.ledger.genesis.position(&tx.ledger.me).filter(|_| tx.ledger.may_vote()) else {
             return Ok(Vec::new());
         };
-        let known = self.known(tx)?;
         let mut votable = Vec::new();
-        for link in order::votable(&tx.ledger.genesis, &known, self.head().place, me) {
+        for link in order::votable(&tx.ledger.genesis, known, self.head().place, me) {
             if self.is_open_to_me(tx, link.place.number)? {
                 votable.extend(WRITTEN.get(tx.records, &key_of_link(&link.place))?.map(|it| (link.place, it)));
             }
@@ -491,9 +493,9 @@ impl Register {
     }
 
     /// The earliest time at which this cloud casts a vote that it delays because the block omits a long-waiting change.
-    pub(super) fn held_back(&self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
+    pub(super) fn held_back(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Millis>, Broken> {
         let mut until = None;
-        for (_, written) in self.votable(tx)? {
+        for (_, written) in self.votable(tx, known)? {
             until = until.into_iter().chain(self.waits_until(tx, &written)?).min();
         }
         Ok(until)

@@ -76,10 +76,11 @@ impl<'a> Round<'a> {
         let Self { register, kinds, changed, .. } = self;
         register.index.has_work = false;
         let expiry = register.expire(tx)?;
-        let known = register.known(tx)?;
+        // Only a waiting change makes this cloud write a block or delay a vote.
+        let known = if register.waiting.is_empty() { Vec::new() } else { register.known(tx)? };
         let turn = register.turn(tx, &known)?.map(|turn| turn.from);
         let behind = (register.index.is_behind || register.has_to_learn(tx.records)?).then_some(tx.ledger.now());
-        register.due = [turn, register.held_back(tx)?, behind, expiry].into_iter().flatten().min();
+        register.due = [turn, register.held_back(tx, &known)?, behind, expiry].into_iter().flatten().min();
         changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
     }
 }
