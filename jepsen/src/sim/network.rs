@@ -201,9 +201,11 @@ impl Network {
 
     /// Takes back what this fault added to a way; what others added stays.
     pub fn relieve(&self, fault: u64, way: &Way) {
-        if let Some(faults) = self.hub().slowness.get_mut(way) {
+        let mut hub = self.hub();
+        if let Some(faults) = hub.slowness.get_mut(way) {
             faults.remove(&fault);
         }
+        hub.slowness.retain(|_, faults| !faults.is_empty());
     }
 
     /// From now on nothing arrives in this direction. Several faults may cut it at once; it is open
@@ -235,7 +237,7 @@ impl Network {
     }
 
     fn is_cut(&self, from: &Seat, to: &Seat) -> bool {
-        self.hub().cuts.contains_key(&(from.clone(), to.clone()))
+        self.hub().cuts.keys().any(|way| way.0 == *from && way.1 == *to)
     }
 
     /// Breaks what goes over a direction that stays cut for too long.
@@ -278,6 +280,9 @@ impl Hub {
 
     /// What faults add to a direction now.
     fn added(&self, from: &Seat, to: &Seat) -> Condition {
+        if self.slowness.is_empty() {
+            return Condition::default();
+        }
         let faults = self.slowness.get(&(from.clone(), to.clone()));
         faults.into_iter().flat_map(BTreeMap::values).fold(Condition::default(), |sum, more| sum.with(*more))
     }
@@ -303,7 +308,7 @@ impl Hub {
 
 /// Within a cloud a fraction of a millisecond, between clouds about 15 ms.
 fn usual(from: &Seat, to: &Seat) -> Condition {
-    let cloud = |seat: &Seat| seat.split('-').next().map(ToOwned::to_owned);
-    let (delay, jitter) = if cloud(from) == cloud(to) { (300, 400) } else { (12_000, 6_000) };
+    let is_local = from.split('-').next() == to.split('-').next();
+    let (delay, jitter) = if is_local { (300, 400) } else { (12_000, 6_000) };
     Condition { delay: Duration::from_micros(delay), jitter: Duration::from_micros(jitter), ..Condition::default() }
 }

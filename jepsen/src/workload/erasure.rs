@@ -24,6 +24,8 @@ use tokio::time::sleep;
 
 const NAME: &str = "erasure";
 pub(crate) const TENANT: &str = "people";
+/// The simulated disks index the rows that contain it.
+pub(crate) const PAYLOAD_PREFIX: &str = "personal-data-";
 const SOURCE: &str = "/crm";
 /// Each erasure is an object, and the other workloads read all objects in one page.
 const MAX_EVENTS: usize = 60;
@@ -179,7 +181,7 @@ async fn end_retention(world: &World, at: &str) -> bool {
 }
 
 pub(crate) fn payload(event: usize) -> String {
-    format!("personal-data-{event}-end")
+    format!("{PAYLOAD_PREFIX}{event}-end")
 }
 
 /// The error is the code of the refusal.

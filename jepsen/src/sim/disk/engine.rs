@@ -1,10 +1,13 @@
 //! The applied state on a simulated disk: the main store and the history store, under the node's own `storage/split.rs`.
 
 use super::{Commits, Disk, Inner, Mount};
+use crate::workload::erasure::PAYLOAD_PREFIX;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use std::sync::{Arc, MutexGuard};
-use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
+use memchr::memmem::Finder;
+use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock, MutexGuard};
+use tercet_core::records::{Broken, MemoryRecords, Records, Row};
 use tercetd::storage::{Engine, GiveRows, RowRef, open_simulated};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -13,16 +16,54 @@ pub(super) enum Part {
     History,
 }
 
+static PAYLOADS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PAYLOAD_PREFIX));
+
+/// The rows of one store. A run asks for their size and searches them again and again, so neither reads them all.
 #[derive(Clone, Default)]
-pub(super) struct Stores([MemoryRecords; 2]);
+struct Rows {
+    all: MemoryRecords,
+    bytes: usize,
+    /// The keys of the values that contain [`PAYLOAD_PREFIX`].
+    with_payloads: BTreeSet<Vec<u8>>,
+}
+
+impl Rows {
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        if PAYLOADS.find(value).is_some() {
+            self.with_payloads.insert(key.to_vec());
+        } else {
+            self.with_payloads.remove(key);
+        }
+        self.bytes += key.len() + value.len();
+        self.bytes -= self.all.0.insert(key.to_vec(), value.to_vec()).map_or(0, |old| key.len() + old.len());
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.with_payloads.remove(key);
+        self.bytes -= self.all.0.remove(key).map_or(0, |old| key.len() + old.len());
+    }
+
+    fn change(&mut self, changes: &[RowRef<'_>]) {
+        for (key, value) in changes {
+            if value.is_empty() { self.delete(key) } else { self.put(key, value) }
+        }
+    }
+
+    fn values_with_payloads(&self) -> impl Iterator<Item = &[u8]> {
+        self.with_payloads.iter().map(|key| self.all.0[key].as_slice())
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Stores([Rows; 2]);
 
 impl Stores {
-    fn of(&mut self, part: Part) -> &mut MemoryRecords {
+    fn of(&mut self, part: Part) -> &mut Rows {
         &mut self.0[part as usize]
     }
 
     pub fn rows(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<u8>)> {
-        self.0.iter().flat_map(|store| &store.0)
+        self.0.iter().flat_map(|store| &store.all.0)
     }
 }
 
@@ -32,12 +73,13 @@ impl Disk {
         self.lock().piece_bytes = bytes;
     }
 
-    /// Whether these bytes are in the stored state, or in the log as the running process reads it.
+    /// Whether a payload of the erasure workload is in the stored state, or in the log as the running process reads it.
     pub fn contains(&self, bytes: &[u8]) -> bool {
+        assert!(bytes.starts_with(PAYLOAD_PREFIX.as_bytes()), "only payloads of the erasure workload are indexed");
         let inner = self.lock();
         let entries = inner.written.entries.values().map(|(_, entry)| &entry[..]);
-        let mut all = entries.chain(inner.state.rows().map(|(_, value)| value.as_slice()));
-        let finder = memchr::memmem::Finder::new(bytes);
+        let mut all = entries.chain(inner.state.0.iter().flat_map(Rows::values_with_payloads));
+        let finder = Finder::new(bytes);
         all.any(|stored| finder.find(stored).is_some())
     }
 
@@ -100,29 +142,23 @@ impl Store {
     }
 }
 
-fn change(store: &mut MemoryRecords, changes: &[RowRef<'_>]) {
-    for (key, value) in changes {
-        if value.is_empty() { store.delete(key.to_vec()) } else { store.put(key.to_vec(), value.to_vec()) }
-    }
-}
-
 impl Engine for Store {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
-        self.mount.disk.lock().state.of(self.part).get(key)
+        self.mount.disk.lock().state.of(self.part).all.get(key)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        self.mount.disk.lock().state.of(self.part).scan(from, to, limit)
+        self.mount.disk.lock().state.of(self.part).all.scan(from, to, limit)
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
-        let rows = rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec()));
-        self.begin_commit()?.state.of(self.part).0.extend(rows);
+        let mut inner = self.begin_commit()?;
+        rows.iter().for_each(|(key, value)| inner.state.of(self.part).put(key, value));
         Ok(())
     }
 
     fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
-        change(self.begin_commit()?.state.of(self.part), changes);
+        self.begin_commit()?.state.of(self.part).change(changes);
         Ok(())
     }
 
@@ -132,15 +168,15 @@ impl Engine for Store {
         rows(&mut |rows| {
             let inner = &mut *self.writable()?;
             let store = inner.state.of(self.part);
-            let deleted = rows.iter().filter(|(key, value)| value.is_empty() && store.0.contains_key(*key)).count();
+            let deleted = rows.iter().filter(|(key, value)| value.is_empty() && store.all.0.contains_key(*key)).count();
             inner.deleted_in_snapshots += deleted as u64;
-            change(store, rows);
+            store.change(rows);
             Ok(())
         })
     }
 
     fn clear(&self) -> Result<(), Broken> {
-        self.held()?.state.of(self.part).0.clear();
+        *self.held()?.state.of(self.part) = Rows::default();
         Ok(())
     }
 
@@ -149,8 +185,7 @@ impl Engine for Store {
     }
 
     fn size_bytes(&self) -> u64 {
-        let mut inner = self.mount.disk.lock();
-        inner.state.of(self.part).0.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+        self.mount.disk.lock().state.of(self.part).bytes as u64
     }
 
     fn blocks(&self) -> bool {
@@ -159,5 +194,21 @@ impl Engine for Store {
 
     fn hang(&self) -> Option<BoxFuture<'static, ()>> {
         Some(self.mount.hang()?.boxed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workload::erasure::payload;
+
+    #[test]
+    fn the_size_and_the_payloads_follow_overwrites_and_deletions() {
+        let (mut rows, payload) = (Rows::default(), format!("<{}>", payload(1)));
+        for value in [payload.as_str(), "other", payload.as_str(), "", ""] {
+            rows.change(&[(&b"key"[..], value.as_bytes())]);
+            assert_eq!(rows.bytes, if value.is_empty() { 0 } else { 3 + value.len() });
+            assert_eq!(rows.values_with_payloads().next(), (value == payload).then_some(value.as_bytes()));
+        }
     }
 }

@@ -176,7 +176,9 @@ impl Sink {
                     losses += 1;
                     delay += RETRANSMIT;
                 }
-                hub.counted(&self.lane.from, &self.lane.to).lost += u64::from(losses > 0);
+                if losses > 0 {
+                    hub.counted(&self.lane.from, &self.lane.to).lost += 1;
+                }
                 self.last_due = self.last_due.max(Instant::now() + delay);
                 Travelling { due: self.last_due, frame, slowed, held: false, dropped: None }
             })
