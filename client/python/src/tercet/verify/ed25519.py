@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from functools import lru_cache
 from typing import cast
 
 Point = tuple[int, int, int, int]
@@ -12,6 +13,8 @@ L = 2**252 + 27742317777372353535851937790883648493
 D = -121665 * pow(121666, P - 2, P) % P
 SQRT_M1 = pow(2, (P - 1) // 4, P)
 IDENTITY = (0, 1, 1, 0)
+# Certificates repeat the signatures of root keys and checkpoints, so the latest verdicts are kept.
+MAX_VERDICTS = 1024
 
 
 def add(a: Point, b: Point) -> Point:
@@ -59,8 +62,13 @@ def small_order(point: Point) -> bool:
 
 
 def ed25519_verify(key: bytes, message: bytes, signature: bytes) -> bool:
+    h = int.from_bytes(hashlib.sha512(signature[:32] + key + message).digest(), "little") % L
+    return _verify_hashed(bytes(key), h, bytes(signature))
+
+
+@lru_cache(maxsize=MAX_VERDICTS)
+def _verify_hashed(key: bytes, h: int, signature: bytes) -> bool:
     a, r, s = decompress(key), decompress(signature[:32]), int.from_bytes(signature[32:], "little")
     if len(signature) != 64 or a is None or r is None or s >= L or small_order(a) or small_order(r):
         return False
-    h = int.from_bytes(hashlib.sha512(signature[:32] + key + message).digest(), "little") % L
     return same(multiply(s, BASE), add(r, multiply(h, a)))
