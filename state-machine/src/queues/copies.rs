@@ -7,6 +7,7 @@
 
 use super::line::{Held, Line, Stage};
 use super::message::{Key, QueueName};
+use super::recent::Recent;
 use super::tables::Ended;
 use super::work::Work;
 use super::{MAX_BATCH, forget};
@@ -14,7 +15,7 @@ use crate::base::codec::list;
 use crate::base::content::Content;
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
-use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::records::{Broken, ByHash, Records, RecordsMut};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -212,11 +213,11 @@ impl Journal {
     pub fn pack(
         &self,
         records: &dyn Records,
-        lines: &BTreeMap<QueueName, Line>,
+        (lines, recent): (&BTreeMap<QueueName, Line>, &Recent),
         (after, has): (u64, &Has),
         (now, queue_time): (Millis, Millis),
     ) -> Result<Option<Parcel>, Broken> {
-        let mut queues = BTreeMap::<QueueName, (BTreeSet<Key>, Vec<Copied>)>::new();
+        let mut queues = BTreeMap::<QueueName, (ByHash<Key, ()>, Vec<Copied>)>::new();
         let (mut upto, mut count, mut bytes) = (None, 0, 0);
         for number in (after + 1..=self.end.page).take(MAX_BATCH) {
             let page = PAGES.get(records, &number.to_be_bytes())?;
@@ -229,14 +230,17 @@ impl Journal {
                 continue;
             }
             let (packed, copies) = queues.entry(page.queue.clone()).or_default();
-            let new = page.keys.into_iter().filter(|key| packed.insert(*key));
-            let found = Vec::from_iter(new.map(|key| (key, lines[&page.queue].find(key))));
+            let new = page.keys.into_iter().filter(|key| packed.insert(*key, ()).is_none());
+            let (line, tombstones) = (&lines[&page.queue], recent.tombstones(&page.queue));
+            let found = Vec::from_iter(new.map(|key| (key, line.find(key))));
             let held = Vec::from_iter(found.iter().filter_map(|(_, held)| *held));
-            let mut contents = page.queue.contents(records, &held)?.into_iter();
+            let mut contents = page.queue.contents(records, recent, &held)?.into_iter();
             for (key, held) in found {
                 count += 1;
                 let Some(held) = held else {
-                    copies.extend(page.queue.ended(records, key)?.map(|ended| Copied::Ended(key, ended)));
+                    let kept = tombstones.and_then(|kept| kept.get(&key)).cloned();
+                    let ended = if kept.is_some() { kept } else { page.queue.ended(records, key)? };
+                    copies.extend(ended.map(|ended| Copied::Ended(key, ended)));
                     continue;
                 };
                 bytes += held.bytes;

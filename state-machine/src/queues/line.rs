@@ -63,7 +63,7 @@ impl Stage {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Held {
     pub key: Key,
     pub content: Hash,
@@ -93,6 +93,9 @@ pub(super) struct Held {
     /// For a message that each target cloud delivers: the clouds that must deliver it, and those that have done so.
     pub targets: CloudSet,
     pub done: CloudSet,
+    /// The number under which this replica has kept the content in memory (`recent.rs`).
+    #[serde(skip)]
+    pub recent: Option<u64>,
 }
 
 /// The numbers of ended messages since the queue was created, by outcome, as far as this cloud knows.

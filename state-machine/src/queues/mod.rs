@@ -19,6 +19,7 @@ mod line;
 pub mod message;
 mod quorum;
 mod read;
+mod recent;
 mod request;
 #[doc(hidden)]
 pub mod route;

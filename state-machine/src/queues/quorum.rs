@@ -8,12 +8,12 @@ use super::message::Key;
 use super::work::Work;
 use crate::base::consent::TenantSignature;
 use crate::base::content::Content;
-use crate::base::ids::Tag;
+use crate::base::ids::{Hash, Tag};
 use crate::base::records::Broken;
 use crate::base::rejection::Answer;
 use crate::base::time::WallMillis;
 use crate::base::transparency::Verdict;
-use crate::finality::events::{self, Level, Submission};
+use crate::finality::events::{self, Level};
 
 /// By default, a message of a `global-quorum` queue has this multiple of the time that recent messages took to become
 /// FINAL. The minimum timeout leaves a cloud time to elect a Raft leader.
@@ -28,8 +28,14 @@ impl Line {
 
 impl Work<'_, '_> {
     /// Submits a message as an event. Returns whether that event is already FINAL.
-    pub fn submit(&mut self, message: &Content, signature: Option<TenantSignature>, at: WallMillis) -> Answer<bool> {
-        let receipt = events::submit(self.tx, at, &Submission { content: message.clone(), signature })?;
+    pub fn submit(
+        &mut self,
+        message: &Content,
+        hash: Hash,
+        signature: Option<TenantSignature>,
+        at: WallMillis,
+    ) -> Answer<bool> {
+        let receipt = events::submit(self.tx, at, message, hash, &signature)?;
         Ok(receipt.level >= Level::Final || mutant!(QueueSkipsQuorum))
     }
 

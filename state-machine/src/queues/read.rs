@@ -152,7 +152,7 @@ impl Queues {
 
     pub fn message(&self, records: &dyn Records, name: &QueueName, key: Key) -> Result<Option<Shown>, Broken> {
         if let Some(held) = self.lines.get(name).and_then(|line| line.find(key)) {
-            return show(records, name, held).map(Some);
+            return Ok(self.show(records, name, &[held])?.pop());
         }
         Ok(name.ended(records, key)?.map(|ended| Shown {
             stage: ended.stage,
@@ -162,6 +162,19 @@ impl Queues {
             reached: ended.reached,
             missing: ended.missing,
         }))
+    }
+
+    /// The messages of these deliveries, each with its receipt, except those that have ended since.
+    pub fn delivered(
+        &self,
+        records: &dyn Records,
+        name: &QueueName,
+        receipts: &[Receipt],
+    ) -> Result<Vec<(Receipt, Shown)>, Broken> {
+        let line = self.lines.get(name);
+        let (receipts, held): (Vec<Receipt>, Vec<&Held>) =
+            receipts.iter().filter_map(|receipt| Some((*receipt, line?.find(receipt.key)?))).unzip();
+        Ok(receipts.into_iter().zip(self.show(records, name, &held)?).collect())
     }
 
     /// Lists up to `limit` of a queue's messages with a sequence number above `after`, within the count and size limits
@@ -184,7 +197,7 @@ impl Queues {
             bytes += held.bytes;
             bytes <= MAX_BATCH_BYTES as u64
         });
-        fitting.map(|held| show(records, name, held)).collect()
+        self.show(records, name, &Vec::from_iter(fitting.map(Box::as_ref)))
     }
 
     /// The queue's depth and totals at the Raft log time `now`. An unknown queue gives zeros.
@@ -249,12 +262,16 @@ impl Queues {
         if pages < self.journal.trimmed.page {
             return catch_up::pack(records, (&self.journal, &self.lines), has, self.time(now)).map(Some);
         }
-        self.journal.pack(records, &self.lines, (pages, has), (now, self.time(now)))
+        self.journal.pack(records, (&self.lines, &self.recent), (pages, has), (now, self.time(now)))
+    }
+
+    fn show(&self, records: &dyn Records, name: &QueueName, all: &[&Held]) -> Result<Vec<Shown>, Broken> {
+        let contents = name.contents(records, &self.recent, all)?;
+        all.iter().zip(contents).map(|(held, message)| shown(name, held, message)).collect()
     }
 }
 
-fn show(records: &dyn Records, name: &QueueName, held: &Held) -> Result<Shown, Broken> {
-    let message = name.content(records, held)?;
+fn shown(name: &QueueName, held: &Held, message: Content) -> Result<Shown, Broken> {
     let causes = if held.after.is_empty() { Vec::new() } else { name.terms(&message).map_err(Broken)?.after };
     Ok(Shown {
         stage: held.stage,

@@ -97,7 +97,7 @@ impl Work<'_, '_> {
         held.targets = spec.targets_in(&self.tx.ledger.genesis);
         held.expires = life_ms.map(|ms| self.after(ms));
         let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
-        held.has_quorum = needs_quorum && self.submit(message, signature, at)?;
+        held.has_quorum = needs_quorum && self.submit(message, hash, signature, at)?;
         self.admit(&mut held, message);
         if needs_quorum && !held.has_quorum {
             held.until = Some(self.after(timeout_ms));

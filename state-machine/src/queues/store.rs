@@ -7,6 +7,7 @@ use super::erased::ERASED;
 use super::forget::{QUEUE_RETENTION, has_ever_forgotten};
 use super::line::{Line, Stage};
 use super::message::{Key, QueueName};
+use super::recent::Recent;
 use super::request::{Done, Request};
 use super::tables::{CONTENTS, HELD, LINES};
 use super::work::Work;
@@ -25,13 +26,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of queues whose timers one `Tick` command processes.
 const MAX_TICKED: usize = 16;
 
-/// The in-memory index of all queues in one cloud. Payloads are stored on disk only.
+/// The in-memory index of all queues in one cloud. Only the latest payloads are in memory too.
 #[derive(Debug, Clone, Default)]
 pub struct Queues {
     pub(super) declared: BTreeMap<QueueName, Declaration>,
     /// The index of each queue that ever had a message.
     pub(super) lines: BTreeMap<QueueName, Line>,
     pub(super) journal: Journal,
+    pub(super) recent: Recent,
     /// The clock for messages' deadlines: Raft log time plus confirmed downtime. It is `None` until [`Step::Upgrade`]
     /// has been applied.
     pub(super) clock: Option<Clock>,
@@ -81,6 +83,7 @@ impl Queues {
         if id.kind == QUEUE_RETENTION
             && let Ok(name) = id.name.parse()
         {
+            self.recent.drop_tombstones(u64::MAX);
             match has_ever_forgotten(records, &name)? {
                 true => self.forgetting.insert(name),
                 false => self.forgetting.remove(&name),
@@ -108,7 +111,10 @@ impl Queues {
                     answers.push(reply(self.serve((tx, facts), name, *at, request))?);
                 }
             }
-            Step::Copy { from, parcel } if *from == tx.ledger.me => self.journal.trim(tx.records, parcel.upto)?,
+            Step::Copy { from, parcel } if *from == tx.ledger.me => {
+                self.journal.trim(tx.records, parcel.upto)?;
+                self.recent.drop_tombstones(self.journal.trimmed.page);
+            }
             Step::Copy { from, parcel } => self.unpack((tx, facts), from, parcel)?,
             Step::Tick => {
                 let now = self.time(tx.ledger.now());
@@ -138,7 +144,9 @@ impl Queues {
     pub(crate) fn drop_undecided(&mut self, records: &mut dyn RecordsMut) {
         for (name, line) in self.lines.iter_mut().filter(|_| !mutant!(QueueRestoreDecidesAgain)) {
             for seq in Vec::from_iter(line.at(Stage::Voting).iter().copied()) {
-                let row = name.row(&line.remove(seq).slot.to_be_bytes());
+                let held = line.remove(seq);
+                let row = name.row(&held.slot.to_be_bytes());
+                self.recent.remove(held.recent);
                 HELD.remove(records, &row);
                 CONTENTS.remove(records, &row);
                 self.held -= 1;
@@ -256,16 +264,22 @@ impl Queues {
         let (now, is_upgraded) = (self.time(tx.ledger.now()), self.is_upgraded());
         let (line, declared) = (self.lines.entry(name.clone()).or_default(), self.declared.get(name));
         let me = tx.ledger.genesis.position(&tx.ledger.me).expect("a cloud is in its genesis");
-        let forgets_ids = self.forgetting.contains(name);
+        let (forgets_ids, recent) = (self.forgetting.contains(name), &mut self.recent);
         self.held -= line.held.len();
-        let mut work = Work { tx, facts, name, declared, line, now, is_upgraded, forgets_ids, me, news: Vec::new() };
+        // What another cloud has sent is rarely passed on.
+        let (news, tombstones) = (Vec::new(), (known_by.is_none() && !forgets_ids).then(Vec::new));
+        let mut work =
+            Work { tx, facts, name, declared, line, recent, now, is_upgraded, forgets_ids, me, news, tombstones };
         let done = job(&mut work);
-        let news = work.news;
+        let Work { news, tombstones, .. } = work;
         self.held += line.held.len();
         LINES.put(tx.records, &name.row(&[]), &(name.clone(), line.counters));
         if !news.is_empty() {
             self.journal.write(tx.records, (name, line), &news, known_by, tx.ledger.now());
             JOURNAL.put(tx.records, &[], &self.journal);
+        }
+        if let Some(tombstones) = tombstones.filter(|it| !it.is_empty()) {
+            self.recent.insert_tombstones(name, self.journal.end.page, tombstones);
         }
         self.release_erased(tx, name, &news);
         done

@@ -2,7 +2,9 @@
 
 use super::line::{Counters, Held, Stage};
 use super::message::{Key, QueueName};
+use super::recent::Recent;
 use super::request::Receipt;
+use crate::base::codec;
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
 use crate::base::ids::Hash;
@@ -49,9 +51,28 @@ impl QueueName {
         content.ok_or_else(|| Broken(format!("queue {self} lacks the content in slot {}", held.slot)))
     }
 
-    /// The contents of these messages, in their order. A batch of messages mostly has consecutive storage slots, which
-    /// one range scan reads faster than single lookups.
-    pub(super) fn contents(&self, records: &dyn Records, all: &[&Held]) -> Result<Vec<Content>, Broken> {
+    /// The contents of these messages, in their order, from memory where possible.
+    pub(super) fn contents(
+        &self,
+        records: &dyn Records,
+        recent: &Recent,
+        all: &[&Held],
+    ) -> Result<Vec<Content>, Broken> {
+        let older = Vec::from_iter(all.iter().copied().filter(|held| recent.get(held.recent).is_none()));
+        let mut stored = self.stored_contents(records, &older)?.into_iter();
+        let mut contents = Vec::with_capacity(all.len());
+        for held in all {
+            match recent.get(held.recent) {
+                // This program wrote the row, so its first byte is the current format.
+                Some(row) => contents.push(codec::decode_body(&row[1..])?),
+                None => contents.extend(stored.next()),
+            }
+        }
+        Ok(contents)
+    }
+
+    /// A batch of messages mostly has consecutive storage slots, which one range scan reads faster than single lookups.
+    fn stored_contents(&self, records: &dyn Records, all: &[&Held]) -> Result<Vec<Content>, Broken> {
         let mut contents = Vec::with_capacity(all.len());
         for run in all.chunk_by(|one, next| one.slot + 1 == next.slot) {
             let done = contents.len();

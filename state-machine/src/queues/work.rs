@@ -5,6 +5,7 @@ use super::Fact;
 use super::declared::Declaration;
 use super::line::{Held, Line, Stage};
 use super::message::{Key, QueueName, Terms, size};
+use super::recent::Recent;
 use super::tables::{CONTENTS, ENDED, Ended, HELD};
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
@@ -25,6 +26,7 @@ pub(super) struct Work<'a, 't> {
     /// declared here, and messages outlast the queue's deletion.
     pub declared: Option<&'a Declaration>,
     pub line: &'a mut Line,
+    pub recent: &'a mut Recent,
     /// The current time by the clock for messages' deadlines: Raft log time plus confirmed downtime (`clock.rs`).
     pub now: Millis,
     /// Whether this cloud has applied [`Step::Upgrade`](super::Step::Upgrade). Only then is retry backoff replicated,
@@ -37,6 +39,8 @@ pub(super) struct Work<'a, 't> {
     pub me: usize,
     /// The keys of the changed messages that must be replicated to the other clouds.
     pub news: Vec<Key>,
+    /// The new tombstones, if they are to be kept in memory (`recent.rs`).
+    pub tombstones: Option<Vec<(Key, Ended)>>,
 }
 
 impl Work<'_, '_> {
@@ -78,13 +82,18 @@ impl Work<'_, '_> {
             has_quorum: false,
             targets: CloudSet::default(),
             done: CloudSet::default(),
+            recent: None,
         }))
     }
 
     /// Assigns a new message its sequence number, and stores its content.
     pub fn admit(&mut self, held: &mut Held, message: &Content) {
         held.seq = self.line.next_seq();
-        CONTENTS.put(self.tx.records, &self.name.row(&held.slot.to_be_bytes()), message);
+        let (key, row) = CONTENTS.row(&self.name.row(&held.slot.to_be_bytes()), message);
+        // A cloud that only holds a copy rarely reads it.
+        let is_read = held.targets.contains(self.me) || self.declared.is_some_and(|it| it.home == self.tx.ledger.me);
+        held.recent = is_read.then(|| self.recent.insert(&row));
+        self.tx.records.put(key, row);
     }
 
     pub fn keep(&mut self, held: Box<Held>) {
@@ -129,10 +138,14 @@ impl Work<'_, '_> {
         let row = self.name.row(&held.slot.to_be_bytes());
         HELD.remove(self.tx.records, &row);
         CONTENTS.remove(self.tx.records, &row);
+        self.recent.remove(held.recent);
     }
 
     pub fn note_end(&mut self, key: Key, ended: &Ended) {
         ENDED.put(self.tx.records, &self.name.row(&key.0.to_be_bytes()), ended);
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.push((key, ended.clone()));
+        }
         *self.line.counters.totals.of(ended.stage) += 1;
         self.news.push(key);
         self.unblock_dependents(key);

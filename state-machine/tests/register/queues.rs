@@ -6,6 +6,7 @@ use goldenscript::Command as Line;
 use serde_json::Value;
 use std::error::Error;
 use tercet_core::canonical;
+use tercet_core::queues::copies::Has;
 use tercet_core::queues::message::Key;
 use tercet_core::queues::route::Route;
 use tercet_core::queues::{self, Done, QueueName, Receipt, Request, Settlement, Shown, Step};
@@ -68,6 +69,13 @@ impl Script {
             )
         };
         assert_eq!((&replies[0], rows(at)), (&replies[1], rows("restarted")));
+        // Only the first has contents and tombstones in memory.
+        let [from_memory, from_store] = [at, "restarted"].map(|label| {
+            let (cloud, state) = &clouds.clouds[label];
+            let nothing = Has { session: 0, read: Default::default() };
+            state.queues().parcel(&cloud.records, state.queues().trimmed_pages(), &nothing, state.now()).unwrap()
+        });
+        assert_eq!(from_memory, from_store);
         clouds.clouds.remove("restarted");
         replies[0].clone()
     }
@@ -352,6 +360,26 @@ fn copies_of_a_batch_have_their_own_payloads_in_consecutive_and_in_reused_slots(
         let copy = script.find("aws", Key::of(&n.to_string())).unwrap().message.map(|(_, content)| content);
         assert_eq!(copy, (!is_acknowledged(&n)).then(|| message(n)), "message {n}");
     }
+}
+
+#[test]
+fn copies_are_packed_from_memory_until_the_store_may_delete_them() {
+    let mut script = Script::default();
+    script.declare(&NAMES, json!({ "home": "gcp" }).as_object().unwrap().clone());
+    let message = |id: &str| jobs().read(canonical::parse(br#"{"payload":1}"#).unwrap(), || id.into()).unwrap();
+    script.ask("gcp", Request::publish(vec![message("ended"), message("held")], None, None));
+    script.ask("gcp", Request::Receive { max: 1, lease_ms: None });
+    let receipts = vec![script.receipts["ended/1@gcp"]];
+    script.ask("gcp", Request::Settle { receipts, settlement: Settlement::Acknowledge });
+    let packed_without = |script: &Script, tables: &[u8]| {
+        let (mut cloud, state) = script.register.clouds.clouds["gcp"].clone();
+        cloud.records.0.retain(|key, _| !tables.contains(&key[0]));
+        state.queues().parcel(&cloud.records, 0, &state.queues().has(0), state.now()).unwrap().unwrap()
+    };
+    assert_eq!(packed_without(&script, b"BE"), packed_without(&script, b""));
+    script.register.put("aws", "ann", "queue-retention", "post/jobs", json!({ "idsMs": 1_000 }));
+    script.register.settle(&NAMES);
+    assert_ne!(packed_without(&script, b"E"), packed_without(&script, b""));
 }
 
 #[test]

@@ -8,12 +8,14 @@ use crate::federation::{Shared, all_know};
 use crate::raft::ProposeError;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::Step;
-use tercet_core::queues::copies::{Has, Parcel};
+use tercet_core::queues::copies::{Has, Mark, Parcel};
 use tercet_core::records::Broken;
 use tercet_core::rules::QUEUES_SINCE;
-use tokio::time::{sleep, timeout};
+use tercet_core::time::Millis;
+use tokio::time::{Instant, sleep, timeout};
 
 /// While there is nothing to send, the other cloud is asked at this interval which copies it holds, because it may have
 /// lost some.
@@ -26,13 +28,34 @@ const GATHER: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How much longer the third cloud's updates wait to be relayed, while the receiver keeps getting parcels from that cloud. After a burst
+/// it is seconds behind, and would get every message twice. The bound keeps a slow link or a faulty cloud from stopping the relay.
+const CATCH_UP_MS: u64 = 10_000;
+
+/// The receiver's position in the third cloud's journal, and when it last moved.
+#[derive(Default)]
+struct Progress {
+    read: Option<Mark>,
+    moved: Option<Instant>,
+}
+
+impl Progress {
+    /// Notes the position in the receiver's latest answer, and returns whether it is still moving.
+    fn observe(&mut self, read: Mark) -> bool {
+        if self.read.replace(read).is_some_and(|before| before != read) {
+            self.moved = Some(Instant::now());
+        }
+        self.moved.is_some_and(|at| at.elapsed() < QUIET)
+    }
+}
 
 pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> Result<(), Broken> {
     let [me, there] =
         [&shared.me, &to].map(|it| shared.directory.genesis.position(it).expect("a cloud of the genesis"));
     let (mut applied, mut urgent, mut connections) =
         (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
-    let (mut parcel, mut pause) = (None, PAUSE);
+    let third = (0..CLOUDS).find(|cloud| ![me, there].contains(cloud)).expect("there are three clouds");
+    let (mut parcel, mut pause, mut progress) = (None, PAUSE, Progress::default());
     loop {
         if !shared.connected_clouds().contains(&to) {
             let _ = connections.changed().await;
@@ -55,8 +78,11 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
         let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
         leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
         let pack = || shared.replica.read(|view| view.state.queues().parcel(view.records, pages, &has, view.now));
-        let is_behind = || shared.replica.read(|view| view.state.queues().is_overdue(view.records, pages, view.now));
         let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
+        let may_wait = progress.observe(has.read[third]) && !has_news() && *urgent.borrow() <= pages;
+        let due = |now: Millis| if may_wait { Millis(now.0.saturating_sub(CATCH_UP_MS)) } else { now };
+        let is_behind =
+            || shared.replica.read(|view| view.state.queues().is_overdue(view.records, pages, due(view.now)));
         let news = async {
             while !has_news() && applied.changed().await.is_ok() {}
             let _ = timeout(GATHER, urgent.wait_for(|page| *page > pages)).await;
@@ -98,5 +124,22 @@ impl CloudRequest for Copies {
 
     fn older_answer(answer: Answer) -> Option<Self::Answer> {
         if let Answer::Copies(has) = answer { Some(has) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_relay_waits_only_while_the_receiver_gets_parcels_from_their_source() {
+        let (mut progress, mut read) = (Progress::default(), Mark::default());
+        assert!(!progress.observe(read));
+        read.page += 1;
+        assert!(progress.observe(read));
+        sleep(QUIET / 2).await;
+        assert!(progress.observe(read));
+        sleep(QUIET / 2).await;
+        assert!(!progress.observe(read));
     }
 }

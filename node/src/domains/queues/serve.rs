@@ -175,14 +175,7 @@ async fn receive(
     let Done::Received(receipts) = leader.request(name, Request::Receive { max, lease_ms }).await? else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
-    let messages = shared.replica.read(|view| {
-        let mut messages = Vec::with_capacity(receipts.len());
-        for receipt in receipts {
-            let held = view.state.queues().message(view.records, name, receipt.key)?.filter(|it| it.message.is_some());
-            messages.extend(held.map(|shown| (receipt, shown)));
-        }
-        Ok(messages)
-    })?;
+    let messages = shared.replica.read(|view| view.state.queues().delivered(view.records, name, &receipts))?;
     Ok(Found::Received { messages, holding })
 }
 
