@@ -114,9 +114,12 @@ impl Motions {
     /// operation that it wants itself (PROTOCOL.md, "The register"); otherwise one faulty cloud could change objects
     /// alone.
     pub fn due(&mut self, round: Round<'_>) -> Result<Vec<Command>, Broken> {
-        let Round { replica, objects, now: at, desired, .. } = round;
-        let turn = replica
-            .read(|view| Ok(view.state.genesis().position(view.state.me()).filter(|_| view.state.may_vote())))?;
+        let Round { replica, objects, now: at, desired, seen_down, .. } = round;
+        // A cloud that is down gets no turn, because waiting for it would delay its own failover.
+        let turn = replica.read(|view| {
+            let earlier = view.state.genesis().clouds().take_while(|cloud| *cloud != view.state.me());
+            Ok(view.state.may_vote().then_some(earlier.filter(|cloud| !seen_down.contains(cloud)).count()))
+        })?;
         let Some(turn) = turn else { return Ok(Vec::new()) };
         let (now, mut wishes, mut answers) = (Instant::now(), Vec::new(), Vec::new());
         let last_round = self.last_round.replace(now);
