@@ -73,6 +73,8 @@ struct Checks {
     needs_certificates: bool,
     /// The cloud that last answered as the second one. It is asked again, because the third may hang.
     witness: Mutex<Option<CloudId>>,
+    /// How long the latest confirmation of a quorum took.
+    confirmed_in: Mutex<Duration>,
     turns: Mutex<receive::Turns>,
 }
 

@@ -27,7 +27,8 @@ pub struct Outgoing {
     /// The id by which the queue deduplicates the message. It is random if the message had none.
     pub id: String,
     json: Box<RawValue>,
-    event: Event,
+    /// The event that a message of a global-quorum queue becomes.
+    event: Option<Event>,
 }
 
 /// The body that publishes a batch: `NewMessages`, with a signature that may have a salt.
@@ -103,7 +104,8 @@ impl Queue {
         }
         let text = serde_json::from_slice(&json.canonical()).map_err(invalid)?;
         let content = self.name().read(json, String::new).map_err(Error::Invalid)?;
-        Ok(Outgoing { id: content.key.id().to_owned(), json: text, event: (content.key.clone(), content.hash()) })
+        let hash = (self.guarantee() == Guarantee::GlobalQuorum).then(|| content.hash());
+        Ok(Outgoing { id: content.key.id().to_owned(), json: text, event: Some(content.key).zip(hash) })
     }
 
     /// Publishes any number of messages in order, and returns one result for each. While the queue is full, it retries
@@ -221,8 +223,17 @@ impl Queue {
     ) -> Result<(CloudId, Vec<Outcome>), Error> {
         let (mut batch_signature, mut limit) = (None, ATTEMPT_TIMEOUT);
         let needs_quorum = self.guarantee() == Guarantee::GlobalQuorum;
+        let mut events = Vec::new();
         if needs_quorum {
-            let contents: Vec<Hash> = batch.iter().map(|message| message.event.1).collect();
+            for message in batch {
+                // A message lacks its event if it was prepared before the queue was declared again with this guarantee.
+                events.extend(if message.event.is_some() {
+                    message.event.clone()
+                } else {
+                    self.read(message.json.get())?.event
+                });
+            }
+            let contents: Vec<Hash> = events.iter().map(|(_, hash)| *hash).collect();
             batch_signature = self.0.signer.as_ref().map_err(Clone::clone)?.sign_salted(&contents);
             limit += Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS);
         }
@@ -239,8 +250,8 @@ impl Queue {
         let cloud = published.cloud().clone();
         let Published { results, path, held_by, missing } =
             published.believe("other clouds check each refusal and each quorum, and the receipts are unverified again");
-        let claimed = batch.iter().zip(&results).filter(|(_, result)| needs_quorum && result.error.is_none());
-        let claimed = Vec::from_iter(claimed.map(|(message, _)| message.event.clone()));
+        let claimed = events.into_iter().zip(&results).filter(|(_, result)| result.error.is_none());
+        let claimed = Vec::from_iter(claimed.map(|(event, _)| event));
         let mut verified = self.verify(&cloud, &claimed, true).await.into_iter();
         let outcomes = batch.iter().zip(results).map(|(message, result)| match result.error {
             Some(problem) => Err(refusal_of(&cloud, problem)),

@@ -19,11 +19,14 @@ use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash};
 use tercet_core::queues::message::PLAIN;
 use tercet_core::rejection::Code;
+use tokio::time::Instant;
 
 /// How long another cloud may lag in seeing an event become FINAL.
 const MAX_LAG: Duration = Duration::from_secs(2);
-/// How long the cloud that confirmed the last batch has, before the third is asked as well.
-const HEAD_START: Duration = Duration::from_millis(100);
+/// How long the cloud that confirmed the last batch has, before the third is asked as well: twice as long as the last batch took, within
+/// these bounds. Otherwise clouds that are busy would get every question twice.
+const MIN_HEAD_START: Duration = Duration::from_millis(100);
+const MAX_HEAD_START: Duration = Duration::from_millis(750);
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 const CERTIFICATES_AT_ONCE: usize = 16;
 /// The hash of no content. An event in conflict is FINAL for every hash, so its level proves nothing about a content.
@@ -83,12 +86,14 @@ impl Queue {
         let client = &self.0.client;
         let witness = lock(&self.1.witness).clone().filter(|witness| witness != cloud);
         let witness = witness.as_ref().or(client.clouds().iter().map(|it| &it.name).find(|it| *it != cloud));
+        let head_start = (2 * *lock(&self.1.confirmed_in)).clamp(MIN_HEAD_START, MAX_HEAD_START);
+        let begun = Instant::now();
         let read = |other: OneCloud| async move {
             if other.first() == cloud {
                 return Ok(Unverified::new(cloud, vec![Some(true); events.len()]));
             }
             if Some(other.first()) != witness {
-                tokio::time::sleep(HEAD_START).await;
+                tokio::time::sleep(head_start).await;
             }
             self.are_final(&other, events, accepts_erased).await
         };
@@ -96,6 +101,7 @@ impl Queue {
         let replies = match client.poll_clouds(Patience::through_outages(Some(MAX_LAG)), read, decided).await {
             Ok(Ok((agreed, last))) => {
                 *lock(&self.1.witness) = Some(last.cloud().clone());
+                *lock(&self.1.confirmed_in) = begun.elapsed();
                 return agreed.into_inner();
             }
             Ok(Err(_)) => Vec::new(),
