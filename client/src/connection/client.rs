@@ -8,7 +8,7 @@ use crate::connection::addresses::Addresses;
 use crate::connection::context::{CloudAddress, Context};
 use crate::connection::credentials::{Bound, Files};
 use crate::connection::error::{Error, Outcome, Problem, follows_a_lost_attempt};
-use crate::connection::http::{Answer, Call, Failure, Missed, Transport};
+use crate::connection::http::{ALWAYS, Answer, Call, Failure, Missed, Transport};
 #[cfg(doc)]
 use crate::connection::one_cloud::OneCloud;
 use crate::connection::one_cloud::{Reply, ReplyError, believed};
@@ -32,6 +32,9 @@ use tokio::time::Instant;
 /// The first and the longest pause between rounds over the clouds.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The longest pause while a queue's home is unreachable, and for how long that holds. A new home is usually seconds away.
+const FAILOVER_PAUSE: Duration = Duration::from_millis(400);
+const FAILOVER_TIME: Duration = Duration::from_secs(10);
 /// A cloud that refused connections is asked last for this long.
 const COOL_DOWN: Duration = Duration::from_secs(2);
 /// A cloud that accepted a request and did not answer is asked last for this long. Finding that out again costs more
@@ -322,7 +325,10 @@ impl Client {
             unknown |= round.abandon();
             let again = patience.again && (!needs_refusal || last.as_ref().is_some_and(|(_, it)| it.problem.is_some()));
             // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
-            if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
+            if met_cut_off
+                && let Some(at) =
+                    call.headers.iter().position(|(name, value)| *name == UNLESS_CUT_OFF_HEADER && value != ALWAYS)
+            {
                 call.to_mut().headers.remove(at);
                 if has_time() {
                     continue;
@@ -340,7 +346,12 @@ impl Client {
             if !std::ptr::eq(clouds, self.clouds()) && has_time() {
                 continue;
             }
-            let sleep = jittered(backoff).max(pause.unwrap_or_default());
+            let refusal = last.as_ref().and_then(|(_, miss)| miss.problem.as_ref());
+            let awaits_home = refusal.is_some_and(|problem| problem.code == "home_unreachable");
+            let sleep = match awaits_home && !met_overload && begun.elapsed() < FAILOVER_TIME {
+                true => jittered(FAILOVER_PAUSE),
+                false => jittered(backoff).max(pause.unwrap_or_default()),
+            };
             backoff = (backoff * 2).min(BACKOFF_MAX);
             let resumed = Instant::now() + sleep;
             let idle = !ever_listened && patience.nobody_listens.is_some_and(|limit| begun.elapsed() >= limit);

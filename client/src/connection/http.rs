@@ -91,6 +91,8 @@ impl From<Failure> for Missed {
 
 /// The default timeout of one attempt at one node.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The value of the header against cut-off clouds that no retry removes. A node reads only the header's name.
+pub(super) const ALWAYS: &str = "always";
 
 impl Call {
     /// Prefers any other cloud to one that is cut off from the rest. A cut-off cloud would not learn that it was
@@ -98,6 +100,13 @@ impl Call {
     #[must_use]
     pub fn avoiding_cut_off(mut self) -> Self {
         self.headers.push((tercet_api::health::UNLESS_CUT_OFF_HEADER, "true".into()));
+        self
+    }
+
+    /// Like `avoiding_cut_off`, and accepts that cloud's refusal even if no other cloud answers.
+    #[must_use]
+    pub(crate) fn never_cut_off(mut self) -> Self {
+        self.headers.push((tercet_api::health::UNLESS_CUT_OFF_HEADER, ALWAYS.into()));
         self
     }
 

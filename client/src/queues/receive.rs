@@ -1,16 +1,18 @@
 //! Receiving. One cloud delivers, and may lie: so its deliveries are checked, and now and then another cloud is asked.
 
 use super::verify::forged;
-use super::{Guarantee, MAX_BATCH, Message, Queue, Settle, millis, payload, receipts};
+use super::{Guarantee, MAX_BATCH, Message, Queue, Settle, call, millis, payload, receipts};
 use crate::connection::client::{Patience, Route};
 use crate::connection::error::Error;
-use crate::connection::http::{ATTEMPT_TIMEOUT, Answer};
+use crate::connection::http::{ATTEMPT_TIMEOUT, Answer, Call};
 use crate::connection::one_cloud::OneCloud;
 use crate::lock;
+use reqwest::Method;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tercet_api::queues::{Messages, Receive};
 use tercet_api::unverified::Unverified;
+use tercet_core::cloudevents::is_json;
 use tercet_core::ids::CloudId;
 use tokio::time::Instant;
 
@@ -121,7 +123,7 @@ impl Queue {
         {
             return Ok(received);
         }
-        let mut received = self.fetch_at(&first, max, deadline - Instant::now(), lease).await?;
+        let mut received = self.fetch_at(&first, Call::avoiding_cut_off, max, deadline - Instant::now(), lease).await?;
         let is_forged = !received.withheld.is_empty();
         let is_due = is_forged || (received.messages.is_empty() && lock(&self.1.turns).is_due_after_nothing());
         let Some(second) = is_due.then(|| self.second_cloud(&received.cloud)).flatten() else { return Ok(received) };
@@ -163,16 +165,26 @@ impl Queue {
 
     /// What a second cloud delivers, if anything. Its failure does not matter, because another cloud answers.
     async fn fetch_second(&self, cloud: &OneCloud, max: usize, wait: Duration, lease: Duration) -> Option<Received> {
-        let received = Box::pin(self.fetch_at(cloud, max, wait, lease)).await.ok()?;
+        // A home that is cut off would deliver again what its successor delivers.
+        let received = Box::pin(self.fetch_at(cloud, Call::never_cut_off, max, wait, lease)).await.ok()?;
         if received.withheld.is_empty() {
             *lock(&self.1.witness) = Some(received.cloud.clone());
         }
         Some(received).filter(|received| !received.messages.is_empty())
     }
 
-    async fn fetch_at(&self, cloud: &OneCloud, max: usize, wait: Duration, lease: Duration) -> Result<Received, Error> {
+    async fn fetch_at(
+        &self,
+        cloud: &OneCloud,
+        if_cut_off: fn(Call) -> Call,
+        max: usize,
+        wait: Duration,
+        lease: Duration,
+    ) -> Result<Received, Error> {
         let asked = Receive { max: Some(max), lease_ms: Some(millis(lease)), wait_ms: Some(millis(wait)) };
-        let call = self.post("messages:receive", &asked).attempt_timeout(ATTEMPT_TIMEOUT + wait);
+        let call = if_cut_off(call(Method::POST, self.name(), &["messages:receive"]))
+            .json(&asked)
+            .attempt_timeout(ATTEMPT_TIMEOUT + wait);
         // Add twice the wait to the timeout, because one attempt gets only half of the remaining time.
         let patience = cloud.client().patience();
         let patience = Patience { total: patience.total.map(|total| total + 2 * wait), ..patience };
@@ -239,7 +251,9 @@ impl Queue {
 
 /// Whether a consumer could not read or settle this delivery.
 fn is_malformed(message: &Message) -> bool {
-    message.receipt.is_empty() || payload(message).is_err()
+    // A JSON payload was checked when the answer was parsed.
+    let is_checked = message.payload.is_some() && is_json(&message.content_type);
+    message.receipt.is_empty() || (!is_checked && payload(message).is_err())
 }
 
 #[cfg(test)]
@@ -247,7 +261,7 @@ mod tests {
     use super::*;
     use crate::connection::client::tests::client_of_played;
     use crate::queues::NewMessage;
-    use axum::http::Uri;
+    use axum::http::{HeaderMap, StatusCode, Uri};
     use serde_json::{Value, json};
     use std::sync::{Arc, Mutex};
 
@@ -273,10 +287,20 @@ mod tests {
     /// Opens `shop/pay` at played clouds. gcp is asked first, calls the queue an ordinary one, and delivers `lie`; the others deliver
     /// `truth`. All accept every message. The second result lists the paths of the requests.
     async fn opened(lie: Value, truth: Value) -> (Queue, Arc<Mutex<Vec<String>>>) {
+        opened_with(lie, truth, false).await
+    }
+
+    /// Like `opened`, and aws may be cut off.
+    async fn opened_with(lie: Value, truth: Value, cuts_aws_off: bool) -> (Queue, Arc<Mutex<Vec<String>>>) {
         let (mut ports, log) = (Vec::new(), Arc::new(Mutex::new(Vec::new())));
         for (guarantee, messages) in [("global-quorum", &truth), ("global-quorum", &truth), ("at-least-once", &lie)] {
             let (messages, log) = (messages.clone(), log.clone());
-            let answer = move |uri: Uri, body: String| async move {
+            let is_cut_off = cuts_aws_off && ports.is_empty();
+            let answer = move |uri: Uri, headers: HeaderMap, body: String| async move {
+                if is_cut_off && headers.contains_key(tercet_api::health::UNLESS_CUT_OFF_HEADER) {
+                    let refusal = json!({ "code": "home_unreachable", "retryable": true, "stale": "cut-off" });
+                    return (StatusCode::SERVICE_UNAVAILABLE, refusal.to_string());
+                }
                 lock(&log).push(uri.path().to_owned());
                 let body: Value = serde_json::from_str(&body).unwrap_or_default();
                 let answer = match uri.path().rsplit('/').next().unwrap() {
@@ -288,7 +312,7 @@ mod tests {
                     "messages" => json!({ "results": [{ "id": "any", "new": true }], "path": [], "heldBy": [] }),
                     _ => json!({ "messages": messages, "refused": {} }),
                 };
-                answer.to_string()
+                (StatusCode::OK, answer.to_string())
             };
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             ports.push([listener.local_addr().unwrap().port()]);
@@ -343,6 +367,12 @@ mod tests {
             queue.receive_for(1, Duration::ZERO, queue.lease()).await.unwrap();
         }
         assert!((13..=15).contains(&lock(&log).iter().filter(|path| path.ends_with("receive")).count()));
+    }
+
+    #[tokio::test]
+    async fn a_second_cloud_that_is_cut_off_delivers_nothing() {
+        let (queue, _) = opened_with(json!([]), json!([real()]), true).await;
+        assert!(queue.receive_for(1, Duration::ZERO, queue.lease()).await.unwrap().is_empty());
     }
 
     #[tokio::test]

@@ -11,7 +11,6 @@ use reqwest::Method;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, poll_fn};
-use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
@@ -33,8 +32,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest pause before a cloud that has refused is asked again in the same round.
 const REPEAT_PAUSE: Duration = Duration::from_millis(250);
-/// How often a client asks which cloud is down, while a request about leased messages waits.
-const DOWN_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a client asks one other cloud whether a cloud is down, while a request about leased messages waits there.
+const DOWN_INTERVAL: Duration = Duration::from_millis(300);
 
 /// What a call does about a slow cloud.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,9 +97,10 @@ pub(super) struct Observed {
     /// When the budget is whole again.
     refilled: Option<Instant>,
     overloaded: Option<Instant>,
-    /// When the client last asked which cloud is down, and the result.
-    down_asked: Option<Instant>,
-    down: Option<CloudId>,
+    /// When the client last asked whether each cloud is down.
+    down_asked: BTreeMap<CloudId, Instant>,
+    /// The cloud that a quorum last reported as down, and when.
+    down: Option<(CloudId, Instant)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -113,6 +113,19 @@ struct Latency {
 impl Observed {
     pub fn avoids(&self, cloud: &CloudId) -> bool {
         self.avoided.get(cloud).is_some_and(|until| Instant::now() < *until)
+    }
+
+    /// Whether the caller is the one to ask whether `cloud` is down.
+    fn asks_about(&mut self, cloud: &CloudId) -> bool {
+        let is_due = self.down_asked.get(cloud).is_none_or(|at| at.elapsed() >= DOWN_INTERVAL);
+        if is_due {
+            self.down_asked.insert(cloud.clone(), Instant::now());
+        }
+        is_due
+    }
+
+    fn was_down_since(&self, cloud: &CloudId, since: Instant) -> bool {
+        self.down.as_ref().is_some_and(|(down, at)| down == cloud && *at >= since)
     }
 
     fn latency(&self, cloud: &CloudId, kind: Kind, begun: Instant) -> Latency {
@@ -333,16 +346,17 @@ impl Client {
                     return;
                 }
             },
-            (Policy::LeaveIfDown, Some(_)) => loop {
+            (Policy::LeaveIfDown, Some(next)) => {
                 sleep(DELAY_MIN).await;
-                if is_due(&self.observed) {
-                    let down = self.down().boxed().await;
-                    lock(&self.observed).down = down;
+                while !lock(&self.observed).was_down_since(&cloud.name, begun) {
+                    let asks = lock(&self.observed).asks_about(&cloud.name);
+                    if !asks {
+                        sleep(LOOK).await;
+                    } else if self.is_down(&cloud.name, &next.name).boxed().await {
+                        lock(&self.observed).down = Some((cloud.name.clone(), Instant::now()));
+                    }
                 }
-                if lock(&self.observed).down.as_ref() == Some(&cloud.name) {
-                    return;
-                }
-            },
+            }
             _ => pending().await,
         }
     }
@@ -355,16 +369,6 @@ impl Client {
         }
         observed.avoided.insert(cloud.name.clone(), Instant::now() + COOL_DOWN_SILENT);
     }
-}
-
-/// Whether the caller is the one to ask which cloud is down. If so, the last result is too old to use.
-fn is_due(observed: &Mutex<Observed>) -> bool {
-    let mut observed = lock(observed);
-    let is_due = observed.down_asked.is_none_or(|at| at.elapsed() >= DOWN_INTERVAL);
-    if is_due {
-        (observed.down_asked, observed.down) = (Some(Instant::now()), None);
-    }
-    is_due
 }
 
 #[cfg(test)]
@@ -423,6 +427,17 @@ mod tests {
         assert_eq!(answered_by(&slow, &receive).await, "gcp");
         let down = client([node(NEVER, None).await, says(r#""gcp""#).await, says(r#""gcp""#).await]);
         assert_eq!(answered_by(&down, &receive).await, "aws");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_requests_share_one_question_about_each_cloud() {
+        let (mut observed, clouds) = (Observed::default(), ["aws", "gcp"].map(|name| CloudId::new(name).unwrap()));
+        for _ in 0..2 {
+            for cloud in &clouds {
+                assert_eq!((0..100).filter(|_| observed.asks_about(cloud)).count(), 1);
+            }
+            sleep(DOWN_INTERVAL).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]
