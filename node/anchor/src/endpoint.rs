@@ -206,8 +206,7 @@ impl Endpoint {
         }
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder().redirect(Policy::none()).timeout(self.timeout).user_agent("tercet");
-        // Otherwise HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.
-        let client = if is_loopback(&url) || is_proxy_disabled() { client.no_proxy() } else { client };
+        let client = if bypasses_proxy(&url) { client.no_proxy() } else { client };
         let client = match self.authorities()? {
             Some(authorities) => client.tls_certs_only(authorities),
             None if url.scheme() == "http" => client.tls_certs_only([]),
@@ -297,10 +296,11 @@ pub fn read_line(file: &Path) -> Result<String, String> {
     line.map(str::to_owned).ok_or_else(|| "it must hold one line without spaces".into())
 }
 
-/// Whether `NO_PROXY` lists `*`. reqwest applies that only to host names, and would still use the proxy for an address.
-fn is_proxy_disabled() -> bool {
+/// Whether a client for `url` must turn off the environment's proxy: the host is loopback, or `NO_PROXY` lists `*`. reqwest applies `*`
+/// only to host names, and would still use the proxy for an address.
+pub fn bypasses_proxy(url: &Url) -> bool {
     let hosts = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
-    hosts.is_ok_and(|hosts| hosts.split(',').any(|host| host.trim() == "*"))
+    is_loopback(url) || hosts.is_ok_and(|hosts| hosts.split(',').any(|host| host.trim() == "*"))
 }
 
 fn is_loopback(url: &Url) -> bool {

@@ -18,7 +18,7 @@ mod signature;
 mod x509;
 
 pub use config::{Config, FILE};
-pub use endpoint::{Endpoint, PostError, read_line};
+pub use endpoint::{Endpoint, PostError, bypasses_proxy, read_line};
 pub use rfc3161::Authorities;
 
 use serde::Serialize;

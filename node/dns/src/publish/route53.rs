@@ -113,8 +113,8 @@ impl Route53 {
         url.set_path(&format!("/2013-04-01/hostedzone/{id}/rrset"));
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder().redirect(Policy::none()).http1_only();
-        // Plain HTTP is only for loopback. For anything else, HTTPS_PROXY and NO_PROXY apply.
-        let client = if url.scheme() == "http" { client.tls_certs_only([]).no_proxy() } else { client };
+        let client = if tercet_anchor::bypasses_proxy(&url) { client.no_proxy() } else { client };
+        let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };
         let reconciler = Reconciler::new(entry.zone.clone(), RECONCILE_INTERVAL);
         let route53 =
             Self { entry, url, reconciler, change: Mutex::default(), client: client.build().map_err(causes)? };
