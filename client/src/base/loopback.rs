@@ -3,7 +3,7 @@
 
 mod connections;
 
-pub use connections::{Callers, admit, serve, serve_until};
+pub use connections::{Callers, HttpService, admit, serve, serve_until};
 
 use std::net::{Ipv4Addr, SocketAddr};
 use subtle::ConstantTimeEq;

@@ -40,6 +40,21 @@ pub enum Callers {
     AllLocalUsers,
 }
 
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A service that answers every request with a body of type `B`, and that each connection's task can own.
+pub trait HttpService<B>:
+    Service<Request<Incoming>, Response = Response<B>, Error = Infallible, Future: Send + 'static> + Clone + Send + 'static
+{
+}
+
+impl<S, B> HttpService<B> for S
+where
+    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+}
+
 /// Whether a connection has shown the secret. Each request has it as an extension.
 #[derive(Clone)]
 struct Admitted(Arc<AtomicBool>);
@@ -56,11 +71,8 @@ pub async fn serve<F, C, S, B>(accept: impl Fn() -> F, callers: Callers, service
 where
     F: Future<Output = io::Result<C>>,
     C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send + 'static,
-    B: Body + Send + 'static,
-    B::Data: Send,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    S: HttpService<B>,
+    B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
     let accept = || accept().map_ok(|stream| std::future::ready(Ok(stream)));
     serve_until(accept, callers, service, std::future::pending()).await;
@@ -76,11 +88,8 @@ pub async fn serve_until<F, H, C, S, B>(
     F: Future<Output = io::Result<H>>,
     H: Future<Output = io::Result<C>> + Send + 'static,
     C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send + 'static,
-    B: Body + Send + 'static,
-    B::Data: Send,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    S: HttpService<B>,
+    B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
     let (mut tasks, mut anonymous) = (JoinSet::new(), VecDeque::<(Instant, Admitted, AbortHandle)>::new());
     let close = watch::Sender::new(());
