@@ -325,6 +325,7 @@ kinds! {
         billing::CustomerSpec;
         billing::BillSpec;
         billing::invoices::CancellationSpec;
+        billing::invoices::DescriptionSpec;
         billing::hold::ReleaseSpec;
         billing::pricing::PolicySpec;
         billing::pricing::AdjustmentSpec;

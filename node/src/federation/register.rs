@@ -2,14 +2,15 @@
 //! cloud is to adopt newer rules. It stays asleep while the register is unused.
 
 use super::Shared;
-use super::versions::{all_know, may_switch};
+use super::versions::{all_know, awaits_a_version, may_switch};
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::billing::hold;
 use tercet_core::command::Command;
 use tercet_core::content::Content;
 use tercet_core::records::Broken;
 use tercet_core::register;
-use tercet_core::rules::VALIDATED_SINCE;
+use tercet_core::rules::{AUDIT_SINCE, REISSUES_SINCE, VALIDATED_SINCE};
 use tokio::time::sleep;
 
 /// The pause after each `Go` command. It avoids a busy loop if the register could not make progress.
@@ -86,18 +87,30 @@ pub(super) async fn knows_rules_of_motion(shared: &Shared, motion: &Content) -> 
     })
 }
 
-impl Shared {
-    /// Learns the newest rules if that stops no node or cloud.
-    pub(crate) async fn learn_newest_rules(&self) -> Result<(), Broken> {
-        let learnt = self.replica.read(|view| view.state.register().learnt_rules(view.records))?;
-        if learnt < register::RULES && may_switch(self).await {
-            learn(self, register::RULES).await;
-        }
-        Ok(())
+/// Learns the newest rules after the restore of an earlier release's backup, whose rules would close its open months
+/// instead of holding them. That must precede this cloud's first block, so this runs before each chunk, which may end
+/// the recovery, and before the cloud learns the rules `next`. Returns false if the caller must try again later.
+pub(super) async fn upgrade_after_restore(shared: &Shared, next: Option<u32>) -> bool {
+    let unheard = shared.replica.read(|view| {
+        let (state, register) = (view.state, view.state.register());
+        let is_due = hold::may_start(state, register)
+            && (AUDIT_SINCE..REISSUES_SINCE).contains(&register.learnt_rules(view.records)?.max(next.unwrap_or(0)));
+        let others = state.genesis().clouds().filter(|cloud| **cloud != shared.me && !state.is_flagged(cloud));
+        Ok(is_due.then(|| Vec::from_iter(others.filter(|cloud| state.note(cloud).is_none()).cloned())))
+    });
+    let Ok(Some(unheard)) = unheard else { return true };
+    // A cloud that has not connected yet may be older, and the recovery waits for it anyway.
+    if !unheard.iter().all(|cloud| shared.connected_clouds().contains(cloud)) {
+        return true;
     }
+    !awaits_a_version(shared).await && (!may_switch(shared).await || propose_rules(shared, register::RULES).await)
 }
 
 async fn learn(shared: &Shared, rules: u32) -> bool {
+    upgrade_after_restore(shared, Some(rules)).await && propose_rules(shared, rules).await
+}
+
+async fn propose_rules(shared: &Shared, rules: u32) -> bool {
     let learn = Command::Register(register::Command::Learn { rules });
     all_know(shared, rules).await && shared.replica.propose_anywhere(None, learn).await.is_ok()
 }

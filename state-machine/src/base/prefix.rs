@@ -118,6 +118,8 @@ pub enum Prefix {
     InvoiceLedger = b'9',
     /// The row with the number of cancellations of invoices that were carried out.
     Cancellations = 0x88,
+    /// The table of the usage that was taken back while its invoice was held after a restore.
+    HeldCorrections = 0x89,
 
     // Erasure
     ErasureMarkers = b'3',

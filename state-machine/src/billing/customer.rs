@@ -7,6 +7,7 @@ use super::meter::{METER, SERVICE_HOURS, customer_name};
 use super::money::{Money, Quantity};
 use super::parties::{self, Charge, Party};
 use super::progress::is_used;
+use super::{NOW, hold};
 use crate::audit::SINCE;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field};
 use crate::base::ids::TenantId;
@@ -77,6 +78,9 @@ pub struct CustomerSpec {
     /// Dated periods, in ascending order, which replace the terms above from their first days on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub terms: Vec<Period>,
+    /// The day of a deletion that a restore has lost. It can be changed only while months are held.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_on: Option<Day>,
 }
 
 /// A customer's terms from a day on. A term that is `None` stays as it was on the day before.
@@ -165,6 +169,7 @@ impl Default for CustomerSpec {
             tax_ppm: None,
             tax_note: None,
             terms: Vec::new(),
+            deleted_on: None,
         }
     }
 }
@@ -219,6 +224,23 @@ impl CustomerSpec {
         }
     }
 
+    fn validate_deletion(&self, id: &ObjectId, before: Option<Day>, objects: &dyn Objects) -> Answer {
+        if self.deleted_on == before {
+            return Ok(());
+        }
+        let held = hold::at(objects.stored(), NOW)?.map(|hold| hold.month.first_day());
+        let Some(first) = held.filter(|first| before.is_none_or(|before| before >= *first)) else {
+            return invalid(format!(
+                "{id} changes deleted_on, which is only for months that are held after a restore; delete the customer \
+                 instead, and declare it again if it returns"
+            ));
+        };
+        match self.deleted_on.filter(|day| !(first..=Day::of(objects.time())).contains(day)) {
+            Some(day) => invalid(format!("{id} cannot have been deleted on {day}; use a day from {first} to today")),
+            None => Ok(()),
+        }
+    }
+
     fn check_invoicing(&self) -> Result<(), String> {
         check_amounts(&self.monthly_fee, Quantity::ONE)?;
         self.monthly_fee.into_iter().try_for_each(parties::check_amount)?;
@@ -243,6 +265,7 @@ impl CustomerSpec {
             check_terms_from(id, self.terms_from, objects)?;
         }
         self.validate_periods(id, before, objects)?;
+        self.validate_deletion(id, before.and_then(|before| before.deleted_on), objects)?;
         let open = first_open(objects)?;
         let is_new = |charge: &&Charge| before.is_none_or(|before| !before.charges.contains(charge));
         if let Some(Charge { month, .. }) = self.charges.iter().filter(is_new).find(|charge| charge.month < open) {
@@ -266,7 +289,7 @@ impl Declared for CustomerSpec {
     const SINCE: u32 = SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        if has_any_field(spec, &["terms"]) {
+        if has_any_field(spec, &["terms", "deletedOn"]) {
             return PERIODS_SINCE;
         }
         since_for(spec, &["termsFrom", "monthlyFee", "charges", "buyer", "taxPpm", "taxNote"])

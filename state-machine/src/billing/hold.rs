@@ -1,25 +1,27 @@
 //! Holds the closing of months after a restore, until an administrator releases them with an `invoice-release`.
 //!
 //! A month that was open in a backup may have been invoiced since, with usage that the backup lacks. The hold is
-//! derived from the cuts in the register, so it rests on no single cloud, and a cloud that counts later finds it too.
+//! derived from the register, so a cloud that counts later finds it too: a block's number states how often clouds have
+//! been renewed, and a restore renews them all.
 
 use super::calendar::Month;
 use super::declared::{SETTINGS, invalid};
-use super::objects::{NOW, parse};
+use super::objects::NOW;
 use super::progress::first_height;
-use crate::audit::{CUT, CUT_NAME, Cut};
+use crate::audit::{CUT, CUT_NAME};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, singleton};
-use crate::base::genesis::CLOUDS;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::Answer;
 use crate::base::rules::REISSUES_SINCE;
 use crate::base::time::WallMillis;
-use crate::register::{self, objects::Object};
+use crate::finality::ledger::Ledger;
+use crate::register::{self, Register, objects::Object};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// The kind of the object whose spec is a `ReleaseSpec`.
 pub const RELEASE: &str = "invoice-release";
+/// This many renewals between two cuts count as a restore. With one, nothing is lost.
+const RESTORE_RENEWALS: u64 = 2;
 
 /// The months that do not close until they are released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,55 +72,67 @@ pub fn open_month(records: &dyn Records, height: u64, time: WallMillis) -> Resul
 
 /// The hold that is in force at a register height.
 pub fn at(records: &dyn Records, height: u64) -> Result<Option<Hold>, Broken> {
-    let id = ObjectId::new(CUT, CUT_NAME);
-    let cuts_at = |height| register::object_at(records, &id, height).map(|cut| cut.map_or(0, |cut| cut.version));
-    let last = cuts_at(height)?;
-    if last == 0 {
-        return Ok(None);
-    }
-    let last = read(records, last)?;
-    if epochs(&last.1) <= CLOUDS {
+    let Some(last) = last_cut(records, height)? else { return Ok(None) };
+    if renewals(records, &last)? < RESTORE_RENEWALS {
         return Ok(None);
     }
     let release = register::object_at(records, &ObjectId::new(RELEASE, SETTINGS), height)?;
-    let first = release.map_or(Ok(1), |release| cuts_at(release.height))?;
-    search(records, &read(records, first)?, &last)
+    let first = release.map_or(Ok(None), |release| last_cut(records, release.height))?;
+    search(records, &first.map_or_else(|| cut(records, 1), Ok)?, &last)
 }
 
-/// Whether the cluster was restored between two consecutive cuts. A restore renews all clouds, but two are enough to
-/// agree on the next cut. With one renewed cloud, nothing is lost.
-pub fn is_restore(before: &Cut, cut: &Cut) -> bool {
-    let new = cut.heads.iter().filter(|head| before.head(&head.epoch).is_none());
-    before.number > 0 && BTreeSet::from_iter(new.map(|head| &head.cloud)).len() > 1
-}
-
-/// A cut, and the version of the `cut` object that holds it.
-type Executed = (Object, Cut);
-
-/// Finds the first cut after `before`, up to `last`, that starts a hold. The number of epochs in the cuts never falls,
-/// so the search skips each range in which it grows by less than two.
-fn search(records: &dyn Records, before: &Executed, last: &Executed) -> Result<Option<Hold>, Broken> {
-    let month = Month::open_at(before.0.time);
-    if epochs(&last.1) < epochs(&before.1) + 2 || last.0.time < month.closes_at() {
-        return Ok(None);
+/// The hold under which an object's version was written, even if that was before the first cut after the restore.
+pub(super) fn of(records: &dyn Records, object: &Object) -> Result<Option<Hold>, Broken> {
+    match at(records, object.height)? {
+        None if renewals(records, object)? >= RESTORE_RENEWALS => {
+            last_cut(records, object.height)?.map_or(Ok(None), |before| started(records, &before, object))
+        }
+        held => Ok(held),
     }
-    if last.0.version > before.0.version + 1 {
-        let middle = read(records, before.0.version.midpoint(last.0.version))?;
-        return search(records, before, &middle)?.map_or_else(|| search(records, &middle, last), |it| Ok(Some(it)));
+}
+
+/// Whether the next block that this cloud writes could be the first one after a restore.
+pub fn may_start(ledger: &Ledger, register: &Register) -> bool {
+    renewals_in(ledger.cloud().renewals_floor()) >= renewals_in(register.head().place.number) + RESTORE_RENEWALS
+}
+
+/// Finds the first cut after `before`, up to `last`, that starts a hold. Block numbers never fall, so the search skips
+/// each range with too few renewals.
+fn search(records: &dyn Records, before: &Object, last: &Object) -> Result<Option<Hold>, Broken> {
+    if last.version <= before.version + 1 || !is_due_after_renewals(records, before, last)? {
+        return started(records, before, last);
     }
-    let is_held = is_restore(&before.1, &last.1)
-        && register::rules_of(records, &last.0.change)? >= REISSUES_SINCE
-        && first_height(records)?.is_some_and(|first| first <= before.0.height);
-    Ok(is_held.then_some(Hold { month, cut: last.1.number, since: before.0.time }))
+    let middle = cut(records, before.version.midpoint(last.version))?;
+    search(records, before, &middle)?.map_or_else(|| search(records, &middle, last), |it| Ok(Some(it)))
 }
 
-fn epochs(cut: &Cut) -> usize {
-    cut.heads.len() + cut.convicted.len()
+/// The hold that starts between the cut `before` and the block that wrote `next`.
+fn started(records: &dyn Records, before: &Object, next: &Object) -> Result<Option<Hold>, Broken> {
+    let is_held = is_due_after_renewals(records, before, next)?
+        && register::rules_of(records, &next.change)? >= REISSUES_SINCE
+        && first_height(records)?.is_some_and(|first| first <= before.height);
+    Ok(is_held.then_some(Hold { month: Month::open_at(before.time), cut: before.version + 1, since: before.time }))
 }
 
-fn read(records: &dyn Records, number: u64) -> Result<Executed, Broken> {
-    let id = ObjectId::new(CUT, CUT_NAME);
-    let object = register::version(records, &id, number)?;
-    let cut = parse(&id, object.as_ref())?;
-    object.zip(cut).ok_or_else(|| Broken(format!("cut {number} is gone")))
+fn is_due_after_renewals(records: &dyn Records, before: &Object, later: &Object) -> Result<bool, Broken> {
+    Ok(later.time >= Month::open_at(before.time).closes_at()
+        && renewals(records, later)? >= renewals(records, before)? + RESTORE_RENEWALS)
+}
+
+fn renewals(records: &dyn Records, object: &Object) -> Result<u64, Broken> {
+    Ok(object.block_number(records)?.map_or(0, renewals_in))
+}
+
+/// The number of renewals before a block (ordering.md, "Byzantine and renewed clouds").
+fn renewals_in(block_number: u64) -> u64 {
+    block_number >> u32::BITS
+}
+
+fn last_cut(records: &dyn Records, height: u64) -> Result<Option<Object>, Broken> {
+    register::object_at(records, &ObjectId::new(CUT, CUT_NAME), height)
+}
+
+fn cut(records: &dyn Records, number: u64) -> Result<Object, Broken> {
+    let object = register::version(records, &ObjectId::new(CUT, CUT_NAME), number)?;
+    object.ok_or_else(|| Broken(format!("cut {number} is gone")))
 }

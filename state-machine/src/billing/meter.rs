@@ -2,16 +2,13 @@
 
 use super::calendar::Day;
 use super::money::Quantity;
-use super::objects::{deletion_at, spec_at};
-use super::{CORRECTIONS_SINCE, parties, succession};
+use super::{CORRECTIONS_SINCE, succession};
 use crate::base::canonical::{self, Json};
 use crate::base::content::{Content, MAX_ATTRIBUTE_BYTES};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field};
 use crate::base::ids::{HolderId, TenantId};
 use crate::base::quote::shown;
-use crate::base::records::{Broken, Records};
 use crate::base::rejection::Answer;
-use crate::base::rules::REISSUES_SINCE;
 use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +30,7 @@ const MAX_QUANTITY: Quantity = Quantity::whole(10_i64.pow(18));
 /// The values by which usage is grouped and priced, keyed by the dimension's name in lower case.
 pub type Dimensions = BTreeMap<String, String>;
 
-/// A rule that reads usage from one type of event. Only its description can change; otherwise another meter replaces it.
+/// A rule that reads usage from one type of event. It never changes, but another meter can replace it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -59,18 +56,6 @@ pub struct MeterSpec {
     /// Allows this meter to count events that another meter has already counted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recount: bool,
-    /// The text that invoice lines show instead of the meter's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-}
-
-/// A meter's description at a register height. A deleted meter keeps its last one.
-pub(super) fn description(records: &dyn Records, meter: &str, height: u64) -> Result<Option<String>, Broken> {
-    let spec = match spec_at::<MeterSpec>(records, METER, meter, height)? {
-        None => deletion_at(records, METER, meter, height)?.map(|(_, spec)| spec),
-        declared => declared,
-    };
-    Ok(spec.and_then(|spec| spec.description))
 }
 
 fn default_tenant() -> TenantId {
@@ -186,9 +171,6 @@ impl Declared for MeterSpec {
     const SINCE: u32 = crate::audit::SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        if has_any_field(spec, &["description"]) {
-            return REISSUES_SINCE;
-        }
         if has_any_field(spec, &["replaces", "recount"]) { CORRECTIONS_SINCE } else { 0 }
     }
 
@@ -210,7 +192,6 @@ impl Declared for MeterSpec {
         if self.replaces.as_ref().is_some_and(|old| self.recount || *old == id.name || HolderId::new(old).is_err()) {
             return Err("replaces must name another meter, and does not go with recount".into());
         }
-        parties::check_texts(&self.description)?;
         let since = if self.replaces.is_some() || self.recount { CORRECTIONS_SINCE } else { 0 };
         // A meter's tenant must be declared in the register, because only then does every cloud, even a renewed one,
         // get that tenant's events.
@@ -222,7 +203,7 @@ impl Declared for MeterSpec {
     }
 
     fn may_become(&self, new: Option<&Self>) -> Result<(), String> {
-        match new.is_none_or(|new| *new == Self { description: new.description.clone(), ..self.clone() }) {
+        match new.is_none_or(|new| new == self) {
             true => Ok(()),
             false => {
                 Err("a meter never changes, because its counters would mix; declare another that `replaces` it".into())

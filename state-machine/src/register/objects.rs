@@ -50,6 +50,11 @@ impl Object {
         outcome.map(|it| it.place.link).ok_or_else(|| Broken(format!("the outcome of change {} is gone", self.change)))
     }
 
+    /// The number of the block that put this version into force. A version that a dry run wrote has none.
+    pub(crate) fn block_number(&self, records: &dyn Records) -> Result<Option<u64>, Broken> {
+        Ok(OUTCOMES.get(records, &self.change.0)?.map(|it| it.place.number))
+    }
+
     /// The hash that a change's operation must give in `replaces` to replace this version of the object.
     pub fn hash(&self, id: &ObjectId) -> Hash {
         version_hash(id, self.version, self.spec.as_deref())

@@ -45,7 +45,7 @@ const CHARGE: &[Field] = &[
 ];
 
 const METER: Kind =
-    Kind::of::<MeterSpec>(billing::METER, Scope::Cluster, "Counts usage events by customer. Its rule is immutable.")
+    Kind::of::<MeterSpec>(billing::METER, Scope::Cluster, "Counts usage events by customer. Immutable.")
         .fields(&[
             Field::new("type", Text, "The CloudEvents type that it counts.").required().example("llm.request"),
             Field::new(
@@ -62,7 +62,6 @@ const METER: Kind =
                 Name,
                 "Another meter. It stops, and this one starts there, so no event counts twice.",
             ),
-            Field::new("description", Text, "The text on its invoice lines. It can change.").example("Input tokens"),
             Field::new("recount", Bool, "Count the events again that another meter has counted, and charge for them."),
         ])
         .on_change(meter_effects)
@@ -128,6 +127,7 @@ const CUSTOMER: Kind =
                 "The day of an open month, or a later one, from which a changed tier, fee, included quantity, overage or tax applies. By default tomorrow.",
             ),
             Field::new("terms", List(&Table(PERIOD)), "Dated periods, which replace those terms from their first days on."),
+            Field::new("deleted_on", Date, "Only in held months: the day of a deletion that the restore has lost."),
         ])
         .normalize(normalize)
         .on_change(terms_effects);

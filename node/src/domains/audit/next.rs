@@ -6,7 +6,6 @@ use crate::mutex::lock;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use tercet_core::audit::{self, CUT, CUT_NAME, Cut, Derivation, MAX_ADVANCE, Urgency, snapshot};
-use tercet_core::billing::{self, hold};
 use tercet_core::ids::Hash;
 use tercet_core::records::Broken;
 use tercet_core::register::motion;
@@ -83,10 +82,6 @@ impl NextCut {
             let held = audit::draft(view.state, view.records, &before, u64::MAX)?;
             Ok((before, held, view.state.may_vote()))
         })?;
-        // A backup of an earlier release has rules that would not hold its open months.
-        if hold::is_restore(&before, &view) && shared.replica.read(|view| billing::is_used(view.records))? {
-            shared.learn_newest_rules().await?;
-        }
         if self.attempt.before != before {
             self.attempt = Attempt { before, ..Attempt::default() };
         }
@@ -97,7 +92,7 @@ impl NextCut {
         attempt.due_since = due.map(|_| attempt.due_since.unwrap_or(now));
         let connected = shared.connected_clouds();
         if may_vote && !connected.is_empty() {
-            self.adopt(shared, &view).await?;
+            self.adopt(shared).await?;
             let earlier = shared.directory.genesis.clouds().take_while(|cloud| **cloud != shared.me);
             let turn = TURN * earlier.filter(|cloud| connected.contains(cloud)).count() as u32;
             let wait = match (&self.attempt.adopted, due) {
@@ -156,7 +151,7 @@ impl NextCut {
     }
 
     /// Verifies the cuts that other clouds propose, and adopts the first valid one.
-    async fn adopt(&mut self, shared: &Shared, held: &Cut) -> Result<(), Broken> {
+    async fn adopt(&mut self, shared: &Shared) -> Result<(), Broken> {
         let proposals = shared.replica.read(|view| motion::proposals(view.state, view.records, CUT, view.now))?;
         let specs = proposals.into_iter().filter(|it| it.name == CUT_NAME).filter_map(|it| it.spec);
         let mut cuts: Vec<Cut> = specs.filter_map(|spec| serde_json::from_str(spec.get()).ok()).collect();
@@ -173,7 +168,6 @@ impl NextCut {
                 continue;
             }
             let objection = shared.replica.read(|view| audit::objection(view.state, view.records, &before, &cut))?;
-            let objection = objection.or_else(|| omitted_renewal(shared, &before, &cut, held));
             if let Some(why) = objection.or_else(|| self.staleness(shared, &cut)) {
                 self.attempt.objection = Some(why);
                 continue;
@@ -204,14 +198,6 @@ impl NextCut {
             [first, ..] => Some(format!("its head of cloud {first} is more than a minute old")),
         }
     }
-}
-
-/// Objects to a cut that leaves out this cloud's new epoch. The first cut after a restore then shows the new epochs of
-/// both clouds that voted for it, by which `billing::hold` recognises the restore.
-fn omitted_renewal(shared: &Shared, before: &Cut, cut: &Cut, held: &Cut) -> Option<String> {
-    let mut own = held.heads.iter().filter(|head| head.cloud == shared.me);
-    let is_omitted = before.number > 0 && own.any(|head| cut.head(&head.epoch).is_none());
-    (is_omitted && cut.advance(before, &shared.me) < MAX_ADVANCE).then(|| "it leaves out this cloud's new epoch".into())
 }
 
 impl Attempt {

@@ -15,6 +15,7 @@ use axum::http::HeaderMap;
 use std::sync::Arc;
 use tercet_api::dry_runs::{BILLING_KINDS, DryRunAnswer, DryRunRequest, MAX_CHANGES, RefusedChange};
 use tercet_core::accounts;
+use tercet_core::billing::invoices::check_cancellations;
 use tercet_core::content::{Content, MAX_PAYLOAD_BYTES};
 use tercet_core::ids::RequestId;
 use tercet_core::records::{Broken, Records, Row};
@@ -155,7 +156,10 @@ pub(super) fn execute(
     let mut attempt = 1;
     loop {
         let (dry_run, before) = replica.read(|view| Ok((view.state.dry_run(rules, now), head(&view))))?;
-        let refusals = dry_run.refusals(&ShortReads(replica), changes);
+        let refusals = dry_run.refusals(&ShortReads(replica), changes).and_then(|refusals| {
+            let by_ledger = check_cancellations(&ShortReads(replica), changes)?;
+            Ok(Vec::from_iter(refusals.into_iter().zip(by_ledger).map(|(first, second)| first.or(second))))
+        });
         let is_accepted = refusals.as_ref().is_ok_and(|refusals| refusals.iter().all(Option::is_none));
         if is_accepted || attempt == ATTEMPTS || replica.read(|view| Ok(head(&view)))? == before {
             return refusals;

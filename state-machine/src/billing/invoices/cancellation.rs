@@ -1,15 +1,16 @@
 //! The `cancellation` kind, which cancels a closed invoice with a credit note, and replaces it by one with other
 //! parties or tax. Both are appended to the ledger: no row changes, and neither does the month's net amount.
 //!
-//! Clouds count at their own pace, so the register cannot check a cancellation against the ledger. Each cloud does that
-//! when it counts the next cut, and skips one that does not name the invoice in force.
+//! Clouds count at their own pace, so the register cannot check a cancellation against the ledger. A node does that
+//! before it accepts the change. A Byzantine cloud could accept any, so counting still skips a wrong one.
 
 use super::close::append;
 use super::{Invoice, Rater, closed, invoiced_months};
 use crate::audit::StoredCut;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects};
+use crate::base::quote::{Command, shown};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::Answer;
+use crate::base::rejection::{Answer, Rejection, reply};
 use crate::base::rules::REISSUES_SINCE;
 use crate::base::table::{Prefix, Record, Table};
 use crate::billing::declared::invalid;
@@ -17,8 +18,9 @@ use crate::billing::ledger::Ledger;
 use crate::billing::rating::{MILLION, PriceBook};
 use crate::billing::{BillingSpec, CUSTOMER, Money, Month, NOW, Party, customer_name, hold, parties, spec_at};
 use crate::finality::ledger::Tx;
-use crate::register;
+use crate::register::{self, change::Change};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The kind of the objects whose spec is a `CancellationSpec`. They are named 1, 2, 3 and so on, and run in that order.
 pub const CANCELLATION: &str = "cancellation";
@@ -111,9 +113,58 @@ impl Declared for CancellationSpec {
     }
 }
 
+/// For each of these consecutive changes, the refusal of a new cancellation that counting would skip. It reads this
+/// cloud's ledger, so it must not decide anything inside the register.
+pub fn check_cancellations(records: &dyn Records, changes: &[Change]) -> Result<Vec<Option<Rejection>>, Broken> {
+    let (mut new, mut refusals) = (BTreeMap::new(), Vec::new());
+    for change in changes {
+        let mut serials = Vec::new();
+        for operation in change.operations.iter().filter(|it| it.kind == CANCELLATION) {
+            // The register refuses one that is malformed, or that changes an existing one.
+            if let Ok(serial) = operation.name.parse::<u64>()
+                && let Some(Ok(spec)) = operation.spec.as_ref().map(|spec| serde_json::from_str(spec.get()))
+                && register::object(records, &operation.id())?.is_none()
+            {
+                new.insert(serial, spec);
+                serials.push(serial);
+            }
+        }
+        refusals.push(reply(serials.into_iter().try_for_each(|serial| check(records, serial, &new)))?.err());
+    }
+    Ok(refusals)
+}
+
+/// Only an earlier cancellation can replace the invoice before this one runs, and their names leave no room for more.
+fn check(records: &dyn Records, serial: u64, new: &BTreeMap<u64, CancellationSpec>) -> Answer {
+    let CancellationSpec { customer, month, invoice, .. } = &new[&serial];
+    for waiting in next_serial(records)?..serial {
+        let stored = spec_at(records, CANCELLATION, &waiting.to_string(), NOW)?;
+        let Some(other) = stored.as_ref().or(new.get(&waiting)) else {
+            return invalid(format!("cancellation {serial} needs cancellation {waiting}; use that name"));
+        };
+        if other.customer == *customer && (other.month == *month || (other.month < *month && other.sets_tax())) {
+            return invalid(format!(
+                "cancellation {waiting} may replace the invoice of cancellation {serial}; apply it first, and run \
+                 `tercet audit snapshot`"
+            ));
+        }
+    }
+    if closed(records, customer, *month)?.is_some_and(|it| it.number() == *invoice) {
+        return Ok(());
+    }
+    let (invoice, list) = (shown(invoice), Command::new("tercet invoice list").arg(customer));
+    invalid(format!(
+        "cancellation {serial} names {invoice}, which is not the invoice in force for {month}; see `{list}`"
+    ))
+}
+
+fn next_serial(records: &dyn Records) -> Result<u64, Broken> {
+    Ok(DONE.get(records, &[])?.map_or(1, |done| done.0 + 1))
+}
+
 /// Carries out the next cancellation that was declared by this cut. Returns false if there is none.
 pub(super) fn carry_out_next(tx: &mut Tx<'_>, cut: &StoredCut) -> Result<bool, Broken> {
-    let serial = DONE.get(tx.records, &[])?.map_or(1, |done| done.0 + 1);
+    let serial = next_serial(tx.records)?;
     let Some(spec) = spec_at::<CancellationSpec>(tx.records, CANCELLATION, &serial.to_string(), cut.height)? else {
         return Ok(false);
     };

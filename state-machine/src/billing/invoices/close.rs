@@ -1,7 +1,7 @@
 //! Closes months, a page of customers at a time. Objects are read as of the closing cut's register height, so every
 //! cloud writes the same invoices, regardless of when it does so and of its page boundaries.
 
-use super::{ACCOUNTS, Account, Invoice, Rater, account, billable, cancellation};
+use super::{ACCOUNTS, Account, Invoice, Rater, account, billable, cancellation, held};
 use crate::audit::StoredCut;
 use crate::base::canonical::canonicalise;
 use crate::base::declared::ObjectId;
@@ -49,8 +49,9 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, cut: &StoredCut, at: &At) -> Result<Option
     for customer in customers {
         let before = account(tx.records, &customer)?;
         let mut account = before.clone();
-        let (invoice, rated) =
-            Rater::under(rules, tx.records, &book, &customer)?.prepare(month, at.time, &mut account)?;
+        let rater = Rater::under(rules, tx.records, &book, &customer)?;
+        let (invoice, rated) = rater.itemise(month, at.time, &mut account)?;
+        let invoice = rater.finish(invoice, &account.invoiced, std::iter::empty())?;
         if mutant!(UnpricedUsageDropped) {
             account.unpriced.clear();
         }
@@ -100,7 +101,7 @@ fn row(value: &impl Serialize, rules: u32) -> Vec<u8> {
 /// now empty.
 pub(crate) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     cancellation::clear(records);
-    let deleted = ACCOUNTS.remove_range(records, &[], &[u8::MAX], limit)?;
+    let deleted = ACCOUNTS.remove_range(records, &[], &[u8::MAX], limit)?.max(held::clear(records, limit)?);
     Ok(ledger::clear(records, limit)? && deleted < limit)
 }
 

@@ -1,26 +1,39 @@
-//! Keeps credits within what was charged. If corrections leave less of an invoice than its discounts took off, the
-//! unused part of the discounts is taken back. It is given again if late usage follows.
+//! Keeps credits within what was charged (docs/invoices.md, "Discounts"). Each discount is set against charges, the
+//! earliest discount first. The part that finds none is taken back, and is given again if late usage follows.
 
-use super::{Invoice, Rater, closed};
+use super::{Invoice, Rater};
 use crate::base::records::Broken;
 use crate::billing::rating::{Line, LineKind, manual_line};
 use crate::billing::{Money, Month};
 use std::collections::BTreeMap;
 
-const TEXT: &str = "Discount adjusted to the corrected usage";
+/// The pseudo meter name and the text of a line that adjusts a discount.
+const ADJUSTMENT: &str = "discount-adjustment";
+const TEXT: &str = "Discount adjusted to the charges";
 
-/// The net amounts of one closed invoice and of its corrections.
+/// Net amounts, by the month that they are for.
+type Amounts = BTreeMap<Month, i128>;
+
+/// The sum of a customer's invoices.
 #[derive(Default)]
 struct Balance {
+    /// All lines except discounts and their adjustments.
+    charges: Amounts,
+    discounts: Vec<Discount>,
+    taken_back: Amounts,
+}
+
+/// The discounts of one invoice.
+struct Discount {
+    month: Month,
     number: String,
     tax_ppm: Option<u32>,
-    /// The invoice's discounts, as a positive amount, and the part of them that has been taken back.
-    discounts: i128,
-    taken_back: i128,
-    /// The sum of the invoice's own lines, and of the later corrections of its usage.
-    charged: i128,
-    corrections: i128,
-    is_corrected_now: bool,
+    /// Their sum, as a positive amount.
+    amount: i128,
+    /// The invoice's charges for earlier months.
+    late: Amounts,
+    /// The part beyond all of the invoice's charges, which credits earlier invoices.
+    goodwill: i128,
 }
 
 pub(super) fn is_discount(line: &Line) -> bool {
@@ -28,47 +41,80 @@ pub(super) fn is_discount(line: &Line) -> bool {
 }
 
 impl Rater<'_> {
-    /// The lines that adjust the discounts of the earlier invoices whose usage `new` corrects.
-    pub(super) fn adjust_discounts(&self, invoiced: &[Month], new: &Invoice) -> Result<Vec<Line>, Broken> {
-        let earliest = new.lines.iter().map(|line| line.from.month()).min();
-        let Some(earliest) = earliest.filter(|_| self.periods_from.is_some()) else { return Ok(Vec::new()) };
-        let (mut balances, mut first) = (BTreeMap::<Month, Balance>::new(), BTreeMap::new());
-        let mut add = |invoice: &Invoice| {
-            balances.entry(invoice.month).or_default().number = invoice.number();
-            for line in &invoice.lines {
-                // A line counts for the invoice of its own month if that has a discount. Otherwise it counts for the
-                // invoice that first charged its month and meter, as imported history does.
-                let key = (line.from.month(), self.book.original(&line.meter).to_owned());
-                if line.corrects.is_none() {
-                    first.entry(key.clone()).or_insert(invoice.month);
-                }
-                let own = balances.get(&key.0).filter(|it| it.discounts > 0).map(|_| key.0);
-                let Some(month) = own.or(first.get(&key).copied()) else { continue };
-                let balance = balances.entry(month).or_default();
-                balance.is_corrected_now = invoice.month == new.month;
-                match line.kind {
-                    _ if month == invoice.month => balance.charged += line.amount.0,
-                    LineKind::Manual => balance.taken_back += line.amount.0,
-                    _ => balance.corrections += line.amount.0,
-                }
-                if is_discount(line) {
-                    (balance.discounts, balance.tax_ppm) = (balance.discounts - line.amount.0, line.tax_ppm);
-                }
-            }
-        };
-        for month in invoiced.iter().filter(|month| (earliest..new.month).contains(month)) {
-            closed(self.records, self.name, *month)?.iter().for_each(&mut add);
+    /// The lines with which `new` adjusts its own discounts, and those of the customer's `earlier` invoices.
+    pub(super) fn adjust_discounts(
+        &self,
+        earlier: impl Iterator<Item = Result<Invoice, Broken>>,
+        new: &Invoice,
+    ) -> Result<Vec<Line>, Broken> {
+        let is_ordinary = new.lines.iter().all(|line| line.from.month() == new.month)
+            && new.lines.iter().map(|line| line.amount.0).sum::<i128>() >= 0;
+        if self.periods_from.is_none() || is_ordinary {
+            return Ok(Vec::new());
         }
-        add(new);
-        let line = |(month, it): (Month, Balance)| {
-            let unused = (-it.corrections - it.charged.max(0)).clamp(0, it.discounts);
-            let line = manual_line(self.book, month, TEXT, Money(unused - it.taken_back));
-            (it.is_corrected_now && unused != it.taken_back).then_some(Line {
-                corrects: Some(it.number),
+        let mut balance = Balance::default();
+        for invoice in earlier {
+            balance.add(self, &invoice?)?;
+        }
+        let (_, before) = balance.offset();
+        balance.add(self, new)?;
+        let (_, unused) = balance.offset();
+        let line = |it: &Discount| {
+            let [unused, before, taken_back] = [&unused, &before, &balance.taken_back].map(|all| of(all, it.month));
+            // Earlier rules took nothing back. That is never made up for beyond this invoice's own effect.
+            let amount = (unused - taken_back).clamp((unused - before).min(0), (unused - before).max(0));
+            (amount != 0).then(|| Line {
+                meter: ADJUSTMENT.into(),
+                corrects: (it.month < new.month).then(|| it.number.clone()),
                 tax_ppm: it.tax_ppm,
-                ..line
+                ..manual_line(self.book, it.month, TEXT, Money(amount))
             })
         };
-        Ok(balances.into_iter().filter_map(line).collect())
+        Ok(balance.discounts.iter().filter_map(line).collect())
     }
+}
+
+impl Balance {
+    fn add(&mut self, rater: &Rater<'_>, invoice: &Invoice) -> Result<(), Broken> {
+        let (discounts, others): (Vec<_>, Vec<_>) = invoice.lines.iter().partition(|line| is_discount(line));
+        let before = discounts.first().map(|line| (self.offset().0, line.tax_ppm));
+        for line in others {
+            let is_adjustment = line.kind == LineKind::Manual && line.meter == ADJUSTMENT;
+            let sums = if is_adjustment { &mut self.taken_back } else { &mut self.charges };
+            *sums.entry(line.from.month()).or_default() += line.amount.0;
+        }
+        let Some((before, tax_ppm)) = before else { return Ok(()) };
+        let (month, mut charged) = (invoice.month, self.offset().0);
+        for (own, amount) in rater.held_corrections(month)? {
+            *charged.entry(own).or_default() += amount;
+        }
+        charged.iter_mut().for_each(|(own, amount)| *amount = (*amount - of(&before, *own)).max(0));
+        let amount = -discounts.iter().map(|line| line.amount.0).sum::<i128>();
+        let goodwill = (amount - charged.values().sum::<i128>()).max(0);
+        charged.retain(|own, amount| *own < month && *amount > 0);
+        self.discounts.push(Discount { month, number: invoice.number(), tax_ppm, amount, late: charged, goodwill });
+        Ok(())
+    }
+
+    /// Sets the discounts against the charges. Returns the remaining charges, and the unused part of each discount.
+    fn offset(&self) -> (Amounts, Amounts) {
+        let (mut charges, mut unused) = (self.charges.clone(), Amounts::new());
+        for discount in &self.discounts {
+            let mut rest = discount.amount;
+            let late = discount.late.iter().map(|(month, amount)| (*month..month.next(), *amount));
+            let own = [(discount.month..discount.month.next(), rest)].into_iter();
+            for (months, mut limit) in own.chain(late).chain([(Month(0)..discount.month, discount.goodwill)]) {
+                for (_, charge) in charges.range_mut(months) {
+                    let part = rest.min(limit).min(*charge).max(0);
+                    (rest, limit, *charge) = (rest - part, limit - part, *charge - part);
+                }
+            }
+            unused.insert(discount.month, rest);
+        }
+        (charges, unused)
+    }
+}
+
+fn of(amounts: &Amounts, month: Month) -> i128 {
+    amounts.get(&month).copied().unwrap_or_default()
 }

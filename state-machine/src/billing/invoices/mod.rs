@@ -3,14 +3,18 @@
 mod cancellation;
 mod close;
 mod corrections;
+mod description;
 mod discounts;
+mod held;
 mod hours;
 mod reports;
 mod sending;
 mod terms;
 
-pub use cancellation::{CANCELLATION, CancellationSpec, MAX_CANCELLATIONS};
+pub use cancellation::{CANCELLATION, CancellationSpec, MAX_CANCELLATIONS, check_cancellations};
 pub(super) use close::{clear, on_cut};
+pub use description::{DESCRIPTION, DescriptionSpec};
+pub(super) use held::note_correction;
 pub use reports::{at_future_terms, periods_since, usage};
 pub use sending::Tax;
 
@@ -136,13 +140,17 @@ impl Invoice {
 
 /// The invoice of a month that is still open, as it would be if the month closed now.
 pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Invoice, Broken> {
-    let (progress, mut account) = (progress(records)?, account(records, customer)?);
+    let (rater, progress) = (Rater::new(records, book, customer)?, progress(records)?);
+    let (stored, open) = (account(records, customer)?, progress.open.unwrap_or(month));
     // In the first days of a month, the previous month is still open too. Unpriced usage from closed months goes only
     // on the invoice of the earlier open month.
-    if progress.open.is_some_and(|open| open < month) {
-        account.unpriced.clear();
-    }
-    Ok(Rater::new(records, book, customer)?.prepare(month, progress.time, &mut account)?.0)
+    let itemise = |month| {
+        let mut account = stored.clone();
+        account.unpriced.retain(|_| month <= open);
+        Ok::<_, Broken>(rater.itemise(month, progress.time, &mut account)?.0)
+    };
+    let earlier = (open.0..month.min(Month::of(progress.time).next()).0).map(Month);
+    rater.finish(itemise(month)?, &stored.invoiced, earlier.filter(|it| !stored.invoiced.contains(it)).map(itemise))
 }
 
 /// A closed invoice with its costs. `None` if the month is open, or if nothing was charged.
@@ -246,8 +254,8 @@ impl<'a> Rater<'a> {
     }
 
     fn under(rules: u32, records: &'a dyn Records, book: &'a PriceBook, name: &'a str) -> Result<Self, Broken> {
-        let ((terms, periods_from), height) = (terms::read(rules, records, book, name)?, book.height());
-        let (customer, factors) = (terms::existence(records, name, height)?, Factors::read(records, name, height)?);
+        let ([customer, terms], periods_from) = terms::read(rules, records, book, name)?;
+        let factors = Factors::read(records, name, book.height())?;
         Ok(Self {
             records,
             book,
@@ -261,9 +269,9 @@ impl<'a> Rater<'a> {
         })
     }
 
-    /// Builds the customer's invoice for a month, and updates `account`, the state carried over to the next invoice.
+    /// Rates the lines of a month's invoice, and updates `account`, the state carried over to the next invoice.
     /// Also returns the number of usage items processed, by which callers limit the work of one batch.
-    fn prepare(&self, month: Month, until: WallMillis, account: &mut Account) -> Result<(Invoice, usize), Broken> {
+    fn itemise(&self, month: Month, until: WallMillis, account: &mut Account) -> Result<(Invoice, usize), Broken> {
         let mut usage = std::mem::take(&mut account.unpriced);
         usage.extend(counters(self.records, By::InvoiceMonth, month, self.name)?.into_iter().map(Used::from));
         usage.extend(hours::of(self.records, self.book.height(), self.name, month, until)?);
@@ -274,7 +282,7 @@ impl<'a> Rater<'a> {
         };
         let rated = self.rate(&usage, &mut account.allowances, MAX_LINES.saturating_sub(corrections.lines.len()))?;
         account.unpriced = [corrections.left, rated.left].concat();
-        let mut invoice = Invoice {
+        let invoice = Invoice {
             customer: self.name.into(),
             month,
             tenant: self.customer.in_month(month).and_then(|spec| spec.tenant.clone()),
@@ -283,11 +291,25 @@ impl<'a> Rater<'a> {
             unpriced: corrections.unpriced.into_iter().chain(rated.unpriced).take(MAX_LINES).collect(),
             ..Invoice::default()
         };
-        invoice.lines.extend(self.adjust_discounts(&account.invoiced, &invoice)?);
+        Ok((invoice, size))
+    }
+
+    /// Adjusts discounts, and adds the parties, descriptions and sums. The invoice follows those of the months
+    /// `invoiced`, and then `drafts`.
+    fn finish(
+        &self,
+        mut invoice: Invoice,
+        invoiced: &[Month],
+        drafts: impl Iterator<Item = Result<Invoice, Broken>>,
+    ) -> Result<Invoice, Broken> {
+        let earlier = invoiced.iter().filter(|month| **month < invoice.month);
+        let earlier = earlier.filter_map(|month| closed(self.records, self.name, *month).transpose());
+        let adjustments = self.adjust_discounts(earlier.chain(drafts), &invoice)?;
+        invoice.lines.extend(adjustments);
         self.complete(&mut invoice);
         self.describe(&mut invoice.lines)?;
-        self.add_up(&mut invoice, &account.invoiced)?;
-        Ok((invoice, size))
+        self.add_up(&mut invoice, invoiced)?;
+        Ok(invoice)
     }
 
     fn rate(&self, usage: &[Used], allowances: &mut Allowances, max_lines: usize) -> Result<Rated, Broken> {

@@ -14,10 +14,7 @@ pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
     let (rater, progress) = (Rater::new(records, book, customer)?, progress(records)?);
     let mut usage = Vec::from_iter(counters(records, By::EventMonth, month, customer)?.into_iter().map(Used::from));
     usage.extend(hours::of(records, book.height(), customer, month, progress.time)?);
-    let fixed = match progress.open {
-        Some(open) if month < open => invoiced_fixed_lines(&rater, month, open)?,
-        _ => rater.fixed_lines(month),
-    };
+    let fixed = invoiced_fixed_lines(&rater, month, progress.open.map_or(month, |open| open.max(month)))?;
     Ok(rater.rate(&usage, &mut Allowances::new(), usize::MAX)?.with_fixed(fixed))
 }
 
@@ -50,16 +47,17 @@ pub fn periods_since(
     Ok(periods)
 }
 
-/// The fee and the manual lines of a closed month, with the later adjustments of its discounts. They come from the
-/// invoices, because the customer's spec need not keep old charges.
+/// A month's fee and manual lines, with the adjustments of its discounts up to the draft of `open`. Those of a closed
+/// month come from the invoices, because the customer's spec need not keep old charges.
 fn invoiced_fixed_lines(rater: &Rater<'_>, month: Month, open: Month) -> Result<Vec<Line>, Broken> {
     let Rater { records, book, name, .. } = *rater;
     let is_own = |line: &Line| matches!(line.kind, LineKind::Fee | LineKind::Manual) && line.from.month() == month;
     let of =
         |month| Ok::<_, Broken>(closed(records, name, month)?.unwrap_or_default().lines.into_iter().filter(is_own));
-    let mut lines = Vec::from_iter(of(month)?);
+    let mut lines = if month < open { Vec::from_iter(of(month)?) } else { rater.fixed_lines(month) };
     if lines.iter().any(is_discount) {
-        for later in invoiced_months(records, name)?.into_iter().filter(|later| month < *later && *later < open) {
+        lines.clear();
+        for later in invoiced_months(records, name)?.into_iter().filter(|later| (month..open).contains(later)) {
             lines.extend(of(later)?);
         }
         // While a month closes, some customers have its invoice already.

@@ -1,11 +1,10 @@
 //! Completes an invoice for sending: adds the tax, the parties, the running number and the due date.
 
-use super::{Invoice, Rater, closed};
+use super::{DESCRIPTION, DescriptionSpec, Invoice, Rater, closed};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
-use crate::billing::meter::description;
 use crate::billing::rating::{Line, LineKind, MILLION};
-use crate::billing::{BillingSpec, Day, Money, Month, mul_div};
+use crate::billing::{BillingSpec, Day, Money, Month, mul_div, spec_at};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -44,7 +43,8 @@ impl Rater<'_> {
     pub(super) fn describe(&self, lines: &mut [Line]) -> Result<(), Broken> {
         let is_alike = |one: &Line, other: &Line| (one.kind, &one.meter) == (other.kind, &other.meter);
         for lines in lines.chunk_by_mut(is_alike).filter(|lines| lines[0].kind == LineKind::Usage) {
-            let text = description(self.records, &lines[0].meter, self.book.height())?;
+            let spec = spec_at::<DescriptionSpec>(self.records, DESCRIPTION, &lines[0].meter, self.book.height())?;
+            let text = spec.map(|spec| spec.text);
             lines.iter_mut().for_each(|line| line.text.clone_from(&text));
         }
         Ok(())

@@ -5,41 +5,27 @@ use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
 use crate::base::rules::PERIODS_SINCE;
 use crate::billing::ledger::Ledger;
-use crate::billing::rating::{History, Line, PriceBook, fixed_lines, periods};
-use crate::billing::{CUSTOMER, CustomerSpec, Day, Month, hold};
+use crate::billing::rating::{History, Line, PriceBook, existence_and_periods, fixed_lines};
+use crate::billing::{CUSTOMER, CustomerSpec, Day, Month};
 use crate::{audit, register};
 
-/// A customer's terms on each day, and the first month that is rated by periods, if `rules` have them.
+/// A customer's spec and its terms on each day, and the first month that is rated by periods, if `rules` have them.
 pub(super) fn read(
     rules: u32,
     records: &dyn Records,
     book: &PriceBook,
     name: &str,
-) -> Result<(History<CustomerSpec>, Option<Month>), Broken> {
+) -> Result<([History<CustomerSpec>; 2], Option<Month>), Broken> {
     let id = ObjectId::new(CUSTOMER, name);
     let earlier = || History::of_terms(records, &id, book.height(), |spec: &CustomerSpec| spec.terms_from);
     if rules < PERIODS_SINCE {
-        return Ok((earlier()?, None));
+        return Ok(([History::read(records, &id, book.height())?, earlier()?], None));
     }
-    let periods = periods(records, book, name)?;
+    let [customer, periods] = existence_and_periods(records, book, name)?;
     Ok(match last_without_periods(records, &id)?.map(Month::next) {
-        Some(first) => (earlier()?.continued(first.first_day(), periods), Some(first)),
-        None => (periods, Some(Month(0))),
+        Some(first) => ([customer, earlier()?.continued(first.first_day(), periods)], Some(first)),
+        None => ([customer, periods], Some(Month(0))),
     })
-}
-
-/// A customer's spec on each day. One that is first declared while months are held may have been lost in the restore,
-/// so it exists from its `terms_from` on.
-pub(super) fn existence(records: &dyn Records, name: &str, height: u64) -> Result<History<CustomerSpec>, Broken> {
-    let history = super::history(records, name, height)?;
-    if let Some((day, spec)) = history.on_or_after(Day(0))
-        && let Some(from) = spec.terms_from.filter(|from| *from < day)
-        && let Some(created) = register::version(records, &ObjectId::new(CUSTOMER, name), 1)?
-        && let Some(held) = hold::at(records, created.height)?
-    {
-        return Ok(history.starting(from.max(held.month.first_day())));
-    }
-    Ok(history)
 }
 
 /// The last month that closed under rules without periods, if the customer was declared by then.

@@ -6,7 +6,7 @@ use crate::base::records::{Broken, Records};
 use crate::base::rules::{CORRECTIONS_SINCE, PERIODS_SINCE};
 use crate::base::time::WallMillis;
 use crate::billing::calendar::{Day, Month};
-use crate::billing::hold::open_month;
+use crate::billing::hold;
 use crate::billing::objects::parse;
 use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
@@ -45,18 +45,11 @@ impl<T: DeserializeOwned> History<T> {
         asked: fn(&T) -> Option<Day>,
     ) -> Result<Self, Broken> {
         let mut days = BTreeMap::new();
-        for Version { spec, from, .. } in versions(records, id, height, asked)? {
+        for Version { spec, from, .. } in versions(records, id, height, asked, |_| None)? {
             days.split_off(&from);
             days.insert(from, Some(spec));
         }
         Ok(Self(days))
-    }
-
-    /// Moves the first spec to an earlier day.
-    pub fn starting(mut self, day: Day) -> Self {
-        let first = self.0.pop_first();
-        self.0.extend(first.map(|(own, spec)| (own.min(day), spec)));
-        self
     }
 
     /// Replaces everything from `day` on by that part of `later`.
@@ -110,26 +103,33 @@ pub(super) struct Version<T> {
     pub from: Day,
     /// Whether `from` is the day that the spec asks for.
     pub is_dated: bool,
+    /// The first month that was held after a restore when it was written.
+    pub held: Option<Month>,
+    /// The object's last day, if a deletion follows this version or the spec dates one.
+    pub last_day: Option<Day>,
 }
 
 /// An object's versions up to a register height, without deletions. A spec may ask for a start day, which `asked`
 /// extracts. That day is ignored if a closed invoice covers it, or if it has begun and was given on an earlier day.
+/// `ended` extracts the day of a deletion that a spec dates.
 pub(super) fn versions<T: DeserializeOwned>(
     records: &dyn Records,
     id: &ObjectId,
     height: u64,
     asked: fn(&T) -> Option<Day>,
+    ended: fn(&T) -> Option<Day>,
 ) -> Result<Vec<Version<T>>, Broken> {
     let newest = register::object_at(records, id, height)?.map_or(0, |object| object.version);
     // `created` is the day on which the object was last created, and `earliest` is the first day that its terms may
     // cover. `given` is the latest day that a version asked for, with the day on which it first did.
     let (mut created, mut earliest, mut given) = (None, Day(0), None);
-    let (mut found, mut deleted, mut first_month) = (Vec::new(), None, Month(0));
+    let (mut found, mut deleted, mut first_month) = (Vec::<Version<T>>::new(), None, Month(0));
     for number in 1..=newest {
         let object = version(records, id, number)?;
-        let (day, open) = (Day::of(object.time), open_month(records, object.height, object.time)?);
+        let (day, held) = (Day::of(object.time), hold::of(records, &object)?.map(|hold| hold.month));
+        let open = held.unwrap_or(Month::open_at(object.time));
         let Some(spec) = parse(id, Some(&object))? else {
-            (deleted, given) = (Some(day), None);
+            (deleted, given) = (found.last_mut().map(|last| *last.last_day.get_or_insert(day)), None);
             continue;
         };
         if asked(&spec).is_some() && asked(&spec) != given.map(|(from, _)| from) {
@@ -140,8 +140,8 @@ pub(super) fn versions<T: DeserializeOwned>(
         let is_old = rules >= PERIODS_SINCE && given.is_some_and(|(from, on)| from <= day && on < day);
         let dated = asked(&spec).filter(|from| !is_old && (from.month() >= open || first_month >= open));
         let from = if is_creation {
-            if let Some(deleted) = deleted.take().filter(|_| created != Some(day)) {
-                earliest = deleted.next().min(day);
+            if let Some(deleted) = deleted.take().filter(|deleted| created != Some(day) || *deleted < day) {
+                earliest = deleted.next().min(day).max(earliest);
             }
             (created, first_month) = (Some(day), Month::open_at(object.time));
             earliest
@@ -150,8 +150,8 @@ pub(super) fn versions<T: DeserializeOwned>(
         } else {
             dated.unwrap_or(day.next())
         };
-        let is_dated = dated.is_some() && !is_creation;
-        found.push(Version { spec, day, rules, is_creation, from: from.max(earliest), is_dated });
+        let (is_dated, last_day) = (dated.is_some() && !is_creation, ended(&spec));
+        found.push(Version { spec, day, rules, is_creation, from: from.max(earliest), is_dated, held, last_day });
     }
     Ok(found)
 }

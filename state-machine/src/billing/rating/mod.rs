@@ -11,7 +11,7 @@ pub use book::PriceBook;
 pub use fixed::fixed_lines;
 pub(super) use fixed::manual_line;
 pub(super) use history::{History, Span, spans};
-pub(super) use periods::periods;
+pub(super) use periods::{existence_and_periods, periods};
 pub use rate::rate;
 pub(super) use rate::{Allowances, Terms, rate_on};
 

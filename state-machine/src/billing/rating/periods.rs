@@ -14,8 +14,55 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads a customer's periods at the price book's height. Only the terms of each spec are set.
 pub(crate) fn periods(records: &dyn Records, book: &PriceBook, name: &str) -> Result<History<CustomerSpec>, Broken> {
+    Ok(periods_of(book, &read(records, book, name)?))
+}
+
+/// Reads a customer's spec on each day on which it existed, and its [`periods`].
+pub(crate) fn existence_and_periods(
+    records: &dyn Records,
+    book: &PriceBook,
+    name: &str,
+) -> Result<[History<CustomerSpec>; 2], Broken> {
+    let all = read(records, book, name)?;
+    Ok([existence(&all), periods_of(book, &all)])
+}
+
+fn read(records: &dyn Records, book: &PriceBook, name: &str) -> Result<Vec<Version<CustomerSpec>>, Broken> {
     let id = ObjectId::new(CUSTOMER, name);
-    let all = versions(records, &id, book.height(), |spec: &CustomerSpec| spec.terms_from)?;
+    versions(records, &id, book.height(), |spec: &CustomerSpec| spec.terms_from, |spec| spec.deleted_on)
+}
+
+fn existence(all: &[Version<CustomerSpec>]) -> History<CustomerSpec> {
+    let (mut days, mut lives) = (BTreeMap::new(), all.chunk_by(|_, next| !next.is_creation).peekable());
+    while let Some(life) = lives.next() {
+        let (first, last) = (first_day(life), life[life.len() - 1].last_day);
+        let is_replaced = lives.peek().is_some_and(|next| (next[0].day, next[0].from) == (life[0].day, life[0].from));
+        if is_replaced || last.is_some_and(|last| last < first) {
+            continue;
+        }
+        days.split_off(&first);
+        for version in life {
+            let day = if version.day == life[0].day { first } else { version.day };
+            days.insert(last.map_or(day, |last| last.min(day)), Some(version.spec.clone()));
+        }
+        days.extend(last.map(|last| (last.next(), None)));
+    }
+    History(days)
+}
+
+/// The day on which a customer was created. A creation while months are held may repeat one that the restore has lost,
+/// so `terms_from` dates it. That day can be corrected, but the days of later changes do not postpone it.
+fn first_day(life: &[Version<CustomerSpec>]) -> Day {
+    let creation = &life[0];
+    let Some(held) = creation.held else { return creation.day };
+    let life = Vec::from_iter(life.iter().take_while(|it| it.held == creation.held).map(|it| &it.spec));
+    let is_same = |spec: &CustomerSpec| CustomerSpec { terms_from: spec.terms_from, ..creation.spec.clone() } == *spec;
+    let corrections = life[1..].iter().take_while(|spec| is_same(spec)).count();
+    let asked = life[corrections..].iter().filter_map(|spec| spec.terms_from).fold(creation.day, Day::min);
+    asked.max(held.first_day()).max(creation.from)
+}
+
+fn periods_of(book: &PriceBook, all: &[Version<CustomerSpec>]) -> History<CustomerSpec> {
     let mut found = History::<CustomerSpec>(BTreeMap::new());
     for life in all.chunk_by(|_, next| !next.is_creation) {
         let mut schedule = Schedule::new(book, &life[0]);
@@ -24,7 +71,7 @@ pub(crate) fn periods(records: &dyn Records, book: &PriceBook, name: &str) -> Re
         // The month of a deletion keeps its fee, included quantities and tax if the customer returns in a later one.
         let month = from.month();
         if from > month.first_day()
-            && schedule.start.max(life[0].day).month() > month
+            && schedule.start.max(first_day(life)).month() > month
             && let Some(kept) = found.in_month(month)
         {
             let later = own.clone();
@@ -35,7 +82,7 @@ pub(crate) fn periods(records: &dyn Records, book: &PriceBook, name: &str) -> Re
         }
         found = found.continued(from, own);
     }
-    Ok(found)
+    found
 }
 
 /// A part of the terms that changes on its own. A meter is named by the first one in its chain of replacements.

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 use tercet_core::accounts::{self, AccountId};
+use tercet_core::billing::invoices::CANCELLATION;
 use tercet_core::events::Submission;
 use tercet_core::ids::Hash;
 use tercet_core::mutant;
@@ -130,7 +131,9 @@ impl Submitted {
             let key = item.signature.as_ref().map_or(&self.change.key, |signature| signature.key());
             replica.read(|view| register::admits(view.records, view.state.genesis(), &item.content, key))??;
         }
-        if !self.is_by_administrator(context)? && !mutant!(ChangeStoredUnjudged) {
+        // Only the dry run compares a cancellation with the invoices.
+        let cancels = self.change.operations.iter().any(|operation| operation.kind == CANCELLATION);
+        if (cancels || !self.is_by_administrator(context)?) && !mutant!(ChangeStoredUnjudged) {
             let changes = std::slice::from_ref(&self.change);
             let refusals = dry_runs::execute(replica, changes, self.rules(context)?, context.api.env.wall.now())?;
             if let Some(refusal) = refusals.into_iter().flatten().next() {
