@@ -3,21 +3,33 @@
 use crate::billing::write;
 use serde_json::json;
 use std::collections::BTreeMap;
-use tercet_tests::{Cluster, Output};
+use std::io::Write;
+use std::time::Duration;
+use tercet_tests::wait::check;
+use tercet_tests::{Cluster, Output, eventually};
 
 const METERS: &str = "meter = [{ name = 'n', type = 'u', quantity = 'n' }, { name = 'calls', type = 'call' }]
 price = [{ name = 'n', meter = 'n', price = 1, from = '2024-01-01' }]
 customer = [{ name = 'a' }, { name = 'b' }, { name = 'c' }]";
 
 fn start() -> Cluster {
+    start_with(METERS)
+}
+
+fn start_with_models() -> Cluster {
+    start_with(&METERS.replace("quantity = 'n'", "quantity = 'n', by = ['model']"))
+}
+
+fn start_with(meters: &str) -> Cluster {
     let cluster = Cluster::small();
-    cluster.cli().run(&["apply", "-f", &write(&cluster, "meters.toml", METERS)]).ok();
+    cluster.cli().run(&["apply", "-f", &write(&cluster, "meters.toml", meters)]).ok();
     cluster
 }
 
 /// Imports a file whose `lines` are separated by white space.
 fn import(cluster: &Cluster, lines: &str, flags: &str) -> Output {
-    let file = write(cluster, "usage.csv", Vec::from_iter(lines.split_whitespace()).join("\n"));
+    let file =
+        write(cluster, &format!("{}.csv", fastrand::u64(..)), Vec::from_iter(lines.split_whitespace()).join("\n"));
     let usual = ["usage", "import", &file, "--type", "u", "-o", "json"];
     cluster.cli().run(&Vec::from_iter(usual.into_iter().chain(flags.split_whitespace())))
 }
@@ -107,6 +119,135 @@ fn erased_rows_and_counted_events_are_not_replaced() {
     cluster.cli().run(&calls).ok();
     let refused = cluster.cli().run(&[&calls[..], &["--zone", "CET", "--replace"]].concat()).expect(3);
     assert!(refused.stderr.contains("a meter counts events"), "{refused:?}");
+}
+
+#[test]
+fn a_changed_dimension_stops_the_import_and_only_the_named_rows_are_replaced() {
+    let cluster = start_with_models();
+    let file = "customer,date,n a,2024-03-09,80 a,2024-03-10,40";
+    import(&cluster, file, "--set model=old").ok();
+    let other = import(&cluster, "customer,date,n a,2024-03-09,1 a,2024-03-10,2", "--set model=other").ok();
+    assert!(other.json()["warnings"].to_string().contains("--was 'model=old'"), "{other:?}");
+    let grown = file.replace(",40", ",100");
+    for flags in ["", "--replace", "--skip-counted", "--replace --was model=typo"] {
+        let said = refusal(&cluster, &grown, &format!("--set model=new {flags}"));
+        assert!(said.contains("n=40 on 2024-03-10, with model=old") && said.contains("--was 'model=old' to"), "{said}");
+    }
+    assert_eq!(import(&cluster, &grown, "--set model=new --count-again --dry-run").ok().json()["new"], 2);
+    for replaced in [2, 0] {
+        assert_eq!(
+            import(&cluster, &grown, "--set model=new --replace --was model=old").ok().json()["replaced"],
+            replaced
+        );
+    }
+    assert_eq!(used(&cluster, "a", "2024-03"), 183);
+
+    let file = |rows| format!("customer,date,model,n {rows}");
+    import(&cluster, &file("b,2024-03-09,x,5 b,2024-03-10,all,10"), "").ok();
+    let (split, regrouped) = ("b,2024-03-10,x,6 b,2024-03-10,y,4", "b,2024-03-09,x,5 b,2024-03-10,x,30");
+    for rows in [split, regrouped] {
+        assert!(refusal(&cluster, &file(rows), "").contains("--was 'model=all'"));
+    }
+    import(&cluster, &file("b,2024-03-10,all,-10 b,2024-03-10,x,10"), "").ok();
+    assert_eq!(used(&cluster, "b", "2024-03"), 15, "a correction needs no flag");
+}
+
+#[test]
+fn a_changed_source_stops_the_import_with_and_without_ids() {
+    let cluster = start();
+    for (customer, first, ids, was) in [("a", "", "--ignore id", "source="), ("b", "--source /old", "", "source=/old")]
+    {
+        let file = |n| format!("customer,id,date,n {customer},1,2024-03-09,80 {customer},2,2024-03-10,{n}");
+        import(&cluster, &file(40), &format!("{ids} {first}")).ok();
+        let said = refusal(&cluster, &file(100), &format!("{ids} --source /new --skip-counted"));
+        assert!(said.contains(&format!("--replace --was '{was}'")), "{said}");
+        import(&cluster, &file(100), &format!("{ids} --source /new --replace --was {was}")).ok();
+        import(&cluster, &file(1).replace(",80", ",2"), &format!("{ids} --source /second-system")).ok();
+        assert_eq!(used(&cluster, customer, "2024-03"), 183);
+    }
+}
+
+#[test]
+fn rows_that_an_earlier_release_read_in_another_zone_stop_the_import() {
+    let cluster = start();
+    let rows = [("a", 9), ("b", 8), ("b", 9)].into_iter().chain((0..24).map(|hour| ("c", hour)));
+    let events = rows.map(|(customer, hour)| {
+        json!({ "specversion": "1.0", "id": format!("{hour:032}-1"), "source": format!("/usage/u/{customer}"), "type": "u",
+                "subject": customer, "time": format!("2024-03-09T{hour:02}:00:00Z"), "data": { "n": 5 } })
+    });
+    cluster
+        .cli()
+        .run(&["usage", "import", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
+        .ok();
+    let file = "customer,time,n a,2024-03-09T04:00,5 b,2024-03-09T03:00,5 b,2024-03-09T04:00,8";
+    for flags in ["", "--replace"] {
+        assert!(refusal(&cluster, file, flags).contains("--was-zone -05:00"));
+    }
+    import(&cluster, file, "--replace --was-zone America/New_York").ok();
+    assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [5, 13]);
+    let next_day = String::from_iter((1..24).map(|hour| format!(" c,2024-03-10T{hour:02}:00,5")));
+    for rows in [&next_day, "a,2024-03-09T05:00,5"] {
+        assert_eq!(
+            import(&cluster, &format!("customer,time,n {rows}"), "--dry-run").ok().json()["warnings"],
+            json!([])
+        );
+    }
+}
+
+#[test]
+fn a_changed_version_of_an_erased_row_stops_the_import() {
+    let cluster = start_with_models();
+    let file = "customer,time,model,n a,2024-03-10T00:30,x,40";
+    import(&cluster, file, "--zone +01:00").ok();
+    let listed = cluster.cli().json(&["event", "list", "--all"]);
+    let row = listed["events"].as_array().unwrap().iter().find(|event| event["source"] == "/usage/u/a").unwrap();
+    cluster.cli().run(&["event", "erase", row["id"].as_str().unwrap(), "--source", "/usage/u/a"]).ok();
+    for changed in [file.replace(",40", ",100"), file.replace(",x", ",y")] {
+        assert!(refusal(&cluster, &changed, "--zone +01:00").contains("may overlap erased usage"));
+    }
+    assert!(refusal(&cluster, file, "").contains("with --zone +01:00"));
+    let next_day = file.replace("03-10", "03-11");
+    for (file, flags, new) in [(file, "--zone +01:00", 0), (&next_day, "--zone +01:00", 1), (file, "--count-again", 1)]
+    {
+        assert_eq!(import(&cluster, file, &format!("{flags} --dry-run")).ok().json()["new"], new);
+    }
+}
+
+/// Imports `other` after the import of `lines` has compared its rows. That import waits for its key, which comes through a pipe.
+fn import_during(cluster: &Cluster, lines: &str, other: &str) -> Output {
+    let pipe = cluster.scratch().join("key");
+    assert!(std::process::Command::new("mkfifo").arg("-m600").arg(&pipe).status().unwrap().success());
+    let (cli, file) = (cluster.cli(), write(cluster, "waiting.csv", lines.replace(' ', "\n")));
+    let (path, opened) = (pipe.clone(), pipe.clone());
+    let waiting = std::thread::spawn(move || {
+        cli.run(&["usage", "import", &file, "--type", "u", "--tenant-key", path.to_str().unwrap()])
+    });
+    let opening = std::thread::spawn(move || std::fs::File::create(opened).unwrap());
+    eventually("the import reads its key", Duration::from_secs(120), || check(opening.is_finished(), String::new));
+    std::fs::remove_file(&pipe).unwrap();
+    import(cluster, other, "").ok();
+    opening.join().unwrap().write_all(&std::fs::read(cluster.data_dir().join("tenants/default.key")).unwrap()).unwrap();
+    waiting.join().unwrap()
+}
+
+#[test]
+fn of_two_versions_that_are_imported_at_once_the_later_fails_and_its_advice_corrects_the_amount() {
+    let cluster = start();
+    // One row has grown, one has only another status, and one has grown and moved.
+    let noon = "customer,time,n,status a,2024-03-09,80,final a,2024-03-10,40,partial b,2024-03-10,7,partial \
+                c,2024-03-10T10:00,3,final c,2024-03-10T12:00,4,final";
+    let later = noon.replace("partial", "final").replace(",40", ",100").replace("12:00,4", "23:00,9");
+    let said = import_during(&cluster, &later, noon).expect(3).stderr;
+    assert!(said.contains("at the same time") && said.contains("imported before: n=40"), "{said}");
+    let flags = said.split_once("again with ").unwrap().1.split_once(';').unwrap().0;
+    for replaced in [3, 0] {
+        assert_eq!(import(&cluster, &later, flags).ok().json()["replaced"], replaced);
+    }
+    assert_eq!(["a", "b", "c"].map(|customer| used(&cluster, customer, "2024-03")), [180, 7, 12]);
+
+    let file = "customer,date,n a,2024-03-11,1";
+    import_during(&cluster, file, &format!("{file} a,2024-03-12,1")).ok();
+    assert_eq!(used(&cluster, "a", "2024-03"), 182);
 }
 
 #[test]

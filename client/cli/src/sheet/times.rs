@@ -84,6 +84,15 @@ impl Zone {
         (fixed.map(Self::Fixed).or_else(|| named().map(Self::Named)))
             .ok_or_else(|| "write a zone such as Europe/Berlin, UTC or +01:00".into())
     }
+
+    /// The seconds east of UTC at a Unix time.
+    pub fn east_at(self, seconds: i64) -> i32 {
+        let utc = DateTime::from_timestamp(seconds, 0).unwrap_or_default().naive_utc();
+        match self {
+            Self::Fixed(east) => east,
+            Self::Named(zone) => zone.offset_from_utc_datetime(&utc).fix().local_minus_utc(),
+        }
+    }
 }
 
 fn offset_seconds(text: &str) -> Option<i32> {

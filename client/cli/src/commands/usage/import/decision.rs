@@ -1,21 +1,27 @@
 //! Applies `--replace`, `--skip-counted` and `--count-again` to the rows that overlap counted usage. If no flag decides, the import stops.
 
-use super::Import;
 use super::overlap::{MAX_EXAMPLES, Overlap};
+use super::{Import, MAX_NAMED};
 use crate::exit::{Failure, REFUSED};
 use crate::output::grouped;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 const BY_HAND: &str = "leave those rows out of the file, and import any difference with --count-again";
 
 /// Returns the numbers of the rows that are not sent.
 pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u64>, Failure> {
-    let Overlap { certain, likely, moved, changed, restated, on_erased_days: lines, .. } = overlap;
+    let Overlap { certain, likely, moved, changed, restated, renamed, on_erased_days: lines, .. } = overlap;
     if !lines.is_empty() && !command.count_again {
         let example = |line| format!("line {line}: its customer has erased usage on that day");
         let examples = Vec::from_iter(lines.iter().take(MAX_EXAMPLES).map(example));
         let advice = format!("pass --count-again if they are other usage; otherwise {BY_HAND}");
         return Err(refusal(lines.len(), "may overlap erased usage, which cannot be replaced", &examples, &advice));
+    }
+    if !renamed.lines.is_empty() && !command.count_again {
+        let what = "overlap an earlier import with another dimension, source or zone, and may count twice";
+        let flags = replacing(command, &renamed.flags);
+        let advice = format!("add {flags} to take back the earlier rows, or --count-again if these are other usage");
+        return Err(refusal(renamed.lines.len(), what, &renamed.examples, &advice));
     }
     let lasting = restated.count as usize - restated.reversals.len();
     if command.replace && lasting > 0 {
@@ -45,6 +51,34 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
         return Err(refusal(likely.len(), "look like counted usage, and would count twice", &overlap.examples, advice));
     }
     Ok(certain.clone())
+}
+
+/// Describes the earlier rows that stay counted beside the file's.
+pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
+    let (Overlap { restated, renamed, .. }, mut warnings) = (overlap, Vec::new());
+    if command.replace && restated.kept > 0 {
+        let (kept, advice) = (grouped(restated.kept), "to take one back, add a row with its time and quantity 0");
+        warnings.push(format!("the file lacks {kept} of the earlier rows in its period, which stay counted; {advice}"));
+    }
+    if restated.count > 0 && !(command.replace || command.count_again || command.skip_counted) {
+        let (count, total) = (grouped(restated.count), &restated.total);
+        warnings.push(format!(
+            "{count} of the earlier rows ({total}) overlap the file and are counted too; --replace takes them back"
+        ));
+    }
+    if !renamed.unlikely.is_empty() && !command.count_again {
+        let what =
+            "earlier rows of these times have other quantities and another dimension, source or zone, and stay counted";
+        warnings.push(format!("{what}; if this file replaces them, add {}", replacing(command, &renamed.unlikely)));
+    }
+    warnings
+}
+
+/// The first few `flags`, after `--replace` if the command lacks it.
+fn replacing(command: &Import, flags: &BTreeSet<String>) -> String {
+    let replace = (!command.replace).then_some("--replace");
+    let more = (flags.len() > MAX_NAMED).then_some("...");
+    Vec::from_iter(replace.into_iter().chain(flags.iter().take(MAX_NAMED).map(String::as_str)).chain(more)).join(" ")
 }
 
 fn refusal(rows: usize, what: &str, examples: &[String], advice: &str) -> Failure {

@@ -2,9 +2,11 @@
 
 use super::events::Source;
 use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
-use super::rows::{has_only_date, is_derived};
+use super::rows::{Rows, is_derived};
+use super::series::zone_name;
 use crate::declared::Cluster;
-use crate::exit::Failure;
+use crate::exit::{Failure, REFUSED};
+use crate::sheet::names;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use tercet_api::metering::UsageEvents;
 use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity, Usage};
@@ -41,8 +43,9 @@ fn reading(customer: &str, day: Day, dimensions: &Dimensions, quantity: Quantity
     hash(&(customer, day.0, dimensions, quantity.0))
 }
 
-fn counter(meter: usize, customer: &str, day: Day, dimensions: &Dimensions) -> u64 {
-    hash(&(meter, customer, day.0, dimensions))
+/// Dimensions are left out, because they may have changed since.
+fn counter(meter: usize, customer: &str, day: Day) -> u64 {
+    hash(&(meter, customer, day.0))
 }
 
 fn values(readings: &Readings, meters: &[usize]) -> u64 {
@@ -60,8 +63,8 @@ impl Erased {
                     read.map(|it| (it.meter, reading(&usage.customer, usage.day, &it.dimensions, it.quantity))),
                 );
                 readings.sort_unstable();
-                let counted = (usage.readings.iter())
-                    .map(|it| (counter(it.meter, &usage.customer, usage.day, &it.dimensions), it.quantity.0));
+                let counted =
+                    (usage.readings.iter()).map(|it| (counter(it.meter, &usage.customer, usage.day), it.quantity.0));
                 self.events.insert(usage.tag, Event { meters: usage.meters, readings, counted: counted.collect() });
             }
         }
@@ -119,10 +122,12 @@ impl Erased {
             overlap.likely.extend(&repeated);
             overlap.examples.extend(likely.iter().take(MAX_EXAMPLES - overlap.examples.len()).map(example));
         }
-        let is_later_version = !overlap.certain.is_empty() || !overlap.likely.is_empty();
+        // A new ID tells a row apart, unless the file also repeats erased rows under new IDs.
+        let repeated_keys: HashSet<_> = likely.iter().map(|row| &row.key).collect();
         let may_restate = |number, row: &Content| {
             let is_new = !overlap.certain.contains(&number) && !overlap.likely.contains(&number);
-            is_new && (replaces || is_derived(row.key.id()) && (is_later_version || has_only_date(row)))
+            let lacks_id = is_derived(row.key.id()) || !repeated.is_empty() && !repeated_keys.contains(&row.key);
+            is_new && (replaces || lacks_id)
         };
         overlap.on_erased_days = self.lines_on_erased_days(open()?, tenant, &repeated, may_restate)?;
         Ok(())
@@ -142,7 +147,7 @@ impl Erased {
         }
         each_row(source, tenant, |number, line, row| {
             for (at, usage) in self.usage(row) {
-                let counter = counter(at, &usage.customer, usage.day, &usage.dimensions);
+                let counter = counter(at, &usage.customer, usage.day);
                 match sums.get_mut(&counter) {
                     Some(sum) if repeated.contains(&number) => *sum -= usage.quantity.0,
                     Some(_) if usage.quantity.0 > 0 && may_restate(number, row) => lines.push((line, counter)),
@@ -192,4 +197,37 @@ impl Erased {
         rows.retain(|row| keys.contains(&row.key));
         rows
     }
+}
+
+/// Refuses a file that was imported before and has since gained a column. It looks up the keys that the rows had then,
+/// which works even for erased events.
+pub(super) async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
+    let keys = rows.earlier_keys();
+    let taken = cluster.client.taken_keys(tenant, &Vec::from_iter(keys.iter().map(|(key, _)| key))).await?;
+    let Some(((_, added), _)) = keys.iter().zip(taken).find(|(_, is_taken)| *is_taken) else { return Ok(()) };
+    let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
+    let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";
+    let why = format!("rows of this file were imported before without {names}, and would count twice; {advice}");
+    Err(Failure::new(REFUSED, why))
+}
+
+/// Refuses a file whose rows were imported under another `--zone` and then erased. That zone may have put them all on another day.
+pub(super) async fn check_other_zones(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    rows: &Rows,
+    overlap: &Overlap,
+) -> Result<(), Failure> {
+    if !overlap.certain.is_empty() || !overlap.likely.is_empty() {
+        return Ok(());
+    }
+    let zones = rows.keys_in_other_zones();
+    let keys = Vec::from_iter(zones.iter().flat_map(|(_, keys)| keys));
+    let taken = cluster.client.taken_keys_with_erased(tenant, &keys).await?;
+    let erased: HashSet<_> = keys.iter().zip(taken).filter_map(|(key, (_, tag))| tag.map(|_| *key)).collect();
+    let is_erased = |keys: &[EventKey]| !keys.is_empty() && keys.iter().all(|key| erased.contains(key));
+    let Some((east, _)) = zones.iter().find(|(_, keys)| is_erased(keys)) else { return Ok(()) };
+    let (zone, advice) = (zone_name(*east), "pass that zone, or --count-again if this is other usage");
+    let why = format!("with --zone {zone} these rows repeat erased usage, so they would count twice; {advice}");
+    Err(Failure::new(REFUSED, why))
 }

@@ -1,12 +1,14 @@
 //! `tercet usage import`. `columns.rs` and `rows.rs` turn CSV into CloudEvents, and `events.rs` checks events against the meters.
-//! `overlap.rs` and `erased.rs` find those that are counted already, `restated.rs` those that change an earlier import, and `decision.rs`
-//! applies the flags to both. This file sends the events, waits until they are counted, and reports.
+//! `overlap.rs` and `erased.rs` find those that are counted already, `restated.rs` and `renamed.rs` those that change an earlier import,
+//! and `decision.rs` applies the flags. This file sends the events, waits until they are counted, has `concurrent.rs` check them, and reports.
 
 mod columns;
+mod concurrent;
 mod decision;
 mod erased;
 mod events;
 mod overlap;
+mod renamed;
 mod restated;
 mod reversal;
 mod rows;
@@ -22,11 +24,11 @@ use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, grouped};
 use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
-use crate::sheet::{Input, Spelling, names};
+use crate::sheet::{Input, Spelling};
 use clap::Args;
 use columns::Mapping;
 use events::{Events, Source, Totals};
-use overlap::Overlap;
+use overlap::{Comparison, Overlap};
 use rows::{Layout, Rows};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +49,7 @@ use tercet_core::events::Level;
 use tercet_core::ids::TenantId;
 
 const REDRAW: Duration = Duration::from_millis(200);
-/// The most undeclared customers or unpriced items that a warning names.
+/// The most undeclared customers, unpriced items or flags that a message names.
 const MAX_NAMED: usize = 5;
 const ID_REUSED: &str = "its ID was imported before with other values, and those stay counted. \
                          --replace replaces a CSV row of the same time. If the IDs only number the rows, leave out their column with --ignore";
@@ -60,6 +62,7 @@ const ID_ERASED: &str = "its ID was imported before with other values, and those
   tercet usage import export.csv --customer-column Account --rename 'Prompt tokens=ContextTokens' --dry-run
   tercet usage import november.csv --decimal comma --date-order dmy --zone Europe/Berlin
   tercet usage import month-to-date.csv --replace
+  tercet usage import march.csv --set model=gpt-4o --replace --was model=gpt4o
   tercet usage import events.ndjson
 
 The command returns once the rows are counted. Running it again is safe: rows that were imported before count once, also if the file
@@ -83,6 +86,11 @@ pub struct Import {
     /// --count-again and --skip-counted then apply to the remaining rows
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    was: renamed::Was,
+    /// With --replace: also take back the rows of an import that ran at the same time as this file's. Its error gives the position
+    #[arg(long, value_name = "POSITION", requires = "replace")]
+    since: Option<u64>,
     #[command(flatten)]
     sign: SignArgs,
     #[command(flatten)]
@@ -126,10 +134,11 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
             ));
         }
         true => Overlap { is_incomplete: true, ..Overlap::default() },
-        false => overlap(&cluster, &tenant, command.replace, || open(&Arc::default())).await?,
+        false => overlap(&cluster, &tenant, &command, || open(&Arc::default())).await?,
     };
     if let (Source::Csv(rows), true) = (&source, overlap.is_incomplete && !command.count_again) {
-        check_added_fields(&cluster, &tenant, rows).await?;
+        erased::check_added_fields(&cluster, &tenant, rows).await?;
+        erased::check_other_zones(&cluster, &tenant, rows, &overlap).await?;
     }
     let counted = decision::left_out(&command, &overlap)?;
     let csv = match &source {
@@ -146,7 +155,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         let rows = events(open(&Arc::default())?, counted.clone(), Arc::default());
         take_back(&cluster, &command, rows, reuse, &mut overlap).await?;
     }
-    let events = events(source.after(&overlap.reversed), counted, totals.clone());
+    let events = events(source.after(&overlap.reversed), counted.clone(), totals.clone());
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
     let sent = match command.dry_run {
@@ -165,11 +174,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         other => other.map(|()| None),
     };
     let mut warnings = warnings(&cluster, meters.is_some(), &totals, summary.total + totals.left_out).await;
-    if command.replace && overlap.restated.kept > 0 {
-        let (kept, advice) =
-            (grouped(overlap.restated.kept), "to take one back, add a row with its time and quantity 0");
-        warnings.push(format!("the file lacks {kept} of the earlier rows in its period, which stay counted; {advice}"));
-    }
+    warnings.extend(decision::warnings(&command, &overlap));
     let report = Report {
         total: summary.total + totals.left_out,
         new: summary.new,
@@ -183,7 +188,11 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         csv,
     };
     if globals.is_json() { output::json(&report) } else { show(&report) }?;
-    cut?;
+    if cut?.is_some() && summary.total > summary.failed {
+        let (has_existing, is_csv) = (summary.existing > 0, report.csv.is_some());
+        let sent = concurrent::Sent { before: &overlap, left_out: &counted, has_existing, is_csv };
+        concurrent::check(&cluster, &tenant, &command, || open(&Arc::default()), sent).await?;
+    }
     verdict(&report)
 }
 
@@ -248,13 +257,13 @@ fn open(
 async fn overlap(
     cluster: &Cluster<'_>,
     tenant: &TenantId,
-    replaces: bool,
+    command: &Import,
     open: impl Fn() -> Result<Source, Failure>,
 ) -> Result<Overlap, Failure> {
     let bar = bar(None).with_message("comparing the rows with the usage that is counted");
     bar.enable_steady_tick(REDRAW);
     let found = match cluster.client.count_usage().await {
-        Ok(_) => overlap::find(cluster, tenant, replaces, open).await,
+        Ok(_) => overlap::find(cluster, tenant, Comparison::of(command), open).await,
         Err(error) => Err(error.into()),
     };
     bar.finish_and_clear();
@@ -298,18 +307,6 @@ async fn take_back(
         return Err(Failure::new(REFUSED, why));
     }
     Ok(())
-}
-
-/// Refuses a file that was imported before and has since gained a column. It looks up the keys that the rows had then,
-/// which works even for erased events.
-async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
-    let keys = rows.earlier_keys();
-    let taken = cluster.client.taken_keys(tenant, &Vec::from_iter(keys.iter().map(|(key, _)| key))).await?;
-    let Some(((_, added), _)) = keys.iter().zip(taken).find(|(_, is_taken)| *is_taken) else { return Ok(()) };
-    let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
-    let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";
-    let why = format!("rows of this file were imported before without {names}, and would count twice; {advice}");
-    Err(Failure::new(REFUSED, why))
 }
 
 async fn send(

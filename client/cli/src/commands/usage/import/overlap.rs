@@ -1,9 +1,11 @@
 //! Finds the rows of a file that are counted already, whichever way they came in and whatever other columns they had. A row is compared
 //! with the counted events by its customer, type and time, and by what the meters read from it.
 
+use super::Import;
 use super::erased::Erased;
 use super::events::Source;
-use super::restated::{Earlier, Restated};
+use super::renamed::Renamed;
+use super::restated::{Earlier, Place, Restated};
 use super::reversal::Reversed;
 use super::rows::is_derived;
 use super::series::MAX_ZONE_SHIFT;
@@ -55,7 +57,36 @@ pub struct Overlap {
     /// The lines that may restate erased usage.
     pub on_erased_days: Vec<u64>,
     pub restated: Restated,
+    pub renamed: Renamed,
     pub reversed: Reversed,
+    /// The position in the audit log after the compared events. `None` if nothing could be compared.
+    pub end: Option<u64>,
+    /// The hashes of the keys of the compared events.
+    pub compared: HashSet<u64>,
+}
+
+impl Overlap {
+    /// Whether no counted event has the row's key or its values.
+    pub fn is_new(&self, row: u64) -> bool {
+        !self.pairs.contains_key(&row) && !self.certain.contains(&row) && !self.likely.contains(&row)
+    }
+}
+
+/// How a file is compared with the counted usage.
+#[derive(Clone, Copy)]
+pub struct Comparison<'a> {
+    pub command: &'a Import,
+    pub replaces: bool,
+    /// The file's own rows from this position of the audit log on are compared as if they were new.
+    pub since: Option<u64>,
+    /// The other rows from that position on are known to come from a version of this file.
+    pub has_other_version: bool,
+}
+
+impl<'a> Comparison<'a> {
+    pub fn of(command: &'a Import) -> Self {
+        Self { command, replaces: command.replace, since: command.since, has_other_version: true }
+    }
 }
 
 /// The values by which a row and a counted event are compared.
@@ -109,10 +140,10 @@ pub(super) struct Counted {
 }
 
 /// The counted usage around a file's rows.
-#[derive(Default)]
-struct History {
+struct History<'a> {
+    compared: HashSet<u64>,
     counted: Counted,
-    earlier: Earlier,
+    earlier: Earlier<'a>,
     erased: Erased,
     has_erased: bool,
     reversed: Reversed,
@@ -121,7 +152,7 @@ struct History {
 pub async fn find(
     cluster: &Cluster<'_>,
     tenant: &TenantId,
-    replaces: bool,
+    how: Comparison<'_>,
     open: impl Fn() -> Result<Source, Failure>,
 ) -> Result<Overlap, Failure> {
     let (client, survey) = (&cluster.client, Survey::of(open()?, tenant)?);
@@ -130,13 +161,21 @@ pub async fn find(
         client.quorum("the usage that is counted", read)
     });
     let mut parts: Vec<_> = match asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await {
-        Err(Error::Refused(problem)) if problem.code == "not_found" && !replaces => {
+        Err(Error::Refused(problem)) if problem.code == "not_found" && !how.replaces => {
             return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
         }
         parts => parts?,
     };
     parts.sort_unstable();
-    let empty = |reversed| History { earlier: Earlier::new(replaces), reversed, ..History::default() };
+    let end = Some(parts.iter().map(|part| part.to).max().unwrap_or(0));
+    let empty = |reversed| History {
+        earlier: Earlier::new(how),
+        reversed,
+        compared: HashSet::new(),
+        counted: Counted::default(),
+        erased: Erased::default(),
+        has_erased: false,
+    };
     let mut history = empty(Reversed::default());
     history.read(cluster, tenant, &survey, &parts).await?;
     let reversed = history.reversed.clone();
@@ -146,15 +185,15 @@ pub async fn find(
         history = empty(reversed.clone());
         history.read(cluster, tenant, &Survey::of(open()?, tenant)?, &parts).await?;
     }
-    let History { counted, earlier, erased, has_erased, .. } = history;
+    let History { counted, earlier, erased, has_erased, compared, .. } = history;
     let (meters, is_empty) = (counted.meters.clone(), counted.same_key.is_empty() && counted.events.is_empty());
     let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
-    erased.compare(cluster, tenant, open, replaces, &mut overlap).await?;
+    erased.compare(cluster, tenant, open, how.replaces, &mut overlap).await?;
     earlier.compare(open, tenant, &meters, &mut overlap)?;
-    Ok(Overlap { is_incomplete: has_erased, reversed, ..overlap })
+    Ok(Overlap { is_incomplete: has_erased, reversed, end, compared, ..overlap })
 }
 
-impl History {
+impl History<'_> {
     /// Reads the sorted `parts` of the audit log, without the reversals and the rows that are known to be reversed.
     async fn read(
         &mut self,
@@ -163,10 +202,10 @@ impl History {
         survey: &Survey,
         parts: &[UsagePositions],
     ) -> Result<(), Failure> {
-        let mut from = 0;
-        for part in parts {
-            let to = part.to;
-            from = part.from.max(from);
+        let (mut from, since) = (0, self.earlier.how.since.unwrap_or(u64::MAX));
+        // A page does not give its events' positions, so none may span `since`.
+        for (start, to) in parts.iter().flat_map(|part| [(part.from, part.to.min(since)), (part.from, part.to)]) {
+            from = start.max(from);
             if from >= to {
                 continue;
             }
@@ -183,8 +222,7 @@ impl History {
                 }
                 for event in page.events.into_iter().filter_map(|it| content(tenant, it)) {
                     if !self.reversed.add(&event.key) && !self.reversed.contains(event.key.source(), event.key.id()) {
-                        self.counted.add(survey, &event);
-                        self.earlier.add(survey, &self.counted.meters, event);
+                        self.add(survey, event, from >= since);
                     }
                 }
                 self.has_erased |= page.erased > 0;
@@ -192,6 +230,20 @@ impl History {
             }
         }
         Ok(())
+    }
+
+    fn add(&mut self, survey: &Survey, event: Content, is_recent: bool) {
+        if is_recent && survey.has_key(&event.key) {
+            self.earlier.sent.insert(hash(&event.key));
+            return;
+        }
+        self.counted.add(survey, &event);
+        if let Some(usage) = Usage::of(&event, &[]).filter(|it| survey.is_near(&it.customer, it.time)) {
+            self.compared.insert(hash(&event.key));
+            let place =
+                Place { has_key: survey.has_key(&event.key), has_id: survey.marks.contains(&usage.id()), is_recent };
+            self.earlier.add(place, &self.counted.meters, event);
+        }
     }
 }
 
@@ -243,11 +295,11 @@ impl Survey {
         Ok(survey)
     }
 
-    pub(super) fn has_key(&self, key: &EventKey) -> bool {
+    fn has_key(&self, key: &EventKey) -> bool {
         self.marks.contains(&hash(key))
     }
 
-    pub(super) fn is_near(&self, customer: &str, time: u128) -> bool {
+    fn is_near(&self, customer: &str, time: u128) -> bool {
         self.near_days.get(customer).is_some_and(|(first, last)| (*first..=*last).contains(&Day::of(millis(time))))
     }
 }

@@ -2,7 +2,8 @@
 //! This file sorts both into series and sets aside the usage that can be told apart. `series.rs` compares the times.
 
 use super::events::Source;
-use super::overlap::{MAX_EXAMPLES, MINUTE, Overlap, Survey, attribute, each_row, hash, millis, nanos};
+use super::overlap::{Comparison, MAX_EXAMPLES, MINUTE, Overlap, SECOND, attribute, each_row, hash, millis, nanos};
+use super::renamed::{SOURCE, Search};
 use super::reversal::reversal;
 use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
 use super::series::{self, Point, Row, differ_by_zone};
@@ -17,7 +18,7 @@ use tercet_core::ids::TenantId;
 use tercet_core::quote::escape;
 
 /// The hashes of a field's name and value.
-type Field = (u64, u64);
+pub(super) type Field = (u64, u64);
 
 /// The rows of earlier imports that a file restates.
 #[derive(Default)]
@@ -33,38 +34,63 @@ pub struct Restated {
 }
 
 /// The rows of earlier imports around the file's times.
-#[derive(Default)]
-pub(super) struct Earlier {
-    replaces: bool,
-    events: Vec<Entry>,
+pub(super) struct Earlier<'a> {
+    pub how: Comparison<'a>,
+    pub events: Vec<Entry>,
+    /// The text of the dimensions of the `events`.
+    pub names: HashMap<Field, (String, String)>,
+    /// The keys of the file's rows that are counted, and are compared as if they were new.
+    pub sent: HashSet<u64>,
     /// With `--replace`, the content of each of the `events`.
     contents: Vec<Content>,
 }
 
+/// How a counted event relates to the file.
+pub(super) struct Place {
+    /// The file has its source and ID.
+    pub has_key: bool,
+    /// The file has its ID.
+    pub has_id: bool,
+    /// It was counted after [`Comparison::since`].
+    pub is_recent: bool,
+}
+
 /// A row of the file or of an earlier import.
-struct Entry {
+#[derive(Clone)]
+pub(super) struct Entry {
     key: u64,
     has_id: bool,
-    /// The hash of its source, customer and type.
-    origin: u64,
-    dimensions: Vec<Field>,
+    /// It is an earlier row whose ID is not in the file.
+    has_other_id: bool,
+    /// The hash of its ID, unless that may only number the rows.
+    pub unique_id: Option<u64>,
+    /// An earlier release imported it, and may have applied a `--zone`.
+    pub lacks_zone: bool,
+    /// The hash of its customer and type.
+    pub origin: u64,
+    /// Its source, and then its dimensions.
+    pub dimensions: Vec<Field>,
+    /// The `dimensions` that `--was` names. They do not tell it apart from the file.
+    pub former: Vec<Field>,
     /// Its fields that are neither numbers nor times.
     labels: Vec<Field>,
     /// The quantity for each meter. It is 0 for a meter that counts events.
-    quantities: Vec<i128>,
-    point: Point,
+    pub quantities: Vec<i128>,
+    /// A meter counts it as one event.
+    pub is_counted: bool,
+    pub point: Point,
 }
 
 #[derive(Default)]
-struct Series {
-    rows: Vec<Row>,
+pub(super) struct Series {
+    pub rows: Vec<Row>,
     /// The meters for which some row has a quantity.
     meters: BTreeSet<usize>,
     /// The new rows with negative quantities.
     corrections: Vec<Entry>,
     /// The indexes of the earlier rows that the file does not repeat.
-    events: Vec<usize>,
-    /// With `--replace`, the rows that were matched with an earlier row of the same origin.
+    pub events: Vec<usize>,
+    /// With `--replace`, the rows that were matched with an earlier version of themselves.
     pairs: Vec<Pair>,
 }
 
@@ -76,33 +102,53 @@ struct Pair {
 }
 
 #[derive(Default)]
-struct File {
+pub(super) struct File {
     /// The series by origin and dimensions.
-    series: HashMap<u64, BTreeMap<Vec<Field>, Series>>,
+    pub series: HashMap<u64, BTreeMap<Vec<Field>, Series>>,
     /// The earlier rows that a row of the file stands for.
-    repeated: HashSet<usize>,
+    pub repeated: HashSet<usize>,
+    /// Those of them that have another source than that row.
+    pub from_other_source: HashSet<usize>,
     /// The labels of earlier rows that the file does not have.
     foreign: HashSet<Field>,
     /// Its IDs do not identify usage: it has none, or repeats earlier rows under other IDs.
     lacks_ids: bool,
 }
 
-impl Earlier {
-    pub fn new(replaces: bool) -> Self {
-        Self { replaces, ..Self::default() }
+impl File {
+    /// Whether IDs tell an earlier row apart from the file.
+    pub fn has_other_ids(&self, event: &Entry) -> bool {
+        event.has_other_id && !self.lacks_ids
+    }
+}
+
+impl<'a> Earlier<'a> {
+    pub fn new(how: Comparison<'a>) -> Self {
+        Self { how, events: Vec::new(), names: HashMap::new(), sent: HashSet::new(), contents: Vec::new() }
     }
 
-    pub fn add(&mut self, survey: &Survey, meters: &[MeterSpec], content: Content) {
-        let [event_type, customer] = ["type", "subject"].map(|name| attribute(&content, name).unwrap_or_default());
-        let has_id = !is_derived(content.key.id());
-        let is_imported = !has_id || content.key.source() == tercet::import_source(event_type, customer);
-        if is_imported
-            && (!survey.has_key(&content.key) || has_id && self.replaces)
-            && let Some(event) = Entry::of(&content, meters).filter(|it| survey.is_near(customer, it.point.time))
-        {
-            self.events.push(event);
-            self.contents.extend(self.replaces.then_some(content));
+    pub fn add(&mut self, place: Place, meters: &[MeterSpec], content: Content) {
+        let (was, source, has_id) = (&self.how.command.was, source(&content), !is_derived(content.key.id()));
+        let is_imported = !has_id || source.is_empty() || place.has_id || was.names(SOURCE, source);
+        if !is_imported || place.has_key && !(has_id && self.how.replaces) {
+            return;
         }
+        let Some((mut event, names)) = Entry::with_names(&content, meters) else { return };
+        for (field, (name, value)) in event.dimensions.iter().zip(names) {
+            if was.names(&name, &value) {
+                event.former.push(*field);
+                event.labels.retain(|label| label.0 != hash(&name.to_lowercase()));
+            }
+            self.names.insert(*field, (name, value));
+        }
+        if let Some(zone) = was.zone.filter(|_| event.lacks_zone) {
+            let east = i128::from(zone.east_at((event.point.time / SECOND) as i64)) * SECOND as i128;
+            (event.point.written, event.lacks_zone) = (event.point.time.saturating_add_signed(east), false);
+        }
+        event.has_other_id = has_id && !place.has_id;
+        event.point.is_concurrent = place.is_recent && self.how.has_other_version;
+        self.events.push(event);
+        self.contents.extend(self.how.replaces.then_some(content));
     }
 
     pub fn compare(
@@ -123,15 +169,19 @@ impl Earlier {
             let is_own = |at: &usize| !self.events[*at].labels.iter().any(|label| others.contains(label));
             for pair in series.pairs.iter().filter(|pair| is_own(&pair.event)) {
                 let was_likely = overlap.likely.remove(&pair.number);
-                overlap.certain.extend((was_likely && !pair.is_revised).then_some(pair.number));
-                restated.extend(pair.is_revised.then_some((pair.event, (pair.line, true))));
+                if pair.is_revised {
+                    overlap.certain.remove(&pair.number);
+                    restated.insert(pair.event, (pair.line, true));
+                } else if was_likely {
+                    overlap.certain.insert(pair.number);
+                }
             }
             let events = Vec::from_iter(self.candidates(&file, series, meters).into_iter().filter(is_own));
             if events.is_empty() {
                 continue;
             }
             let points = Vec::from_iter(events.iter().map(|at| self.events[*at].point));
-            let found = series::compare(&series.rows, &points, self.replaces);
+            let found = series::compare(&series.rows, &points, self.how.replaces);
             let mut corrected = HashMap::new();
             for (at, row) in found.events {
                 restated.insert(events[at], (row.line, row.is_new));
@@ -148,7 +198,9 @@ impl Earlier {
             overlap.moved.extend(found.moved);
             overlap.changed.extend(found.changed);
         }
-        if self.replaces || !overlap.moved.is_empty() || !overlap.changed.is_empty() {
+        overlap.renamed =
+            Search { earlier: self, file: &file, restated: &restated, tenant, meters }.run(&open, overlap)?;
+        if self.how.replaces || !restated.is_empty() {
             let reverse = |(at, (line, _)): (&usize, &(u64, bool))| reversal(self.contents.get(*at)?, *line, meters);
             overlap.restated = Restated {
                 count: restated.len() as u64,
@@ -174,15 +226,17 @@ impl Earlier {
         let (mut file, mut names) = (File { foreign, ..File::default() }, HashSet::new());
         each_row(source, tenant, |number, line, content| {
             let Some(row) = Entry::of(content, meters) else { return };
-            let paired = overlap.pairs.get(&number);
-            let is_new = paired.is_none() && !overlap.certain.contains(&number) && !overlap.likely.contains(&number);
+            let (paired, is_new) = (overlap.pairs.get(&number), overlap.is_new(number));
             let earlier = by_key.get(paired.unwrap_or(&row.key)).map(|at| (*at, &self.events[*at]));
             let series = file.series.entry(row.origin).or_default().entry(row.dimensions.clone()).or_default();
             if let Some((at, event)) = earlier {
                 file.repeated.insert(at);
-                file.lacks_ids |= event.has_id && event.key != row.key;
-                if self.replaces && row.is_version_of(event) {
-                    series.pairs.push(Pair { number, line, event: at, is_revised: row.revises(event) });
+                file.lacks_ids |= event.has_other_id;
+                file.from_other_source.extend((!event.has_source_of(&row)).then_some(at));
+                // If both are counted, one must be taken back even if they are equal.
+                let is_sent = self.sent.contains(&row.key);
+                if self.how.replaces && (is_sent || row.is_version_of(event)) {
+                    series.pairs.push(Pair { number, line, event: at, is_revised: is_sent || row.revises(event) });
                 }
             }
             file.lacks_ids |= !row.has_id;
@@ -192,18 +246,17 @@ impl Earlier {
             }
             series.rows.push(Row { number, line, is_new, point: row.point });
             series.meters.extend(row.meters());
-            series.corrections.extend((is_new && row.point.is_negative && !self.replaces).then_some(row));
+            series.corrections.extend((is_new && row.point.is_negative && !self.how.replaces).then_some(row));
         })?;
         file.foreign.retain(|(name, _)| names.contains(name));
         for (at, event) in self.events.iter().enumerate().filter(|(at, _)| !file.repeated.contains(at)) {
             let Some(all) = file.series.get_mut(&event.origin) else { continue };
-            if let Some(series) = all.get_mut(&event.dimensions) {
+            if let Some(series) = all.get_mut(&event.dimensions).filter(|_| event.former.is_empty()) {
                 series.events.push(at);
                 continue;
             }
-            // A dimension that only one of the two has does not tell them apart.
-            let differs = |own: &Field| event.dimensions.iter().any(|other| other.0 == own.0 && other.1 != own.1);
-            all.iter_mut().filter(|(own, _)| !own.iter().any(differs)).for_each(|(_, series)| series.events.push(at));
+            let alike = all.iter_mut().filter(|(own, _)| event.differences(own).next().is_none());
+            alike.for_each(|(_, series)| series.events.push(at));
         }
         Ok(file)
     }
@@ -234,13 +287,14 @@ impl Earlier {
         let is_candidate = |event: &Entry| {
             let own = BTreeSet::from_iter(event.meters());
             by_time.contains_key(&event.point.time)
-                && (file.lacks_ids || !event.has_id)
+                && !file.has_other_ids(event)
                 && (own.is_empty() || series.meters.is_empty() || !own.is_disjoint(&series.meters))
         };
         series.events.iter().copied().filter(|at| is_candidate(&self.events[*at])).collect()
     }
 
-    fn examples(
+    /// Describes some earlier rows, each beside the line that overlaps it.
+    pub fn examples(
         &self,
         restated: &BTreeMap<usize, (u64, bool)>,
         source: Source,
@@ -250,16 +304,17 @@ impl Earlier {
         let mut shown = Vec::from_iter(restated.iter().map(|(at, (line, is_new))| (!is_new, *line, *at)));
         shown.sort_unstable();
         shown.truncate(MAX_EXAMPLES);
-        let text = |it: &Entry| {
-            let time = millis(it.point.time).to_rfc3339();
-            let time = if it.point.is_date { format!("on {}", &time[..10]) } else { format!("at {time}") };
-            format!("{} {time}", describe(&it.quantities, meters))
-        };
         let mut examples = Vec::new();
         each_row(source, tenant, |_, line, content| {
             for (.., at) in shown.iter().filter(|it| it.1 == line) {
-                let (customer, earlier) = (attribute(content, "subject").unwrap_or_default(), text(&self.events[*at]));
-                let row = Entry::of(content, meters).as_ref().map(text).unwrap_or_default();
+                let Some(row) = Entry::of(content, meters) else { continue };
+                let (customer, event) = (attribute(content, "subject").unwrap_or_default(), &self.events[*at]);
+                let others = event.dimensions.iter().filter(|field| !row.dimensions.contains(field));
+                let others = String::from_iter(others.map(|field| match &self.names[field] {
+                    (name, value) if name == SOURCE && value.is_empty() => ", without --source".to_owned(),
+                    (name, value) => format!(", with {}={}", escape(name), escape(value)),
+                }));
+                let (row, earlier) = (row.text(meters), event.text(meters) + &others);
                 examples.push(format!("line {line}: {customer} has {row}; imported before: {earlier}"));
             }
         })?;
@@ -269,10 +324,18 @@ impl Earlier {
 
 impl Entry {
     /// `None` if no meter reads the event.
-    fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
+    pub fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
+        Self::with_names(content, meters).map(|(entry, _)| entry)
+    }
+
+    /// Also returns the text of its `dimensions`.
+    fn with_names(content: &Content, meters: &[MeterSpec]) -> Option<(Self, Vec<(String, String)>)> {
         let read = Vec::from_iter(meters.iter().map(|meter| meter.read(content).ok().flatten()));
         let customer = &read.iter().flatten().next()?.customer;
-        let dimensions = read.iter().flatten().flat_map(|it| &it.dimensions).map(|it| (hash(it.0), hash(it.1)));
+        let dimensions = BTreeSet::from_iter(read.iter().flatten().flat_map(|it| it.dimensions.clone()));
+        let names = Vec::from_iter([(SOURCE.to_owned(), source(content).to_owned())].into_iter().chain(dimensions));
+        // A dimension may be called like the source.
+        let field = |(at, (name, value)): (usize, &(String, String))| (hash(&(at == 0, name)), hash(value));
         let summed = read.iter().zip(meters).map(|(usage, meter)| meter.quantity.as_ref().and(usage.as_ref()));
         let quantities = Vec::from_iter(summed.map(|usage| usage.map_or(0, |it| it.quantity.0)));
         let mut labels = Vec::new();
@@ -287,21 +350,45 @@ impl Entry {
             }
         }
         let time = nanos(attribute(content, "time")?)?;
-        Some(Self {
+        let (id, has_id) = (content.key.id(), !is_derived(content.key.id()));
+        let entry = Self {
             key: hash(&content.key),
-            has_id: !is_derived(content.key.id()),
-            origin: hash(&(content.key.source(), customer, attribute(content, "type"))),
-            dimensions: BTreeSet::from_iter(dimensions).into_iter().collect(),
+            has_id,
+            has_other_id: false,
+            unique_id: (has_id && id.parse::<u32>().is_err()).then(|| hash(&id)),
+            lacks_zone: !has_id && attribute(content, WRITTEN_TIME).is_none(),
+            origin: hash(&(customer, attribute(content, "type"))),
+            dimensions: names.iter().enumerate().map(field).collect(),
+            former: Vec::new(),
+            is_counted: read.iter().zip(meters).any(|(usage, meter)| usage.is_some() && meter.quantity.is_none()),
             labels,
             point: Point {
                 time,
                 written: attribute(content, WRITTEN_TIME).and_then(|it| nanos(&format!("{it}Z"))).unwrap_or(time),
                 is_date: has_only_date(content),
                 is_negative: quantities.iter().any(|quantity| *quantity < 0),
+                is_concurrent: false,
                 values: hash(&quantities),
             },
             quantities,
-        })
+        };
+        Some((entry, names))
+    }
+
+    /// The dimensions that tell this earlier row apart from a row of the file. One that only one of the two has does not.
+    pub fn differences(&self, row: &[Field]) -> impl Iterator<Item = Field> {
+        let differs = |own: &Field| row.iter().any(|other| other.0 == own.0 && other.1 != own.1);
+        self.dimensions.iter().copied().filter(differs).filter(|own| !self.former.contains(own))
+    }
+
+    fn has_source_of(&self, row: &Self) -> bool {
+        self.differences(&row.dimensions[..1]).next().is_none()
+    }
+
+    fn text(&self, meters: &[MeterSpec]) -> String {
+        let time = millis(self.point.time).to_rfc3339();
+        let time = if self.point.is_date { format!("on {}", &time[..10]) } else { format!("at {time}") };
+        format!("{} {time}", describe(&self.quantities, meters))
     }
 
     /// Whether `--replace` may take this row for the earlier row that it was matched with. A row at midnight also matches equal rows at
@@ -309,7 +396,9 @@ impl Entry {
     fn is_version_of(&self, earlier: &Self) -> bool {
         let (own, other) = (self.point, earlier.point);
         let has_time = own.time.abs_diff(other.time) < MINUTE || own.written == other.written;
-        self.origin == earlier.origin && (self.key == earlier.key || has_time || own.is_date || other.is_date)
+        self.origin == earlier.origin
+            && earlier.has_source_of(self)
+            && (self.key == earlier.key || has_time || own.is_date || other.is_date)
     }
 
     /// Whether this row is a changed version of the earlier row that it was matched with. IDs may only number a file's rows, so the
@@ -322,9 +411,15 @@ impl Entry {
         }
     }
 
-    fn meters(&self) -> impl Iterator<Item = usize> {
+    pub fn meters(&self) -> impl Iterator<Item = usize> {
         (0..self.quantities.len()).filter(|at| self.quantities[*at] != 0)
     }
+}
+
+/// The event's source, or nothing if that is the importer's default, which differs by customer.
+fn source(event: &Content) -> &str {
+    let [event_type, customer] = ["type", "subject"].map(|name| attribute(event, name).unwrap_or_default());
+    Some(event.key.source()).filter(|it| *it != tercet::import_source(event_type, customer)).unwrap_or_default()
 }
 
 fn sum<'a>(entries: impl Iterator<Item = &'a Entry>, meters: &[MeterSpec]) -> Vec<i128> {

@@ -7,9 +7,10 @@
 use super::columns::{Columns, Field, Mapping, Origin, Role};
 use super::overlap::attribute;
 use super::reversal::Reversed;
+use super::series::zone_offsets;
 use crate::exit::Failure;
 use crate::sheet::numbers::{self, Mark};
-use crate::sheet::times::{self, Order};
+use crate::sheet::times::{self, Order, Zone};
 use crate::sheet::{Evidence, Input, Position, Row, Sheet, Skipped, Spelling, fold};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -29,7 +30,8 @@ const EXACT_DIGITS: usize = 15;
 /// The search for added fields hashes a row once for each field that it tries. This bounds the product of the two, so of a row with
 /// more than 256 fields only the last ones are tried.
 const MAX_HASHED_FIELDS: usize = 1 << 16;
-/// The attribute of a row without an ID that holds its date if it has no time, or its local time if `--zone` moved it.
+/// The attribute of a row without an ID that holds its date if it has no time, or else its time before `--zone` applied. Rows of
+/// earlier releases lack it, so their zone is unknown.
 pub const WRITTEN_TIME: &str = "writtentime";
 
 type Fingerprint = [u8; 16];
@@ -44,7 +46,7 @@ pub struct Rows {
     styles: Vec<Style>,
     /// Without IDs: how often each row occurred. With IDs: a part of the fingerprint of each ID's first row.
     seen: HashMap<Fingerprint, u64>,
-    /// Rows 1, 2, 4, 8 and so on of a file without IDs.
+    /// Rows 1, 2, 4, 8 and so on of a file without IDs, and its last row.
     sample: Vec<Row>,
     pub layout: Layout,
     pub reversed: Reversed,
@@ -137,7 +139,7 @@ impl Rows {
 
     fn survey(&mut self) -> Result<(), String> {
         let mut surveys: Vec<Survey> = self.columns.fields.iter().map(|_| Survey::default()).collect();
-        let (mut orders, mut count) = (Evidence::default(), 0_u64);
+        let (mut orders, mut count, mut last) = (Evidence::default(), 0_u64, None);
         while let Some(row) = self.sheet.next(self.columns.time[0]).map_err(|error| error.to_string())? {
             count += 1;
             if count > MAX_ROWS {
@@ -157,10 +159,10 @@ impl Rows {
                     self.layout.unnamed_columns.insert(at + 1);
                 }
             }
-            if count.is_power_of_two() && self.columns.id.is_none() {
-                self.sample.push(row);
-            }
+            last = self.columns.id.is_none().then_some(row);
+            self.sample.extend(last.take_if(|_| count.is_power_of_two()));
         }
+        self.sample.extend(last);
         let Spelling { decimal, date_order, .. } = self.spelling;
         let name = &self.layout.time_columns[0];
         self.order = date_order.map_or_else(|| times::order(name, &orders, []), |given| Ok(Some(given)))?;
@@ -194,7 +196,7 @@ impl Rows {
     }
 
     fn convert(&mut self, row: &Row) -> Result<String, String> {
-        let (identity, mut data) = (self.identity(row)?, Map::new());
+        let (identity, mut data) = (self.identity(row, self.spelling.zone)?, Map::new());
         for (field, style) in self.columns.fields.iter().zip(&self.styles) {
             if matches!(field.origin, Origin::Column(at) if at >= row.written) && style.is_numeric {
                 return Err(format!("the row ends before {}; check whether the file is truncated", field.name));
@@ -212,7 +214,7 @@ impl Rows {
             Some(midnight) => (Some(midnight[..10].to_owned()), midnight),
             None => {
                 let local = self.spelling.zone.and_then(|_| times::value(&self.time_of(row), self.order, None).ok());
-                (local.filter(|local| *local != time), time)
+                (local.or_else(|| Some(time.clone())), time)
             }
         };
         let mut event = json!({
@@ -225,14 +227,14 @@ impl Rows {
         Ok(event.to_string())
     }
 
-    fn identity(&self, row: &Row) -> Result<Identity, String> {
-        let time = times::value(&self.time_of(row), self.order, self.spelling.zone)
+    fn identity(&self, row: &Row, zone: Option<Zone>) -> Result<Identity, String> {
+        let time = times::value(&self.time_of(row), self.order, zone)
             .map_err(|why| format!("{} {why}", self.layout.time_columns[0]))?;
         let (customer, event_type) = (self.customer_of(row)?, self.columns.event_type.clone());
         let source = self.mapping.source.clone().unwrap_or_else(|| tercet::import_source(&event_type, &customer));
         let fields = self.columns.fields.iter().zip(&self.styles);
-        let values =
-            fields.filter_map(|(field, style)| Some((fold(&field.name), self.normal(*style, cell(field, row))?)));
+        let values = fields
+            .filter_map(|(field, style)| Some((fold(&field.name), Self::normal(*style, cell(field, row), zone)?)));
         Ok(Identity { source, event_type, customer, time, values: values.collect() })
     }
 
@@ -244,7 +246,8 @@ impl Rows {
         let first = written.saturating_sub(MAX_HASHED_FIELDS.div_ceil(written.max(1)));
         let added = fields[first..].chunks(1).chain((first..written).map(|at| &fields[at..written]));
         let is_spare = |added: &&[Field]| added.iter().all(|field| field.role != Role::Quantity);
-        let sample: Vec<Identity> = self.sample.iter().filter_map(|row| self.identity(row).ok()).collect();
+        let sample: Vec<Identity> =
+            self.sample.iter().filter_map(|row| self.identity(row, self.spelling.zone).ok()).collect();
         let keys = added.filter(is_spare).flat_map(|added| {
             let changed = sample.iter().filter(move |it| it.fingerprint(added) != it.fingerprint(&[]));
             changed.filter_map(move |it| {
@@ -252,6 +255,16 @@ impl Rows {
             })
         });
         keys.collect()
+    }
+
+    /// Returns the keys that the sample rows would have had under each other `--zone`, with its seconds east of UTC.
+    pub fn keys_in_other_zones(&self) -> Vec<(i32, Vec<EventKey>)> {
+        let keys = |zone| {
+            let sample = self.sample.iter().filter_map(|row| self.identity(row, zone).ok());
+            Vec::from_iter(sample.filter_map(|it| EventKey::new(&it.source, derived_id(it.fingerprint(&[]), 1)).ok()))
+        };
+        let own = keys(self.spelling.zone);
+        zone_offsets().map(|east| (east, keys(Some(Zone::Fixed(east))))).filter(|(_, keys)| *keys != own).collect()
     }
 
     /// Returns midnight UTC for a date without a time, so that no time zone moves it to another day. The row's ID still
@@ -310,8 +323,8 @@ impl Rows {
     }
 
     /// The spelling of a cell that goes into the fingerprint. Zero counts as empty, because exports write either.
-    fn normal(&self, style: Style, cell: &str) -> Option<String> {
-        let normal = numbers::value(cell, style.mark).or_else(|_| times::value(cell, style.order, self.spelling.zone));
+    fn normal(style: Style, cell: &str, zone: Option<Zone>) -> Option<String> {
+        let normal = numbers::value(cell, style.mark).or_else(|_| times::value(cell, style.order, zone));
         Some(normal.unwrap_or_else(|_| boolean(cell).unwrap_or(cell).to_owned()))
             .filter(|it| !it.is_empty() && it != "0")
     }

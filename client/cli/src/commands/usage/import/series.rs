@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// Time zones differ by a multiple of `ZONE_STEP`, and by at most `MAX_ZONE_SHIFT`. Both are in nanoseconds.
 const ZONE_STEP: u128 = 15 * MINUTE;
-pub(super) const MAX_ZONE_SHIFT: u128 = 26 * HOUR;
-const HOUR: u128 = 60 * MINUTE;
+pub(super) const MAX_ZONE_SHIFT: u128 = MAX_EAST + MAX_WEST;
+pub(super) const HOUR: u128 = 60 * MINUTE;
+/// The largest distances of a zone from UTC.
+pub(super) const MAX_EAST: u128 = 14 * HOUR;
+pub(super) const MAX_WEST: u128 = 12 * HOUR;
 
 /// The parts of a row or an event that are compared. Times are in nanoseconds since 1970.
 #[derive(Clone, Copy)]
@@ -18,6 +21,8 @@ pub(super) struct Point {
     /// Its file had a date without a time.
     pub is_date: bool,
     pub is_negative: bool,
+    /// It came from another version of the file, which was imported at the same time.
+    pub is_concurrent: bool,
     /// The hash of its quantities.
     pub values: u64,
 }
@@ -82,7 +87,7 @@ pub(super) fn compare<'a>(rows: &'a [Row], events: &[Point], replaces: bool) -> 
     }
     let (mut shared, mut values) = (HashSet::new(), HashMap::<u64, u64>::new());
     for (at, event) in events.iter().enumerate() {
-        let own = zones.of_event(at, event, is_later_version && period.contains(&event.time));
+        let own = zones.of_event(at, event, (is_later_version || event.is_concurrent) && period.contains(&event.time));
         let mut own = own.into_iter().map(|slot| (slot, event.is_negative));
         if let Some((slot, row)) = own.find_map(|slot| slots.get_key_value(&slot)) {
             shared.extend([*slot, (Slot::Time(event.time), event.is_negative)]);
@@ -112,6 +117,16 @@ pub(super) fn period(rows: &[Row]) -> std::ops::RangeInclusive<u128> {
 pub(super) fn differ_by_zone(one: u128, other: u128) -> bool {
     let shift = one.abs_diff(other);
     shift <= MAX_ZONE_SHIFT && shift.is_multiple_of(ZONE_STEP) && !shift.is_multiple_of(DAY)
+}
+
+/// Every offset that a zone can have, in seconds east of UTC.
+pub(super) fn zone_offsets() -> impl Iterator<Item = i32> {
+    (-((MAX_WEST / SECOND) as i32)..=(MAX_EAST / SECOND) as i32).step_by((ZONE_STEP / SECOND) as usize)
+}
+
+/// Writes an offset as `--zone` takes it.
+pub(super) fn zone_name(east: i32) -> String {
+    format!("{}{:02}:{:02}", if east < 0 { '-' } else { '+' }, east.abs() / 3600, east.abs() / 60 % 60)
 }
 
 impl Zones {

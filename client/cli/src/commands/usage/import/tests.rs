@@ -35,6 +35,7 @@ fn a_row_becomes_an_event_with_a_pinned_id() {
     let expected = json!({
         "specversion": "1.0", "id": "efda9764cfcfea3c775c37cd4f7a0c38-1", "source": "/usage/llm.request/code", "type": "llm.request",
         "subject": "code", "time": "2023-11-16T18:17:03.5Z", "data": { "model": "gpt-4o", "seconds": "0.5", "tokens": 4808 },
+        "writtentime": "2023-11-16T18:17:03.5",
     });
     assert_eq!(events(PLAIN)[0], expected);
 }
