@@ -154,6 +154,9 @@ fn python_verifies(cluster: &Cluster, bundle: &str, expected: &str) {
 
 fn a_wrong_invoice_is_reissued(cluster: &Cluster, month: &str) {
     let run = |words: &[&str]| cluster.cli().run(&[&["invoice"], words, &["acme", "--month", month]].concat());
+    let wrong = format!("cancellation = [{{ name = '1', customer = 'acme', month = '{month}', invoice = 'INV-1' }}]");
+    let applied = cluster.cli().run(&["apply", "-f", &write(cluster, "cancellation.toml", wrong)]);
+    assert!(applied.expect(3).stderr.contains("not the invoice in force"));
     run(&["reissue", "--tax", "7%", "--plan"]).ok();
     let reissue = || run(&["reissue", "--tax-note", "Reverse charge", "-o", "json"]);
     let first = reissue();
@@ -177,9 +180,9 @@ fn a_wrong_invoice_is_reissued(cluster: &Cluster, month: &str) {
     }
 }
 
-fn a_restored_month_waits_for_its_release(cluster: &mut Cluster, backup: &str, month: &str) {
-    CLOUDS.iter().for_each(|cloud| cluster.kill_cloud(cloud));
-    let (cli, dir) = (cluster.cli(), cluster.data_dir());
+/// Restores a stopped cluster from a backup of `aws`.
+pub fn restore(cluster: &Cluster, backup: &str) {
+    let dir = cluster.data_dir();
     for cloud in CLOUDS {
         for lost in ["raft", "state"] {
             std::fs::remove_dir_all(dir.join(format!("nodes/{cloud}-1/{lost}"))).unwrap();
@@ -189,7 +192,13 @@ fn a_restored_month_waits_for_its_release(cluster: &mut Cluster, backup: &str, m
         let renewed = renew.args((cloud == "aws").then(|| format!("--from-backup={backup}"))).output().unwrap();
         assert!(renewed.status.success(), "{renewed:?}");
     }
+}
+
+fn a_restored_month_waits_for_its_release(cluster: &mut Cluster, backup: &str, month: &str) {
+    CLOUDS.iter().for_each(|cloud| cluster.kill_cloud(cloud));
+    restore(cluster, backup);
     cluster.start();
+    let cli = cluster.cli();
     wait_for_alert(cluster, "invoices.held", true);
     import(cluster, "acme", "gpt-4o", "2023-11-17 18:00:00,2000000,0");
     let show = || cli.json(&["invoice", "show", "acme", "--month", month]);

@@ -2,7 +2,7 @@
 
 mod costs;
 mod economics;
-mod invoices;
+pub mod invoices;
 mod restated;
 mod totals;
 mod usage_files;

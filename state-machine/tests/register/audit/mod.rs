@@ -38,6 +38,16 @@ pub fn cut_by(register: &mut Register, labels: &[&str], limit: u64) -> Cut {
     cut
 }
 
+/// Lets `aws` and `azure` agree on a cut, which no block lists yet.
+pub fn agree_on_cut(register: &mut Register) {
+    let cut = propose(register, "aws", MAX_ADVANCE).cut().clone();
+    for label in ["aws", "azure"] {
+        vote(register, label, &cut);
+        register.clouds.exchange(&NAMES);
+    }
+    assert_eq!(at(register, "aws").0.register().waiting(), 1);
+}
+
 fn last(register: &Register, label: &str) -> Cut {
     audit::last_cut(at(register, label).1).unwrap().map(|it| it.cut).unwrap_or_default()
 }

@@ -181,3 +181,25 @@ fn imported_history_that_a_discount_waived_is_not_refunded() {
     assert_eq!(shown(&shop.draft("acme", MARCH)), ["01-02 -100 1 -100", "02-01 1 0 100"]);
     assert_eq!([JANUARY, FEBRUARY].map(|month| shop.report("acme", month).revenue), [Money::ZERO; 2]);
 }
+
+#[test]
+fn no_credit_exceeds_the_charges_if_the_discount_is_on_another_invoice() {
+    // Each invoice has usage of January, usage of its own month, and a discount.
+    for (case, invoices, expected) in [
+        ("goodwill", [(100, 0, 0), (0, 0, 70), (-100, 0, 0), (100, 0, 0)], [100, -70, -30, 30]),
+        ("waived late usage", [(10, 0, 0), (100, 0, 100), (0, 500, 0), (-110, 0, 0)], [10, 0, 500, -10]),
+        ("goodwill beside a credit", [(100, 0, 0), (-100, 0, 70), (0, 50, 0), (0, 0, 80)], [100, -100, 50, -50]),
+    ] {
+        let mut shop = Shop::new();
+        for (month, ((january, own, discount), net)) in (0..).zip(invoices.into_iter().zip(expected)) {
+            let charges = json!([{ "month": Month(month), "text": "Sorry", "amount": format!("-{discount}") }]);
+            shop.put("customer", "acme", json!({ "taxPpm": 200_000, "charges": charges }));
+            shop.uses("acme", "01-02", "a", january);
+            shop.uses("acme", &format!("0{}-02", month + 1), "a", own);
+            shop.go_to(&format!("0{}-05T00:00", month + 2));
+            shop.count();
+            let payable = shop.closed("acme", Month(month)).unwrap().payable();
+            assert_eq!(payable, Money::whole(net * 12 / 10), "{case}, month {month}");
+        }
+    }
+}

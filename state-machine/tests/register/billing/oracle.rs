@@ -7,6 +7,7 @@ use crate::register::audit::at;
 use crate::register::cluster::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use tercet_core::billing::rating::LineKind;
 use tercet_core::billing::{Money, Month, invoices};
 
@@ -30,7 +31,7 @@ fn after_any_usage_corrections_and_changes_the_invoices_add_up_to_rating_each_mo
         run.count_and_check();
         assert_eq!(run.oracle.closed.len(), 5);
     }
-    assert!(seen.len() == 9 && seen["credit"] > 5, "some cases were never tried: {seen:?}");
+    assert!(seen.len() == 10 && seen["credit"] > 5, "some cases were never tried: {seen:?}");
 }
 
 /// The values are a tier's multiplier, cents, tokens, cents for each token (0 for none), and percent.
@@ -61,8 +62,8 @@ struct Oracle {
     /// Each agreed value with its first day, in the order of agreement.
     agreed: Vec<(Term, u32, i64, Way)>,
     discounts: [i64; 6],
-    /// The net amount with which each month closed, and its tax rate.
-    closed: Vec<(i64, i64)>,
+    /// For each closed month: the charges of all months at its closing, and its tax rate.
+    closed: Vec<([i64; 6], i64)>,
 }
 
 impl Oracle {
@@ -93,8 +94,8 @@ impl Oracle {
         self.agreed.push((term, from, value, way));
     }
 
-    /// Rates a month once. The included quantity goes to the lines in the order of their first days.
-    fn owed(&self, month: usize) -> i64 {
+    /// Rates a month once, without its discount. The included quantity goes to the lines in the order of their first days.
+    fn charged(&self, month: usize) -> i64 {
         let mut lines = Vec::<(_, i64, i64)>::new();
         for (&(day, meter, model), tokens) in self.usage.range((MONTHS[month], "", "")..(MONTHS[month + 1], "", "")) {
             let ((_, since), listed) = self.prices.range(..=(model, day)).next_back().unwrap();
@@ -106,12 +107,46 @@ impl Oracle {
             }
         }
         let mut free = self.of_month(Term::Included, month);
-        let mut owed = self.of_month(Term::Fee, month) - self.discounts[month];
+        let mut owed = self.of_month(Term::Fee, month);
         for (_, each, tokens) in lines {
             owed += (tokens - free).max(0) * each;
             free = (free - tokens).max(0);
         }
-        self.closed.get(month).map_or(owed, |(net, _)| owed.max(0.min(*net)))
+        owed
+    }
+
+    fn charges(&self) -> [i64; 6] {
+        std::array::from_fn(|month| self.charged(month))
+    }
+
+    /// Each month's charges, less the part of its discount that finds something to offset.
+    fn owed(&self) -> [i64; 6] {
+        let (now, mut before, mut rules) = (self.charges(), [0; 6], Vec::new());
+        for month in 0..6 {
+            let mut then = self.closed.get(month).map_or(now, |it| it.0);
+            then[month + 1..].fill(0);
+            let [was, is] = [before, then].map(|charges| self.offset(charges, &rules).0);
+            let billed: [i64; 6] = std::array::from_fn(|it| (is[it] - was[it]).max(0));
+            rules.push((month, month..month + 1, i64::MAX));
+            rules.extend((0..month).map(|late| (month, late..late + 1, billed[late])));
+            rules.push((month, 0..month, (self.discounts[month] - billed.iter().sum::<i64>()).max(0)));
+            before = then;
+        }
+        let given = self.offset(now, &rules).1;
+        std::array::from_fn(|month| now[month] - given[month])
+    }
+
+    /// Each rule lets a month's discount offset some months, up to a limit. Returns what is left, and what is given.
+    fn offset(&self, mut left: [i64; 6], rules: &[(usize, Range<usize>, i64)]) -> ([i64; 6], [i64; 6]) {
+        let mut given = [0; 6];
+        for (month, months, limit) in rules.iter().cloned() {
+            let mut part = limit.min(self.discounts[month] - given[month]).min(left[months.clone()].iter().sum());
+            given[month] += part;
+            for charge in &mut left[months] {
+                (*charge, part) = ((*charge - part).max(0), (part - *charge).max(0));
+            }
+        }
+        (left, given)
     }
 }
 
@@ -178,7 +213,9 @@ impl<'a> Run<'a> {
                 }
             }
             2..=4 => {
-                self.oracle.discounts[month] += self.oracle.owed(month).max(0) * self.random.i64(50..150) / 100;
+                let first = if self.random.bool() { month } else { 0 };
+                let owed: i64 = self.oracle.owed()[first..=month].iter().sum();
+                self.oracle.discounts[month] += owed.max(0) * self.random.i64(50..150) / 100;
                 self.shop.put("customer", "acme", self.customer());
             }
             5..=8 => {
@@ -325,7 +362,7 @@ impl<'a> Run<'a> {
     fn count_and_check(&mut self) {
         self.shop.count();
         for month in self.oracle.closed.len()..month_of(self.today.saturating_sub(4)) {
-            self.oracle.closed.push((self.oracle.owed(month), self.oracle.of_month(Term::Tax, month)));
+            self.oracle.closed.push((self.oracle.charges(), self.oracle.of_month(Term::Tax, month)));
         }
         let (mut net, mut tax, mut total, mut numbers) = ([0; 6], [0; 6], 0, BTreeMap::new());
         let documents = (0..6).flat_map(|month| match (month as usize) < self.oracle.closed.len() {
@@ -335,10 +372,14 @@ impl<'a> Run<'a> {
         for invoice in Vec::from_iter(documents) {
             assert_eq!(numbers.insert(invoice.number(), invoice.month), None);
             total += cents(invoice.total);
+            assert!(total >= 0, "up to {}, more is credited than was charged", invoice.number());
             for line in &invoice.lines {
                 net[line.from.month().0 as usize] += cents(line.amount);
                 match line.kind {
                     _ if line.corrects.is_none() || invoice.revision > 0 || self.today < MONTHS[5] => {}
+                    LineKind::Manual if self.oracle.owed()[line.from.month().0 as usize] < 0 => {
+                        self.saw("adjusted goodwill")
+                    }
                     LineKind::Manual => self.saw("adjusted discount"),
                     _ if line.amount < Money::ZERO => self.saw("credit"),
                     _ => {}
@@ -350,10 +391,10 @@ impl<'a> Run<'a> {
             }
         }
         let revenue = [0, 1, 2, 3, 4, 5].map(|month| cents(self.shop.report("acme", Month(month)).revenue));
-        assert_eq!(net, std::array::from_fn(|month| self.oracle.owed(month)), "day {}", self.today);
+        assert_eq!(net, self.oracle.owed(), "day {}", self.today);
         assert_eq!((revenue, revenue.iter().sum::<i64>()), (net, total), "margins differ from the invoices");
-        for (month, (charged, percent)) in self.oracle.closed.iter().enumerate() {
-            assert!(charged - net[month] <= 0.max(*charged), "month {month} is credited more than it was charged");
+        for (month, (_, percent)) in self.oracle.closed.iter().enumerate() {
+            assert!(net[..=month].iter().sum::<i64>() >= 0, "month {month} is credited more than was charged");
             assert!((tax[month] * 100 - net[month] * percent).abs() <= 50, "month {month} has the wrong tax");
             assert!(self.shop.closed("acme", Month(month as u32)).is_some());
         }

@@ -2,7 +2,7 @@
 
 use super::invoices::{FEBRUARY, JANUARY, MARCH, Shop, price};
 use crate::clouds::NAMES;
-use crate::register::audit::{at, list};
+use crate::register::audit::{agree_on_cut, at, cut_by, list};
 use crate::register::cluster::{Value, account, learn};
 use serde_json::json;
 use tercet_core::billing::invoices::{self, Invoice};
@@ -47,15 +47,30 @@ fn payable(shop: &Shop, month: Month) -> Vec<String> {
 
 /// Restores all clouds at `time` from a backup of now, and returns the first cut after that.
 fn restore_at(shop: &mut Shop, time: &str) -> u64 {
+    restore_without_cut(shop, time);
+    shop.count()
+}
+
+fn restore_without_cut(shop: &mut Shop, time: &str) {
     let backup = shop.cluster.0.clouds.back_up("aws");
     shop.go_to(time);
     shop.cluster.0.clouds.restore_all(&backup);
     NAMES.iter().for_each(|label| learn(&mut shop.cluster.0, label, RULES));
     shop.cluster.0.settle(&NAMES);
-    for label in &NAMES[1..] {
+    for label in NAMES {
         list(&mut shop.cluster.0, label, &["aws"]);
     }
-    shop.count()
+}
+
+fn release(shop: &mut Shop, cut: u64) {
+    shop.count();
+    shop.put("invoice-release", "cluster", json!({ "cut": cut }));
+    shop.count();
+    shop.renew_gcp();
+}
+
+fn totals(shop: &Shop, customer: &str) -> [String; 3] {
+    [1, 2, 3].map(|month| shop.closed(customer, Month(month)).map_or("-".into(), |it| it.total.to_string()))
 }
 
 fn held(shop: &Shop) -> Option<Month> {
@@ -169,22 +184,99 @@ fn neither_a_restore_before_a_month_is_due_nor_one_renewed_cloud_holds_it() {
 }
 
 #[test]
-fn a_line_has_the_description_that_its_meter_had_when_the_month_closed() {
-    let meter = |by: &str, text: &str| {
-        [(
-            "meter",
-            "tokens",
-            json!({ "tenant": "shop", "type": "llm", "quantity": "n", "by": [by], "description": text }),
-        )]
-    };
+fn a_month_is_held_even_if_the_first_cut_after_the_restore_has_only_older_votes() {
+    for is_agreed in [true, false] {
+        let mut shop = invoiced();
+        (0..3).for_each(|_| shop.uses("acme", "02-02", "a", 10));
+        shop.cluster.0.settle(&NAMES);
+        if is_agreed {
+            agree_on_cut(&mut shop.cluster.0);
+        }
+        restore_without_cut(&mut shop, "03-10T00:00");
+        assert_eq!(held(&shop), is_agreed.then_some(FEBRUARY));
+        assert_eq!(cut_by(&mut shop.cluster.0, &NAMES, 1).heads.len(), NAMES.len(), "a backlog fills the cut");
+        shop.count();
+        shop.renew_gcp();
+        assert_eq!((held(&shop), shop.closed("acme", FEBRUARY)), (Some(FEBRUARY), None));
+    }
+}
+
+#[test]
+fn lost_creations_and_deletions_of_customers_are_dated_while_months_are_held() {
     let mut shop = invoiced();
-    shop.cluster.refuses("ann", &meter("region", "Tokens"), InvalidRequest, "never changes");
+    let spec = |fee: u32, field: &str, day: &str| json!({ "monthlyFee": fee, field: format!("1970-{day}") });
+    let refuses = |shop: &mut Shop, day, text| {
+        shop.cluster.refuses("ann", &[("customer", "kept", spec(40, "deletedOn", day))], InvalidRequest, text);
+    };
+    ["gone", "back", "kept"].iter().for_each(|name| shop.put("customer", name, json!({ "monthlyFee": 40 })));
+    refuses(&mut shop, "02-05", "only for months that are held");
+    restore_without_cut(&mut shop, "05-10T00:00");
+    shop.put("customer", "new", spec(10, "termsFrom", "02-15"));
+    let cut = shop.count();
+    shop.put("customer", "new", spec(20, "termsFrom", "04-01"));
+    ["01-31", "05-11"].into_iter().for_each(|day| refuses(&mut shop, day, "from 1970-02-01 to today"));
+    for (name, day) in [("gone", "02-20"), ("back", "02-20"), ("kept", "02-20"), ("kept", "03-01")] {
+        shop.put("customer", name, spec(40, "deletedOn", day));
+    }
+    ["gone", "back"].iter().for_each(|name| shop.put("customer", name, Value::Null));
+    ["03-10", "04-10"].iter().for_each(|day| shop.put("customer", "back", spec(7, "termsFrom", day)));
+    ["02-20", "02-21"].iter().for_each(|day| shop.uses("gone", day, "a", 1));
+    release(&mut shop, cut);
+    let expected = [["41", "-", "-"], ["40", "-", "7"], ["40", "40", "-"], ["10", "10", "20"]];
+    assert_eq!(["gone", "back", "kept", "new"].map(|name| totals(&shop, name)), expected);
+    refuses(&mut shop, "05-01", "only for months that are held");
+}
+
+#[test]
+fn a_correction_in_a_held_month_turns_no_discount_into_a_credit() {
+    for (discount, expected) in [(70, ["0", "20", "-"]), (130, ["-30", "0", "-"])] {
+        let mut shop = invoiced();
+        let charges = json!([{ "month": FEBRUARY, "text": "Sorry", "amount": format!("-{discount}") }]);
+        shop.put("customer", "acme", json!({ "charges": charges }));
+        let cut = restore_at(&mut shop, "03-10T00:00");
+        [100, -60, -40].into_iter().for_each(|tokens| shop.uses("acme", "02-02", "a", tokens));
+        release(&mut shop, cut);
+        shop.uses("acme", "02-02", "a", 90);
+        close(&mut shop, "04");
+        assert_eq!(totals(&shop, "acme"), expected);
+    }
+}
+
+#[test]
+fn a_node_refuses_each_cancellation_that_counting_would_skip() {
+    let mut shop = invoiced();
+    shop.uses("acme", "02-02", "a", 10);
+    close(&mut shop, "03");
+    let [january, february] = [JANUARY, FEBRUARY].map(|month| cancellation(&shop, month, json!({ "taxPpm": 0 })));
+    let refusal = |shop: &mut Shop, all: &[(&str, &Value)]| {
+        let puts = Vec::from_iter(all.iter().map(|&(name, spec)| ("cancellation", name, spec.clone())));
+        let change = shop.cluster.0.change("ann", "aws", &puts);
+        let refusals = invoices::check_cancellations(at(&shop.cluster.0, "aws").1, &[change]).unwrap();
+        refusals[0].as_ref().map(ToString::to_string).unwrap_or_default()
+    };
+    assert_eq!(refusal(&mut shop, &[("1", &february), ("2", &january)]), "");
+    assert!(refusal(&mut shop, &[("1", &january), ("2", &january)]).contains("may replace"));
+    assert!(refusal(&mut shop, &[("2", &january)]).contains("needs cancellation 1"));
+    shop.put("cancellation", "1", january.clone());
+    assert!(refusal(&mut shop, &[("2", &february)]).contains("may replace"));
+    shop.count();
+    assert!(refusal(&mut shop, &[("2", &january)]).contains("not the invoice in force"));
+    assert_eq!(refusal(&mut shop, &[("2", &february)]), "");
+}
+
+#[test]
+fn a_line_has_the_description_that_its_meter_had_when_the_month_closed() {
+    let described = |meter, text: &str| [("meter-description", meter, json!({ "text": text }))];
+    let mut shop = invoiced();
+    shop.cluster.refuses("ann", &described("token", "Tokens"), MissingReference, "meter token");
+    shop.put("account", "bob", account(&["bob"], &[], &json!({ "shop": "tenant-admin" })));
+    shop.cluster.refuses("bob", &described("tokens", "Tokens"), Forbidden, "meter-description");
     shop.uses("acme", "02-02", "a", 10);
     shop.count();
-    shop.cluster.must("ann", &meter("model", "Input tokens"));
+    shop.cluster.must("ann", &described("tokens", "Input tokens"));
     shop.put("meter", "tokens", Value::Null);
     close(&mut shop, "03");
-    shop.cluster.must("ann", &meter("model", "Other"));
+    shop.cluster.must("ann", &described("tokens", "Other"));
     shop.renew_gcp();
     let texts = [JANUARY, FEBRUARY].map(|month| revisions(&shop, month)[0].lines[0].text.clone());
     assert_eq!((texts, payable(&shop, FEBRUARY)), ([None, Some("Input tokens".into())], vec!["11.9".to_owned()]));
