@@ -1,6 +1,7 @@
 //! Data stored by earlier releases opens without loss. `tests/stored` holds a sample of each format, written by the
 //! release that used it (`tests/stored/make`).
 
+use crate::billing::invoices::restore;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -28,6 +29,26 @@ fn what_each_earlier_format_stored_opens_whole_with_either_engine() {
 #[test]
 fn invoices_that_rules_8_closed_keep_their_bytes_also_at_a_renewed_cloud() {
     keeps_invoices("2-rules-8", ["6", "-750"]);
+}
+
+#[test]
+fn invoices_that_rules_9_closed_keep_their_bytes_also_at_a_renewed_cloud() {
+    keeps_invoices("2-rules-9", ["30", "-30"]);
+}
+
+/// The backup is from September 2026. The cluster gets no change, which would switch the rules.
+#[test]
+fn the_open_month_in_a_backup_of_rules_9_is_held() {
+    let mut cluster = unpacked(&Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/invoices/2-rules-9-fjall.tar.xz"));
+    restore(&cluster, &cluster.data_dir().join("aws.backup").display().to_string());
+    cluster.reconnect();
+    CLOUDS.iter().for_each(|cloud| cluster.run(&format!("{cloud}-1")));
+    let cli = cluster.cli();
+    eventually("the release finds the hold", 4 * LIMIT, || {
+        let plan = cli.run(&["invoice", "release", "--plan"]);
+        assert!(!plan.stderr.contains("no month is held"), "{plan:?}");
+        check(plan.code == 0 && plan.text().contains("from 2026-09 on are held"), || format!("{plan:?}"))
+    });
 }
 
 #[test]
