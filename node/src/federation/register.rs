@@ -2,12 +2,13 @@
 //! cloud is to adopt newer rules. It stays asleep while the register is unused.
 
 use super::Shared;
-use super::versions::{all_know, awaits_a_version, may_switch};
+use super::versions::{all_know, awaits_a_version, may_switch, other_clouds_know};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::billing::hold;
 use tercet_core::command::Command;
 use tercet_core::content::Content;
+use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
 use tercet_core::register;
 use tercet_core::rules::{AUDIT_SINCE, REISSUES_SINCE, VALIDATED_SINCE};
@@ -88,9 +89,10 @@ pub(super) async fn knows_rules_of_motion(shared: &Shared, motion: &Content) -> 
 }
 
 /// Learns the newest rules after the restore of an earlier release's backup, whose rules would close its open months
-/// instead of holding them. That must precede this cloud's first block, so this runs before each chunk, which may end
-/// the recovery, and before the cloud learns the rules `next`. Returns false if the caller must try again later.
-pub(super) async fn upgrade_after_restore(shared: &Shared, next: Option<u32>) -> bool {
+/// instead of holding them. That must precede this cloud's first block, so this runs before each chunk of a cloud's
+/// `log`, which may end the recovery, and before the cloud learns the rules `next`. Returns false if the caller must try
+/// again later.
+pub(super) async fn upgrade_after_restore(shared: &Shared, log: Option<&CloudId>, next: Option<u32>) -> bool {
     let unheard = shared.replica.read(|view| {
         let (state, register) = (view.state, view.state.register());
         let is_due = hold::may_start(state, register)
@@ -99,15 +101,21 @@ pub(super) async fn upgrade_after_restore(shared: &Shared, next: Option<u32>) ->
         Ok(is_due.then(|| Vec::from_iter(others.filter(|cloud| state.note(cloud).is_none()).cloned())))
     });
     let Ok(Some(unheard)) = unheard else { return true };
-    // A cloud that has not connected yet may be older, and the recovery waits for it anyway.
-    if !unheard.iter().all(|cloud| shared.connected_clouds().contains(cloud)) {
+    // A cloud that has not connected yet may be older, and the recovery waits for it anyway, unless its log is relayed.
+    if !unheard.iter().all(|cloud| Some(cloud) == log || shared.connected_clouds().contains(cloud)) {
         return true;
     }
-    !awaits_a_version(shared).await && (!may_switch(shared).await || propose_rules(shared, register::RULES).await)
+    if !all_know(shared, register::RULES).await {
+        return !awaits_a_version(shared);
+    }
+    match other_clouds_know(shared, register::RULES).await {
+        Ok(are_upgraded) => !are_upgraded || propose_rules(shared, register::RULES).await,
+        Err(_) => false,
+    }
 }
 
 async fn learn(shared: &Shared, rules: u32) -> bool {
-    upgrade_after_restore(shared, Some(rules)).await && propose_rules(shared, rules).await
+    upgrade_after_restore(shared, None, Some(rules)).await && propose_rules(shared, rules).await
 }
 
 async fn propose_rules(shared: &Shared, rules: u32) -> bool {

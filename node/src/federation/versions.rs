@@ -104,9 +104,8 @@ pub(crate) async fn all_know(shared: &Shared, wanted: u32) -> bool {
 }
 
 /// Whether a node of this cloud has never given its version, and is not yet ignored for its silence.
-pub(super) async fn awaits_a_version(shared: &Shared) -> bool {
-    !all_know(shared, RULES).await
-        && !shared.versions.failing(shared, |version| version.rules.is_some() || version.permits(RULES)).is_empty()
+pub(super) fn awaits_a_version(shared: &Shared) -> bool {
+    !shared.versions.failing(shared, |version| version.rules.is_some() || version.permits(RULES)).is_empty()
 }
 
 /// Whether the newest rules would stop neither a node of this cloud nor another cloud that is connected.

@@ -267,7 +267,9 @@ impl Session<'_> {
         }
         Stats::add(&self.shared.peer_status.stats.chunks_received);
         match self.verifier.chunk(self.shared, chunk).await.map_err(io::Error::other)? {
-            Checked::Good(_) if !upgrade_after_restore(self.shared, None).await => self.pause(&cloud).await?,
+            Checked::Good(_) if !upgrade_after_restore(self.shared, Some(&cloud), None).await => {
+                self.pause(&cloud).await?
+            }
             Checked::Good(chunk) => return Ok(Some(Piece::Chunk { chunk, serial })),
             Checked::Known => self.fits(&cloud, serial).await?,
             Checked::UnknownEpoch => {
