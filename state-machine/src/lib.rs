@@ -66,6 +66,8 @@ pub mod queues;
 pub mod register;
 mod restore;
 #[doc(hidden)]
+pub mod rows;
+#[doc(hidden)]
 pub mod state;
 
 #[doc(hidden)]

@@ -3,9 +3,9 @@
 
 use crate::Store;
 use crate::layout::{BODIES, BY_TAG, LEAVES, Place, TILED};
-use crate::tile::Shape;
 use std::collections::BTreeMap;
 use tercet_core::records::Broken;
+use tercet_core::rows::Tile;
 
 /// Rows that are read from the store at once. A row may hold a body of 256 KiB.
 const READ_ROWS: usize = 32;
@@ -37,8 +37,8 @@ impl Cursor {
                 }
             }
             // An event's own rows go with its leaf. In the order of their tags, each would change another page.
-            let leaves = found.iter().filter(|_| table == LEAVES).flat_map(|(_, tile)| Shape::Leaves.items(tile));
-            let tags = Vec::from_iter(leaves.filter_map(|leaf| Some(*Shape::Leaves.subject(leaf)?.tag)));
+            let leaves = found.iter().filter(|_| table == LEAVES).flat_map(|(_, tile)| Tile::Leaves.items(tile));
+            let tags = Vec::from_iter(leaves.filter_map(|leaf| Some(leaf.tag()?.0)));
             for key in tags.iter().flat_map(|tag| BY_TAG.map(|(table, _)| [&[table][..], tag].concat())) {
                 found.extend(store.get(&key)?.map(|value| (key, value)));
             }

@@ -4,7 +4,7 @@
 //! All probes for one key fall in one cache line. There are no false negatives, and about 1% false positives (Bloom,
 //! Space/Time Trade-offs in Hash Coding, CACM 1970).
 
-use crate::layout::{INDEX, PREFIX_BYTES, RECORDS};
+use crate::layout::{INDEX, PREFIX_BYTES, RECORDS, prefix_number};
 
 /// Capacity, in keys, of the first part of the Bloom filter over stored events. The filter grows by adding parts, each
 /// twice as large as the one before. Ten million events take 20 MB.
@@ -62,7 +62,7 @@ type Key = [u8; PREFIX_BYTES];
 
 /// Derives a line and its bits from the prefix of a tag, which is already a salted hash.
 fn hash(key: Key) -> (u64, u64) {
-    let number = key.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let number = prefix_number(key);
     (number, number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16)
 }
 

@@ -2,6 +2,7 @@
 
 use crate::bytes::damaged;
 use tercet_core::records::{Broken, Prefix};
+use tercet_core::rows::{BodyKey, Tile};
 
 pub type Tag = [u8; 32];
 
@@ -59,7 +60,7 @@ impl PageId {
     /// The id under which a tile is cached, if it holds entries of the audit log. Those are in the order of their tags,
     /// so rebuilding one reads 16 pages.
     pub fn of_tile(key: &[u8]) -> Option<Self> {
-        Some(Self(Kind::Entries, u64::from_be_bytes(key.strip_prefix(&[AUDIT_LOG, 0])?.try_into().ok()?)))
+        Tile::number_in_audit_log(key).map(|number| Self(Kind::Entries, number))
     }
 
     pub fn key(self) -> Vec<u8> {
@@ -83,7 +84,7 @@ impl Cell {
     /// The state machine's key of the body in this cell.
     pub fn body_key(self) -> Vec<u8> {
         let seq = (self.page.1 >> 8) * BODIES_PER_PAGE + self.at as u64;
-        [&[BODIES][..], &seq.to_be_bytes(), &[self.page.1 as u8]].concat()
+        BodyKey { seq, content: self.page.1 as u8 }.encode()
     }
 }
 
@@ -100,10 +101,9 @@ impl<'a> Place<'a> {
     pub fn of(key: &'a [u8]) -> Self {
         match key {
             [table, ..] if TILED.contains(table) => Self::Tile,
-            // A body's key holds the event's position in the cloud's list, and the index of the content.
-            [BODIES, seq @ .., content] => match seq.try_into().map(u64::from_be_bytes) {
-                Ok(seq) if seq >> 56 == 0 => {
-                    let page = PageId(Kind::Bodies, (seq / BODIES_PER_PAGE) << 8 | u64::from(*content));
+            [BODIES, ..] => match BodyKey::decode(key) {
+                Some(BodyKey { seq, content }) if seq >> 56 == 0 => {
+                    let page = PageId(Kind::Bodies, (seq / BODIES_PER_PAGE) << 8 | u64::from(content));
                     Self::Body(Cell { page, at: (seq % BODIES_PER_PAGE) as usize })
                 }
                 _ => Self::Plain,
@@ -123,6 +123,13 @@ pub fn tag_of_record(key: &[u8]) -> Option<&Tag> {
 
 pub fn prefix(tag: &Tag) -> [u8; PREFIX_BYTES] {
     *tag.first_chunk().expect("a tag is longer than its prefix")
+}
+
+/// A prefix as a number, which sorts as the prefix does.
+pub fn prefix_number(prefix: [u8; PREFIX_BYTES]) -> u64 {
+    let mut bytes = [0; size_of::<u64>()];
+    bytes[size_of::<u64>() - PREFIX_BYTES..].copy_from_slice(&prefix);
+    u64::from_be_bytes(bytes)
 }
 
 /// The key of the index row for a tag, or for its prefix.

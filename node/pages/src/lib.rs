@@ -3,7 +3,8 @@
 //! The state machine repeats an event's three hashes in three leaves, a record, a list and the audit log, and its tag
 //! in three keys. Here each event gets a number, and the hashes are stored once, in a page of consecutive numbers. The
 //! other rows refer to that number, or become cells of further pages. Whatever does not follow the usual pattern, such
-//! as a dissenting vote, is kept byte for byte, so this crate needs none of the rules of finality.
+//! as a dissenting vote, is kept byte for byte, so this crate needs none of the rules of finality. It needs no
+//! layout of a row either: [`tercet_core::rows`] gives it typed values.
 //!
 //! A row is *plain* if it is stored as the state machine wrote it, and *packed* otherwise. Numbers depend on when a
 //! node flushes, so replicas differ in their pages, but never in the rows that they read.
@@ -57,7 +58,7 @@ struct Shared {
     header: Option<Header>,
     /// The packed rows that are being written, sorted by key. Readers prefer them to the store's, and so never see half
     /// of a write.
-    staged: Vec<Row>,
+    staged: Vec<write::PackedRow>,
     filter: Filter,
     conversion: convert::Cursor,
 }

@@ -62,7 +62,8 @@ pub fn encode(kind: Kind, cells: &[&[u8]]) -> Vec<u8> {
         put_number(&mut bytes, run.len() as u64);
         put_number(&mut bytes, run[0].len() as u64);
     }
-    let mut bounds = vec![bytes.len()];
+    let mut bounds = Vec::with_capacity(cells.len() + 1);
+    bounds.push(bytes.len());
     for cell in cells {
         bytes.extend_from_slice(cell);
         bounds.push(bytes.len());
@@ -70,7 +71,8 @@ pub fn encode(kind: Kind, cells: &[&[u8]]) -> Vec<u8> {
     if !is_shuffled(kind) {
         return bytes;
     }
-    let (mut shuffled, mut last) = (Vec::from(&bytes[..bounds[0]]), 0);
+    let (mut shuffled, mut last) = (Vec::with_capacity(bytes.len()), 0);
+    shuffled.extend_from_slice(&bytes[..bounds[0]]);
     in_shuffled_order(&bounds, |at| shuffled.push(bytes[at].wrapping_sub(std::mem::replace(&mut last, bytes[at]))));
     let mut out = Vec::new();
     put_number(&mut out, shuffled.len() as u64);

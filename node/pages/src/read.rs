@@ -4,11 +4,12 @@ use crate::bytes::{damaged, take_number};
 use crate::cache::Cache;
 use crate::layout::{self, BODIES, BODIES_PER_PAGE, BY_TAG, Cell, ELSEWHERE, HEADER, Kind, PageId, Place, TILED, Tag};
 use crate::page::Page;
-use crate::tile::{self, Shape};
-use crate::{Shared, Store, record};
+use crate::record::{self, Hashes};
+use crate::{Shared, Store, tile};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLockReadGuard};
 use tercet_core::records::{Broken, Row};
+use tercet_core::rows::Tile;
 
 /// The ranges of keys that hold plain rows: all but the header and the packed rows.
 const PLAIN: [(&[u8], &[u8]); 3] =
@@ -100,7 +101,7 @@ impl View<'_> {
     fn packed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
         let staged = &self.shared.staged;
         let row = match staged.binary_search_by(|row| row.0.as_slice().cmp(key)) {
-            Ok(at) => Some(staged[at].1.clone()),
+            Ok(at) => Some(staged[at].1.to_vec()),
             Err(_) => self.store.get(key)?,
         };
         Ok(row.filter(|row| !row.is_empty()))
@@ -119,7 +120,16 @@ impl View<'_> {
     }
 
     fn unpack(&self, key: &[u8], tile: &[u8]) -> Result<Vec<u8>, Broken> {
-        tile::unpack(Shape::of(key), tile, &mut LastPage { view: self, last: None })
+        // The items of a tile mostly share one page of hashes.
+        let mut last: Option<(PageId, Arc<Page>)> = None;
+        tile::unpack(Tile::of(key), tile, |event| {
+            let Cell { page, at } = Cell::of(Kind::Hashes, event);
+            let found = match last.take().filter(|last| last.0 == page) {
+                Some(last) => last,
+                None => (page, self.page(page)?),
+            };
+            Hashes::decode(last.insert(found).1.cell(at))
+        })
     }
 
     fn body(&self, cell: Cell) -> Result<Option<Vec<u8>>, Broken> {
@@ -136,7 +146,8 @@ impl View<'_> {
             [] => Ok(None),
             cell if kind == Kind::Records => {
                 let names = record::has_names(cell).then(|| self.page(PageId(Kind::Names, page.1))).transpose()?;
-                record::join(cell, names.as_ref().map_or(&[], |names| names.cell(at)), hashes.cell(at)).map(Some)
+                let names = names.as_ref().map_or(&[][..], |names| names.cell(at));
+                Ok(Some(record::read(cell, names, hashes.cell(at))?.encode()))
             }
             cell => Ok(Some(cell.to_vec())),
         }
@@ -171,7 +182,8 @@ impl View<'_> {
     fn packed_rows(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
         let staged = &self.shared.staged;
         let staged = staged[staged.partition_point(|row| row.0.as_slice() < from)..].iter();
-        let staged = staged.take_while(|row| row.0.as_slice() < to).take(limit).cloned().collect();
+        let staged = staged.take_while(|row| row.0.as_slice() < to).take(limit);
+        let staged = staged.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
         Ok(merge(self.store.scan(from, to, limit)?, staged, limit))
     }
 
@@ -192,8 +204,8 @@ impl View<'_> {
         for event in 0..events {
             let Cell { page, at } = Cell::of(Kind::Hashes, event);
             let hashes = self.page(page)?;
-            let tag = hashes.cell(at).get(..32).ok_or_else(|| damaged("an event lacks its tag"))?;
-            rows.extend(self.row_of(kind, event, &hashes)?.map(|row| ([&[table], tag].concat(), row)));
+            let tag = Hashes::decode(hashes.cell(at))?.tag;
+            rows.extend(self.row_of(kind, event, &hashes)?.map(|row| ([&[table][..], &tag.0].concat(), row)));
         }
         Ok(rows)
     }
@@ -205,21 +217,4 @@ fn merge(older: Vec<Row>, newer: Vec<Row>, limit: usize) -> Vec<Row> {
         return older;
     }
     older.into_iter().chain(newer).collect::<BTreeMap<_, _>>().into_iter().take(limit).collect()
-}
-
-/// Keeps the page of hashes that was read last, because the items of a tile mostly share it.
-struct LastPage<'a> {
-    view: &'a View<'a>,
-    last: Option<(PageId, Arc<Page>)>,
-}
-
-impl tile::Hashes for LastPage<'_> {
-    fn of(&mut self, event: u64) -> Result<&[u8], Broken> {
-        let Cell { page, at } = Cell::of(Kind::Hashes, event);
-        let last = match self.last.take().filter(|last| last.0 == page) {
-            Some(last) => last,
-            None => (page, self.view.page(page)?),
-        };
-        Ok(self.last.insert(last).1.cell(at))
-    }
 }

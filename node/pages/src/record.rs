@@ -1,52 +1,64 @@
-//! Splits an event's record into two cells: the part that an erasure removes, and the rest without the hashes that
-//! the page of hashes has.
+//! The cells of an event: its hashes, its record without those hashes, and the names that an erasure removes.
 
-use crate::bytes::{damaged, take};
-use tercet_core::events;
+use crate::bytes::damaged;
+use tercet_core::ids::{Hash, Tag};
 use tercet_core::records::Broken;
+use tercet_core::rows::{RecordParts, VoteHashes};
 
 /// Flags in the first byte of a record's cell.
 const HAS_NAMES: u8 = 1;
 const IS_UNANIMOUS: u8 = 2;
 
-/// The erasable part of a record that has no key and no contents.
-const NO_NAMES: &[u8] = &[0];
-/// What stands between the two hashes in the record of a settled event whose votes agree: one distinct answer, of
-/// configuration 0, for the settled content.
-const UNANIMOUS: &[u8] = &[1, 0, 0];
-/// The version and the flags, which precede the erasable part.
-const HEAD_BYTES: usize = 2;
+/// An event's cell in the page of hashes.
+#[derive(Clone, Copy)]
+pub struct Hashes {
+    pub tag: Tag,
+    /// The hashes of the first confirming vote that was packed. They never change, because other rows refer to them.
+    pub vote: Option<VoteHashes>,
+}
 
-/// Returns the cells of the record and of its names. `hashes` is the event's cell in the page of hashes.
-pub fn split<'a>(row: &'a [u8], hashes: &[u8]) -> Result<(Vec<u8>, &'a [u8]), Broken> {
-    if row.is_empty() {
-        return Ok((Vec::new(), &[]));
+impl Hashes {
+    pub fn decode(cell: &[u8]) -> Result<Self, Broken> {
+        match cell.as_chunks() {
+            (&[tag], []) => Ok(Self { tag: Tag(tag), vote: None }),
+            (&[tag, content, envelope], []) => {
+                Ok(Self { tag: Tag(tag), vote: Some(VoteHashes { content: Hash(content), envelope: Hash(envelope) }) })
+            }
+            _ => Err(damaged("an event lacks its hashes")),
+        }
     }
-    let (head, rest) = row.split_at(events::erasable_end(row)?);
-    let (head, names) = head.split_at(HEAD_BYTES);
-    let names = if names == NO_NAMES { &[] } else { names };
-    let votes = answer(hashes).and_then(|parts| parts.into_iter().try_fold(rest, |rest, part| rest.strip_prefix(part)));
-    let flags = if names.is_empty() { 0 } else { HAS_NAMES } | if votes.is_some() { IS_UNANIMOUS } else { 0 };
-    Ok(([&[flags], head, votes.unwrap_or(rest)].concat(), names))
+
+    pub fn write(&self, cell: &mut Vec<u8>) {
+        cell.extend_from_slice(&self.tag.0);
+        if let Some(vote) = &self.vote {
+            cell.extend_from_slice(&vote.content.0);
+            cell.extend_from_slice(&vote.envelope.0);
+        }
+    }
+}
+
+/// Writes a record's cell, which lacks its names.
+pub fn write(record: &RecordParts<'_>, cell: &mut Vec<u8>) {
+    let has_names = if record.names.is_empty() { 0 } else { HAS_NAMES };
+    cell.push(has_names | if record.unanimous.is_some() { IS_UNANIMOUS } else { 0 });
+    cell.extend_from_slice(&record.head);
+    cell.extend_from_slice(record.votes);
 }
 
 pub fn has_names(cell: &[u8]) -> bool {
     cell.first().is_some_and(|flags| flags & HAS_NAMES != 0)
 }
 
-/// The inverse of [`split`], for a record that exists.
-pub fn join(mut cell: &[u8], names: &[u8], hashes: &[u8]) -> Result<Vec<u8>, Broken> {
+/// Reads a record from its three cells.
+pub fn read<'a>(cell: &'a [u8], names: &'a [u8], hashes: &[u8]) -> Result<RecordParts<'a>, Broken> {
     if has_names(cell) == names.is_empty() {
         return Err(damaged("a record lacks its key"));
     }
-    let (flags, head) = (take(&mut cell, 1)?[0], take(&mut cell, HEAD_BYTES as u64)?);
-    let [content, between, envelope] = match flags & IS_UNANIMOUS {
-        0 => Default::default(),
-        _ => answer(hashes).ok_or_else(|| damaged("a record lacks its hashes"))?,
+    let parts = cell.split_first().and_then(|(flags, rest)| Some((flags, rest.split_first_chunk()?)));
+    let (flags, (&head, votes)) = parts.ok_or_else(|| damaged("it is cut short"))?;
+    let unanimous = match flags & IS_UNANIMOUS {
+        0 => None,
+        _ => Some(Hashes::decode(hashes)?.vote.ok_or_else(|| damaged("a record lacks its hashes"))?),
     };
-    Ok([head, if names.is_empty() { NO_NAMES } else { names }, content, between, envelope, cell].concat())
-}
-
-fn answer(hashes: &[u8]) -> Option<[&[u8]; 3]> {
-    Some([hashes.get(32..64)?, UNANIMOUS, hashes.get(64..96)?])
+    Ok(RecordParts { head, names, unanimous, votes })
 }

@@ -7,6 +7,7 @@ use fastrand::Rng;
 use store::Disk;
 use tercet_core::ids::{Hash, Tag};
 use tercet_core::records::{MemoryRecords, Prefix, Records, Row};
+use tercet_core::rows::{Item, Tile};
 use tercet_core::transparency::{Leaf, Verdict, Vote};
 use tercet_pages::INDEX_KEYS;
 
@@ -137,4 +138,39 @@ fn a_rebuilt_index_is_the_one_that_was_left_out() {
     copy.write(&others).unwrap();
     copy.open().rebuild_index(&mut |rows| copy.write(rows)).unwrap();
     assert!(copy.rows().0 == rows);
+}
+
+/// The expected hash comes from the packing code of 25bc3b7.
+#[test]
+fn the_same_rows_are_packed_into_the_same_bytes() {
+    let mut written = tercet_core::wire::Writer::default();
+    for seed in 0..30 {
+        let (mut random, disk) = (Rng::with_seed(seed), Disk::default());
+        let pages = disk.open();
+        for round in 0..20 {
+            let rows = MemoryRecords((0..random.usize(..60)).map(|_| row(&mut random)).collect());
+            disk.flush(&pages, &rows, round >= seed % 4);
+            pages.convert(4_000, &mut |rows| disk.write(rows)).unwrap();
+        }
+        written = disk.rows().0.iter().fold(written, |all, (key, value)| all.lp(key).lp(value));
+    }
+    assert_eq!(written.hash().to_string(), "e1d052bd7d81a72b338a6f246e61a1921c8b66edb74a8859bddafd41f1bcb59a");
+}
+
+#[test]
+fn the_items_of_a_tile_give_its_bytes_back_whichever_byte_is_changed_or_cut_off() {
+    let entry = [&[4, 2, 32][..], &[1; 32], &[32], &[2; 32]].concat();
+    let leaves = Vec::from_iter((0..3).flat_map(|seed| leaf(&mut Rng::with_seed(seed))));
+    for (tile, row) in [(Tile::Leaves, leaves), (Tile::List(0), vec![1; 80]), (Tile::Entries, entry)] {
+        assert!(tile.items(&row).any(|item| !matches!(item, Item::Other { .. })), "{tile:?}");
+        for at in 0..row.len() {
+            let mut changed = row.clone();
+            changed[at] ^= 3;
+            for row in [&changed[..], &row[..at]] {
+                let mut written = Vec::new();
+                tile.items(row).for_each(|item| item.write(&mut written));
+                assert_eq!(written, row, "{tile:?}, byte {at}");
+            }
+        }
+    }
 }

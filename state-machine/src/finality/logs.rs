@@ -76,15 +76,19 @@ impl Log {
 /// Leaves and Merkle hashes are stored in tiles of 2^4 = 16 per row, as C2SP's tlog-tiles does with 256. Only every
 /// fourth level of the tree is stored, because each node in between can be computed from one tile.
 const TILE_HEIGHT: u8 = 4;
-const TILE: u64 = 1 << TILE_HEIGHT;
+pub(crate) const TILE: u64 = 1 << TILE_HEIGHT;
 /// The stored size of a vote's leaf, with its length.
 const VOTE_BYTES: usize = 124;
+/// A read reserves memory for at most this many leaves, because the log may end before its range does.
+const MAX_RESERVED_LEAVES: u64 = 4096;
 
 /// Appends the item at position `at` to the tile (a row of up to 16 items) stored under `key`. A tile's first item is a
-/// plain put, which saves a lookup in the store.
-fn extend(records: &mut dyn RecordsMut, key: Vec<u8>, at: u64, more: &[u8]) -> Result<(), Broken> {
+/// plain put, which saves a lookup in the store, and has room for the other items.
+fn extend(records: &mut dyn RecordsMut, key: Vec<u8>, at: u64, more: &[u8], item_bytes: usize) -> Result<(), Broken> {
     if at.is_multiple_of(TILE) {
-        records.put(key, more.to_vec());
+        let mut tile = Vec::with_capacity(TILE as usize * item_bytes);
+        tile.extend_from_slice(more);
+        records.put(key, tile);
         return Ok(());
     }
     records.append(key, more)
@@ -136,7 +140,7 @@ impl StoredNodes<'_> {
 
     /// Reads the leaves with indexes in `from..to`. Returns fewer if the stored log ends earlier.
     pub fn leaves(&self, from: u64, to: u64) -> Result<Vec<Leaf>, Broken> {
-        let mut leaves = Vec::new();
+        let mut leaves = Vec::with_capacity(to.saturating_sub(from).min(MAX_RESERVED_LEAVES) as usize);
         for tile in from / TILE..to.div_ceil(TILE) {
             let row = self.tile(tile)?;
             for (index, bytes) in (tile * TILE..to).zip(Self::split(tile, &row)) {
@@ -215,11 +219,12 @@ impl Run {
     /// Writes the leaves and their Merkle nodes in rows of up to 16, and returns the log's new frontier.
     pub fn store(self, records: &mut dyn RecordsMut, cloud: &CloudId, epoch: &EpochId) -> Result<Frontier, Broken> {
         for (level, at, hash) in self.nodes {
-            extend(records, keys::hashes(cloud, epoch, level, at / TILE), at, &hash.0)?;
+            extend(records, keys::hashes(cloud, epoch, level, at / TILE), at, &hash.0, size_of::<Hash>())?;
         }
         let ends = self.tiles.iter().copied().skip(1).chain([self.bytes.len()]);
         for ((start, end), tile) in self.tiles.iter().zip(ends).zip(self.first / TILE..) {
-            extend(records, keys::leaves(cloud, epoch, tile), self.first.max(tile * TILE), &self.bytes[*start..end])?;
+            let (at, leaves) = (self.first.max(tile * TILE), &self.bytes[*start..end]);
+            extend(records, keys::leaves(cloud, epoch, tile), at, leaves, VOTE_BYTES)?;
         }
         Ok(self.frontier)
     }
@@ -240,15 +245,25 @@ pub(crate) fn append(
 }
 
 /// The size of one entry in a tenant's event list: the event's position (8 bytes) and its tag (32 bytes).
-const LISTED_BYTES: usize = 40;
+pub(crate) const LISTED_BYTES: usize = 40;
+
+pub(crate) fn encode_listed(seq: u64, tag: &Tag) -> [u8; LISTED_BYTES] {
+    let mut listed = [0; LISTED_BYTES];
+    listed[..8].copy_from_slice(&seq.to_be_bytes());
+    listed[8..].copy_from_slice(&tag.0);
+    listed
+}
+
+#[inline]
+pub(crate) fn decode_listed(listed: &[u8; LISTED_BYTES]) -> (u64, Tag) {
+    let (seq, tag) = listed.split_first_chunk().expect("40 bytes");
+    (u64::from_be_bytes(*seq), Tag(tag.try_into().expect("32 bytes are left")))
+}
 
 /// Appends an event to its tenant's event list. Positions are shared by all tenants, so a row of the list holds only
 /// this tenant's events among 16 consecutive positions.
 pub(crate) fn list(records: &mut dyn RecordsMut, tenant: &TenantId, seq: u64, tag: &Tag) -> Result<(), Broken> {
-    let mut listed = [0; LISTED_BYTES];
-    listed[..8].copy_from_slice(&seq.to_be_bytes());
-    listed[8..].copy_from_slice(&tag.0);
-    extend(records, keys::listed(tenant, seq), seq, &listed)
+    extend(records, keys::listed(tenant, seq), seq, &encode_listed(seq, tag), LISTED_BYTES)
 }
 
 /// Reads the positions and tags of at most `limit` of a tenant's events, starting at position `from`.
@@ -270,13 +285,8 @@ pub(crate) fn listed(
             if !rest.is_empty() {
                 return Err(Broken(format!("a listing of tenant {tenant} is cut short")));
             }
-            for event in events {
-                let (seq, tag) = event.split_first_chunk().expect("40 bytes");
-                let seq = u64::from_be_bytes(*seq);
-                if seq >= from && found.len() < limit {
-                    found.push((seq, Tag(tag.try_into().expect("32 bytes are left"))));
-                }
-            }
+            let room = limit - found.len();
+            found.extend(events.iter().map(decode_listed).filter(|(seq, _)| *seq >= from).take(room));
             next = [key.as_slice(), &[0]].concat();
         }
         if at_end {

@@ -5,7 +5,7 @@ mod erased;
 mod in_flight;
 mod level;
 mod record;
-mod stored;
+pub(crate) mod stored;
 
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 pub(crate) use apply::{apply, confirm, note, receive, rewrite_void_leaves, submit, vote_on_held, write};

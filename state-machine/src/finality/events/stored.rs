@@ -224,6 +224,53 @@ pub fn erasable_end(bytes: &[u8]) -> Result<usize, CodecError> {
     Ok(bytes.len() - from.0.len())
 }
 
+/// The salted hashes that a vote names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VoteHashes {
+    pub content: Hash,
+    pub envelope: Hash,
+}
+
+/// An event's stored record, in the parts that a store may keep in different places.
+#[derive(Debug, Clone, Copy)]
+pub struct RecordParts<'a> {
+    /// The version, the level and the marks.
+    pub head: [u8; 2],
+    /// The part that an erasure removes. It is empty if the record has no key and no contents.
+    pub names: &'a [u8],
+    /// The hashes of a settled event whose votes agree. `votes` then lacks them.
+    pub unanimous: Option<VoteHashes>,
+    pub votes: &'a [u8],
+}
+
+impl<'a> RecordParts<'a> {
+    /// The erasable part of a record that has no key and no contents.
+    const NO_NAMES: &'static [u8] = &[0];
+    /// The bytes between the two hashes if the votes agree: one distinct answer, of configuration 0, for the settled
+    /// content.
+    const ONE_ANSWER: &'static [u8] = &[1, 0, 0];
+
+    /// Splits a record. Its hashes are taken out only if they are the `known` ones.
+    pub fn decode(row: &'a [u8], known: Option<VoteHashes>) -> Result<Self, CodecError> {
+        let (start, rest) = row.split_at(erasable_end(row)?);
+        let mut start = Source(start);
+        let head = start.array()?;
+        let names = if start.0 == Self::NO_NAMES { &[] } else { start.0 };
+        let votes = known.and_then(|VoteHashes { content, envelope }| {
+            rest.strip_prefix(&content.0)?.strip_prefix(Self::ONE_ANSWER)?.strip_prefix(&envelope.0)
+        });
+        Ok(Self { head, names, unanimous: votes.and(known), votes: votes.unwrap_or(rest) })
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let (head, names) = (&self.head[..], if self.names.is_empty() { Self::NO_NAMES } else { self.names });
+        match &self.unanimous {
+            Some(vote) => [head, names, &vote.content.0, Self::ONE_ANSWER, &vote.envelope.0, self.votes].concat(),
+            None => [head, names, self.votes].concat(),
+        }
+    }
+}
+
 fn bad(error: impl std::fmt::Display) -> CodecError {
     CodecError(error.to_string())
 }
