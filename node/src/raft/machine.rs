@@ -5,13 +5,14 @@
 //! Unflushed writes are never the only copy: their entries are still in the Raft log.
 
 use super::types::{LogId, SnapshotMeta, StoredMembership};
+use crate::mutex::lock;
 use crate::storage::{Engine, RowRef};
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tercet_core::codec;
 use tercet_core::records::{BODIES, Broken, EVENTS, Prefix, Records, RecordsMut, Row, TagHashes};
 use tercet_core::state::State;
@@ -66,28 +67,40 @@ impl Stored {
 /// A row's key. Keys of the usual length are stored inline, so comparing them in a map follows no pointer.
 type Key = SmallVec<[u8; 40]>;
 
-/// The tables with a row for each event. They are read only by key, and packed fastest in the order of their writes.
+/// The tables with a row for each event. They are packed fastest in the order of their writes.
 const UNSORTED: [u8; 3] = [EVENTS, BODIES, Prefix::AuditPositions as u8];
 
-/// Rows written since a flush to the storage engine.
+/// Rows written since a flush to the storage engine, by the first byte of their keys.
 #[derive(Default)]
-pub struct Rows {
-    /// The rows of the [`UNSORTED`] tables.
-    events: IndexMap<Key, Vec<u8>, TagHashes>,
-    others: BTreeMap<Key, Vec<u8>>,
+pub struct Rows(BTreeMap<u8, Table>);
+
+/// One table's unflushed rows. Most busy tables are read only by key, so keys are sorted only when a scan needs them.
+#[derive(Default)]
+struct Table {
+    /// A row keeps its position here, and is never removed.
+    rows: IndexMap<Key, Vec<u8>, TagHashes>,
+    /// The positions of the rows that existed at the latest scan.
+    sorted: Mutex<BTreeMap<Key, usize>>,
 }
 
 impl Rows {
     fn is_empty(&self) -> bool {
-        self.events.is_empty() && self.others.is_empty()
+        self.0.values().all(|table| table.rows.is_empty())
+    }
+
+    /// Returns empty tables with room for slightly more rows than these have.
+    fn with_same_room(&self) -> Self {
+        let used = self.0.iter().map(|(byte, table)| (*byte, table.rows.len())).filter(|(_, count)| *count > 0);
+        let rows = |count: usize| IndexMap::with_capacity_and_hasher(count + count / 8, TagHashes::default());
+        Self(used.map(|(byte, count)| (byte, Table { rows: rows(count), sorted: Mutex::default() })).collect())
     }
 
     fn get(&self, key: &[u8]) -> Option<&Vec<u8>> {
-        if is_event(key) { self.events.get(key) } else { self.others.get(key) }
+        self.0.get(&table_of(key))?.rows.get(key)
     }
 
     fn get_mut(&mut self, key: &[u8]) -> Option<&mut Vec<u8>> {
-        if is_event(key) { self.events.get_mut(key) } else { self.others.get_mut(key) }
+        self.0.get_mut(&table_of(key))?.rows.get_mut(key)
     }
 
     /// Returns the value that was replaced.
@@ -95,34 +108,38 @@ impl Rows {
         let mut key = Key::from_vec(key);
         // A short key moves inline.
         key.shrink_to_fit();
-        if is_event(&key) { self.events.insert(key, value) } else { self.others.insert(key, value) }
+        self.0.entry(table_of(&key)).or_default().rows.insert(key, value)
     }
 
-    /// Returns every row.
+    /// Returns every row, in key order except within the tables that have a row for each event.
     pub fn all(&self) -> Vec<RowRef<'_>> {
-        self.others.iter().chain(&self.events).map(as_refs).collect()
-    }
-
-    /// Returns at most `limit` rows of a key range, sorted by key. This is slow for the unsorted tables.
-    fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Row> {
-        let bounds = (Bound::Included(from), Bound::Excluded(to));
-        let copy = |(key, value): (&Key, &Vec<u8>)| (key.to_vec(), value.clone());
-        let mut rows: Vec<Row> = self.others.range::<[u8], _>(bounds).take(limit).map(copy).collect();
-        if UNSORTED.into_iter().any(|table| from < [table + 1].as_slice() && to > [table].as_slice()) {
-            rows.extend(self.events.iter().filter(|(key, _)| from <= key.as_slice() && key.as_slice() < to).map(copy));
-            rows.sort();
-            rows.truncate(limit);
+        let mut all: Vec<RowRef<'_>> = Vec::with_capacity(self.0.values().map(|table| table.rows.len()).sum());
+        for (byte, table) in &self.0 {
+            let first = all.len();
+            all.extend(table.rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())));
+            if !UNSORTED.contains(byte) {
+                all[first..].sort_by_key(|(key, _)| *key);
+            }
         }
-        rows
+        all
+    }
+
+    /// Returns at most `limit` rows of a key range that is not empty, sorted by key.
+    fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Row> {
+        let mut found = Vec::new();
+        for (_, table) in self.0.range(table_of(from)..).take_while(|(byte, _)| &[**byte][..] < to) {
+            let mut sorted = lock(&table.sorted);
+            let known = sorted.len();
+            sorted.extend(table.rows[known..].keys().cloned().zip(known..));
+            let rows = sorted.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))).take(limit - found.len());
+            found.extend(rows.map(|(key, at)| (key.to_vec(), table.rows[*at].clone())));
+        }
+        found
     }
 }
 
-fn is_event(key: &[u8]) -> bool {
-    key.first().is_some_and(|table| UNSORTED.contains(table))
-}
-
-fn as_refs<'r>((key, value): (&'r Key, &'r Vec<u8>)) -> RowRef<'r> {
-    (key, value)
+fn table_of(key: &[u8]) -> u8 {
+    key.first().copied().unwrap_or(0)
 }
 
 /// Unflushed writes, held in memory on top of the storage engine.
@@ -147,8 +164,8 @@ impl Overlay {
     /// Sets the unflushed writes aside for a flush; they stay readable until [`Self::thaw`].
     pub fn freeze(&mut self) -> Arc<Rows> {
         assert!(self.frozen.is_empty(), "one flush at a time");
-        let events = IndexMap::with_capacity_and_hasher(self.active.events.len(), TagHashes::default());
-        self.frozen = Arc::new(std::mem::replace(&mut self.active, Rows { events, others: BTreeMap::new() }));
+        let next = self.active.with_same_room();
+        self.frozen = Arc::new(std::mem::replace(&mut self.active, next));
         self.active_bytes = 0;
         self.frozen.clone()
     }
@@ -312,6 +329,21 @@ mod tests {
             assert_eq!(overlay.scan(&from, &to, limit), model.scan(&from, &to, limit));
             assert_eq!(overlay.scan(&[], &[99], usize::MAX), model.scan(&[], &[99], usize::MAX));
         }
+    }
+
+    #[test]
+    fn a_scan_sees_the_rows_that_were_written_since_the_last_scan() {
+        let (mut rows, mut model, mut random) =
+            (Rows::default(), MemoryRecords::default(), fastrand::Rng::with_seed(1));
+        for step in 0..1000 {
+            let [key, from, to] = [(); 3].map(|()| Vec::from_iter((0..random.usize(1..6)).map(|_| random.u8(..4))));
+            assert_eq!(rows.insert(key.clone(), vec![step as u8]), model.0.insert(key, vec![step as u8]));
+            if from < to {
+                let limit = random.usize(..200);
+                assert_eq!(rows.range(&from, &to, limit), model.scan(&from, &to, limit).unwrap());
+            }
+        }
+        assert_eq!(rows.all(), refs(&Vec::from_iter(model.0)));
     }
 
     /// The key and value of an event without votes, whose level is `value`.

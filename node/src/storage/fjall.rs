@@ -15,10 +15,11 @@ use crate::mutex::lock;
 use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy};
 use fjall::{
-    AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode,
+    AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, KvSeparationOptions,
+    OwnedWriteBatch, PersistMode, Slice,
 };
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use tercet_core::records::{BODIES, Broken, LEDGER, Prefix, Row};
@@ -139,11 +140,12 @@ impl FjallEngine {
     fn write_generation(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<(), Broken> {
         let mut generation = lock(&self.generation);
         let number = *generation + 1;
-        let mut batch = self.database.batch().durability(Some(PersistMode::SyncAll));
+        let batch = OwnedWriteBatch::with_capacity(self.database.clone(), rows.len() + TREES.len());
+        let mut batch = batch.durability(Some(PersistMode::SyncAll));
         for (key, value) in rows {
             match empty.deletes(value) {
                 true => batch.remove(&self.trees[tree(key)], *key),
-                false => batch.insert(&self.trees[tree(key)], *key, record::seal(key, value)),
+                false => batch.insert(&self.trees[tree(key)], *key, sealed(key, value)),
             }
         }
         for tree in &self.trees {
@@ -243,7 +245,7 @@ impl Engine for FjallEngine {
                 }
                 // Keys have only ascended so far, so a tombstone has nothing to delete.
                 if !value.is_empty() {
-                    open[tree(key)].write(*key, record::seal(key, value)).map_err(|error| self.broken(error))?;
+                    open[tree(key)].write(*key, sealed(key, value)).map_err(|error| self.broken(error))?;
                 }
                 last.clear();
                 last.extend_from_slice(key);
@@ -275,6 +277,12 @@ impl Engine for FjallEngine {
     fn disk(&self) -> Option<Disk> {
         Disk::of(self.cleared.parent()?)
     }
+}
+
+/// As [`record::seal`], but directly into fjall's buffer, which saves an allocation and a copy of the value.
+fn sealed(key: &[u8], value: &[u8]) -> Slice {
+    let checksum = record::checksum(key, value);
+    Slice::from_reader(&mut checksum.as_slice().chain(value), checksum.len() + value.len()).expect("both are in memory")
 }
 
 /// Refuses trees whose tables end before the journals begin, because the generations in between are lost. fjall may

@@ -45,6 +45,7 @@ pub(crate) type ByHash<K, T> = HashMap<K, T, TagHashes>;
 pub(crate) type ByTag<T> = ByHash<Tag, T>;
 
 impl Default for TagHasher {
+    #[inline]
     fn default() -> Self {
         static DRAWN: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
         Self(*DRAWN)
@@ -56,6 +57,7 @@ impl Hasher for TagHasher {
         self.0
     }
 
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
         let rest = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
@@ -67,8 +69,8 @@ impl Hasher for TagHasher {
         }
     }
 
-    /// The hasher ignores the length that precedes a key's bytes, because all keys of one hash map have the same
-    /// length.
+    /// The hasher ignores the length that precedes a key's bytes, because at most eight keys of different lengths
+    /// give the same words.
     fn write_usize(&mut self, _: usize) {}
 }
 
