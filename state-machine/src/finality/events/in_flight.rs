@@ -56,6 +56,8 @@ pub(crate) struct InFlight {
     tails: Vec<Vec<u64>>,
     /// Every slot with a lower number is written.
     written_below: u64,
+    /// The slot after the one that got the latest mirrored vote. The next vote is mostly for it.
+    expected: u64,
 }
 
 fn log_of(epochs: &Epochs, cloud: &CloudId, epoch: &EpochId) -> Option<usize> {
@@ -264,7 +266,10 @@ impl Tx<'_> {
     /// Records a mirrored vote in the table. Returns false if the event is not there, or would become irregular.
     pub(crate) fn take_vote_in_flight(&mut self, found: &RecordedVote) -> bool {
         let (tag, table) = (found.vote.tag, &mut self.ledger.in_flight);
-        let Some(&number) = table.numbers.get(&tag).filter(|_| !self.changed.contains_key(&tag)) else { return false };
+        let is_expected = table.slot(table.expected).is_some_and(|slot| slot.vote.tag == tag);
+        let number = if is_expected { Some(table.expected) } else { table.numbers.get(&tag).copied() };
+        let Some(number) = number.filter(|_| !self.changed.contains_key(&tag)) else { return false };
+        table.expected = number + 1;
         let Slot { votes, vote, .. } = table.change(number);
         let Some(place) = add_vote(votes, vote, found, &self.ledger.epochs) else { return false };
         table.index(place, number);
