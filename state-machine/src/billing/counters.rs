@@ -15,6 +15,7 @@ use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 
 /// The maximum number of usage counters per month, customer and meter. An event that would need one more is recorded as
 /// malformed.
@@ -252,8 +253,8 @@ impl Sums {
 /// Decoded rows of one table. `None` stands for a row that does not exist.
 #[derive(Debug, Clone)]
 struct Decoded<R> {
-    places: ByHash<Vec<u8>, usize>,
-    rows: Vec<(Vec<u8>, Option<R>)>,
+    places: ByHash<Arc<[u8]>, usize>,
+    rows: Vec<(Arc<[u8]>, Option<R>)>,
     changed: Vec<usize>,
 }
 
@@ -269,8 +270,9 @@ impl<R: Record> Decoded<R> {
         if let Some(place) = self.places.get(key) {
             return Ok(*place);
         }
-        self.rows.push((key.to_vec(), table.get(records, key)?));
-        self.places.insert(key.to_vec(), self.rows.len() - 1);
+        let key = Arc::<[u8]>::from(key);
+        self.rows.push((key.clone(), table.get(records, &key)?));
+        self.places.insert(key, self.rows.len() - 1);
         Ok(self.rows.len() - 1)
     }
 
@@ -432,7 +434,7 @@ pub fn malformed_of(
     Ok(found.into_iter().map(|(_, event)| event).collect())
 }
 
-fn prefix(month: Month, customer: &str) -> Vec<u8> {
+pub(super) fn prefix(month: Month, customer: &str) -> Vec<u8> {
     [&month.0.to_be_bytes(), customer.as_bytes(), &[0]].concat()
 }
 

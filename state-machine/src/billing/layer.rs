@@ -90,6 +90,8 @@ pub fn work(ledger: &Ledger, records: &dyn Records) -> Result<Work, Broken> {
     let meters = Meters::at(records, &progress, &cut)?;
     let position = meters.position;
     Ok(match audit::entries(records, position, usize::from(position < cut.cut.size))?.first() {
+        // The event's record usually shows that its body is here, which saves loading a page of bodies.
+        Some(entry) if audit::content_hash(ledger, records, entry)?.is_some() => Work::Due,
         Some(entry) if meters.body(ledger, records, entry)? == Found::Missing => match marker(records, &entry.tag)? {
             Some(_) => Work::Due,
             None => Work::Paused { position },

@@ -8,8 +8,8 @@ use tercet_core::records::Broken;
 
 const SUBJECT: &str = "usage";
 const WHAT: &str = "unpriced";
-/// The number of customers that one round searches.
-const PAGE: usize = 64;
+/// The number of drafts that one round searches. A customer has one for each open month.
+const DRAFTS: usize = 64;
 
 #[derive(Default)]
 pub struct Unpriced {
@@ -61,8 +61,9 @@ impl Controller for Unpriced {
 impl Search {
     /// Whether any usage is unpriced; `None` if there are more customers to search.
     async fn step(&mut self, round: &Round<'_>) -> Result<Option<bool>, Broken> {
+        let page = DRAFTS.div_ceil(self.months.len().max(1));
         let names =
-            round.replica.read(|view| invoices::billable(view.records, &self.months, self.after.as_deref(), PAGE))?;
+            round.replica.read(|view| invoices::billable(view.records, &self.months, self.after.as_deref(), page))?;
         for name in &names {
             for month in &self.months {
                 let draft = round.replica.read(|view| invoices::draft(view.records, &self.book, name, *month))?;
@@ -73,7 +74,7 @@ impl Search {
             }
             tokio::task::yield_now().await;
         }
-        self.after = names.get(PAGE - 1).cloned();
+        self.after = names.get(page - 1).cloned();
         Ok(self.after.is_none().then_some(false))
     }
 }
