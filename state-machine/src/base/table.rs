@@ -41,6 +41,13 @@ impl<R: Record> Table<R> {
         records.get(&self.key(key))?.filter(|row| !row.is_empty()).map(|row| read(&row)).transpose()
     }
 
+    /// Reads only a record's first field, which must have the type `T`. The table must still have its first format.
+    pub fn first_field<T: DeserializeOwned>(&self, records: &dyn Records, key: &[u8]) -> Result<Option<T>, Broken> {
+        const { assert!(R::FORMAT == FIRST) };
+        let row = records.get(&self.key(key))?.filter(|row| !row.is_empty());
+        Ok(row.map(|row| codec::decode_first(&row)).transpose()?)
+    }
+
     pub fn remove(&self, records: &mut dyn RecordsMut, key: &[u8]) {
         records.delete(self.key(key));
     }

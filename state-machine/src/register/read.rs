@@ -292,7 +292,15 @@ pub(crate) fn latest_rules(records: &dyn Records) -> Result<u32, Broken> {
 /// The version of the register rules named by the block that executed a change. A change in a dry run has no block, and
 /// gets the latest version.
 pub(crate) fn rules_of(records: &dyn Records, change: &Hash) -> Result<u32, Broken> {
-    let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return latest_rules(records) };
-    let link = link_at(records, &outcome.place)?;
-    link.map(|link| link.rules).ok_or_else(|| Broken(format!("the link of change {change} is gone")))
+    Ok(block_and_rules(records, change)?.1)
+}
+
+/// The number of the block that executed a change, if one has, and the result of [`rules_of`].
+pub(crate) fn block_and_rules(records: &dyn Records, change: &Hash) -> Result<(Option<u64>, u32), Broken> {
+    // The rest of an outcome can list hundreds of objects.
+    let Some(place) = OUTCOMES.first_field::<Place>(records, &change.0)? else {
+        return Ok((None, latest_rules(records)?));
+    };
+    let link = link_at(records, &place)?.ok_or_else(|| Broken(format!("the link of change {change} is gone")))?;
+    Ok((Some(place.number), link.rules))
 }
