@@ -5,7 +5,7 @@ use tercet_core::command::{Command, Entry, Reply};
 use tercet_core::content::{Envelope, MAX_LOGICAL_CLOCK, MAX_REGION_BYTES};
 use tercet_core::events::{self, Body, Level, MAX_MISSING, MAX_SUBMIT, PackedBody, Submission};
 use tercet_core::fact::{Fact, LedgerFact};
-use tercet_core::ids::RequestId;
+use tercet_core::ids::{Hash, RequestId};
 use tercet_core::mirrors::{self, ChunkOutcome};
 use tercet_core::rejection::Rejection;
 use tercet_core::tenants::{self, Confirm};
@@ -123,4 +123,41 @@ fn a_liars_envelope_neither_grows_beyond_its_limits_nor_stops_the_clock_of_other
     clouds.submit("aws", "shop", "order-1", "A").unwrap();
     clouds.exchange(&NAMES);
     assert_eq!(clouds.submit("azure", "shop", "order-1", "A").unwrap().level, Level::Sealed);
+}
+
+#[test]
+fn one_read_of_an_event_gives_the_level_of_each_content_in_memory_and_from_storage() {
+    let mut clouds = Clouds::default();
+    let won = clouds.submit("aws", "shop", "order-1", "A").unwrap();
+    clouds.exchange(&["aws", "azure"]);
+    let lost = clouds.submit("gcp", "shop", "order-1", "B").unwrap();
+    clouds.exchange(&NAMES);
+    // The two clouds hold the contents in different orders, and a twin has no event in memory.
+    clouds.twin("aws");
+    clouds.twin("gcp");
+    for label in ["aws", "gcp", "aws-twin", "gcp-twin"] {
+        let (cloud, state) = &clouds.clouds[label];
+        let asked = [Some(&Hash([0; 32])), Some(&won.content_hash), Some(&lost.content_hash), None];
+        let levels = asked.map(state.levels_of(&cloud.records, &won.tag).unwrap());
+        assert_eq!(levels, [Level::Quarantined, Level::Sealed, Level::Quarantined, Level::Sealed].map(Some), "{label}");
+    }
+}
+
+#[test]
+fn a_kept_content_hash_changes_neither_the_encoding_of_a_body_nor_the_vote_on_it() {
+    let [plain, kept] = [false, true].map(|keeps_hash| {
+        let mut clouds = Clouds::default();
+        let receipt = clouds.submit("aws", "shop", "order-1", "A").unwrap();
+        let (aws, state) = &clouds.clouds["aws"];
+        let mut bodies = state.bodies(&aws.records, &[receipt.tag]).unwrap();
+        if keeps_hash {
+            assert_eq!(bodies[0].unpack_and_keep_hash().unwrap().1, receipt.content_hash);
+        }
+        let command = Command::Mirrors(mirrors::Command::Ingest { chunks: Vec::new(), bodies });
+        let encoded = tercet_core::codec::encode(&command);
+        clouds.must("gcp", command);
+        let (gcp, state) = &clouds.clouds["gcp"];
+        (encoded, state.record_of(&gcp.records, &receipt.tag).unwrap().expect("the body was accepted"))
+    });
+    assert_eq!(kept, plain);
 }

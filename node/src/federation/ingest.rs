@@ -151,12 +151,8 @@ async fn propose(shared: Arc<Shared>, batch: Batch) -> Proposed {
     let sent = chunks.iter().map(|(chunk, serial)| Sent { serial: *serial, note: chunk.note.clone() }).collect();
     let chunks = chunks.into_iter().map(|(chunk, _)| chunk).collect();
     let command = Command::Mirrors(mirrors::Command::Ingest { chunks, bodies });
-    loop {
-        match shared.replica.propose(None, &command).await {
-            Err(ProposeError::Overloaded) => tokio::time::sleep(OVERLOADED_RETRY).await,
-            result => return Proposed { chunks: sent, bytes, result },
-        }
-    }
+    let result = shared.replica.propose_owned(command, Some(OVERLOADED_RETRY)).await;
+    Proposed { chunks: sent, bytes, result }
 }
 
 /// Polls a proposal once, so that it takes its place in the Raft log before the next one.

@@ -119,9 +119,9 @@ impl Verifier {
         let mut tenants: BTreeMap<TenantId, Option<Tenant>> = BTreeMap::new();
         let mut admitted = Vec::with_capacity(bodies.len());
         let (mut done, has_erased) = (0, shared.replica.read(|view| Ok(view.state.erasure().serial() > 0))?);
-        for packed in bodies {
+        for mut packed in bodies {
             done += 1;
-            let Ok(body) = packed.unpack() else {
+            let Ok((body, hash)) = packed.unpack_and_keep_hash() else {
                 Stats::add(&shared.peer_status.stats.bodies_dropped);
                 continue;
             };
@@ -135,7 +135,7 @@ impl Verifier {
             }
             let tenant = tenants.get(&body.content.tenant).and_then(Option::as_ref);
             if let Some(tenant) = tenant
-                && self.is_validly_signed(shared, tenant, &body, &mut done)
+                && self.is_validly_signed(shared, tenant, &body, &hash, &mut done)
                 && has_admitted_key(shared, tenant, &body)?
                 && admits_reserved(shared, &body).await?
             {
@@ -151,16 +151,22 @@ impl Verifier {
         Ok(admitted)
     }
 
-    fn is_validly_signed(&mut self, shared: &Shared, tenant: &Tenant, body: &Body, done: &mut usize) -> bool {
+    fn is_validly_signed(
+        &mut self,
+        shared: &Shared,
+        tenant: &Tenant,
+        body: &Body,
+        hash: &Hash,
+        done: &mut usize,
+    ) -> bool {
         if body.content.check().is_err() || !body.envelope.is_within_limits() {
             return false;
         }
         if mutant!(VoteWithoutTenantSignature) {
             return true;
         }
-        let hash = body.content.hash();
         let Some(signature) = &body.signature else { return tenant.unsigned };
-        let Some(message) = signature.message_along(&mut self.paths, &shared.fed, &hash) else { return false };
+        let Some(message) = signature.message_along(&mut self.paths, &shared.fed, hash) else { return false };
         let exact =
             Writer::default().raw(&signature.key().to_bytes()).raw(&signature.signature().0).lp(&message).finish();
         if exact == self.latest {

@@ -6,6 +6,7 @@ use super::FactBatch;
 use super::flush::FlushControl;
 use super::log_store::{IN_PLACE_BYTES, off_worker};
 use super::machine::{Machine, Overlay, Stored};
+use super::proposed::Proposed;
 use super::sessions::Sessions;
 use super::snapshot::{self, Builder, Snapshot, SnapshotData};
 use super::types::{Applied, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
@@ -88,6 +89,7 @@ pub struct Store {
     pub failed: watch::Sender<Option<String>>,
     pub flush: FlushControl,
     pub sessions: Sessions,
+    pub(super) proposed: Proposed,
     pub(super) scrub: super::scrub::Control,
     pub(super) checkpoint_parts: super::checkpoint::Parts,
     /// Notified when a Raft snapshot has replaced the state in the storage engine.
@@ -136,6 +138,7 @@ impl Store {
             failed: watch::Sender::new(None),
             flush: FlushControl::new(next),
             sessions,
+            proposed: Proposed::default(),
             scrub: Default::default(),
             checkpoint_parts: Default::default(),
             reloaded: Notify::new(),
@@ -241,7 +244,7 @@ impl Store {
         // dropped after its release.
         let mut decoded = Vec::with_capacity(entries.len());
         for (entry, responder) in entries {
-            decoded.push((entry.log_id, Decoded::from(entry.payload)));
+            decoded.push((entry.log_id, Decoded::new(entry.payload, &self.proposed)));
             answers.push((responder, Applied(None)));
         }
         let mut machine = self.write();
@@ -360,13 +363,11 @@ impl Decoded {
         use command::Command::{Epochs, Members};
         matches!(self, Self::Membership(_) | Self::Command(Ok(command::Entry { command: Members(_) | Epochs(_), .. })))
     }
-}
 
-impl From<EntryPayload<Proposal, u64, String>> for Decoded {
-    fn from(payload: EntryPayload<Proposal, u64, String>) -> Self {
+    fn new(payload: EntryPayload<Proposal, u64, String>, proposed: &Proposed) -> Self {
         match payload {
             EntryPayload::Blank => Self::Blank,
-            EntryPayload::Normal(proposal) => Self::Command(proposal.decode()),
+            EntryPayload::Normal(proposal) => Self::Command(proposed.take_or_decode(&proposal)),
             EntryPayload::Membership(membership) => Self::Membership(membership),
         }
     }

@@ -21,6 +21,7 @@ mod network;
 mod packed;
 mod pages;
 mod propose;
+mod proposed;
 mod reclaim;
 mod retention;
 mod reverted;
@@ -53,7 +54,7 @@ use openraft::errors::{LinearizableReadError, RaftError};
 pub use retention::Retention;
 pub use runtime::about_to_start;
 use sessions::Sessions;
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -372,7 +373,7 @@ impl Replica {
         request_id: Option<RequestId>,
         command: impl Borrow<Command>,
     ) -> Result<Committed, ProposeError> {
-        self.propose_here(request_id, command.borrow()).await
+        self.propose_here(request_id, Cow::Borrowed(command.borrow()), None).await
     }
 
     /// Proposes on this node if it leads, and otherwise forwards the command to the leader.

@@ -16,6 +16,7 @@ use openraft::errors::{ClientWriteError, ForwardToLeader};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -278,17 +279,29 @@ impl Replica {
         self.inner.limits.no_events.store(refuse, Ordering::Relaxed);
     }
 
+    /// Like [`Replica::propose`], but this node applies `command` itself, while the others decode it. So the command
+    /// must have no field that its encoding omits and that changes its result. With `retry`, a command that admission
+    /// control refuses is tried again at that interval.
+    pub(crate) async fn propose_owned(
+        &self,
+        command: Command,
+        retry: Option<Duration>,
+    ) -> Result<Committed, ProposeError> {
+        self.propose_here(None, Cow::Owned(command), retry).await
+    }
+
     pub(super) async fn propose_here(
         &self,
         request_id: Option<RequestId>,
-        command: &Command,
+        command: Cow<'_, Command>,
+        retry: Option<Duration>,
     ) -> Result<Committed, ProposeError> {
         self.check_running()?;
         let leadership = self.leadership().borrow().clone();
         if !leadership.is_leader {
             return Err(not_leader(leadership.leader));
         }
-        let body = Proposal::encode_body(&request_id, command);
+        let body = Proposal::encode_body(&request_id, &command);
         if body.len() > MAX_COMMAND_BYTES {
             let text = format!(
                 "the command has {} bytes, and the limit is {MAX_COMMAND_BYTES}; send less at once",
@@ -297,15 +310,24 @@ impl Replica {
             let index = *self.inner.shared.store.applied.borrow();
             return Ok(Committed { index, reply: Err(Rejection::TooLarge(text)) });
         }
-        if self.inner.limits.refuses(command) {
+        if self.inner.limits.refuses(&command) {
             let index = *self.inner.shared.store.applied.borrow();
             return Ok(Committed { index, reply: Err(Rejection::EpochNotOpen) });
         }
-        let _room = self.inner.limits.enter(command, body.len())?;
+        let _room = loop {
+            match (self.inner.limits.enter(&command, body.len()), retry) {
+                (Err(_), Some(pause)) => tokio::time::sleep(pause).await,
+                (room, _) => break room?,
+            }
+        };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        let _turn = self.inner.limits.turn(command, body.len(), deadline).await?;
+        let _turn = self.inner.limits.turn(&command, body.len(), deadline).await?;
         let (answer, answered) = oneshot::channel();
         let pending = Pending { body: compress(body), answer };
+        let _kept = match (request_id, command) {
+            (None, Cow::Owned(command)) => Some(self.inner.shared.store.proposed.keep(&pending.body, command)),
+            _ => None,
+        };
         self.inner.proposals.send(pending).await.map_err(|_| ProposeError::Stopped)?;
         // On a timeout, dropping the reply channel `answered` keeps the proposer task from submitting the command to
         // Raft later. That task may be submitting the command at this very moment, so the outcome is unknown.
@@ -346,7 +368,7 @@ impl Replica {
             let now = tokio::time::timeout_at(retry_until, elected).await.map(|now| now.map(|now| now.clone()));
             let Ok(Ok(now)) = now else { return Err(ProposeError::NoLeader) };
             let result = match hint.take().or(now.leader) {
-                _ if now.is_leader => self.propose_here(request_id, command).await,
+                _ if now.is_leader => self.propose_here(request_id, Cow::Borrowed(command), None).await,
                 Some(leader) => {
                     let left = deadline.saturating_duration_since(Instant::now());
                     self.ask_at(&leader, Forwarded::METHOD, &forwarded, left).await

@@ -78,7 +78,7 @@ pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Codec
     Ok(value)
 }
 
-/// Reads a list of at most `MAX` items. An empty event body is one byte in a message and 24 in memory, so without a
+/// Reads a list of at most `MAX` items. An empty event body is one byte in a message and 64 in memory, so without a
 /// bound a peer's message of a few megabytes would grow to hundreds.
 pub fn list<'de, const MAX: usize, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     struct List<const MAX: usize, T>(PhantomData<T>);

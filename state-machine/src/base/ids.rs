@@ -282,6 +282,11 @@ impl fmt::Display for EventKey {
 
 debug_as_display!(EventKey);
 
+/// The text of a hash, borrowed from the input where possible.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Digits<'a>(#[serde(borrow)] Cow<'a, str>);
+
 macro_rules! hash_id {
     ($(#[$doc:meta])* $name:ident, $len:literal) => {
         $(#[$doc])*
@@ -325,8 +330,7 @@ macro_rules! hash_id {
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
                 if d.is_human_readable() {
-                    let text = String::deserialize(d)?;
-                    text.parse().map_err(serde::de::Error::custom)
+                    Digits::deserialize(d)?.0.parse().map_err(serde::de::Error::custom)
                 } else {
                     crate::base::codec::array(d).map(Self)
                 }

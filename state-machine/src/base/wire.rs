@@ -76,12 +76,14 @@ impl Writer {
     }
 
     #[must_use]
+    #[inline]
     pub fn raw(mut self, bytes: &[u8]) -> Self {
         self.0.extend_from_slice(bytes);
         self
     }
 
     #[must_use]
+    #[inline]
     pub fn lp(mut self, bytes: &[u8]) -> Self {
         let len = u32::try_from(bytes.len()).expect("no object reaches 4 GiB");
         self.0.extend_from_slice(&len.to_be_bytes());

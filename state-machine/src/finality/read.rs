@@ -13,6 +13,7 @@ use crate::finality::events::{self, Body, Counts, EventRecord, Level, PackedBody
 use crate::finality::evidence::{EVIDENCE, Evidence};
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{self, keys};
+use std::borrow::Cow;
 
 /// Returns the position in the event list up to which all of a tenant's events after position `after` are SEALED. Scans
 /// at most `limit` events. A stale view of the store is safe here, because SEALED is permanent.
@@ -245,15 +246,26 @@ impl Ledger {
     /// Looks up an event's level by its tag. If `content` is given, returns the level of that content, which is
     /// QUARANTINED if a different content became FINAL or SEALED.
     pub fn level_of(&self, records: &dyn Records, tag: &Tag, content: Option<&Hash>) -> Result<Option<Level>, Broken> {
-        if let Some(slot) = self.in_flight.get(tag) {
-            return Ok(Some(slot.level_of(content)));
-        }
-        let Some(record) = self.seen(records, tag)? else { return Ok(None) };
-        let Some((tenant, _)) = &record.key else { return Ok(None) };
-        Ok(Some(match content.zip(self.tenants.get(tenant)) {
-            Some((content, tenant)) => record.level_of(content, &tenant.secret),
-            None => record.level,
-        }))
+        Ok(self.levels_of(records, tag)?(content))
+    }
+
+    /// Reads an event once, and returns a function that answers like `level_of` for any number of contents.
+    pub fn levels_of<'a>(
+        &'a self,
+        records: &dyn Records,
+        tag: &Tag,
+    ) -> Result<impl FnMut(Option<&Hash>) -> Option<Level> + use<'a>, Broken> {
+        let slot = self.in_flight.get(tag);
+        let mut record = if slot.is_some() { None } else { self.seen(records, tag)? };
+        Ok(move |content: Option<&Hash>| {
+            let Some(record) = &mut record else { return slot.map(|slot| slot.level_of(content)) };
+            let tenant = self.tenants.get(&record.key.as_ref()?.0).filter(|_| record.settled.is_some());
+            let Some((content, tenant)) = content.zip(tenant) else { return Some(record.level) };
+            if let Cow::Owned(record) = record {
+                record.salted_contents(&tenant.secret);
+            }
+            Some(record.level_of(content, &tenant.secret))
+        })
     }
 
     /// Lists at most `limit` of a tenant's events after position `after`, in the order in which this cloud accepted

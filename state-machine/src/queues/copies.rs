@@ -19,7 +19,7 @@ use crate::base::records::{Broken, ByHash, Records, RecordsMut};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A page of the queues' replication journal, or a batch of messages for another cloud, is full once its messages reach
 /// this many bytes.
@@ -174,7 +174,10 @@ impl Journal {
         at: Millis,
     ) {
         let placed = |key: &Key| line.find(*key).map_or((0, *key, 0), |held| (held.seq, *key, held.bytes));
-        let mut news = news.iter().map(placed).collect::<BTreeSet<_>>().into_iter().peekable();
+        let mut news = Vec::from_iter(news.iter().map(placed));
+        news.sort_unstable();
+        news.dedup();
+        let mut news = news.into_iter().peekable();
         while news.peek().is_some() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
             while let Some((_, key, size)) = news.next_if(|_| keys.len() < MAX_BATCH && bytes < FULL_BYTES) {

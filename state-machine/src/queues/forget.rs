@@ -91,7 +91,7 @@ impl Sweep {
         let spec = read_spec::<QueueRetentionSpec>(declared.and_then(|it| it.spec).as_deref()).map_err(Broken)?;
         let Some(QueueRetentionSpec { ids_ms }) = spec else { return Ok(Self::default()) };
         let (now, read_by_all) = (time(records, logged)?, Journal::load(records)?.trimmed.page);
-        let prefix = queue.row(&[]);
+        let prefix = queue.row(&[]).into_vec();
         let from = after.map_or_else(|| prefix.clone(), |key| [row(queue, key), vec![0]].concat());
         let page = ENDED.range(records, &from, &queue.row(&[u8::MAX; size_of::<Key>() + 1]), MAX_BATCH)?;
         let mut sweep = Self::default();
@@ -137,7 +137,7 @@ pub(super) fn remove(records: &mut dyn RecordsMut, queue: &QueueName, key: Key) 
 }
 
 fn row(queue: &QueueName, key: Key) -> Vec<u8> {
-    queue.row(&key.0.to_be_bytes())
+    queue.row(&key.0.to_be_bytes()).into_vec()
 }
 
 fn time(records: &dyn Records, logged: Millis) -> Result<Millis, Broken> {

@@ -11,6 +11,10 @@ use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
 use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+/// The key of a queue's row. With names of the usual length it needs no allocation.
+pub(super) type RowKey = SmallVec<[u8; 64]>;
 
 pub(super) const LINES: Table<(QueueName, Counters)> = Table::new(Prefix::Queues);
 /// The metadata and the contents of the messages that have not ended, by queue and storage slot.
@@ -42,8 +46,14 @@ pub struct Ended {
 }
 
 impl QueueName {
-    pub(super) fn row(&self, of: &[u8]) -> Vec<u8> {
-        [self.tenant.as_bytes(), b"/", self.queue.as_bytes(), b"/", of].concat()
+    pub(super) fn row(&self, of: &[u8]) -> RowKey {
+        let mut row = RowKey::new();
+        for name in [self.tenant.as_bytes(), self.queue.as_bytes()] {
+            row.extend_from_slice(name);
+            row.push(b'/');
+        }
+        row.extend_from_slice(of);
+        row
     }
 
     pub(super) fn content(&self, records: &dyn Records, held: &Held) -> Result<Content, Broken> {

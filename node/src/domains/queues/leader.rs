@@ -118,7 +118,7 @@ impl QueueLeader {
 
     pub(super) async fn propose(&self, shared: &Shared, step: Step) -> Result<Reply, Failed> {
         let command = Command::Queues(Box::new(queues::Command { session: self.session, step }));
-        Ok(shared.replica.propose(None, command).await?.reply?)
+        Ok(shared.replica.propose_owned(command, None).await?.reply?)
     }
 }
 

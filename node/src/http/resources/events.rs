@@ -6,7 +6,7 @@ use super::metrics::{Measure, Number};
 use super::respelled::Spelled;
 use super::view;
 use crate::http::error::Problem;
-use crate::http::request::{Params, Search, media_type, read_json, unsupported};
+use crate::http::request::{Params, Search, expect_type, from_json, media_type, read_body, unsupported};
 use crate::http::routes::{Routes, routes};
 use crate::http::waits::{WaitFor, WaitSearch, wait_for_level};
 use crate::http::{Context, Stopping};
@@ -338,7 +338,11 @@ pub async fn levels(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<LevelsAnswer>, Problem> {
-    let request: LevelsRequest = read_json(&headers, body, MAX_LEVELS_BODY_BYTES).await?;
+    expect_type(&headers, "application/json")?;
+    let bytes = read_body(&headers, body, MAX_LEVELS_BODY_BYTES).await?;
+    // The request has no number, map or ignored field, so serde refuses all that `from_json` does. That is slower, and
+    // only describes the error.
+    let request: LevelsRequest = serde_json::from_slice(&bytes).or_else(|_| from_json(&bytes))?;
     if request.events.len() > MAX_LEVELS {
         return Err(Problem::invalid(format!(
             "the request names {} events; ask for at most {MAX_LEVELS} at once",
@@ -354,17 +358,18 @@ pub async fn levels(
     for run in asked.chunks(super::listing::READ_RUN) {
         context.api.replica.read(|View { state, records, .. }| {
             // The client of a queue asks about two contents of each key.
-            let tagged = run.chunk_by(|one, next| one.0 == next.0).flat_map(|same| {
+            for same in run.chunk_by(|one, next| one.0 == next.0) {
                 let tag = state.tag(&tenant, &same[0].0);
-                same.iter().map(move |asked| (asked, tag))
-            });
-            for ((key, content), tag) in tagged {
-                let level = tag.map_or(Ok(None), |tag| state.level_of(records, &tag, content.as_ref()))?;
-                if level.is_none() && tercet_core::erasure::is_erased((state, state.erasure()), records, &tenant, key)?
-                {
-                    erased.extend(tag.map(|tag| (levels.len(), tag)));
+                let mut level_of = tag.map(|tag| state.levels_of(records, &tag)).transpose()?;
+                for (key, content) in same {
+                    let level = level_of.as_mut().and_then(|level_of| level_of(content.as_ref()));
+                    if level.is_none()
+                        && tercet_core::erasure::is_erased((state, state.erasure()), records, &tenant, key)?
+                    {
+                        erased.extend(tag.map(|tag| (levels.len(), tag)));
+                    }
+                    levels.push(level);
                 }
-                levels.push(level);
             }
             Ok(())
         })?;

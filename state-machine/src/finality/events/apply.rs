@@ -115,7 +115,7 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     if remote.content.check().is_err() || !remote.envelope.is_within_limits() {
         return Ok(());
     }
-    let content_hash = remote.content.hash();
+    let content_hash = packed.kept_hash().unwrap_or_else(|| remote.content.hash());
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &remote.content.key);
     let known = match tx.take_record(&tag)? {
         Some((record, changed)) if record.is_erased() => {

@@ -97,9 +97,13 @@ impl EventRecord {
     /// QUARANTINED, or FINAL if the event is marked CONFLICT.
     pub(crate) fn level_of(&self, content: &Hash, secret: &TenantSecret) -> Level {
         let Some(settled) = self.settled else { return self.level };
-        let known = self.contents.iter().zip(&self.salted).find(|(held, _)| *held == content);
-        let salted = known.map_or_else(|| secret.salted_content(content), |(_, salted)| *salted);
-        match salted == settled {
+        let known =
+            self.contents.iter().zip(&self.salted).find(|(held, salted)| *held == content || **salted == settled);
+        let is_settled = match known {
+            Some((held, salted)) => held == content && *salted == settled,
+            None => secret.salted_content(content) == settled,
+        };
+        match is_settled {
             true => self.level,
             false if self.marks.conflict => Level::Final,
             false => Level::Quarantined,
@@ -149,48 +153,69 @@ pub struct Body {
 
 /// A [`Body`] in its storage encoding. Clouds send bodies in this form, so that they can forward one without decoding
 /// it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PackedBody(Vec<u8>);
+#[derive(Debug, Clone, Eq)]
+pub struct PackedBody {
+    bytes: Vec<u8>,
+    /// The content's hash, if this process has computed it from `bytes`. It is never stored or sent.
+    content_hash: Option<Hash>,
+}
 
 impl PackedBody {
     /// Encodes a body in the form in which it is stored and sent between clouds.
     pub fn of(body: &Body) -> Self {
-        Self(crate::base::codec::encode(body))
+        Self::stored(crate::base::codec::encode(body))
     }
 
     pub(crate) fn stored(bytes: Vec<u8>) -> Self {
-        Self(bytes)
+        Self { bytes, content_hash: None }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 
     /// The size of the encoded event body, in bytes.
     pub fn size(&self) -> usize {
-        self.0.len()
+        self.bytes.len()
     }
 
     /// Decodes an event's body, without checking its size limits or its tenant signature.
     pub fn unpack(&self) -> Result<Body, CodecError> {
-        crate::base::codec::decode(&self.0)
+        crate::base::codec::decode(&self.bytes)
+    }
+
+    /// Like `unpack`, and also returns the content's hash. Applying this body then does not compute the hash again.
+    pub fn unpack_and_keep_hash(&mut self) -> Result<(Body, Hash), CodecError> {
+        let body = self.unpack()?;
+        let hash = *self.content_hash.get_or_insert_with(|| body.content.hash());
+        Ok((body, hash))
+    }
+
+    pub(super) fn kept_hash(&self) -> Option<Hash> {
+        self.content_hash
     }
 
     /// The cloud to which the event was submitted.
     pub(crate) fn origin(&self) -> Result<CloudId, CodecError> {
-        crate::base::codec::decode_first(&self.0)
+        crate::base::codec::decode_first(&self.bytes)
+    }
+}
+
+impl PartialEq for PackedBody {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
     }
 }
 
 impl Serialize for PackedBody {
     fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_bytes(&self.0)
+        s.serialize_bytes(&self.bytes)
     }
 }
 
 impl<'de> Deserialize<'de> for PackedBody {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        crate::base::codec::bytes(d).map(Self)
+        crate::base::codec::bytes(d).map(Self::stored)
     }
 }
 
