@@ -27,5 +27,11 @@ pub const KINDS: &[Kind] = &[
         ),
     Kind::of::<ReleaseSpec>(RELEASE, Scope::Single(SETTINGS), "Written by `tercet invoice release`.")
         .fields(&[Field::new("cut", Integer, "The first cut after the restore.").required()])
-        .on_change(|_| vec!["the held months close with the usage that is counted now".into()]),
+        .on_change(|_| {
+            vec![
+                "the held months close with the usage that is counted now".into(),
+                "service hours ignore lost changes of services; first correct them with the customer's `charges`"
+                    .into(),
+            ]
+        }),
 ];

@@ -5,6 +5,7 @@ use super::Rater;
 use crate::base::records::{Broken, RecordsMut};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::wire::sha256;
+use crate::billing::counters::prefix;
 use crate::billing::rating::{Allowances, Used};
 use crate::billing::{At, By, Month, Quantity, Usage, counters, hold};
 use std::collections::BTreeSet;
@@ -49,8 +50,4 @@ impl Rater<'_> {
         }
         Ok(found)
     }
-}
-
-fn prefix(month: Month, customer: &str) -> Vec<u8> {
-    [&month.0.to_be_bytes(), customer.as_bytes(), &[0]].concat()
 }

@@ -1,6 +1,7 @@
 //! Service hours and SLA credits for invoices. Both are computed from the register and not from probe counts, which
 //! differ between clouds.
 
+use super::Rater;
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
 use crate::base::time::WallMillis;
@@ -21,14 +22,9 @@ const PAGE: usize = 16;
 
 /// A customer's billable service hours in one month up to `until`, by service and day. An hour counts while the service
 /// was declared and placed on devices, and its tenant belonged to the customer.
-pub(super) fn of(
-    records: &dyn Records,
-    height: u64,
-    customer: &str,
-    month: Month,
-    until: WallMillis,
-) -> Result<Vec<Used>, Broken> {
-    let (id, whole) = (ObjectId::new(CUSTOMER, customer), month.start()..month.end().min(until));
+pub(super) fn of(rater: &Rater<'_>, month: Month, until: WallMillis) -> Result<Vec<Used>, Broken> {
+    let (records, height) = (rater.records, rater.book.height());
+    let (id, whole) = (ObjectId::new(CUSTOMER, rater.name), month.start()..month.end().min(until));
     let mut owned = BTreeMap::<_, Vec<Span>>::new();
     for (span, spec) in spans::<CustomerSpec>(records, &id, height, &whole)? {
         spec.tenant.into_iter().for_each(|tenant| owned.entry(tenant).or_default().push(span.clone()));
@@ -54,6 +50,8 @@ pub(super) fn of(
             }
         }
     }
+    // The register still has the customer on the days after its `deleted_on`.
+    millis.retain(|(_, day), _| rater.customer.on(*day).is_some());
     let hours = |millis: u64| Quantity(i128::from(millis) * Quantity::ONE.0 / HOUR_MS);
     Ok(millis
         .into_iter()

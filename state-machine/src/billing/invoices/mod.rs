@@ -274,7 +274,7 @@ impl<'a> Rater<'a> {
     fn itemise(&self, month: Month, until: WallMillis, account: &mut Account) -> Result<(Invoice, usize), Broken> {
         let mut usage = std::mem::take(&mut account.unpriced);
         usage.extend(counters(self.records, By::InvoiceMonth, month, self.name)?.into_iter().map(Used::from));
-        usage.extend(hours::of(self.records, self.book.height(), self.name, month, until)?);
+        usage.extend(hours::of(self, month, until)?);
         let size = usage.len();
         let corrections = match self.has_corrections {
             true => self.correct(&account.invoiced, month, &mut usage, MAX_LINES)?,

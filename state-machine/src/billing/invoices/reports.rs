@@ -13,7 +13,7 @@ use crate::billing::{By, Day, Money, Month, Period, counters, progress};
 pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Rated, Broken> {
     let (rater, progress) = (Rater::new(records, book, customer)?, progress(records)?);
     let mut usage = Vec::from_iter(counters(records, By::EventMonth, month, customer)?.into_iter().map(Used::from));
-    usage.extend(hours::of(records, book.height(), customer, month, progress.time)?);
+    usage.extend(hours::of(&rater, month, progress.time)?);
     let fixed = invoiced_fixed_lines(&rater, month, progress.open.map_or(month, |open| open.max(month)))?;
     Ok(rater.rate(&usage, &mut Allowances::new(), usize::MAX)?.with_fixed(fixed))
 }

@@ -227,6 +227,54 @@ fn lost_creations_and_deletions_of_customers_are_dated_while_months_are_held() {
     refuses(&mut shop, "05-01", "only for months that are held");
 }
 
+/// From February 10 on, `acme` pays 24 a day for the service `shop/web`.
+fn hosting() -> Shop {
+    let mut shop = invoiced();
+    let device = json!({ "cloud": "aws", "declared": { "asn": 73, "tee": "amd", "country": "US", "state": "WA" } });
+    shop.put("device", "sea-1", device);
+    shop.put("tier", "plain", json!({ "like": "bronze", "evidence": "declared", "priceMilli": 1000 }));
+    shop.put("price", "hours", json!({ "meter": "service-hours", "price": "1", "from": "1970-02-01" }));
+    shop.put("service", "shop/web", json!({ "tier": "plain" }));
+    shop.put("placement", "shop/web", json!({ "devices": ["sea-1"] }));
+    shop.go_to("02-10T00:00");
+    shop.put("customer", "acme", json!({ "tenant": "shop", "taxPpm": 190_000 }));
+    shop.count();
+    shop
+}
+
+#[test]
+fn charges_correct_the_hours_of_a_service_whose_deletion_a_restore_has_lost() {
+    let delete = ["placement", "service"].map(|kind| (kind, "shop/web", Value::Null));
+    let (mut original, mut restored) = (hosting(), hosting());
+    original.go_to("02-20T12:00");
+    original.cluster.must("ann", &delete);
+    close(&mut original, "03");
+
+    let cut = restore_at(&mut restored, "03-10T00:00");
+    restored.cluster.must("ann", &delete);
+    let charges = [(FEBRUARY, 8 * 24 + 12), (MARCH, 9 * 24)]
+        .map(|(month, hours)| json!({ "month": month, "text": "Deleted", "amount": format!("-{hours}") }));
+    restored.put("customer", "acme", json!({ "tenant": "shop", "taxPpm": 190_000, "charges": charges }));
+    release(&mut restored, cut);
+    close(&mut restored, "05");
+    assert_eq!(totals(&restored, "acme"), ["252", "0", "-"]);
+    assert_eq!(payable(&restored, FEBRUARY), payable(&original, FEBRUARY));
+}
+
+#[test]
+fn a_customer_has_no_service_hours_after_its_lost_deletion_even_if_it_returns() {
+    let mut shop = hosting();
+    let cut = restore_at(&mut shop, "03-10T00:00");
+    shop.put("customer", "acme", json!({ "tenant": "shop", "deletedOn": "1970-02-20" }));
+    shop.put("customer", "acme", Value::Null);
+    release(&mut shop, cut);
+    assert_eq!(shop.draft("acme", MARCH).unpriced, []);
+    shop.go_to("03-20T00:00");
+    shop.put("customer", "acme", json!({}));
+    close(&mut shop, "05");
+    assert_eq!(totals(&shop, "acme"), ["264", "-", "-"]);
+}
+
 #[test]
 fn a_correction_in_a_held_month_turns_no_discount_into_a_credit() {
     for (discount, expected) in [(70, ["0", "20", "-"]), (130, ["-30", "0", "-"])] {

@@ -19,7 +19,8 @@ use tercet_core::declared::ObjectId;
   tercet invoice release --why 'usage up to the outage is imported again'
 
 First import the usage that the backup lacks, apply the lost changes of prices and customers, and compare
-`tercet invoice list` with the invoices that you have sent. A month that has closed is never reopened.")]
+`tercet invoice list` with the invoices that you have sent. A lost change of a service cannot be dated, so
+correct the amount for its hours with the customer's `charges`. A month that has closed is never reopened.")]
 pub struct Release {
     #[command(flatten)]
     change: ChangeArgs,
