@@ -54,7 +54,8 @@ pub async fn run(globals: &Globals, command: &Get) -> Result<(), Failure> {
     if table.is_empty() {
         let mistyped = kind.as_deref().and_then(|kind| tercet_api::kinds::known(kind).err());
         let advice = mistyped.unwrap_or_else(|| "see `tercet apply --help`".into());
-        tercet::tell!("nothing is declared{}; {advice}", kind.map_or_else(String::new, |kind| format!(" as {kind}")));
+        let kind = kind.map_or_else(String::new, |kind| format!(" as {kind}"));
+        tercet::tell!("nothing is declared{kind}, or you may not see it; {advice}");
         return Ok(());
     }
     output::print(&table)

@@ -261,7 +261,10 @@ impl<'a> Cluster<'a> {
 
 pub fn never_declared(id: &ObjectId) -> String {
     let see = |kind: &tercet_api::kinds::Kind| format!("see `{}`", Command::new("tercet get").arg(kind.name));
-    format!("{id} was never declared; {}", tercet_api::kinds::known(&id.kind).map_or_else(|why| why, see))
+    format!(
+        "{id} was never declared, or you may not see it; {}",
+        tercet_api::kinds::known(&id.kind).map_or_else(|why| why, see)
+    )
 }
 
 /// A command for the user that names this object, such as `tercet history KIND NAME`.
