@@ -48,6 +48,11 @@ impl StandIn {
         self.process.output().matches("/events/batch HTTP/1.1\" 200").count()
     }
 
+    /// The number of signed changes that it was sent.
+    pub fn changes(&self) -> usize {
+        self.process.output().matches("\"POST /v1/objects").count()
+    }
+
     /// Replaces a regular expression in each path and each answer.
     pub fn replace(&self, pattern: &str, replacement: &str) {
         self.tell(&format!("{pattern}\n{replacement}"));

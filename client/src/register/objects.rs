@@ -14,8 +14,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
+use tercet_api::dry_runs::DryRunRequest;
 use tercet_api::objects::{ChangeAnswer, ChangeRequest, MAX_OBJECTS, Object, Objects, Secret, Standing};
 use tercet_api::unverified::Unverified;
+use tercet_core::billing::invoices::CANCELLATION;
 use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, FedId, Hash, RequestId};
@@ -238,6 +240,14 @@ impl Client {
     /// change is still waiting, which may come from a single cloud. Every cloud gets the change, so that none can drop
     /// it silently; with [`Route::Only`], that cloud must accept it first.
     pub async fn change(&self, route: &Route, author: &Author, draft: Draft) -> Result<ChangeAnswer, Error> {
+        // The register cannot refuse a cancellation with a wrong number, so one lying cloud could put it in force.
+        if draft.operations.iter().any(|operation| operation.kind == CANCELLATION) {
+            let key = author.roots.is_empty().then(|| author.public());
+            let request = DryRunRequest::new(key, vec![draft.operations.clone()]);
+            if let Some(refusal) = Box::pin(self.dry_run_refusals(&request)).await?.and_then(|mut all| all.pop()) {
+                return Err(Error::Refused(Box::new(refusal.problem)));
+            }
+        }
         let (id, request) = author.sign(draft);
         self.submit_change(route, id, &Call::new(Method::POST, &["v1", "objects"]).json(&request)).await
     }

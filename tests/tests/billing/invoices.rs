@@ -143,6 +143,44 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     a_restored_month_waits_for_its_release(&mut cluster, &backup, &month_text);
 }
 
+#[test]
+fn a_hidden_object_and_a_deleted_customer_are_not_called_undeclared() {
+    let cluster = billing_cluster();
+    let cli = cluster.cli();
+    let described = "meter-description = [{ name = 'input-tokens', text = 'Input' }]";
+    cli.run(&["apply", "-f", &write(&cluster, "described.toml", described)]).ok();
+    let context = cluster.scratch().join("viewer.toml");
+    cli.run(&["account", "create", "eve", "--right=*=viewer", "--context-out", context.to_str().unwrap()]).ok();
+    let viewer = Cli::with_context(context);
+    for words in [&["get", "meter-description"][..], &["get", "meter-description", "input-tokens"]] {
+        let said = viewer.run(words).stderr;
+        assert!(said.contains("or you may not see it"), "{said}");
+    }
+
+    cli.run(&["delete", "customer", "code"]).ok();
+    let rows = ["code", "typo"].map(|name| format!("2023-11-16,{name},gpt-4o,1000000,0\n")).concat();
+    let file = write(&cluster, "usage.csv", format!("date,customer,model,ContextTokens,GeneratedTokens\n{rows}"));
+    let expected = [
+        "a deleted customer is charged only up to its last day: code",
+        "usage stays unpriced until its customer is declared: typo",
+    ];
+    assert_eq!(cli.json(&["usage", "import", &file])["warnings"], json!(expected));
+    assert_eq!(cli.json(&["invoice", "show", "code"])["total"], "3.25");
+}
+
+/// Clients of earlier releases refuse a customer with a field that they do not know.
+#[test]
+fn a_customer_has_no_new_field_unless_a_file_sets_it() {
+    let kind = tercet_api::kinds::known("customer").unwrap();
+    let merge =
+        |stored, given: Value| kind.merge_at(WallMillis(0), stored, given.as_object().cloned().unwrap()).unwrap().spec;
+    let first = merge(None, json!({ "tier": "gold", "termsFrom": "2027-04-01" }));
+    let second = merge(Some(first), json!({ "tier": "silver", "termsFrom": "2027-05-01" }));
+    assert_eq!(json!(second), json!({ "tier": "silver", "termsFrom": "2027-05-01" }));
+    let listed = merge(Some(second.clone()), json!({ "terms": [{ "from": "2027-06-01", "tier": "gold" }] }));
+    assert_eq!(merge(Some(listed), json!({ "terms": [] })), second);
+}
+
 fn python_verifies(cluster: &Cluster, bundle: &str, expected: &str) {
     let (script, trust) =
         (concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/vectors/check.py"), cluster.data_dir().join("trust.json"));
@@ -155,8 +193,12 @@ fn python_verifies(cluster: &Cluster, bundle: &str, expected: &str) {
 fn a_wrong_invoice_is_reissued(cluster: &Cluster, month: &str) {
     let run = |words: &[&str]| cluster.cli().run(&[&["invoice"], words, &["acme", "--month", month]].concat());
     let wrong = format!("cancellation = [{{ name = '1', customer = 'acme', month = '{month}', invoice = 'INV-1' }}]");
-    let applied = cluster.cli().run(&["apply", "-f", &write(cluster, "cancellation.toml", wrong)]);
-    assert!(applied.expect(3).stderr.contains("not the invoice in force"));
+    let apply = ["apply", "-f", &write(cluster, "cancellation.toml", wrong)];
+    assert!(cluster.cli().run(&apply).expect(3).stderr.contains("not the invoice in force"));
+    if let Some(liar) = StandIn::start(cluster, "aws-1") {
+        liar.cli.run(&apply).expect(3);
+        assert_eq!(liar.changes(), 0, "a lying cloud could put a signed cancellation in force");
+    }
     run(&["reissue", "--tax", "7%", "--plan"]).ok();
     let reissue = || run(&["reissue", "--tax-note", "Reverse charge", "-o", "json"]);
     let first = reissue();
@@ -202,7 +244,8 @@ fn a_restored_month_waits_for_its_release(cluster: &mut Cluster, backup: &str, m
     wait_for_alert(cluster, "invoices.held", true);
     import(cluster, "acme", "gpt-4o", "2023-11-17 18:00:00,2000000,0");
     let show = || cli.json(&["invoice", "show", "acme", "--month", month]);
-    assert_eq!(show()["isHeld"], true);
+    assert!(cli.run(&["invoice", "release", "--plan"]).ok().text().contains("the customer's `charges`"));
+    assert_eq!(show()["isHeld"], true, "the cut that a plan makes closes no held month");
     assert_eq!(cli.json(&["invoice", "release"])["closed"], json!([month]));
     let closed = show();
     assert!(closed["total"] == "9.75" && closed["status"] != "draft", "{closed}");
