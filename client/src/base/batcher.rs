@@ -11,6 +11,8 @@ use tokio::time::timeout;
 
 /// The maximum number of concurrent requests. More would only make each batch smaller.
 const MAX_IN_FLIGHT: usize = 4;
+/// How often a batch yields to callers that keep joining it.
+const YIELDS: usize = 4;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
@@ -25,6 +27,8 @@ pub(crate) struct Limits {
 pub(crate) struct Batcher<Item, Answer> {
     limits: Limits,
     slots: Arc<Semaphore>,
+    /// Each caller that is about to choose between a slot and the queue holds a clone.
+    arriving: Arc<()>,
     queue: Mutex<Queue<Item, Answer>>,
 }
 
@@ -39,12 +43,19 @@ struct Queue<Item, Answer> {
 impl<Item: Send + 'static, Answer: Send + 'static> Batcher<Item, Answer> {
     pub fn new(limits: Limits) -> Arc<Self> {
         let queue = Mutex::new(Queue { waiting: Vec::new(), is_served: false });
-        Arc::new(Self { limits, slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), queue })
+        Arc::new(Self { limits, slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), arriving: Arc::default(), queue })
     }
 
-    /// Takes a free request slot, if there is one, for a caller that sends its item directly while nothing is queued.
-    pub fn try_slot(&self) -> Option<SemaphorePermit<'_>> {
-        self.slots.try_acquire().ok()
+    /// Takes a request slot for a caller that sends its item directly, unless more callers are ready than slots are free. The first
+    /// few of a burst would otherwise take all slots, and the rest would wait a whole round trip. A lone caller does not yield.
+    pub async fn own_slot(&self) -> Option<SemaphorePermit<'_>> {
+        let arriving = self.arriving.clone();
+        let has_room =
+            || !lock(&self.queue).is_served && Arc::strong_count(&arriving) - 1 <= self.slots.available_permits();
+        if self.slots.available_permits() < MAX_IN_FLIGHT && has_room() {
+            yield_now().await;
+        }
+        if has_room() { self.slots.try_acquire().ok() } else { None }
     }
 
     /// Queues an item and waits for its answer. `send` sends a batch and returns the answers in the same order. Returns
@@ -74,8 +85,14 @@ impl<Item: Send + 'static, Answer: Send + 'static> Batcher<Item, Answer> {
         let mut has_more = true;
         while has_more {
             let slot = timeout(self.limits.wait, self.slots.clone().acquire_owned()).await;
-            // Yield, so that callers that are ready now can join this batch.
-            yield_now().await;
+            // Yield, so that callers that are ready now can join this batch. The runtime may resume this task before all have run.
+            for _ in 0..YIELDS {
+                let before = lock(&self.queue).waiting.len();
+                yield_now().await;
+                if before >= self.limits.items || before == lock(&self.queue).waiting.len() {
+                    break;
+                }
+            }
             let batch;
             (batch, has_more) = self.take();
             let (items, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
@@ -124,6 +141,7 @@ impl<Item: Send + 'static, Done: Clone + Send + 'static> Batcher<Item, Result<Do
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
     use futures::future::{join_all, try_join_all};
 
     const LIMITS: Limits = Limits { items: 1_024, bytes: 10, wait: Duration::MAX };
@@ -136,6 +154,29 @@ mod tests {
         assert!(answers.iter().enumerate().all(|(at, (item, with))| at == *item && *with <= LIMITS.items));
         assert!(answers[0].1 > 1);
         assert_eq!(batcher.call(7, send).await.unwrap(), (7, 1));
+    }
+
+    #[tokio::test]
+    async fn a_lone_caller_gets_a_slot_without_yielding() {
+        assert!(Batcher::<(), ()>::new(LIMITS).own_slot().now_or_never().flatten().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_shares_one_request_at_once_and_a_few_callers_each_send_their_own() {
+        const ROUND_TRIP: Duration = Duration::from_millis(100);
+        let batcher = Batcher::new(LIMITS);
+        let send = |all: Vec<()>| tokio::time::sleep(ROUND_TRIP).map(move |()| vec![all.len(); all.len()]);
+        let call = async |_| match batcher.own_slot().await {
+            Some(_slot) => send(vec![()]).await[0],
+            None => batcher.join((), 0, send).await.unwrap(),
+        };
+        assert_eq!(join_all((0..MAX_IN_FLIGHT).map(&call)).await, [1; MAX_IN_FLIGHT]);
+        for count in [6, 8, 100] {
+            tokio::time::sleep(ROUND_TRIP).await;
+            let begun = tokio::time::Instant::now();
+            assert_eq!(join_all((0..count).map(&call)).await, [vec![1], vec![count - 1; count - 1]].concat());
+            assert_eq!(begun.elapsed(), ROUND_TRIP);
+        }
     }
 
     #[tokio::test]

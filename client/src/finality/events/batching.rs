@@ -90,8 +90,9 @@ impl OneCloud {
     ) -> Reply<Receipt> {
         let (begun, kind) = (Instant::now(), Kind { route: self.route().clone(), signer: signer.clone(), wait });
         let (lane, item) = (self.client().lanes.of(&kind), draft.item(signer.tenant())?);
-        if let Some(_slot) = lane.batcher.try_slot() {
-            return self.submit_alone(&kind, draft, &item).await;
+        if let Some(_slot) = lane.batcher.own_slot().await {
+            // The boxes keep this future small, which is moved several times for each event.
+            return Box::pin(self.submit_alone(&kind, draft, &item)).await;
         }
         let (bytes, client, shared) = (item.json.get().len(), self.client().clone(), lane.clone());
         let queued = (Instant::now(), draft.key.clone(), item);
@@ -101,7 +102,7 @@ impl OneCloud {
             Batched::Answer(receipt) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt?).await),
             Batched::Alone { unknown } => {
                 let (kind, item) = (kind.after(begun.elapsed()), draft.item(signer.tenant())?);
-                let answer = self.since(begun).submit_alone(&kind, draft, &item).await;
+                let answer = Box::pin(self.since(begun).submit_alone(&kind, draft, &item)).await;
                 answer.map_err(|error| if unknown { error.after_a_lost_attempt() } else { error })
             }
         }
@@ -141,7 +142,9 @@ impl OneCloud {
         }
         // Ask the same cloud first, because others may not know the event yet.
         let near = self.client().one_cloud(&Route::Prefer(receipt.cloud().clone()));
-        let Ok(view) = near.wait_for(kind.signer.tenant(), &draft.key, wait, Some(left)).await else { return receipt };
+        let Ok(view) = Box::pin(near.wait_for(kind.signer.tenant(), &draft.key, wait, Some(left))).await else {
+            return receipt;
+        };
         let learned = |(mut receipt, view): (Receipt, EventView)| {
             receipt.learn(&view);
             receipt
@@ -151,7 +154,7 @@ impl OneCloud {
         }
         // A receipt is one cloud's word, so the cloud that has taken over gives its own.
         let Ok(item) = draft.item(kind.signer.tenant()) else { return receipt };
-        let again = self.only(view.cloud()).submit_each(&kind.signer, &[(&draft.key, &item)], None).await;
+        let again = Box::pin(self.only(view.cloud()).submit_each(&kind.signer, &[(&draft.key, &item)], None)).await;
         again.and_then(|mut outcomes| outcomes.remove(0)).map_or(receipt, |accepted| accepted.receipt)
     }
 }
@@ -310,8 +313,8 @@ mod tests {
             }
         }
         requests.sort();
-        // Four that found nobody before them, and one that was to come again.
-        assert_eq!(requests, [1, 1, 1, 1, 1, 4]);
+        // The first event is sent alone, and so is the one that is retried.
+        assert_eq!(requests, [1, 1, 7]);
     }
 
     #[tokio::test]
@@ -319,6 +322,6 @@ mod tests {
         let (answers, mut requests) = submit(&["a", "b", "c", "d", "e", "f"], true).await;
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
         requests.sort();
-        assert_eq!(requests, [1, 1, 1, 1, 1, 1, 2]);
+        assert_eq!(requests, [1, 1, 1, 1, 1, 1, 5]);
     }
 }
