@@ -261,6 +261,11 @@ impl ReplyError {
         self.error.code().filter(|_| !self.error.is_retryable())
     }
 
+    /// Whether this is a refusal for overload that had no effect.
+    pub(crate) fn is_overload(&self) -> bool {
+        self.error.code() == Some("overloaded") && !self.was_lost()
+    }
+
     /// Whether this refusal says that the request may have taken effect.
     fn was_lost(&self) -> bool {
         matches!(&self.error, Error::Refused(problem) if problem.outcome == Outcome::Unknown)

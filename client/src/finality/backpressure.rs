@@ -3,6 +3,7 @@
 
 use crate::connection::error::Problem;
 use crate::connection::http::{Answer, Call, Failure, Missed};
+use crate::finality::window::Window;
 use crate::lock;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,7 +16,13 @@ const REMEMBERED: Duration = Duration::from_secs(1);
 
 /// One client's large batches to one cloud.
 #[derive(Debug, Default)]
-pub(crate) struct Backpressure(Mutex<Requests>);
+pub(crate) struct Backpressure {
+    requests: Mutex<Requests>,
+    /// The window of the batches that only this cloud may take.
+    pub as_only: Window,
+    /// The window of the batches that go to this cloud first. It is separate, so that one cloud cannot narrow it.
+    pub as_first: Window,
+}
 
 #[derive(Debug, Default)]
 struct Requests {
@@ -38,14 +45,14 @@ struct InFlight<'a>(&'a Backpressure);
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        lock(&self.0.0).in_flight -= 1;
+        lock(&self.0.requests).in_flight -= 1;
     }
 }
 
 impl Backpressure {
     /// The cloud's recent refusal and its `Retry-After`, if another large batch would most likely get the same.
     pub fn refusal(&self) -> Option<(Box<Problem>, Option<Duration>)> {
-        let requests = lock(&self.0);
+        let requests = lock(&self.requests);
         let refused = requests.refused.as_ref()?;
         let applies = refused.at.elapsed() < REMEMBERED && requests.in_flight >= refused.limit;
         applies.then(|| (refused.problem.clone(), refused.retry_after))
@@ -65,14 +72,14 @@ impl Backpressure {
         if let Some((problem, retry_after)) = self.refusal() {
             return Err(Missed { failure: Failure::Refused { problem, retry_after }, untrusted: false });
         }
-        lock(&self.0).in_flight += 1;
+        lock(&self.requests).in_flight += 1;
         let in_flight = InFlight(self);
         let answer = attempt().await;
         drop(in_flight);
         if let Err(Missed { failure: Failure::Refused { problem, retry_after }, .. }) = &answer
             && problem.code == "overloaded"
         {
-            let mut requests = lock(&self.0);
+            let mut requests = lock(&self.requests);
             let (at, limit) = (Instant::now(), requests.in_flight.max(1));
             requests.refused = Some(Refused { at, limit, problem: problem.clone(), retry_after: *retry_after });
         }

@@ -5,9 +5,10 @@
 
 mod batching;
 mod confirm;
+mod reserve;
 
 use crate::connection::agreed::Agreed;
-use crate::connection::client::{Client, Patience, Route};
+use crate::connection::client::{Client, Patience};
 use crate::connection::error::{Error, Problem};
 use crate::connection::http::{self, Call};
 use crate::connection::one_cloud::{Effect, OneCloud, Reply, believed, released};
@@ -17,7 +18,9 @@ use base64::Engine;
 pub(crate) use batching::Lanes;
 use bytes::Bytes;
 pub use confirm::Accepted;
+use futures::future::BoxFuture;
 use reqwest::Method;
+pub use reserve::Reservation;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -260,13 +263,29 @@ impl OneCloud {
         items: &[&BatchItem],
         wait: Option<(Wait, Duration)>,
     ) -> Reply<Vec<ItemResult>> {
-        let (begun, key) = (Instant::now(), signer.public());
-        let results = self.send_batch(signer, items, wait).await?;
-        let mut said = results.as_ref().believe("a refused signature only makes the signer try its other key").iter();
-        if said.any(|it| it.as_ref().is_err_and(|problem| signer.reloads_after(Some(&problem.code), key))) {
-            return self.since(begun).send_batch(signer, items, wait).await;
+        if items.iter().map(|item| item.json.get().len()).sum::<usize>() < LARGE_BYTES {
+            return self.send_with_either_key(signer, items, wait).await;
         }
-        Ok(results)
+        self.reserve_batch(wait).await?.submit_items(signer, items).await
+    }
+
+    /// Sends the batch, and sends it again if the signer's key was replaced. The box keeps the callers' futures small.
+    fn send_with_either_key<'a>(
+        &'a self,
+        signer: &'a Signer,
+        items: &'a [&'a BatchItem],
+        wait: Option<(Wait, Duration)>,
+    ) -> BoxFuture<'a, Reply<Vec<ItemResult>>> {
+        Box::pin(async move {
+            let (begun, key) = (Instant::now(), signer.public());
+            let results = self.send_batch(signer, items, wait).await?;
+            let mut said =
+                results.as_ref().believe("a refused signature only makes the signer try its other key").iter();
+            if said.any(|it| it.as_ref().is_err_and(|problem| signer.reloads_after(Some(&problem.code), key))) {
+                return self.since(begun).send_batch(signer, items, wait).await;
+            }
+            Ok(results)
+        })
     }
 
     /// These calls with the part of their timeout that is left since `begun`.
@@ -280,14 +299,6 @@ impl OneCloud {
         items: &[&BatchItem],
         wait: Option<(Wait, Duration)>,
     ) -> Reply<Vec<ItemResult>> {
-        // If backpressure would hold the batch back and no other cloud or retry is allowed, fail before signing it.
-        if let Route::Only(cloud) = self.route()
-            && !self.client().patience().again
-            && let Some((problem, _)) = self.client().cloud(cloud)?.backpressure.refusal()
-            && items.iter().map(|item| item.json.get().len()).sum::<usize>() >= LARGE_BYTES
-        {
-            return Err(Unverified::new(cloud, Error::Refused(problem)).into());
-        }
         let path = ["v1", "tenants", signer.tenant().as_str(), "events", "batch"];
         let call = move |with_paths: bool| {
             // Retries are safe, because events are deduplicated by key.

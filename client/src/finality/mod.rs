@@ -10,3 +10,4 @@ pub mod import;
 pub mod sign;
 pub mod verify;
 pub mod watch;
+mod window;

@@ -88,19 +88,13 @@ struct Shared {
     payload_bytes: usize,
     /// The only cloud that is asked, if one was named.
     cloud: Option<CloudId>,
-    /// Each client's current request. It is cached for retries, since building it again would cost as much as sending
+    /// Each client's current batch. It is cached for retries, since building it again would cost as much as sending
     /// it.
     made: Vec<Mutex<Option<Numbered>>>,
 }
 
-/// A request with its number in its client's order.
-type Numbered = (u32, Arc<Made>);
-
-/// A prepared request, which is resent unchanged after a refusal.
-enum Made {
-    One(Draft),
-    Batch(Vec<BatchItem>),
-}
+/// A batch with its number in its client's order.
+type Numbered = (u32, Arc<[BatchItem]>);
 
 async fn connect(globals: &Globals, command: &Events) -> Result<Arc<Shared>, Failure> {
     let most = MAX_BATCH_BYTES as u64 / (u64::from(command.payload_bytes) + MEMBERS_BYTES);
@@ -231,13 +225,12 @@ impl Shared {
     /// Sends one request and returns once all of its events have their level, or it is refused for now.
     async fn one_request(&self, number: u32, round: u32) -> Result<Answered, String> {
         let begun = Instant::now();
-        let made = self.make(number, round)?;
         let clouds = self.connections[0].clouds();
         let home = self.cloud.clone().unwrap_or_else(|| clouds[number as usize % clouds.len()].name.clone());
         // An overloaded cloud causes no failover. Every cloud processes every event, so the others are as busy.
         let mut route = Route::Only(home.clone());
         loop {
-            let error = match self.send(&route, number, &made).await {
+            let error = match self.send(&route, number, round).await {
                 Ok(levels) => {
                     return levels.into_iter().try_for_each(|level| self.reached(level?)).map(|()| Answered::Done);
                 }
@@ -257,37 +250,28 @@ impl Shared {
         }
     }
 
-    async fn send(&self, route: &Route, number: u32, made: &Made) -> Result<Vec<Result<Level, String>>, tercet::Error> {
+    async fn send(&self, route: &Route, number: u32, round: u32) -> Result<Vec<Result<Level, String>>, tercet::Error> {
         let client = &self.connections[number as usize % self.connections.len()];
         let (cloud, wait) = (client.one_cloud(route), (self.wait, self.limit));
-        match made {
-            Made::One(draft) => {
-                let receipt = super::measured(cloud.submit_and_wait(&self.signer, draft, wait).await)?;
-                Ok(vec![Ok(receipt.level)])
-            }
-            Made::Batch(items) => {
-                let results =
-                    super::measured(cloud.submit_batch(&self.signer, items, Some(wait), client.patience()).await)?;
-                let level = |result: ItemResult| result.map(|receipt| receipt.level).map_err(|why| why.to_string());
-                Ok(results.into_iter().map(level).collect())
-            }
+        if self.batch == 1 {
+            let draft = self.draft(number, round, 0).map_err(tercet::Error::Invalid)?;
+            let receipt = super::measured(cloud.submit_and_wait(&self.signer, &draft, wait).await)?;
+            return Ok(vec![Ok(receipt.level)]);
         }
+        let reservation = cloud.reserve_batch(Some(wait)).await?;
+        let items = self.make(number, round)?;
+        let results = super::measured(reservation.submit(&self.signer, &items).await)?;
+        let level = |result: ItemResult| result.map(|receipt| receipt.level).map_err(|why| why.to_string());
+        Ok(results.into_iter().map(level).collect())
     }
 
-    fn make(&self, number: u32, round: u32) -> Result<Arc<Made>, String> {
+    fn make(&self, number: u32, round: u32) -> Result<Arc<[BatchItem]>, tercet::Error> {
         let mut latest = tercet::lock(&self.made[number as usize]);
         if let Some((_, made)) = latest.as_ref().filter(|(of, _)| *of == round) {
             return Ok(made.clone());
         }
-        let made = match self.batch {
-            1 => Made::One(self.draft(number, round, 0)?),
-            batch => {
-                let item =
-                    |at| self.draft(number, round, at)?.item(self.signer.tenant()).map_err(|error| error.to_string());
-                Made::Batch((0..batch).map(item).collect::<Result<_, String>>()?)
-            }
-        };
-        let made = Arc::new(made);
+        let item = |at| self.draft(number, round, at).map_err(tercet::Error::Invalid)?.item(self.signer.tenant());
+        let made = (0..self.batch).map(item).collect::<Result<Arc<[_]>, _>>()?;
         *latest = Some((round, made.clone()));
         Ok(made)
     }
