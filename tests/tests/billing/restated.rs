@@ -38,6 +38,11 @@ fn refusal(cluster: &Cluster, lines: &str, flags: &str) -> String {
     import(cluster, lines, flags).expect(3).stderr
 }
 
+/// The flags that the report of a race advises.
+fn advised(said: &str) -> &str {
+    said.split_once("again with ").unwrap().1.split_once(';').unwrap().0
+}
+
 fn used(cluster: &Cluster, customer: &str, month: &str) -> u64 {
     let report = cluster.cli().json(&["usage", "show", customer, "--month", month]);
     report["revenue"].as_str().unwrap().parse().unwrap()
@@ -126,17 +131,26 @@ fn a_changed_dimension_stops_the_import_and_only_the_named_rows_are_replaced() {
     let cluster = start_with_models();
     let file = "customer,date,n a,2024-03-09,80 a,2024-03-10,40";
     import(&cluster, file, "--set model=old").ok();
-    let other = import(&cluster, "customer,date,n a,2024-03-09,1 a,2024-03-10,2", "--set model=other").ok();
-    assert!(other.json()["warnings"].to_string().contains("--was 'model=old'"), "{other:?}");
+    let other = "customer,date,n a,2024-03-09,1 a,2024-03-10,2";
+    assert!(refusal(&cluster, other, "--set model=other").contains("--was 'model=old' to"));
+    for (file, flags) in
+        [(other, "--set model=other --count-again"), (other, "--set model=other"), (file, "--set model=old")]
+    {
+        import(&cluster, file, flags).ok();
+    }
     let grown = file.replace(",40", ",100");
     for flags in ["", "--replace", "--skip-counted", "--replace --was model=typo"] {
         let said = refusal(&cluster, &grown, &format!("--set model=new {flags}"));
-        assert!(said.contains("n=40 on 2024-03-10, with model=old") && said.contains("--was 'model=old' to"), "{said}");
+        assert!(
+            said.contains("n=40 on 2024-03-10, with model=old")
+                && said.contains("--was 'model=old' --was 'model=other' to"),
+            "{said}"
+        );
     }
     assert_eq!(import(&cluster, &grown, "--set model=new --count-again --dry-run").ok().json()["new"], 2);
     for replaced in [2, 0] {
         assert_eq!(
-            import(&cluster, &grown, "--set model=new --replace --was model=old").ok().json()["replaced"],
+            import(&cluster, &grown, "--set model=new --replace --was model=old --count-again").ok().json()["replaced"],
             replaced
         );
     }
@@ -162,8 +176,75 @@ fn a_changed_source_stops_the_import_with_and_without_ids() {
         let said = refusal(&cluster, &file(100), &format!("{ids} --source /new --skip-counted"));
         assert!(said.contains(&format!("--replace --was '{was}'")), "{said}");
         import(&cluster, &file(100), &format!("{ids} --source /new --replace --was {was}")).ok();
-        import(&cluster, &file(1).replace(",80", ",2"), &format!("{ids} --source /second-system")).ok();
+        let (other, second) = (file(1).replace(",80", ",2"), format!("{ids} --source /second-{customer}"));
+        assert!(refusal(&cluster, &other, &second).contains("--was 'source=/new'"));
+        import(&cluster, &other, &format!("{second} --count-again")).ok();
         assert_eq!(used(&cluster, customer, "2024-03"), 183);
+    }
+    for (n, source) in [(7, "/second-a"), (10, "/new")] {
+        import(&cluster, &format!("customer,date,n a,2024-03-20,{n}"), &format!("--source {source}")).ok();
+    }
+    assert_eq!(used(&cluster, "a", "2024-03"), 200, "two sources need the flag only once");
+}
+
+#[test]
+fn rows_that_changed_in_time_and_quantity_stop_the_import_and_other_usage_does_not() {
+    let cluster = start_with(&METERS.replace(
+        "quantity = 'n' }",
+        "quantity = 'n', optional = true }, { name = 'm', type = 'u', quantity = 'm', optional = true }",
+    ));
+    let first = "customer,time,n a,2024-03-10T10:00,3 a,2024-03-10T12:00,4 b,2024-03-10T12:00,5";
+    import(&cluster, first, "").ok();
+    import(&cluster, "customer,id,time,n c,p,2024-03-10T10:00,1", "").ok();
+    for file in [
+        &format!("{first} a,2024-03-10T11:00,8 b,2024-03-10T13:00,9"),
+        "customer,time,n a,2024-03-10T13:00,6 a,2024-03-10T14:00,7",
+        "customer,time,n a,2024-03-11T10:00,3 a,2024-03-11T12:00,4",
+        "customer,time,m a,2024-03-10T10:00,6 a,2024-03-10T12:00,7",
+        "customer,id,time,n c,q,2024-03-10T09:00,6 c,r,2024-03-10T11:00,7",
+    ] {
+        assert_eq!(import(&cluster, file, "--dry-run").ok().json()["new"], 2, "{file}");
+    }
+    let moved = "customer,time,n a,2024-03-10T09:10,30 a,2024-03-10T12:10,40";
+    for (file, flags) in [(moved, ""), (moved, "--replace"), (&first.replace("12:00,5", "23:00,9"), "")] {
+        assert!(refusal(&cluster, file, flags).contains("--replace --drop-missing to"));
+    }
+    import(&cluster, moved, "--replace --drop-missing").ok();
+    assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [70, 5]);
+}
+
+#[test]
+fn steady_usage_that_an_earlier_release_read_in_another_zone_stops_the_import() {
+    let cluster = start();
+    let file = |customer: &str, day: u8, n: u8| {
+        let rows = (0..24).map(|hour| format!(" {customer},2024-03-{day:02}T{hour:02}:00,{n}"));
+        format!("customer,time,n{}", String::from_iter(rows))
+    };
+    // The files of the 8th and the 9th, as imported with --zone +02:00.
+    let events = ["a", "b"].into_iter().flat_map(|customer| {
+        (22..70).map(move |hour| {
+            let time = format!("2024-03-{:02}T{:02}:00:00Z", 7 + hour / 24, hour % 24);
+            let hash = tercet_core::wire::sha256(json!(["u", customer, time, [["n", "5"]]]).to_string().as_bytes());
+            let id = format!("{:032x}-1", u128::from_be_bytes(*hash.0.first_chunk().unwrap()));
+            json!({ "specversion": "1.0", "id": id, "source": format!("/usage/u/{customer}"), "type": "u",
+                    "subject": customer, "time": time, "data": { "n": 5 } })
+        })
+    });
+    cluster
+        .cli()
+        .run(&["usage", "import", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
+        .ok();
+    for (day, new) in [(9, 0), (10, 24)] {
+        assert_eq!(import(&cluster, &file("a", day, 5), "--zone +02:00 --dry-run").ok().json()["new"], new);
+    }
+    for (customer, n, total) in [("a", 5, 240), ("b", 6, 264)] {
+        for flags in ["", "--replace"] {
+            assert!(refusal(&cluster, &file(customer, 9, n), flags).contains("--was-zone ZONE"));
+        }
+        for flags in ["--replace --was-zone +02:00", ""] {
+            import(&cluster, &file(customer, 9, n), flags).ok();
+        }
+        assert_eq!(used(&cluster, customer, "2024-03"), total);
     }
 }
 
@@ -239,15 +320,40 @@ fn of_two_versions_that_are_imported_at_once_the_later_fails_and_its_advice_corr
     let later = noon.replace("partial", "final").replace(",40", ",100").replace("12:00,4", "23:00,9");
     let said = import_during(&cluster, &later, noon).expect(3).stderr;
     assert!(said.contains("at the same time") && said.contains("imported before: n=40"), "{said}");
-    let flags = said.split_once("again with ").unwrap().1.split_once(';').unwrap().0;
+    for (file, flags) in [(&*later, ""), (&later, "--skip-counted"), (noon, "--dry-run")] {
+        assert!(refusal(&cluster, file, flags).contains("--replace"));
+    }
+    let flags = advised(&said);
     for replaced in [3, 0] {
         assert_eq!(import(&cluster, &later, flags).ok().json()["replaced"], replaced);
     }
     assert_eq!(["a", "b", "c"].map(|customer| used(&cluster, customer, "2024-03")), [180, 7, 12]);
+    import(&cluster, &later, "").ok();
 
     let file = "customer,date,n a,2024-03-11,1";
     import_during(&cluster, file, &format!("{file} a,2024-03-12,1")).ok();
     assert_eq!(used(&cluster, "a", "2024-03"), 182);
+}
+
+#[test]
+fn a_race_is_reported_until_a_flag_decides_also_if_rows_moved_or_have_ids() {
+    let cluster = start();
+    let noon = "customer,time,n a,2024-03-10T10:00,3 a,2024-03-10T12:00,4";
+    let with_ids = "customer,id,time,n b,p,2024-03-10T10:00,7";
+    for (customer, file, other) in
+        [("a", noon, &*noon.replace("12:00,4", "23:00,9")), ("b", with_ids, "customer,time,n b,2024-03-10T10:00,7")]
+    {
+        let said = import_during(&cluster, file, other).expect(3).stderr;
+        assert!(refusal(&cluster, file, "").contains(advised(&said)));
+        import(&cluster, file, advised(&said)).ok();
+        assert_eq!(used(&cluster, customer, "2024-03"), 7);
+    }
+    let (one, other) = ("customer,date,n c,2024-03-10,1", "customer,date,n c,2024-03-10,2");
+    import_during(&cluster, one, other).expect(3);
+    for (file, flags, code) in [(other, "", 3), (one, "--count-again", 0), (one, "", 0), (other, "", 0)] {
+        import(&cluster, file, flags).expect(code);
+    }
+    assert_eq!(used(&cluster, "c", "2024-03"), 3);
 }
 
 #[test]

@@ -197,29 +197,27 @@ fn erased_usage_is_compared_by_all_the_meters_of_its_time() {
     let cli = cluster.cli();
     let declare =
         |meters: &str| cli.run(&["apply", "-f", &write(&cluster, "meters.toml", format!("meter = [{meters}]"))]).ok();
-    let run = |row: &str| {
+    let run = |row: &str, flags: &[&str]| {
         let file = format!("time,id,in,out,cached\n2023-11-16,{row}\n");
-        counts(&import(&cluster, &file, &["--type", "u", "--skip-counted"]))
+        import(&cluster, &file, &[&["--type", "u", "--skip-counted"], flags].concat())
     };
     declare(
         "{ name = 'in', type = 'u', quantity = 'in' }, { name = 'out', type = 'u', quantity = 'out' },
          { name = 'cached', type = 'u', quantity = 'cached', optional = true }",
     );
-    assert_eq!(run("a,100,10,"), json!([1, 0, 0]));
+    assert_eq!(counts(&run("a,100,10,", &[])), json!([1, 0, 0]));
     cli.run(&["event", "erase", "a", "--source", "/usage/u/code"]).ok();
     for old in ["in", "out"] {
         declare(&format!("{{ name = '{old}2', type = 'u', quantity = '{old}', replaces = '{old}' }}"));
         cli.run(&["delete", "meter", old]).ok();
     }
-    for (row, expected) in [
-        ("a,100,10,", [0, 1, 0]),
-        ("a,100,10,7", [0, 0, 1]),
-        ("a,999,10,", [0, 0, 1]),
-        ("x,100,10,", [0, 1, 0]),
-        ("y,100,11,", [1, 0, 0]),
-    ] {
-        assert_eq!(run(row), json!(expected), "{row}");
+    for (row, expected) in
+        [("a,100,10,", [0, 1, 0]), ("a,100,10,7", [0, 0, 1]), ("a,999,10,", [0, 0, 1]), ("x,100,10,", [0, 1, 0])]
+    {
+        assert_eq!(counts(&run(row, &[])), json!(expected), "{row}");
     }
+    assert!(run("y,100,11,", &[]).expect(3).stderr.contains("may overlap erased usage"));
+    assert_eq!(counts(&run("y,100,11,", &["--count-again"])), json!([1, 0, 0]));
 }
 
 #[test]
@@ -231,7 +229,7 @@ fn a_misspelled_model_is_named_by_the_import_and_leaves_no_trace_once_it_is_canc
         let rows = format!("date,customer,model,ContextTokens,GeneratedTokens\n2023-11-16,code,gpt4o,{tokens},0\n");
         cli.json(&[&["usage", "import", &write(&cluster, "typo.csv", rows)][..], flags].concat())["warnings"].clone()
     };
-    for flags in [&["--dry-run"][..], &[]] {
+    for flags in [&["--count-again", "--dry-run"][..], &["--count-again"]] {
         let warnings = misspelled(700, flags).to_string();
         assert!(warnings.contains("no price matches input-tokens model=gpt4o on 2023-11-16;"), "{warnings}");
     }

@@ -1,23 +1,25 @@
 //! Compares a file again once its rows are counted. Imports that run at the same time miss each other's rows before they send, but the
 //! one that is counted last sees them all. A lock would need a further right, and an abandoned import would keep it.
+//!
+//! The rows of such a race are marked. Later imports compare them as if they were new, until a flag has decided about them.
 
-use super::Import;
 use super::events::Source;
-use super::overlap::{self, Comparison, MAX_EXAMPLES, Overlap};
+use super::marks::{self, Mark, marked};
+use super::overlap::{Compared, Comparison, DAY, MAX_EXAMPLES, Overlap, hash};
+use super::series::MAX_ZONE_SHIFT;
+use super::{Import, Report, decision, history};
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use tercet::sign::Signer;
 use tercet_core::ids::TenantId;
 
 /// What an import has done.
 pub(super) struct Sent<'a> {
     /// The comparison before it sent its rows.
     pub before: &'a Overlap,
-    /// The numbers of the rows that it did not send.
-    pub left_out: &'a HashSet<u64>,
-    /// The cluster already had some of the rows that it sent.
-    pub has_existing: bool,
-    pub is_csv: bool,
+    pub report: &'a Report,
+    pub signer: &'a Signer,
 }
 
 /// Fails if usage that was counted during the import would have stopped it, or changed what it sent.
@@ -26,32 +28,68 @@ pub(super) async fn check(
     tenant: &TenantId,
     command: &Import,
     open: impl Fn() -> Result<Source, Failure>,
-    sent: Sent<'_>,
+    Sent { before, report, signer }: Sent<'_>,
 ) -> Result<(), Failure> {
-    let only_adds = command.count_again && !command.replace && !command.skip_counted;
-    let Some(since) = sent.before.end.filter(|_| !only_adds) else { return Ok(()) };
-    let advice = match sent.is_csv {
-        true => format!(
-            "to count this file instead of the rows that it overlaps, import it again with --replace --since {since}"
-        ),
-        false => "take back any repeated usage by events with negative quantities".into(),
-    };
-    let how = Comparison { command, replaces: false, since: Some(since), has_other_version: sent.has_existing };
-    let now = overlap::find(cluster, tenant, how, open).await.map_err(|mut failure| {
-        failure.message +=
-            &format!("\nthe rows are counted, but were not compared with imports that ran at the same time; {advice}");
-        failure
-    })?;
-    let same_ids = now.certain.iter().filter(|row| now.pairs.contains_key(row));
-    let changed = now.changed.iter().filter(|_| command.replace || !command.count_again);
-    let likely = now.likely.iter().filter(|row| !command.count_again || !sent.before.likely.contains(row));
-    let is_doubled = same_ids.chain(changed).chain(likely).chain(&now.moved).any(|row| !sent.left_out.contains(row));
-    let is_renamed = !command.count_again && !now.renamed.lines.is_empty();
-    if !(is_doubled || is_renamed) || now.compared.is_subset(&sent.before.compared) {
+    if !before.is_compared || command.count_again && !command.replace && !command.skip_counted {
         return Ok(());
     }
-    let examples = now.restated.examples.iter().chain(&now.renamed.examples).chain(&now.examples);
+    let has_other_version = report.existing > 0 && report.new > 0;
+    let how = Comparison { command, replaces: false, before: Some(before), has_other_version };
+    let now = history::compare(cluster, tenant, how, open).await.map_err(|mut failure| {
+        failure.message += "\nthe rows are counted, but were not compared with imports that ran at the same time; \
+                            for CSV, --replace --drop-missing --dry-run shows any overlap";
+        failure
+    })?;
+    let equal = now.doubled.iter().filter_map(|row| now.pairs.get(row));
+    let restated = now.restated.keys.iter().filter(|_| command.replace || !command.count_again);
+    let missing = now.missing.keys.iter().filter(|_| !command.count_again);
+    let others: HashSet<_> =
+        equal.chain(restated).chain(missing).filter(|key| !before.compared.contains_key(key)).collect();
+    if others.is_empty() {
+        return Ok(());
+    }
+    let examples = now.restated.examples.iter().chain(&now.missing.examples).chain(&now.examples);
     let examples = String::from_iter(examples.take(MAX_EXAMPLES).map(|example| format!("\n  {example}")));
-    let what = "the rows overlap usage that was imported at the same time, and both are counted";
-    Err(Failure::new(REFUSED, format!("{what}{examples}\n{advice}; if they are other usage, do nothing")))
+    let advice = match report.csv {
+        Some(_) => format!(
+            "to count this file instead of the rows that it overlaps, import it again with {}; \
+             if they are other usage, with --count-again",
+            decision::replacing(&now.missing)
+        ),
+        None => decision::BY_CORRECTION.into(),
+    };
+    let mut why =
+        format!("the rows overlap usage that was imported at the same time, and both are counted{examples}\n{advice}");
+    if let Err(failure) = marks::write(cluster, tenant, signer, raced(&now, others)).await {
+        why += &format!("\nlater imports will not report this overlap: {}", failure.message);
+    }
+    Err(Failure::new(REFUSED, why))
+}
+
+/// The marks for the `others` that the file overlaps, and for its own rows around their days.
+fn raced<'a>(now: &'a Overlap, others: HashSet<&u64>) -> Vec<Mark<'a>> {
+    let others = Vec::from_iter(others.into_iter().filter_map(|key| now.compared.get(key)));
+    let days = |row: &Compared| row.time.saturating_sub(MAX_ZONE_SHIFT) / DAY..=(row.time + MAX_ZONE_SHIFT) / DAY;
+    let near: HashSet<_> = others.iter().flat_map(|&row| days(row).map(move |day| (&row.customer, day))).collect();
+    let customers: HashSet<_> = others.iter().map(|&row| row.customer.as_str()).collect();
+    let own =
+        now.sent.iter().map(|key| &now.compared[key]).filter(|row| near.contains(&(&row.customer, row.time / DAY)));
+    let rows = own.chain(others.iter().copied()).map(|row| Mark::Raced(&row.key));
+    customers.into_iter().map(Mark::RacedCustomer).chain(rows).collect()
+}
+
+/// Returns the hashes of the keys of the `rows` that were in a race, and about which no flag has decided.
+pub(super) async fn unsettled(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    rows: &HashMap<u64, Compared>,
+) -> Result<HashSet<u64>, Failure> {
+    let customers: HashSet<_> = rows.values().map(|row| row.customer.as_str()).collect();
+    let customers = marked(cluster, tenant, Vec::from_iter(customers), Mark::RacedCustomer).await?;
+    let customers: HashSet<_> = customers.into_iter().collect();
+    let keys =
+        Vec::from_iter(rows.values().filter(|row| customers.contains(row.customer.as_str())).map(|row| &row.key));
+    let raced = marked(cluster, tenant, keys, Mark::Raced).await?;
+    let settled: HashSet<_> = marked(cluster, tenant, raced.clone(), Mark::Settled).await?.into_iter().collect();
+    Ok(raced.into_iter().filter(|key| !settled.contains(key)).map(hash).collect())
 }

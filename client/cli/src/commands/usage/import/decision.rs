@@ -1,32 +1,52 @@
 //! Applies `--replace`, `--skip-counted` and `--count-again` to the rows that overlap counted usage. If no flag decides, the import stops.
 
+use super::marks::Mark;
+use super::missing::Missing;
 use super::overlap::{MAX_EXAMPLES, Overlap};
 use super::{Import, MAX_NAMED};
 use crate::exit::{Failure, REFUSED};
 use crate::output::grouped;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 const BY_HAND: &str = "leave those rows out of the file, and import any difference with --count-again";
+pub(super) const BY_CORRECTION: &str =
+    "take back any repeated usage by events with negative quantities, and then pass --count-again";
 
 /// Returns the numbers of the rows that are not sent.
 pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u64>, Failure> {
-    let Overlap { certain, likely, moved, changed, restated, renamed, on_erased_days: lines, .. } = overlap;
+    let Overlap { certain, likely, moved, changed, restated, missing, doubled, on_erased_days: lines, .. } = overlap;
     if !lines.is_empty() && !command.count_again {
         let example = |line| format!("line {line}: its customer has erased usage on that day");
         let examples = Vec::from_iter(lines.iter().take(MAX_EXAMPLES).map(example));
         let advice = format!("pass --count-again if they are other usage; otherwise {BY_HAND}");
         return Err(refusal(lines.len(), "may overlap erased usage, which cannot be replaced", &examples, &advice));
     }
-    if !renamed.lines.is_empty() && !command.count_again {
-        let what = "overlap an earlier import with another dimension, source or zone, and may count twice";
-        let flags = replacing(command, &renamed.flags);
-        let advice = format!("add {flags} to take back the earlier rows, or --count-again if these are other usage");
-        return Err(refusal(renamed.lines.len(), what, &renamed.examples, &advice));
+    if !missing.keys.is_empty() && !command.count_again {
+        let what = "of earlier imports overlap this file and are not in it, so usage may count twice";
+        let mut advice = format!(
+            "add {} to take back the earlier rows, or --count-again if these are other usage",
+            replacing(missing)
+        );
+        if missing.flags.len() > 1 || !restated.keys.is_empty() {
+            advice += "\nwith both, --count-again keeps the rows that the other flags do not take back";
+        }
+        if missing.lacks_zone {
+            advice +=
+                "\nan earlier release imported some of them; --was-zone takes the --zone that it had, or UTC for none";
+        }
+        return Err(refusal(missing.keys.len(), what, &missing.examples, &advice));
     }
     let lasting = restated.count as usize - restated.reversals.len();
     if command.replace && lasting > 0 {
         let what = "of an earlier import cannot be taken back, because a meter counts events or groups by a quantity";
         return Err(refusal(lasting, what, &restated.examples, BY_HAND));
+    }
+    if !doubled.is_empty() && !command.count_again {
+        let what = "repeat usage that was imported at the same time, and both are counted";
+        let advice = format!(
+            "--replace takes back the rows of another CSV file from the same source; otherwise {BY_CORRECTION}"
+        );
+        return Err(refusal(doubled.len(), what, &[&restated.examples[..], &overlap.examples].concat(), &advice));
     }
     let [moved, changed] = [moved, changed].map(|rows| if command.replace { &[] } else { &rows[..] });
     let undecided = changed.len() + if command.skip_counted { 0 } else { moved.len() };
@@ -53,9 +73,22 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
     Ok(certain.clone())
 }
 
+/// The decisions of the flags that later imports must know.
+pub(super) fn marks<'a>(command: &'a Import, overlap: &'a Overlap) -> Vec<Mark<'a>> {
+    let Overlap { missing, restated, sent, doubled, pairs, compared, .. } = overlap;
+    let mut marks = Vec::from_iter(missing.sources.iter().map(|other| Mark::SeparateSources(command.source(), other)));
+    if (command.replace || command.count_again) && !sent.is_empty() {
+        let equal = doubled.iter().filter_map(|row| pairs.get(row));
+        let keys: HashSet<_> = sent.iter().chain(equal).chain(&restated.keys).chain(&missing.keys).collect();
+        let rows = keys.into_iter().filter_map(|key| compared.get(key));
+        marks.extend(rows.filter(|row| row.is_raced).map(|row| Mark::Settled(&row.key)));
+    }
+    marks
+}
+
 /// Describes the earlier rows that stay counted beside the file's.
 pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
-    let (Overlap { restated, renamed, .. }, mut warnings) = (overlap, Vec::new());
+    let (restated, mut warnings) = (&overlap.restated, Vec::new());
     if command.replace && restated.kept > 0 {
         let (kept, advice) = (grouped(restated.kept), "to take one back, add a row with its time and quantity 0");
         warnings.push(format!("the file lacks {kept} of the earlier rows in its period, which stay counted; {advice}"));
@@ -66,19 +99,14 @@ pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
             "{count} of the earlier rows ({total}) overlap the file and are counted too; --replace takes them back"
         ));
     }
-    if !renamed.unlikely.is_empty() && !command.count_again {
-        let what =
-            "earlier rows of these times have other quantities and another dimension, source or zone, and stay counted";
-        warnings.push(format!("{what}; if this file replaces them, add {}", replacing(command, &renamed.unlikely)));
-    }
     warnings
 }
 
-/// The first few `flags`, after `--replace` if the command lacks it.
-fn replacing(command: &Import, flags: &BTreeSet<String>) -> String {
-    let replace = (!command.replace).then_some("--replace");
+/// `--replace`, with the first few flags that name the missing rows.
+pub(super) fn replacing(Missing { flags, .. }: &Missing) -> String {
     let more = (flags.len() > MAX_NAMED).then_some("...");
-    Vec::from_iter(replace.into_iter().chain(flags.iter().take(MAX_NAMED).map(String::as_str)).chain(more)).join(" ")
+    Vec::from_iter(["--replace"].into_iter().chain(flags.iter().take(MAX_NAMED).map(String::as_str)).chain(more))
+        .join(" ")
 }
 
 fn refusal(rows: usize, what: &str, examples: &[String], advice: &str) -> Failure {

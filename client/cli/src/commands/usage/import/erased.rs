@@ -2,7 +2,7 @@
 
 use super::events::Source;
 use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
-use super::rows::{Rows, is_derived};
+use super::rows::Rows;
 use super::series::zone_name;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
@@ -31,7 +31,7 @@ struct Event {
     counted: Vec<(u64, i128)>,
 }
 
-/// A row that shares a reading with an erased event.
+/// A row that has the customer, the day and a meter of an erased event.
 struct Candidate {
     number: u64,
     line: u64,
@@ -82,14 +82,13 @@ impl Erased {
         if self.events.is_empty() {
             return Ok(());
         }
-        let erased: HashSet<_> = self.events.values().flat_map(|event| &event.readings).copied().collect();
+        let erased: HashSet<_> = self.events.values().flat_map(|event| &event.counted).map(|it| it.0).collect();
         let (mut candidates, mut matches) = (Vec::new(), BTreeMap::new());
         each_row(open()?, tenant, |number, line, row| {
             let is_counted = overlap.certain.contains(&number) || overlap.likely.contains(&number);
             matches.insert(number, if is_counted { Match::Key } else { Match::None });
-            let readings = self.read(row);
-            if !is_counted && readings.iter().any(|reading| erased.contains(reading)) {
-                candidates.push(Candidate { number, line, key: row.key.clone(), readings });
+            if !is_counted && self.usage(row).any(|(at, it)| erased.contains(&counter(at, &it.customer, it.day))) {
+                candidates.push(Candidate { number, line, key: row.key.clone(), readings: self.read(row) });
             }
         })?;
         let keys = Vec::from_iter(candidates.iter().map(|row| &row.key));
@@ -111,6 +110,7 @@ impl Erased {
         for tag in taken.iter().filter_map(|(_, tag)| *tag) {
             self.events.remove(&tag);
         }
+        let new: HashSet<_> = new_rows.iter().map(|row| row.number).collect();
         let likely = self.match_by_values(new_rows);
         matches.extend(likely.iter().map(|row| (row.number, Match::Values)));
         let mut repeated = HashSet::new();
@@ -122,24 +122,18 @@ impl Erased {
             overlap.likely.extend(&repeated);
             overlap.examples.extend(likely.iter().take(MAX_EXAMPLES - overlap.examples.len()).map(example));
         }
-        // A new ID tells a row apart, unless the file also repeats erased rows under new IDs.
-        let repeated_keys: HashSet<_> = likely.iter().map(|row| &row.key).collect();
-        let may_restate = |number, row: &Content| {
-            let is_new = !overlap.certain.contains(&number) && !overlap.likely.contains(&number);
-            let lacks_id = is_derived(row.key.id()) || !repeated.is_empty() && !repeated_keys.contains(&row.key);
-            is_new && (replaces || lacks_id)
-        };
-        overlap.on_erased_days = self.lines_on_erased_days(open()?, tenant, &repeated, may_restate)?;
+        // A new ID does not tell a row apart, because the erased row may have had none.
+        overlap.on_erased_days = self.lines_on_erased_days(open()?, tenant, &repeated, &new)?;
         Ok(())
     }
 
-    /// The lines that pass `may_restate`, and whose day has more erased usage than the `repeated` rows account for.
+    /// The lines of the `new` rows whose day has more erased usage than the `repeated` rows account for.
     fn lines_on_erased_days(
         &self,
         source: Source,
         tenant: &TenantId,
         repeated: &HashSet<u64>,
-        may_restate: impl Fn(u64, &Content) -> bool,
+        new: &HashSet<u64>,
     ) -> Result<Vec<u64>, Failure> {
         let (mut sums, mut lines) = (HashMap::<u64, i128>::new(), Vec::new());
         for (counter, quantity) in self.events.values().flat_map(|event| &event.counted) {
@@ -150,7 +144,7 @@ impl Erased {
                 let counter = counter(at, &usage.customer, usage.day);
                 match sums.get_mut(&counter) {
                     Some(sum) if repeated.contains(&number) => *sum -= usage.quantity.0,
-                    Some(_) if usage.quantity.0 > 0 && may_restate(number, row) => lines.push((line, counter)),
+                    Some(_) if usage.quantity.0 > 0 && new.contains(&number) => lines.push((line, counter)),
                     _ => {}
                 }
             }

@@ -1,14 +1,17 @@
 //! `tercet usage import`. `columns.rs` and `rows.rs` turn CSV into CloudEvents, and `events.rs` checks events against the meters.
-//! `overlap.rs` and `erased.rs` find those that are counted already, `restated.rs` and `renamed.rs` those that change an earlier import,
-//! and `decision.rs` applies the flags. This file sends the events, waits until they are counted, has `concurrent.rs` check them, and reports.
+//! `history.rs` reads the counted usage. `overlap.rs` and `erased.rs` find the rows that repeat it, `restated.rs` those that change it, and
+//! `missing.rs` any other overlap. `decision.rs` applies the flags. This file sends the events, waits until they are counted, has
+//! `concurrent.rs` check them, and reports.
 
 mod columns;
 mod concurrent;
 mod decision;
 mod erased;
 mod events;
+mod history;
+mod marks;
+mod missing;
 mod overlap;
-mod renamed;
 mod restated;
 mod reversal;
 mod rows;
@@ -43,6 +46,7 @@ use tercet::import::{
     BadLine, DEFAULT_BATCH, IdConflict, Lines, Options, Prepared, Progress, Reuse, SeenIds,
     import_events_with_conflicts,
 };
+use tercet::sign::Signer;
 use tercet_core::billing::rating::PriceBook;
 use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
 use tercet_core::events::Level;
@@ -76,7 +80,7 @@ pub struct Import {
     /// Show how the file is read and which rows are new, and import nothing
     #[arg(long)]
     dry_run: bool,
-    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them
+    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them. Two sources need this only once
     #[arg(long)]
     count_again: bool,
     /// Rows with the quantities of counted usage are that usage: import only the others, even with --count-again
@@ -87,16 +91,20 @@ pub struct Import {
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
-    was: renamed::Was,
-    /// With --replace: also take back the rows of an import that ran at the same time as this file's. Its error gives the position
-    #[arg(long, value_name = "POSITION", requires = "replace")]
-    since: Option<u64>,
+    was: missing::Was,
     #[command(flatten)]
     sign: SignArgs,
     #[command(flatten)]
     mapping: Mapping,
     #[command(flatten)]
     spelling: Spelling,
+}
+
+impl Import {
+    /// The rows' source, or nothing for the default.
+    fn source(&self) -> &str {
+        self.mapping.source.as_deref().unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -150,17 +158,21 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         let (tenant, meters) = (tenant.clone(), meters.clone().unwrap_or_default());
         Events { source, counted, seen: SeenIds::default(), read: 0, tenant, meters, totals }
     };
+    let signer = (!command.dry_run).then(|| command.sign.signer(&cluster.context)).transpose()?;
     let replaced = overlap.restated.reversals.len() as u64;
     if replaced > 0 {
         let rows = events(open(&Arc::default())?, counted.clone(), Arc::default());
-        take_back(&cluster, &command, rows, reuse, &mut overlap).await?;
+        take_back(&cluster, signer.as_ref(), rows, reuse, &mut overlap).await?;
     }
-    let events = events(source.after(&overlap.reversed), counted.clone(), totals.clone());
+    if let Some(signer) = &signer {
+        marks::write(&cluster, &tenant, signer, decision::marks(&command, &overlap)).await?;
+    }
+    let events = events(source.after(&overlap.reversed), counted, totals.clone());
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
-    let sent = match command.dry_run {
-        true => rehearse(&cluster, events, reuse, &progress, report).await,
-        false => send(&cluster, &command.sign, events, reuse, progress.clone(), report).await,
+    let sent = match &signer {
+        None => rehearse(&cluster, events, reuse, &progress, report).await,
+        Some(signer) => send(&cluster, signer, events, reuse, progress.clone(), report).await,
     };
     drawing.abort();
     bar.finish_and_clear();
@@ -188,9 +200,10 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         csv,
     };
     if globals.is_json() { output::json(&report) } else { show(&report) }?;
-    if cut?.is_some() && summary.total > summary.failed {
-        let (has_existing, is_csv) = (summary.existing > 0, report.csv.is_some());
-        let sent = concurrent::Sent { before: &overlap, left_out: &counted, has_existing, is_csv };
+    if let (Some(_), Some(signer)) = (cut?, &signer)
+        && summary.total > summary.failed
+    {
+        let sent = concurrent::Sent { before: &overlap, report: &report, signer };
         concurrent::check(&cluster, &tenant, &command, || open(&Arc::default()), sent).await?;
     }
     verdict(&report)
@@ -263,7 +276,7 @@ async fn overlap(
     let bar = bar(None).with_message("comparing the rows with the usage that is counted");
     bar.enable_steady_tick(REDRAW);
     let found = match cluster.client.count_usage().await {
-        Ok(_) => overlap::find(cluster, tenant, Comparison::of(command), open).await,
+        Ok(_) => history::compare(cluster, tenant, Comparison::of(command), open).await,
         Err(error) => Err(error.into()),
     };
     bar.finish_and_clear();
@@ -274,10 +287,10 @@ async fn overlap(
 }
 
 /// Sends the reversals of `--replace`, unless one of the file's `rows` would be rejected. They go before the rows, so that an interrupted
-/// import counts nothing twice.
+/// import counts nothing twice. A dry run has no `signer`.
 async fn take_back(
     cluster: &Cluster<'_>,
-    command: &Import,
+    signer: Option<&Signer>,
     mut rows: Events,
     reuse: Reuse,
     overlap: &mut Overlap,
@@ -297,27 +310,36 @@ async fn take_back(
     let (count, total) = (grouped(restated.count), &restated.total);
     cluster.globals.tell(&format!("--replace takes back {count} of the earlier rows ({total})"));
     restated.examples.iter().for_each(|example| cluster.globals.tell(&format!("  {example}")));
-    if command.dry_run {
-        return Ok(());
-    }
-    let (reversals, sent) = (reversals.into_iter().map(|it| Ok(Ok(it))), Arc::new(Progress::default()));
-    send(cluster, &command.sign, reversals, Reuse::Fails, sent.clone(), reporter(&bar)).await?;
-    if sent.failed.load(Relaxed) + sent.quarantined.load(Relaxed) > 0 {
+    if let Some(signer) = signer
+        && !send_all(cluster, signer, reversals, Reuse::Fails).await?
+    {
         let why = "not every earlier row was taken back, so the file was not imported; see the lines above";
         return Err(Failure::new(REFUSED, why));
     }
     Ok(())
 }
 
+/// Sends events that are not rows of the file, and returns whether all were accepted.
+async fn send_all(
+    cluster: &Cluster<'_>,
+    signer: &Signer,
+    events: Vec<Prepared>,
+    reuse: Reuse,
+) -> Result<bool, Failure> {
+    let (sent, bar) = (Arc::new(Progress::default()), indicatif::ProgressBar::hidden());
+    send(cluster, signer, events.into_iter().map(|it| Ok(Ok(it))), reuse, sent.clone(), reporter(&bar)).await?;
+    Ok(sent.failed.load(Relaxed) + sent.quarantined.load(Relaxed) == 0)
+}
+
 async fn send(
     cluster: &Cluster<'_>,
-    sign: &SignArgs,
+    signer: &Signer,
     events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
     reuse: Reuse,
     progress: Arc<Progress>,
     report: impl Fn(&BadLine) + Send + Sync + 'static,
 ) -> Result<(), Failure> {
-    let (globals, signer) = (cluster.globals, sign.signer(&cluster.context)?);
+    let (globals, signer) = (cluster.globals, signer.clone());
     let options = Options {
         batch: DEFAULT_BATCH,
         wait: Some(Wait::Final),
@@ -404,7 +426,15 @@ async fn warnings(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, to
             .push(format!("no meter reads {events} of the events; they count once one does. See `tercet get meter`"));
     }
     let Ok(declared) = cluster.specs::<CustomerSpec>(CUSTOMER).await else { return warnings };
-    let unknown = totals.customers.iter().filter(|name| !declared.contains_key(*name)).cloned();
+    let mut unknown = Vec::from_iter(totals.customers.iter().filter(|name| !declared.contains_key(*name)).cloned());
+    if !unknown.is_empty()
+        && let Ok(all) = cluster.client.agreed_objects(CUSTOMER, true).await
+    {
+        let names = BTreeSet::from_iter(all.iter().map(|it| it.name.as_str()));
+        let deleted = Vec::from_iter(unknown.extract_if(.., |name| names.contains(name.as_str())));
+        warnings
+            .extend(listed(deleted).map(|it| format!("a deleted customer is charged only up to its last day: {it}")));
+    }
     warnings.extend(listed(unknown).map(|it| format!("usage stays unpriced until its customer is declared: {it}")));
     if let Ok(prices) = cluster.specs::<PriceSpec>(PRICE).await {
         let items = without_price(totals, &PriceBook::new(prices, BillingSpec::default()), &declared);

@@ -2,20 +2,15 @@
 //! with the counted events by its customer, type and time, and by what the meters read from it.
 
 use super::Import;
-use super::erased::Erased;
 use super::events::Source;
-use super::renamed::Renamed;
-use super::restated::{Earlier, Place, Restated};
+use super::missing::Missing;
+use super::restated::Restated;
 use super::reversal::Reversed;
 use super::rows::is_derived;
 use super::series::MAX_ZONE_SHIFT;
-use crate::declared::Cluster;
 use crate::exit::Failure;
-use futures::stream::{StreamExt, TryStreamExt, iter};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use tercet::{Error, OneCloud};
-use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
 use tercet_core::billing::{Day, MeterSpec, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::cloudevents;
@@ -30,8 +25,6 @@ pub(super) const MINUTE: u128 = 60 * SECOND;
 pub(super) const DAY: u128 = 1_440 * MINUTE;
 /// The precisions in which exports write times, in nanoseconds.
 const PRECISIONS: [u128; 5] = [1, MILLISECOND, SECOND, MINUTE, DAY];
-/// How many customers' usage is requested concurrently.
-const AT_ONCE: usize = 16;
 /// This many consecutive matching rows are not a coincidence. Exports overlap at their ends, so fewer suffice there.
 const RUN: usize = 10;
 const END_RUN: usize = 3;
@@ -57,12 +50,24 @@ pub struct Overlap {
     /// The lines that may restate erased usage.
     pub on_erased_days: Vec<u64>,
     pub restated: Restated,
-    pub renamed: Renamed,
+    pub missing: Missing,
     pub reversed: Reversed,
-    /// The position in the audit log after the compared events. `None` if nothing could be compared.
-    pub end: Option<u64>,
-    /// The hashes of the keys of the compared events.
-    pub compared: HashSet<u64>,
+    /// The counted usage could be read.
+    pub is_compared: bool,
+    /// The counted events around the file's rows, by the hashes of their keys.
+    pub compared: HashMap<u64, Compared>,
+    /// The hashes of the keys of the file's rows that were counted in a race. They are compared as if they were new.
+    pub sent: HashSet<u64>,
+    /// Those rows, if they also repeat another counted event.
+    pub doubled: Vec<u64>,
+}
+
+pub struct Compared {
+    pub key: EventKey,
+    pub customer: String,
+    pub time: u128,
+    /// It was counted while two imports ran, and no flag has decided about it.
+    pub is_raced: bool,
 }
 
 impl Overlap {
@@ -77,26 +82,26 @@ impl Overlap {
 pub struct Comparison<'a> {
     pub command: &'a Import,
     pub replaces: bool,
-    /// The file's own rows from this position of the audit log on are compared as if they were new.
-    pub since: Option<u64>,
-    /// The other rows from that position on are known to come from a version of this file.
+    /// After the rows were sent, the comparison before it. The events that it did not see were counted in a race.
+    pub before: Option<&'a Overlap>,
+    /// The other rows of a race may come from a version of this file.
     pub has_other_version: bool,
 }
 
 impl<'a> Comparison<'a> {
     pub fn of(command: &'a Import) -> Self {
-        Self { command, replaces: command.replace, since: command.since, has_other_version: true }
+        Self { command, replaces: command.replace, before: None, has_other_version: true }
     }
 }
 
 /// The values by which a row and a counted event are compared.
-struct Usage {
-    key: EventKey,
-    customer: String,
+pub(super) struct Usage {
+    pub key: EventKey,
+    pub customer: String,
     /// The hash of the usage's customer and event type.
     kind: u64,
     /// The usage's time, in nanoseconds since 1970.
-    time: u128,
+    pub time: u128,
     /// For each meter, the hash of the values that it reads from the event.
     readings: Vec<Option<u64>>,
     /// The hashes of the name and value of each field in the event's data.
@@ -114,12 +119,12 @@ pub(super) enum Match {
 /// The summary that a first pass over the file collects.
 #[derive(Default)]
 pub(super) struct Survey {
-    days: BTreeMap<String, (Day, Day)>,
+    pub days: BTreeMap<String, (Day, Day)>,
     /// Each customer's days, with those to which another time zone could have moved a row.
-    near_days: BTreeMap<String, (Day, Day)>,
+    pub near_days: BTreeMap<String, (Day, Day)>,
     /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, the
-    /// same with its ID, and its key.
-    marks: HashSet<u64>,
+    /// same with its ID, its key, and its version if it has an ID.
+    pub marks: HashSet<u64>,
     /// The finest precision of the file's times, as an index of [`PRECISIONS`].
     precision: Option<usize>,
 }
@@ -137,125 +142,6 @@ pub(super) struct Counted {
     by_values: HashMap<u64, Vec<usize>>,
     /// The sets of meters by which the events are compared.
     compared: BTreeSet<Vec<usize>>,
-}
-
-/// The counted usage around a file's rows.
-struct History<'a> {
-    compared: HashSet<u64>,
-    counted: Counted,
-    earlier: Earlier<'a>,
-    erased: Erased,
-    has_erased: bool,
-    reversed: Reversed,
-}
-
-pub async fn find(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    how: Comparison<'_>,
-    open: impl Fn() -> Result<Source, Failure>,
-) -> Result<Overlap, Failure> {
-    let (client, survey) = (&cluster.client, Survey::of(open()?, tenant)?);
-    let asked = iter(&survey.near_days).map(|(customer, days)| {
-        let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
-        client.quorum("the usage that is counted", read)
-    });
-    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await {
-        Err(Error::Refused(problem)) if problem.code == "not_found" && !how.replaces => {
-            return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
-        }
-        parts => parts?,
-    };
-    parts.sort_unstable();
-    let end = Some(parts.iter().map(|part| part.to).max().unwrap_or(0));
-    let empty = |reversed| History {
-        earlier: Earlier::new(how),
-        reversed,
-        compared: HashSet::new(),
-        counted: Counted::default(),
-        erased: Erased::default(),
-        has_erased: false,
-    };
-    let mut history = empty(Reversed::default());
-    history.read(cluster, tenant, &survey, &parts).await?;
-    let reversed = history.reversed.clone();
-    let open = || open().map(|source| source.after(&reversed));
-    // A reversal comes after its row in the log and changes the file's IDs, so both are read again.
-    if !reversed.is_empty() {
-        history = empty(reversed.clone());
-        history.read(cluster, tenant, &Survey::of(open()?, tenant)?, &parts).await?;
-    }
-    let History { counted, earlier, erased, has_erased, compared, .. } = history;
-    let (meters, is_empty) = (counted.meters.clone(), counted.same_key.is_empty() && counted.events.is_empty());
-    let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
-    erased.compare(cluster, tenant, open, how.replaces, &mut overlap).await?;
-    earlier.compare(open, tenant, &meters, &mut overlap)?;
-    Ok(Overlap { is_incomplete: has_erased, reversed, end, compared, ..overlap })
-}
-
-impl History<'_> {
-    /// Reads the sorted `parts` of the audit log, without the reversals and the rows that are known to be reversed.
-    async fn read(
-        &mut self,
-        cluster: &Cluster<'_>,
-        tenant: &TenantId,
-        survey: &Survey,
-        parts: &[UsagePositions],
-    ) -> Result<(), Failure> {
-        let (mut from, since) = (0, self.earlier.how.since.unwrap_or(u64::MAX));
-        // A page does not give its events' positions, so none may span `since`.
-        for (start, to) in parts.iter().flat_map(|part| [(part.from, part.to.min(since)), (part.from, part.to)]) {
-            from = start.max(from);
-            if from >= to {
-                continue;
-            }
-            let fetch = |cloud: OneCloud, from: Option<u64>| async move {
-                cloud.usage_events(tenant, from.unwrap_or(0), to).await
-            };
-            let next = |page: &UsageEvents| (page.next < to).then_some(page.next);
-            let mut pages = cluster.client.agreed_pages("the usage that is counted", Some(from), fetch, next);
-            while let Some(page) = pages.try_next().await? {
-                let page = page.into_inner();
-                self.erased.add(&survey.days, &page);
-                if self.counted.meters.is_empty() {
-                    self.counted.meters = page.meters;
-                }
-                for event in page.events.into_iter().filter_map(|it| content(tenant, it)) {
-                    if !self.reversed.add(&event.key) && !self.reversed.contains(event.key.source(), event.key.id()) {
-                        self.add(survey, event, from >= since);
-                    }
-                }
-                self.has_erased |= page.erased > 0;
-                from = page.next;
-            }
-        }
-        Ok(())
-    }
-
-    fn add(&mut self, survey: &Survey, event: Content, is_recent: bool) {
-        if is_recent && survey.has_key(&event.key) {
-            self.earlier.sent.insert(hash(&event.key));
-            return;
-        }
-        self.counted.add(survey, &event);
-        if let Some(usage) = Usage::of(&event, &[]).filter(|it| survey.is_near(&it.customer, it.time)) {
-            self.compared.insert(hash(&event.key));
-            let place =
-                Place { has_key: survey.has_key(&event.key), has_id: survey.marks.contains(&usage.id()), is_recent };
-            self.earlier.add(place, &self.counted.meters, event);
-        }
-    }
-}
-
-fn content(tenant: &TenantId, event: UsageEvent) -> Option<Content> {
-    Some(Content {
-        tenant: tenant.clone(),
-        key: EventKey::new(event.source, event.id).ok()?,
-        attributes: event.attributes.into_iter().collect(),
-        content_type: cloudevents::JSON_TYPE.into(),
-        payload: event.data.into_bytes(),
-        supersedes: None,
-    })
 }
 
 /// Calls `visit` with the number, the line and the event of each good row.
@@ -284,6 +170,7 @@ impl Survey {
             let Some(row) = Usage::of(content, &[]) else { return };
             survey.marks.extend(row.coarsened(MINUTE).map(|time| row.minute(time)));
             survey.marks.extend([row.minute(row.time / DAY * DAY), row.id(), hash(&row.key)]);
+            survey.marks.extend((!is_derived(row.key.id())).then(|| row.version(content)));
             let precision = PRECISIONS.iter().rposition(|step| row.time.is_multiple_of(*step));
             survey.precision = survey.precision.into_iter().chain(precision).min();
             for (days, shift) in [(&mut survey.days, 0), (&mut survey.near_days, shift)] {
@@ -295,16 +182,20 @@ impl Survey {
         Ok(survey)
     }
 
-    fn has_key(&self, key: &EventKey) -> bool {
+    pub fn has_key(&self, key: &EventKey) -> bool {
         self.marks.contains(&hash(key))
     }
 
-    fn is_near(&self, customer: &str, time: u128) -> bool {
+    pub fn is_near(&self, customer: &str, time: u128) -> bool {
         self.near_days.get(customer).is_some_and(|(first, last)| (*first..=*last).contains(&Day::of(millis(time))))
     }
 }
 
 impl Counted {
+    pub fn is_empty(&self) -> bool {
+        self.same_key.is_empty() && self.events.is_empty()
+    }
+
     pub(super) fn add(&mut self, survey: &Survey, content: &Content) {
         let Some(event) = Usage::of(content, &self.meters) else { return };
         if survey.has_key(&event.key) {
@@ -419,7 +310,7 @@ pub(super) fn is_beyond_chance(rows: &[Match]) -> bool {
 
 impl Usage {
     /// Extracts the values to compare. Returns `None` for an event without a customer or a time, which no meter counts.
-    fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
+    pub fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
         let customer = customer_name(attribute(content, "subject")?).ok()?;
         let reading = |meter: &MeterSpec| meter.read(content).ok()?.map(|it| hash(&(it.quantity.0, it.dimensions)));
         let mut fields = Vec::new();
@@ -452,8 +343,12 @@ impl Usage {
         hash(&(self.kind, time / MINUTE))
     }
 
-    fn id(&self) -> u64 {
+    pub fn id(&self) -> u64 {
         hash(&(self.kind, self.key.id()))
+    }
+
+    pub fn version(&self, content: &Content) -> u64 {
+        hash(&(&self.key, self.time, &content.payload))
     }
 
     fn values(&self, time: u128, meters: &[usize]) -> u64 {

@@ -2,8 +2,8 @@
 //! This file sorts both into series and sets aside the usage that can be told apart. `series.rs` compares the times.
 
 use super::events::Source;
+use super::missing::{Balances, Missing, Overlapped, SOURCE, Search};
 use super::overlap::{Comparison, MAX_EXAMPLES, MINUTE, Overlap, SECOND, attribute, each_row, hash, millis, nanos};
-use super::renamed::{SOURCE, Search};
 use super::reversal::reversal;
 use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
 use super::series::{self, Point, Row, differ_by_zone};
@@ -24,6 +24,8 @@ pub(super) type Field = (u64, u64);
 #[derive(Default)]
 pub struct Restated {
     pub count: u64,
+    /// The hashes of the keys of those that a new row overlaps.
+    pub keys: Vec<u64>,
     /// Their total quantities, in words.
     pub total: String,
     pub examples: Vec<String>,
@@ -41,6 +43,10 @@ pub(super) struct Earlier<'a> {
     pub names: HashMap<Field, (String, String)>,
     /// The keys of the file's rows that are counted, and are compared as if they were new.
     pub sent: HashSet<u64>,
+    /// The sources that are known to report other usage than the file's.
+    pub separate_sources: HashSet<String>,
+    /// The file repeats a row whose zone is recorded.
+    pub has_known_zone: bool,
     /// With `--replace`, the content of each of the `events`.
     contents: Vec<Content>,
 }
@@ -51,19 +57,20 @@ pub(super) struct Place {
     pub has_key: bool,
     /// The file has its ID.
     pub has_id: bool,
-    /// It was counted after [`Comparison::since`].
-    pub is_recent: bool,
+    /// It was counted while two imports ran.
+    pub is_raced: bool,
 }
 
 /// A row of the file or of an earlier import.
 #[derive(Clone)]
 pub(super) struct Entry {
-    key: u64,
+    pub key: u64,
     has_id: bool,
     /// It is an earlier row whose ID is not in the file.
     has_other_id: bool,
-    /// The hash of its ID, unless that may only number the rows.
-    pub unique_id: Option<u64>,
+    /// It is an earlier row whose ID is in the file, and does not just number the rows.
+    pub shares_unique_id: bool,
+    pub is_raced: bool,
     /// An earlier release imported it, and may have applied a `--zone`.
     pub lacks_zone: bool,
     /// The hash of its customer and type.
@@ -77,19 +84,19 @@ pub(super) struct Entry {
     /// The quantity for each meter. It is 0 for a meter that counts events.
     pub quantities: Vec<i128>,
     /// A meter counts it as one event.
-    pub is_counted: bool,
+    is_counted: bool,
     pub point: Point,
 }
 
 #[derive(Default)]
 pub(super) struct Series {
-    pub rows: Vec<Row>,
+    rows: Vec<Row>,
     /// The meters for which some row has a quantity.
     meters: BTreeSet<usize>,
     /// The new rows with negative quantities.
     corrections: Vec<Entry>,
     /// The indexes of the earlier rows that the file does not repeat.
-    pub events: Vec<usize>,
+    events: Vec<usize>,
     /// With `--replace`, the rows that were matched with an earlier version of themselves.
     pairs: Vec<Pair>,
 }
@@ -106,9 +113,10 @@ pub(super) struct File {
     /// The series by origin and dimensions.
     pub series: HashMap<u64, BTreeMap<Vec<Field>, Series>>,
     /// The earlier rows that a row of the file stands for.
-    pub repeated: HashSet<usize>,
-    /// Those of them that have another source than that row.
-    pub from_other_source: HashSet<usize>,
+    repeated: HashSet<usize>,
+    /// The origin of each row, with each of its [`Entry::readers`].
+    readers: HashSet<(u64, Option<usize>)>,
+    pub balances: Balances,
     /// The labels of earlier rows that the file does not have.
     foreign: HashSet<Field>,
     /// Its IDs do not identify usage: it has none, or repeats earlier rows under other IDs.
@@ -116,6 +124,15 @@ pub(super) struct File {
 }
 
 impl File {
+    /// Each row with its origin.
+    pub fn rows(&self) -> impl Iterator<Item = (u64, &Row)> {
+        self.series.iter().flat_map(|(origin, all)| all.values().flat_map(|it| &it.rows).map(move |row| (*origin, row)))
+    }
+
+    pub fn shares_meter(&self, event: &Entry) -> bool {
+        event.readers().any(|reader| self.readers.contains(&(event.origin, reader)))
+    }
+
     /// Whether IDs tell an earlier row apart from the file.
     pub fn has_other_ids(&self, event: &Entry) -> bool {
         event.has_other_id && !self.lacks_ids
@@ -124,12 +141,25 @@ impl File {
 
 impl<'a> Earlier<'a> {
     pub fn new(how: Comparison<'a>) -> Self {
-        Self { how, events: Vec::new(), names: HashMap::new(), sent: HashSet::new(), contents: Vec::new() }
+        Self {
+            how,
+            events: Vec::new(),
+            names: HashMap::new(),
+            sent: HashSet::new(),
+            separate_sources: HashSet::new(),
+            has_known_zone: false,
+            contents: Vec::new(),
+        }
+    }
+
+    pub fn sources(&self) -> BTreeSet<&str> {
+        self.events.iter().map(|event| self.names[&event.dimensions[0]].1.as_str()).collect()
     }
 
     pub fn add(&mut self, place: Place, meters: &[MeterSpec], content: Content) {
         let (was, source, has_id) = (&self.how.command.was, source(&content), !is_derived(content.key.id()));
         let is_imported = !has_id || source.is_empty() || place.has_id || was.names(SOURCE, source);
+        self.has_known_zone |= place.has_key && attribute(&content, WRITTEN_TIME).is_some();
         if !is_imported || place.has_key && !(has_id && self.how.replaces) {
             return;
         }
@@ -146,7 +176,8 @@ impl<'a> Earlier<'a> {
             (event.point.written, event.lacks_zone) = (event.point.time.saturating_add_signed(east), false);
         }
         event.has_other_id = has_id && !place.has_id;
-        event.point.is_concurrent = place.is_recent && self.how.has_other_version;
+        event.shares_unique_id = has_id && place.has_id && content.key.id().parse::<u32>().is_err();
+        event.is_raced = place.is_raced;
         self.events.push(event);
         self.contents.extend(self.how.replaces.then_some(content));
     }
@@ -161,12 +192,17 @@ impl<'a> Earlier<'a> {
         if self.events.is_empty() {
             return Ok(());
         }
-        let file = self.read(open()?, tenant, meters, overlap)?;
-        // `restated` maps an earlier row's index to the line that restates it, and to whether that line is new.
-        let (mut restated, mut between) = (BTreeMap::new(), HashSet::new());
+        let source = open()?;
+        let is_csv = matches!(source, Source::Csv(_));
+        let file = self.read(source, tenant, meters, overlap)?;
+        let (mut restated, mut between, mut is_reread) = (Overlapped::new(), HashSet::new(), false);
+        let mut left = BTreeSet::from_iter((0..self.events.len()).filter(|at| is_csv && !file.repeated.contains(at)));
         for series in file.series.values().flat_map(BTreeMap::values) {
             let others = self.labels_of_other_exports(&file, series);
             let is_own = |at: &usize| !self.events[*at].labels.iter().any(|label| others.contains(label));
+            for at in series.events.iter().filter(|at| !is_own(at)) {
+                left.remove(at);
+            }
             for pair in series.pairs.iter().filter(|pair| is_own(&pair.event)) {
                 let was_likely = overlap.likely.remove(&pair.number);
                 if pair.is_revised {
@@ -181,29 +217,35 @@ impl<'a> Earlier<'a> {
                 continue;
             }
             let points = Vec::from_iter(events.iter().map(|at| self.events[*at].point));
-            let found = series::compare(&series.rows, &points, self.how.replaces);
-            let mut corrected = HashMap::new();
-            for (at, row) in found.events {
-                restated.insert(events[at], (row.line, row.is_new));
-                corrected.insert(points[at].time, (row.line, false));
-            }
+            let found = series::compare(&series.rows, &points, self.how);
+            restated.extend(found.events.iter().map(|(at, row)| (events[*at], (row.line, row.is_new))));
             let period = series::period(&series.rows);
-            for (at, point) in events.into_iter().zip(points) {
-                // A correction is taken back with the row that it corrects.
-                if let Some(row) = corrected.get(&point.time).filter(|_| point.is_negative) {
-                    restated.entry(at).or_insert(*row);
-                }
-                between.extend(period.contains(&point.time).then_some(at));
-            }
+            between.extend(events.into_iter().filter(|at| period.contains(&self.events[*at].point.time)));
+            is_reread |= found.is_reread;
             overlap.moved.extend(found.moved);
             overlap.changed.extend(found.changed);
         }
-        overlap.renamed =
-            Search { earlier: self, file: &file, restated: &restated, tenant, meters }.run(&open, overlap)?;
+        left.retain(|at| !restated.contains_key(at));
+        let (corrections, mut rest): (BTreeSet<_>, BTreeSet<_>) =
+            left.into_iter().partition(|at| self.events[*at].point.is_negative);
+        // A correction adds to the earlier corrections of its own series.
+        rest.extend(corrections.iter().filter(|at| !between.contains(*at)));
+        let (missing, found) = Search { earlier: self, file: &file, is_reread }.run(rest, &mut restated);
+        if !found.is_empty() {
+            overlap.missing = Missing { examples: self.examples(&found, open()?, tenant, meters)?, ..missing };
+        }
+        // A correction is taken back with the row that it corrects.
+        let place = |at: usize| (self.events[at].origin, &self.events[at].dimensions, self.events[at].point.time);
+        let dropped = restated.iter().filter(|(at, _)| !file.repeated.contains(at));
+        let lines: HashMap<_, _> = dropped.map(|(at, (line, _))| (place(*at), *line)).collect();
+        let corrections = corrections.into_iter().filter(|at| !file.has_other_ids(&self.events[*at]));
+        let corrections = corrections.filter(|at| file.shares_meter(&self.events[*at]) || between.contains(at));
+        restated.extend(corrections.filter_map(|at| Some((at, (*lines.get(&place(at))?, false)))));
         if self.how.replaces || !restated.is_empty() {
             let reverse = |(at, (line, _)): (&usize, &(u64, bool))| reversal(self.contents.get(*at)?, *line, meters);
             overlap.restated = Restated {
                 count: restated.len() as u64,
+                keys: restated.iter().filter(|(_, (_, is_new))| *is_new).map(|(at, _)| self.events[*at].key).collect(),
                 total: describe(&sum(restated.keys().map(|at| &self.events[*at]), meters), meters),
                 examples: self.examples(&restated, open()?, tenant, meters)?,
                 reversals: restated.iter().filter_map(reverse).collect(),
@@ -229,13 +271,13 @@ impl<'a> Earlier<'a> {
             let (paired, is_new) = (overlap.pairs.get(&number), overlap.is_new(number));
             let earlier = by_key.get(paired.unwrap_or(&row.key)).map(|at| (*at, &self.events[*at]));
             let series = file.series.entry(row.origin).or_default().entry(row.dimensions.clone()).or_default();
+            let is_sent = self.sent.contains(&row.key);
             if let Some((at, event)) = earlier {
-                file.repeated.insert(at);
+                // If both are counted, one must be taken back even if they are equal. That of another source must be named.
+                let is_own = !is_sent || event.has_source_of(&row);
+                file.repeated.extend(is_own.then_some(at));
                 file.lacks_ids |= event.has_other_id;
-                file.from_other_source.extend((!event.has_source_of(&row)).then_some(at));
-                // If both are counted, one must be taken back even if they are equal.
-                let is_sent = self.sent.contains(&row.key);
-                if self.how.replaces && (is_sent || row.is_version_of(event)) {
+                if self.how.replaces && is_own && (is_sent || row.is_version_of(event)) {
                     series.pairs.push(Pair { number, line, event: at, is_revised: is_sent || row.revises(event) });
                 }
             }
@@ -244,12 +286,17 @@ impl<'a> Earlier<'a> {
             for label in &row.labels {
                 file.foreign.remove(label);
             }
-            series.rows.push(Row { number, line, is_new, point: row.point });
+            series.rows.push(Row { number, line, is_new, is_sent, point: row.point });
+            file.readers.extend(row.readers().map(|reader| (row.origin, reader)));
+            if row.point.is_negative {
+                file.balances.add(&row);
+            }
             series.meters.extend(row.meters());
             series.corrections.extend((is_new && row.point.is_negative && !self.how.replaces).then_some(row));
         })?;
         file.foreign.retain(|(name, _)| names.contains(name));
         for (at, event) in self.events.iter().enumerate().filter(|(at, _)| !file.repeated.contains(at)) {
+            file.balances.add(event);
             let Some(all) = file.series.get_mut(&event.origin) else { continue };
             if let Some(series) = all.get_mut(&event.dimensions).filter(|_| event.former.is_empty()) {
                 series.events.push(at);
@@ -271,7 +318,12 @@ impl<'a> Earlier<'a> {
         let own = events().filter(|it| !it.labels.is_empty() && !it.labels.iter().any(is_foreign));
         let own: HashSet<_> = own.map(|it| it.point.time).collect();
         let is_beside = |time| own.contains(&time) || Some(time) <= repeated_until && !changed.contains(&time);
-        events().filter(|it| is_beside(it.point.time)).flat_map(|it| &it.labels).copied().filter(is_foreign).collect()
+        events()
+            .filter(|it| !it.is_raced && is_beside(it.point.time))
+            .flat_map(|it| &it.labels)
+            .copied()
+            .filter(is_foreign)
+            .collect()
     }
 
     /// The earlier rows of a series that still count, and that neither IDs nor meters tell apart from the file.
@@ -294,9 +346,9 @@ impl<'a> Earlier<'a> {
     }
 
     /// Describes some earlier rows, each beside the line that overlaps it.
-    pub fn examples(
+    fn examples(
         &self,
-        restated: &BTreeMap<usize, (u64, bool)>,
+        restated: &Overlapped,
         source: Source,
         tenant: &TenantId,
         meters: &[MeterSpec],
@@ -324,7 +376,7 @@ impl<'a> Earlier<'a> {
 
 impl Entry {
     /// `None` if no meter reads the event.
-    pub fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
+    fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
         Self::with_names(content, meters).map(|(entry, _)| entry)
     }
 
@@ -350,12 +402,13 @@ impl Entry {
             }
         }
         let time = nanos(attribute(content, "time")?)?;
-        let (id, has_id) = (content.key.id(), !is_derived(content.key.id()));
+        let has_id = !is_derived(content.key.id());
         let entry = Self {
             key: hash(&content.key),
             has_id,
             has_other_id: false,
-            unique_id: (has_id && id.parse::<u32>().is_err()).then(|| hash(&id)),
+            shares_unique_id: false,
+            is_raced: false,
             lacks_zone: !has_id && attribute(content, WRITTEN_TIME).is_none(),
             origin: hash(&(customer, attribute(content, "type"))),
             dimensions: names.iter().enumerate().map(field).collect(),
@@ -367,7 +420,6 @@ impl Entry {
                 written: attribute(content, WRITTEN_TIME).and_then(|it| nanos(&format!("{it}Z"))).unwrap_or(time),
                 is_date: has_only_date(content),
                 is_negative: quantities.iter().any(|quantity| *quantity < 0),
-                is_concurrent: false,
                 values: hash(&quantities),
             },
             quantities,
@@ -376,7 +428,7 @@ impl Entry {
     }
 
     /// The dimensions that tell this earlier row apart from a row of the file. One that only one of the two has does not.
-    pub fn differences(&self, row: &[Field]) -> impl Iterator<Item = Field> {
+    fn differences(&self, row: &[Field]) -> impl Iterator<Item = Field> {
         let differs = |own: &Field| row.iter().any(|other| other.0 == own.0 && other.1 != own.1);
         self.dimensions.iter().copied().filter(differs).filter(|own| !self.former.contains(own))
     }
@@ -409,6 +461,11 @@ impl Entry {
             true => !is_changed && differ_by_zone(self.point.time, earlier.point.time),
             false => is_changed,
         }
+    }
+
+    /// The meters that get a quantity from it. `None` stands for those that count events.
+    fn readers(&self) -> impl Iterator<Item = Option<usize>> {
+        self.meters().map(Some).chain(self.is_counted.then_some(None))
     }
 
     pub fn meters(&self) -> impl Iterator<Item = usize> {

@@ -1,16 +1,16 @@
 //! Decides which rows of earlier imports a file restates, within one series: the usage of one source, customer and type with the same
 //! dimensions. `restated.rs` sorts the rows into series. Here an *event* is a row of an earlier import that the file does not repeat.
 
-use super::overlap::{DAY, MINUTE, SECOND};
+use super::overlap::{Comparison, DAY, MINUTE, SECOND};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// Time zones differ by a multiple of `ZONE_STEP`, and by at most `MAX_ZONE_SHIFT`. Both are in nanoseconds.
 const ZONE_STEP: u128 = 15 * MINUTE;
 pub(super) const MAX_ZONE_SHIFT: u128 = MAX_EAST + MAX_WEST;
-pub(super) const HOUR: u128 = 60 * MINUTE;
+const HOUR: u128 = 60 * MINUTE;
 /// The largest distances of a zone from UTC.
-pub(super) const MAX_EAST: u128 = 14 * HOUR;
-pub(super) const MAX_WEST: u128 = 12 * HOUR;
+const MAX_EAST: u128 = 14 * HOUR;
+const MAX_WEST: u128 = 12 * HOUR;
 
 /// The parts of a row or an event that are compared. Times are in nanoseconds since 1970.
 #[derive(Clone, Copy)]
@@ -21,8 +21,6 @@ pub(super) struct Point {
     /// Its file had a date without a time.
     pub is_date: bool,
     pub is_negative: bool,
-    /// It came from another version of the file, which was imported at the same time.
-    pub is_concurrent: bool,
     /// The hash of its quantities.
     pub values: u64,
 }
@@ -32,6 +30,8 @@ pub(super) struct Row {
     pub line: u64,
     /// No counted event has its key or its values.
     pub is_new: bool,
+    /// It was counted in a race, and is compared as if it were not.
+    pub is_sent: bool,
     pub point: Point,
 }
 
@@ -69,13 +69,16 @@ pub(super) struct Found<'a> {
     pub moved: Vec<u64>,
     /// The numbers of the other new rows that overlap one.
     pub changed: Vec<u64>,
+    /// The earlier import read the same times in another zone.
+    pub is_reread: bool,
 }
 
-pub(super) fn compare<'a>(rows: &'a [Row], events: &[Point], replaces: bool) -> Found<'a> {
-    let (zones, mut found) = (Zones::of(rows, events), Found::default());
+pub(super) fn compare<'a>(rows: &'a [Row], events: &[Point], how: Comparison<'_>) -> Found<'a> {
+    let zones = if how.command.was.zone.is_some() { Zones::Reread } else { Zones::of(rows, events) };
     let is_moved = !matches!(zones, Zones::Same);
+    let mut found = Found { is_reread: matches!(zones, Zones::Reread), ..Found::default() };
     // A file of corrections adds to earlier corrections.
-    if !is_moved && !replaces && rows.iter().all(|row| row.point.is_negative) {
+    if !is_moved && !how.replaces && rows.iter().all(|row| row.point.is_negative) {
         return found;
     }
     let is_later_version = rows.iter().any(|row| !row.is_new);
@@ -87,7 +90,7 @@ pub(super) fn compare<'a>(rows: &'a [Row], events: &[Point], replaces: bool) -> 
     }
     let (mut shared, mut values) = (HashSet::new(), HashMap::<u64, u64>::new());
     for (at, event) in events.iter().enumerate() {
-        let own = zones.of_event(at, event, (is_later_version || event.is_concurrent) && period.contains(&event.time));
+        let own = zones.of_event(at, event, is_later_version && period.contains(&event.time));
         let mut own = own.into_iter().map(|slot| (slot, event.is_negative));
         if let Some((slot, row)) = own.find_map(|slot| slots.get_key_value(&slot)) {
             shared.extend([*slot, (Slot::Time(event.time), event.is_negative)]);

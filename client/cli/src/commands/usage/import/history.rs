@@ -1,0 +1,163 @@
+//! Reads the counted usage around a file's rows from the audit log, and runs each comparison on it.
+
+use super::concurrent;
+use super::erased::Erased;
+use super::events::Source;
+use super::marks::{Mark, marked};
+use super::overlap::{Compared, Comparison, Counted, Overlap, Survey, Usage, each_row, hash};
+use super::restated::{Earlier, Place};
+use super::reversal::Reversed;
+use super::rows::is_derived;
+use crate::declared::Cluster;
+use crate::exit::Failure;
+use futures::stream::{StreamExt, TryStreamExt, iter};
+use std::collections::{HashMap, HashSet};
+use tercet::{Error, OneCloud};
+use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
+use tercet_core::cloudevents;
+use tercet_core::content::Content;
+use tercet_core::ids::{EventKey, TenantId};
+
+/// How many customers' usage is requested concurrently.
+const AT_ONCE: usize = 16;
+
+/// The counted usage around a file's rows.
+struct History<'a> {
+    compared: HashMap<u64, Compared>,
+    /// The hashes of the keys that an earlier race has marked.
+    raced: HashSet<u64>,
+    counted: Counted,
+    earlier: Earlier<'a>,
+    erased: Erased,
+    has_erased: bool,
+    reversed: Reversed,
+}
+
+pub(super) async fn compare(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    how: Comparison<'_>,
+    open: impl Fn() -> Result<Source, Failure>,
+) -> Result<Overlap, Failure> {
+    let (client, survey) = (&cluster.client, Survey::of(open()?, tenant)?);
+    let asked = iter(&survey.near_days).map(|(customer, days)| {
+        let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
+        client.quorum("the usage that is counted", read)
+    });
+    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await {
+        Err(Error::Refused(problem)) if problem.code == "not_found" && !how.replaces => {
+            return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
+        }
+        parts => parts?,
+    };
+    parts.sort_unstable();
+    let empty = |reversed, raced| History {
+        raced,
+        earlier: Earlier::new(how),
+        reversed,
+        compared: HashMap::new(),
+        counted: Counted::default(),
+        erased: Erased::default(),
+        has_erased: false,
+    };
+    let mut history = empty(Reversed::default(), HashSet::new());
+    history.read(cluster, tenant, &survey, &parts).await?;
+    let reversed = history.reversed.clone();
+    let open = || open().map(|source| source.after(&reversed));
+    let raced = match how.before {
+        Some(_) => HashSet::new(),
+        None => concurrent::unsettled(cluster, tenant, &history.compared).await?,
+    };
+    // A reversal comes after its row in the log and changes the file's IDs, so both are read again. So are the rows of a race.
+    if !reversed.is_empty() || !raced.is_empty() {
+        history = empty(reversed.clone(), raced);
+        history.read(cluster, tenant, &Survey::of(open()?, tenant)?, &parts).await?;
+    }
+    let History { counted, mut earlier, erased, has_erased, compared, .. } = history;
+    if how.before.is_some() && compared.iter().all(|(key, it)| !it.is_raced || earlier.sent.contains(key)) {
+        return Ok(Overlap::default());
+    }
+    let own = how.command.source();
+    let sources = Vec::from_iter(earlier.sources().into_iter().filter(|source| *source != own));
+    let sources = marked(cluster, tenant, sources, |other| Mark::SeparateSources(own, other)).await?;
+    earlier.separate_sources = sources.into_iter().map(str::to_owned).collect();
+    let (meters, is_empty) = (counted.meters.clone(), counted.is_empty());
+    let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
+    erased.compare(cluster, tenant, open, how.replaces, &mut overlap).await?;
+    earlier.compare(open, tenant, &meters, &mut overlap)?;
+    let sent = earlier.sent;
+    if !sent.is_empty() {
+        let moved = overlap.moved.iter().filter(|_| !how.replaces);
+        let repeating: HashSet<_> = overlap.certain.iter().chain(&overlap.likely).chain(moved).copied().collect();
+        each_row(open()?, tenant, |number, _, row| {
+            overlap.doubled.extend((repeating.contains(&number) && sent.contains(&hash(&row.key))).then_some(number));
+        })?;
+    }
+    Ok(Overlap { is_incomplete: has_erased, is_compared: true, reversed, compared, sent, ..overlap })
+}
+
+impl History<'_> {
+    /// Reads the sorted `parts` of the audit log, without the reversals and the rows that are known to be reversed.
+    async fn read(
+        &mut self,
+        cluster: &Cluster<'_>,
+        tenant: &TenantId,
+        survey: &Survey,
+        parts: &[UsagePositions],
+    ) -> Result<(), Failure> {
+        let mut from = 0;
+        for &UsagePositions { from: start, to, .. } in parts {
+            from = start.max(from);
+            if from >= to {
+                continue;
+            }
+            let fetch = |cloud: OneCloud, from: Option<u64>| async move {
+                cloud.usage_events(tenant, from.unwrap_or(0), to).await
+            };
+            let next = |page: &UsageEvents| (page.next < to).then_some(page.next);
+            let mut pages = cluster.client.agreed_pages("the usage that is counted", Some(from), fetch, next);
+            while let Some(page) = pages.try_next().await? {
+                let page = page.into_inner();
+                self.erased.add(&survey.days, &page);
+                if self.counted.meters.is_empty() {
+                    self.counted.meters = page.meters;
+                }
+                for event in page.events.into_iter().filter_map(|it| content(tenant, it)) {
+                    if !self.reversed.add(&event.key) && !self.reversed.contains(event.key.source(), event.key.id()) {
+                        self.add(survey, event);
+                    }
+                }
+                self.has_erased |= page.erased > 0;
+                from = page.next;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, survey: &Survey, event: Content) {
+        let Some(usage) = Usage::of(&event, &[]).filter(|it| survey.is_near(&it.customer, it.time)) else {
+            return self.counted.add(survey, &event);
+        };
+        let (key, has_key, has_id) = (hash(&event.key), survey.has_key(&event.key), survey.marks.contains(&usage.id()));
+        let is_raced = self.earlier.how.before.map_or(self.raced.contains(&key), |it| !it.compared.contains_key(&key));
+        let is_in_file = has_key && (is_derived(event.key.id()) || survey.marks.contains(&usage.version(&event)));
+        self.compared.insert(key, Compared { key: usage.key, customer: usage.customer, time: usage.time, is_raced });
+        if is_raced && is_in_file {
+            self.earlier.sent.insert(key);
+            return;
+        }
+        self.counted.add(survey, &event);
+        self.earlier.add(Place { has_key, has_id, is_raced }, &self.counted.meters, event);
+    }
+}
+
+fn content(tenant: &TenantId, event: UsageEvent) -> Option<Content> {
+    Some(Content {
+        tenant: tenant.clone(),
+        key: EventKey::new(event.source, event.id).ok()?,
+        attributes: event.attributes.into_iter().collect(),
+        content_type: cloudevents::JSON_TYPE.into(),
+        payload: event.data.into_bytes(),
+        supersedes: None,
+    })
+}

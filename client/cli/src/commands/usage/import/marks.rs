@@ -1,0 +1,67 @@
+//! Records what later imports must know, as events that no meter reads. A mark is only its key, so it outlasts a retention, and two
+//! imports that write it do not conflict. The derivation of the keys must never change.
+
+use super::rows::fingerprint;
+use crate::declared::Cluster;
+use crate::exit::{Failure, REFUSED};
+use serde_json::json;
+use tercet::import::{Prepared, Reuse};
+use tercet::sign::Signer;
+use tercet_core::ids::{EventKey, TenantId};
+
+const SOURCE: &str = "/usage-import";
+const TYPE: &str = "usage-import.mark";
+
+#[derive(Clone, Copy)]
+pub(super) enum Mark<'a> {
+    /// `--count-again` has declared that these two sources report different usage.
+    SeparateSources(&'a str, &'a str),
+    /// Some rows of this customer are marked as `Raced`. The rows of other customers need no lookup.
+    RacedCustomer(&'a str),
+    /// This row was counted while two imports overlapped.
+    Raced(&'a EventKey),
+    /// A flag has since decided about this row.
+    Settled(&'a EventKey),
+}
+
+impl Mark<'_> {
+    fn key(self) -> EventKey {
+        let (kind, about) = match self {
+            Self::SeparateSources(one, other) => ("separate-sources", json!([one.min(other), one.max(other)])),
+            Self::RacedCustomer(customer) => ("raced-customer", json!(customer)),
+            Self::Raced(row) => ("raced", json!([row.source(), row.id()])),
+            Self::Settled(row) => ("settled", json!([row.source(), row.id()])),
+        };
+        EventKey::new(SOURCE, format!("{kind}-{}", hex::encode(fingerprint(&about)))).expect("the key is short")
+    }
+}
+
+/// Returns the `items` whose mark exists.
+pub(super) async fn marked<'a, T: Copy>(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    items: Vec<T>,
+    mark: impl Fn(T) -> Mark<'a>,
+) -> Result<Vec<T>, Failure> {
+    let keys = Vec::from_iter(items.iter().map(|item| mark(*item).key()));
+    let taken = cluster.client.taken_keys(tenant, &Vec::from_iter(&keys)).await?;
+    Ok(items.into_iter().zip(taken).filter_map(|(item, is_taken)| is_taken.then_some(item)).collect())
+}
+
+pub(super) async fn write(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    signer: &Signer,
+    marks: Vec<Mark<'_>>,
+) -> Result<(), Failure> {
+    let event = |mark: Mark<'_>| {
+        let event = json!({ "specversion": "1.0", "source": SOURCE, "id": mark.key().id(), "type": TYPE });
+        Prepared::new(tenant, 0, &event.to_string()).expect("a mark is a valid event")
+    };
+    if marks.is_empty()
+        || super::send_all(cluster, signer, marks.into_iter().map(event).collect(), Reuse::Exists).await?
+    {
+        return Ok(());
+    }
+    Err(Failure::new(REFUSED, "the overlap could not be recorded; see the lines above"))
+}
