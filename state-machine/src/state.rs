@@ -226,13 +226,11 @@ impl Phases<'_> {
     /// changed.
     fn settle(&mut self, wall: Option<WallMillis>) -> Result<Vec<Effect>, Broken> {
         let tx = &mut self.tx;
-        let mut register = Round::begin(&mut self.domains.register, tx, &Declarable)?;
+        let mut register = Round::begin(&mut self.domains.register, tx, &Declarable, wall)?;
         if register.is_idle() && !settle_levels(tx, &mut register)? {
             return Ok(Vec::new());
         }
-        if let Some(at) = wall {
-            register.write_link(tx, at)?;
-        }
+        register.write_link(tx)?;
         loop {
             register.vote(tx)?;
             let has_motion = settle_levels(tx, &mut register)?;

@@ -15,13 +15,11 @@ use crate::base::rejection::Answer;
 use crate::base::rules::REISSUES_SINCE;
 use crate::base::time::WallMillis;
 use crate::finality::ledger::Ledger;
-use crate::register::{self, Register, objects::Object};
+use crate::register::{self, Register, objects::Object, restore};
 use serde::{Deserialize, Serialize};
 
 /// The kind of the object whose spec is a `ReleaseSpec`.
 pub const RELEASE: &str = "invoice-release";
-/// This many renewals between two cuts count as a restore. With one, nothing is lost.
-const RESTORE_RENEWALS: u64 = 2;
 
 /// The months that do not close until they are released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +71,7 @@ pub fn open_month(records: &dyn Records, height: u64, time: WallMillis) -> Resul
 /// The hold that is in force at a register height.
 pub fn at(records: &dyn Records, height: u64) -> Result<Option<Hold>, Broken> {
     let Some(last) = last_cut(records, height)? else { return Ok(None) };
-    if renewals(records, &last)? < RESTORE_RENEWALS {
+    if !restore::lies_between(0, block(records, &last)?) {
         return Ok(None);
     }
     let release = register::object_at(records, &ObjectId::new(RELEASE, SETTINGS), height)?;
@@ -84,7 +82,7 @@ pub fn at(records: &dyn Records, height: u64) -> Result<Option<Hold>, Broken> {
 /// The hold under which an object's version was written, even if that was before the first cut after the restore.
 pub(super) fn of(records: &dyn Records, object: &Object) -> Result<Option<Hold>, Broken> {
     match at(records, object.height)? {
-        None if renewals(records, object)? >= RESTORE_RENEWALS => {
+        None if restore::lies_between(0, block(records, object)?) => {
             last_cut(records, object.height)?.map_or(Ok(None), |before| started(records, &before, object))
         }
         held => Ok(held),
@@ -93,7 +91,7 @@ pub(super) fn of(records: &dyn Records, object: &Object) -> Result<Option<Hold>,
 
 /// Whether the next block that this cloud writes could be the first one after a restore.
 pub fn may_start(ledger: &Ledger, register: &Register) -> bool {
-    renewals_in(ledger.cloud().renewals_floor()) >= renewals_in(register.head().place.number) + RESTORE_RENEWALS
+    restore::lies_between(register.head().place.number, ledger.cloud().renewals_floor())
 }
 
 /// Finds the first cut after `before`, up to `last`, that starts a hold. Block numbers never fall, so the search skips
@@ -116,16 +114,11 @@ fn started(records: &dyn Records, before: &Object, next: &Object) -> Result<Opti
 
 fn is_due_after_renewals(records: &dyn Records, before: &Object, later: &Object) -> Result<bool, Broken> {
     Ok(later.time >= Month::open_at(before.time).closes_at()
-        && renewals(records, later)? >= renewals(records, before)? + RESTORE_RENEWALS)
+        && restore::lies_between(block(records, before)?, block(records, later)?))
 }
 
-fn renewals(records: &dyn Records, object: &Object) -> Result<u64, Broken> {
-    Ok(object.block_number(records)?.map_or(0, renewals_in))
-}
-
-/// The number of renewals before a block (ordering.md, "Byzantine and renewed clouds").
-fn renewals_in(block_number: u64) -> u64 {
-    block_number >> u32::BITS
+fn block(records: &dyn Records, object: &Object) -> Result<u64, Broken> {
+    Ok(object.block_number(records)?.unwrap_or(0))
 }
 
 fn last_cut(records: &dyn Records, height: u64) -> Result<Option<Object>, Broken> {

@@ -7,7 +7,7 @@ use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
 use super::order::{self, Known};
 use super::{
     CHANGES, Command, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE,
-    expiry, motion, rules, values,
+    expiry, motion, restore, rules, values,
 };
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
@@ -363,9 +363,12 @@ impl Register {
 
     /// Votes for the lowest-numbered valid block, skipping those whose vote is delayed because they omit a long-waiting
     /// change. Returns whether this cloud voted.
-    pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<bool, Broken> {
+    pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, now: Option<WallMillis>) -> Result<bool, Broken> {
         for (place, written) in self.votable(tx, &self.known(tx)?)? {
-            if self.fits(tx, kinds, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
+            if self.fits(tx, kinds, &place, &written)?
+                && restore::allows(tx, place.number, &written.link, now)?
+                && self.waits_until(tx, &written)?.is_none()
+            {
                 return events::confirm(tx, &own(LINKS), &link::key(place.number), &place.link);
             }
         }
@@ -374,7 +377,7 @@ impl Register {
 
     /// The blocks that this cloud may vote for (ordering.md, rules 1 and 2): those numbered above all that it has voted
     /// for, whose parent is the highest block with a quorum of votes.
-    fn votable(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Vec<(Place, Written)>, Broken> {
+    pub(super) fn votable(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Vec<(Place, Written)>, Broken> {
         let Some(me) = tx.ledger.genesis.position(&tx.ledger.me).filter(|_| tx.ledger.may_vote()) else {
             return Ok(Vec::new());
         };

@@ -32,6 +32,7 @@ pub mod motion;
 pub mod objects;
 pub mod order;
 mod read;
+pub(crate) mod restore;
 mod rights;
 pub mod roots;
 mod round;
@@ -51,7 +52,7 @@ pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, spec, version,
     why, written,
 };
-pub(crate) use read::{created_at, held_since, is_sealed, latest_rules, rules_of};
+pub(crate) use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules, rules_of};
 pub use read::{object_at, objects_under};
 pub use rights::{delegates, is_signed_by_roots};
 pub(crate) use round::Round;

@@ -3,7 +3,7 @@
 
 use super::advance::effect;
 use super::apply::{Register, named_secrets};
-use super::{Changed, Effect, Fact, Kinds, LINKS, MOTIONS, rules};
+use super::{Changed, Effect, Fact, Kinds, LINKS, MOTIONS, restore, rules};
 use crate::base::records::Broken;
 use crate::base::time::WallMillis;
 use crate::domains::scope::Facts;
@@ -12,6 +12,8 @@ use crate::finality::ledger::{self, Tx};
 pub(crate) struct Round<'a> {
     register: &'a mut Register,
     kinds: &'a dyn Kinds,
+    /// This cloud's wall clock, if the command carries it.
+    wall: Option<WallMillis>,
     /// How many of this command's facts (`tx.facts`) the register has already scanned for newly accepted events.
     noticed: usize,
     changed: Changed,
@@ -19,7 +21,12 @@ pub(crate) struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Starts the register's work after a command: records the changes, blocks and votes that arrived with the command.
-    pub fn begin(register: &'a mut Register, tx: &mut Tx<'_>, kinds: &'a dyn Kinds) -> Result<Self, Broken> {
+    pub fn begin(
+        register: &'a mut Register,
+        tx: &mut Tx<'_>,
+        kinds: &'a dyn Kinds,
+        wall: Option<WallMillis>,
+    ) -> Result<Self, Broken> {
         if std::mem::take(&mut register.index.knows_more_kinds) {
             let learnt = rules::learnt(tx.records)?;
             for (change, waiting) in &mut register.waiting {
@@ -29,7 +36,7 @@ impl<'a> Round<'a> {
         let mut noticed = 0;
         register.notice(tx, kinds, &mut noticed)?;
         register.wake_if_due(tx);
-        Ok(Self { register, kinds, noticed, changed: Changed::new() })
+        Ok(Self { register, kinds, wall, noticed, changed: Changed::new() })
     }
 
     /// Whether the command left the register with nothing to do.
@@ -38,14 +45,14 @@ impl<'a> Round<'a> {
     }
 
     /// Writes the register's next block if it is this cloud's turn to do so.
-    pub fn write_link(&mut self, tx: &mut Tx<'_>, at: WallMillis) -> Result<(), Broken> {
-        self.register.write(tx, self.kinds, at)
+    pub fn write_link(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
+        self.wall.map_or(Ok(()), |at| self.register.write(tx, self.kinds, at))
     }
 
     /// Votes for every block that this cloud may vote for now.
     pub fn vote(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
         self.register.notice(tx, self.kinds, &mut self.noticed)?;
-        while self.register.vote(tx, self.kinds)? {}
+        while self.register.vote(tx, self.kinds, self.wall)? {}
         Ok(())
     }
 
@@ -73,14 +80,19 @@ impl<'a> Round<'a> {
 
     /// Schedules the register's next timer tick (`Command::Go`), and returns the objects that changed.
     pub fn finish(self, tx: &Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
-        let Self { register, kinds, changed, .. } = self;
+        let Self { register, kinds, wall, changed, .. } = self;
         register.index.has_work = false;
         let expiry = register.expire(tx)?;
         // Only a waiting change makes this cloud write a block or delay a vote.
         let known = if register.waiting.is_empty() { Vec::new() } else { register.known(tx)? };
         let turn = register.turn(tx, &known)?.map(|turn| turn.from);
-        let behind = (register.index.is_behind || register.has_to_learn(tx.records)?).then_some(tx.ledger.now());
-        register.due = [turn, register.held_back(tx, &known)?, behind, expiry].into_iter().flatten().min();
+        // A vote on the first block after a restore needs the wall clock, which the next tick carries.
+        let needs_clock = wall.is_none()
+            && restore::follows(tx, register.head().place)?
+            && !register.votable(tx, &register.known(tx)?)?.is_empty();
+        let is_due = needs_clock || register.index.is_behind || register.has_to_learn(tx.records)?;
+        let at_once = is_due.then_some(tx.ledger.now());
+        register.due = [turn, register.held_back(tx, &known)?, at_once, expiry].into_iter().flatten().min();
         changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
     }
 }

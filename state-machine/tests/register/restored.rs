@@ -2,6 +2,8 @@
 
 use super::cluster::learn;
 use super::*;
+use tercet_core::rules::REISSUES_SINCE;
+use tercet_core::time::DAY_MS;
 
 #[test]
 fn clouds_that_have_only_their_own_votes_back_write_no_link() {
@@ -40,4 +42,40 @@ fn clouds_that_have_only_their_own_votes_back_write_no_link() {
     let change = register.put("gcp", "ann", "account", "a3", json!({}));
     register.settle(&["azure", "gcp"]);
     assert_eq!(register.refusal("azure", &change), None);
+}
+
+#[test]
+fn one_cloud_cannot_give_the_first_block_after_a_restore_an_old_number_day_or_rules() {
+    for old in ["nothing", "number", "day", "rules"] {
+        let mut register = Register::default();
+        NAMES.iter().for_each(|at| learn(&mut register, at, REISSUES_SINCE - 1));
+        register.clouds.passed += DAY_MS;
+        let change = register.change("ann", "aws", &[("account", "cat", json!({}))]).content();
+        let id: Hash = change.key.id().parse().unwrap();
+        let written_at = WallMillis(if old == "day" { DAY_MS - 1 } else { DAY_MS });
+        let write = |register: &mut Register| {
+            let signature = Some(TenantSignature::sign(&register.clouds.fed, &change.hash(), &key("ann")));
+            let items = vec![Submission { content: change.clone(), signature }];
+            let size = register.clouds.clouds["aws"].1.own_size();
+            register.clouds.must("aws", Command::Events(events::Command::Submit { created_at: written_at, items }));
+            assert_eq!(register.clouds.clouds["aws"].1.own_size(), size + 2, "aws votes for the change and its block");
+        };
+        if old != "rules" {
+            learn(&mut register, "aws", REISSUES_SINCE);
+        }
+        if old == "number" {
+            write(&mut register);
+        }
+        register.clouds.restore_all(&register.clouds.back_up("aws"));
+        NAMES[1..].iter().for_each(|at| learn(&mut register, at, REISSUES_SINCE));
+        register.clouds.exchange(&NAMES);
+        if old != "number" {
+            write(&mut register);
+            register.clouds.exchange(&NAMES);
+        }
+        register.settle(&NAMES[1..]);
+        let Some(Progress::Done(outcome)) = register.progress("gcp", &id) else { panic!("old {old}: not executed") };
+        assert_eq!(outcome.time == written_at, old == "nothing", "old {old}: whether the block of aws is in force");
+        assert!(outcome.time.0 >= DAY_MS && outcome.place.number >> 32 == 3, "old {old}: {outcome:?}");
+    }
 }

@@ -8,7 +8,7 @@ use crate::base::time::WallMillis;
 use crate::billing::calendar::{Day, Month};
 use crate::billing::hold;
 use crate::billing::objects::parse;
-use crate::register::{self, objects::Object};
+use crate::register::{self, objects::Object, restore};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
@@ -126,7 +126,10 @@ pub(super) fn versions<T: DeserializeOwned>(
     let (mut found, mut deleted, mut first_month) = (Vec::<Version<T>>::new(), None, Month(0));
     for number in 1..=newest {
         let object = version(records, id, number)?;
-        let (day, held) = (Day::of(object.time), hold::of(records, &object)?.map(|hold| hold.month));
+        let (day, (block, rules)) = (Day::of(object.time), register::block_and_rules(records, &object.change)?);
+        // Finding a hold takes several reads, and there is none before the first restore.
+        let may_be_held = block.is_none_or(|block| restore::lies_between(0, block));
+        let held = if may_be_held { hold::of(records, &object)?.map(|hold| hold.month) } else { None };
         let open = held.unwrap_or(Month::open_at(object.time));
         let Some(spec) = parse(id, Some(&object))? else {
             (deleted, given) = (found.last_mut().map(|last| *last.last_day.get_or_insert(day)), None);
@@ -135,8 +138,7 @@ pub(super) fn versions<T: DeserializeOwned>(
         if asked(&spec).is_some() && asked(&spec) != given.map(|(from, _)| from) {
             given = asked(&spec).map(|from| (from, day));
         }
-        let (rules, is_creation) =
-            (register::rules_of(records, &object.change)?, created.is_none() || deleted.is_some());
+        let is_creation = created.is_none() || deleted.is_some();
         let is_old = rules >= PERIODS_SINCE && given.is_some_and(|(from, on)| from <= day && on < day);
         let dated = asked(&spec).filter(|from| !is_old && (from.month() >= open || first_month >= open));
         let from = if is_creation {
