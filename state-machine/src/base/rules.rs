@@ -122,3 +122,5 @@ pub const REISSUES_SINCE: u32 = 10;
 /// From this version of the register rules, a customer's terms are a list of dated periods, and a credit allows for the
 /// discounts of the invoice that it corrects.
 pub const PERIODS_SINCE: u32 = 10;
+/// From this version of the register rules, a writer ignores one cloud's votes on block numbers far above the others'.
+pub const FAR_VOTES_SINCE: u32 = 10;

@@ -107,7 +107,8 @@ fn search(records: &dyn Records, before: &Object, last: &Object) -> Result<Optio
 /// The hold that starts between the cut `before` and the block that wrote `next`.
 fn started(records: &dyn Records, before: &Object, next: &Object) -> Result<Option<Hold>, Broken> {
     let is_held = is_due_after_renewals(records, before, next)?
-        && register::rules_of(records, &next.change)? >= REISSUES_SINCE
+        && register::rules_of(records, &next.change)?.max(register::rules_of(records, &before.change)?)
+            >= REISSUES_SINCE
         && first_height(records)?.is_some_and(|first| first <= before.height);
     Ok(is_held.then_some(Hold { month: Month::open_at(before.time), cut: before.version + 1, since: before.time }))
 }

@@ -1,5 +1,5 @@
-//! Checks the first block after a restore. Its number, time and rules decide whether invoices are held, so its writer
-//! must not choose them alone. None of the three can fall in a later block.
+//! Checks the first block after a restore. Its number and time decide whether invoices are held, so its writer must not
+//! choose them alone. Neither can fall in a later block.
 
 use super::link::{Link, Place};
 use super::rules;
@@ -26,7 +26,5 @@ pub(super) fn follows(tx: &Tx<'_>, parent: Place) -> Result<bool, Broken> {
 /// due at midnight, so it is enough to compare days.
 pub(super) fn allows(tx: &Tx<'_>, number: u64, link: &Link, now: Option<WallMillis>) -> Result<bool, Broken> {
     Ok(!follows(tx, link.parent)?
-        || (lies_between(link.parent.number, number)
-            && link.rules >= REISSUES_SINCE
-            && now.is_some_and(|now| link.time.0 / DAY_MS >= now.0 / DAY_MS)))
+        || (lies_between(link.parent.number, number) && now.is_some_and(|now| link.time.0 / DAY_MS >= now.0 / DAY_MS)))
 }

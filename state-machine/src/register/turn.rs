@@ -7,9 +7,10 @@ use super::link::{Link, Place};
 use super::objects::{LINKS, key_of_link};
 use super::order::{Known, tip};
 use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, rules, values};
+use crate::base::genesis::CLOUDS;
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
-use crate::base::rules::{BRANCH_RESULTS_SINCE, RESTORED_SINCE};
+use crate::base::rules::{BRANCH_RESULTS_SINCE, FAR_VOTES_SINCE, RESTORED_SINCE};
 use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
@@ -34,6 +35,17 @@ pub(super) struct Turn {
     rivals: Vec<Place>,
 }
 
+/// Ignores the blocks by which one other cloud is far ahead, once half of the numbers allowed above `base` are used. A
+/// single vote on the last of them would otherwise leave none to write. A quorum does not need that cloud.
+fn drop_far_votes(above: &mut Vec<&Known>, base: u64, me: usize) {
+    let highest = |cloud: usize| above.iter().rfind(|it| it.votes[cloud].is_some()).map_or(base, |it| it.place.number);
+    if above.last().is_some_and(|link| link.place.number > base + MAX_JUMP / 2) {
+        let lower_peer = (0..CLOUDS).filter(|cloud| *cloud != me).map(highest).min().unwrap_or(base);
+        let limit = lower_peer.max(highest(me)).max(base) + u64::from(MAX_IN_A_ROW);
+        above.retain(|link| link.place.number <= limit);
+    }
+}
+
 impl Register {
     /// Plans this cloud's next block. Returns `None` if there is nothing to write, or this cloud may not write now.
     pub(super) fn turn(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Turn>, Broken> {
@@ -54,7 +66,13 @@ impl Register {
         let me = genesis.position(&tx.ledger.me).unwrap_or(0);
         let last = self.writer(tx, tip)?.unwrap_or(0);
         let mut rank = ((me + genesis.voters.len() - last) % genesis.voters.len()) as u64;
-        let above: Vec<&Known> = known.iter().filter(|link| link.place.number > tip.number).collect();
+        // A renewed cloud has forgotten its votes. Link numbers restart above all earlier ones after each renewal, so
+        // that the cloud cannot vote twice on one number (ordering.md, rule 1).
+        let base = tip.number.max(tx.ledger.cloud().renewals_floor());
+        let mut above: Vec<&Known> = known.iter().filter(|link| link.place.number > tip.number).collect();
+        if rules::learnt(tx.records)? >= FAR_VOTES_SINCE {
+            drop_far_votes(&mut above, base, me);
+        }
         let numbers = above.iter().map(|link| link.place.number).collect::<BTreeSet<_>>().len() as u32;
         let mut in_a_row = 0;
         for link in above.iter().rev() {
@@ -88,10 +106,7 @@ impl Register {
             && !mutant!(LinkWrittenWithoutHistory);
         let from = if may_have_forgotten { from.max(tx.ledger.now().0 + TURN_MS) } else { from };
         let highest = above.last().map_or(tip.number, |link| link.place.number);
-        // A renewed cloud has forgotten its votes. Link numbers restart above all earlier ones after each renewal, so
-        // that the cloud cannot vote twice on one number (ordering.md, rule 1).
-        let floor = tx.ledger.cloud().renewals_floor();
-        let (next, base) = (highest.max(floor) + 1, tip.number.max(floor));
+        let next = highest.max(base) + 1;
         // A successor cannot vote on a number that its predecessor voted on, so such numbers are skipped. Half of the
         // allowed jump stays free for collisions.
         let mut number = next;

@@ -45,10 +45,10 @@ fn clouds_that_have_only_their_own_votes_back_write_no_link() {
 }
 
 #[test]
-fn one_cloud_cannot_give_the_first_block_after_a_restore_an_old_number_day_or_rules() {
-    for old in ["nothing", "number", "day", "rules"] {
+fn one_cloud_cannot_give_the_first_block_after_a_restore_an_old_number_or_day() {
+    for old in ["nothing", "number", "day"] {
         let mut register = Register::default();
-        NAMES.iter().for_each(|at| learn(&mut register, at, REISSUES_SINCE - 1));
+        NAMES.iter().for_each(|at| learn(&mut register, at, REISSUES_SINCE));
         register.clouds.passed += DAY_MS;
         let change = register.change("ann", "aws", &[("account", "cat", json!({}))]).content();
         let id: Hash = change.key.id().parse().unwrap();
@@ -60,9 +60,6 @@ fn one_cloud_cannot_give_the_first_block_after_a_restore_an_old_number_day_or_ru
             register.clouds.must("aws", Command::Events(events::Command::Submit { created_at: written_at, items }));
             assert_eq!(register.clouds.clouds["aws"].1.own_size(), size + 2, "aws votes for the change and its block");
         };
-        if old != "rules" {
-            learn(&mut register, "aws", REISSUES_SINCE);
-        }
         if old == "number" {
             write(&mut register);
         }

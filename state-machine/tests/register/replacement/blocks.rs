@@ -35,10 +35,36 @@ fn assert_same_results(register: &mut Register) {
 
 /// gcp shows aws votes on the first block numbers of its successor's range.
 fn vote_ahead(register: &mut Register, count: u64) {
+    vote_on(register, FIRST..FIRST + count, &["aws"]);
+}
+
+fn vote_on(register: &mut Register, numbers: std::ops::Range<u64>, shown_to: &[&str]) {
     let (clouds, links) = (&mut register.clouds, TenantId::new(register::LINKS).unwrap());
     let tag = |number| state(clouds, "gcp").tag(&links, &register::link::key(number)).unwrap();
-    let chunk = extended(clouds, "gcp", (FIRST..FIRST + count).map(tag).map(invented_vote));
-    assert!(matches!(clouds.ingest("aws", chunk), Some(ChunkOutcome::Extended { .. })));
+    let chunk = extended(clouds, "gcp", numbers.map(tag).map(invented_vote));
+    for label in shown_to {
+        assert!(matches!(clouds.ingest(label, chunk.clone()), Some(ChunkOutcome::Extended { .. })));
+    }
+}
+
+#[test]
+fn one_clouds_vote_on_the_last_allowed_block_number_stops_the_register_only_before_rules_10() {
+    for ahead in [256..257, 1..600] {
+        let mut register = Register::default();
+        NAMES.iter().for_each(|at| learn(&mut register, at, 9));
+        let tip = change(&mut register, &NAMES, "dan");
+        vote_on(&mut register, tip + ahead.start..tip + ahead.end, &PEERS);
+        let waiting = register.put("aws", "ann", "account", "eve", json!({}));
+        for _ in 0..3 {
+            PEERS.iter().for_each(|at| register.pass(at, 20_000));
+            register.clouds.exchange(&PEERS);
+        }
+        assert!(state(&register.clouds, "aws").register().is_waiting(&waiting));
+        PEERS.iter().for_each(|at| learn(&mut register, at, 10));
+        register.settle(&PEERS);
+        assert_eq!(register.refusal("azure", &waiting), None);
+        change(&mut register, &PEERS, "fay");
+    }
 }
 
 #[test]
