@@ -48,6 +48,14 @@ fn used(cluster: &Cluster, customer: &str, month: &str) -> u64 {
     report["revenue"].as_str().unwrap().parse().unwrap()
 }
 
+/// A row with n=5, as an earlier release imported it.
+fn old_row(customer: &str, time: &str) -> serde_json::Value {
+    let hash = tercet_core::wire::sha256(json!(["u", customer, time, [["n", "5"]]]).to_string().as_bytes());
+    let id = format!("{:032x}-1", u128::from_be_bytes(*hash.0.first_chunk().unwrap()));
+    json!({ "specversion": "1.0", "id": id, "source": format!("/usage/u/{customer}"), "type": "u",
+            "subject": customer, "time": time, "data": { "n": 5 } })
+}
+
 #[test]
 fn a_grown_row_stops_the_import_until_a_flag_replaces_or_adds() {
     let cluster = start();
@@ -79,7 +87,7 @@ fn another_zone_stops_the_import_and_replacing_moves_the_usage_to_its_month() {
     // Moved by an hour, one row of b becomes the other.
     let file = "customer,time,n a,2024-03-01T00:30,7 a,2024-03-31T12:00,9 b,2024-03-01T00:00,5 b,2024-03-01T01:00,5";
     import(&cluster, &format!("{file} c,2024-03-05T10:01,1 c,2024-03-05T10:02,2"), "").ok();
-    assert!(refusal(&cluster, file, "--zone Europe/Berlin").contains("3 of the rows overlap"));
+    assert!(refusal(&cluster, file, "--zone Europe/Berlin").contains("4 of the rows overlap"));
     assert_eq!(import(&cluster, file, "--zone Europe/Berlin --skip-counted --dry-run").ok().json()["new"], 0);
     import(&cluster, file, "--zone Europe/Berlin --replace").ok();
     let months = |customer| ["2024-02", "2024-03"].map(|month| used(&cluster, customer, month));
@@ -93,6 +101,80 @@ fn another_zone_stops_the_import_and_replacing_moves_the_usage_to_its_month() {
     assert!(like_midnight.contains("look like counted usage"), "{like_midnight}");
     let next_hour = "customer,time,n a,2024-03-31T13:00,9";
     assert_eq!(import(&cluster, next_hour, "--zone Europe/Berlin --dry-run").ok().json()["new"], 1);
+}
+
+#[test]
+fn adjacent_files_keep_their_total_while_each_moves_to_another_zone() {
+    let cluster = start_with_models();
+    let times = ["01T22", "01T23", "02T00", "02T01", "02T02", "02T03"];
+    for (customer, quantities) in [("a", &[1, 5, 5, 2][..]), ("b", &[5; 6]), ("c", &[1, 2, 3, 4])] {
+        let rows =
+            Vec::from_iter(times.iter().zip(quantities).map(|(at, n)| format!("{customer},2024-03-{at}:00,x,{n}")));
+        let files = Vec::from_iter(rows.chunks(2).map(|rows| format!("customer,time,model,n {}", rows.join(" "))));
+        import(&cluster, &format!("customer,time,model,n {}", rows.join(" ")), "").ok();
+        assert!(refusal(&cluster, &files[0], "--zone=-01:00").contains("2 of the rows overlap"));
+        // The first two rounds move each file onto the next one, and the third moves it away.
+        for (zone, order) in [("-01:00", [0, 1, 2]), ("+01:00", [2, 1, 0]), ("UTC", [2, 1, 0])] {
+            for file in order.into_iter().filter_map(|at| files.get(at)) {
+                for (flag, rows) in [("", 2), ("--dry-run", 0)] {
+                    let report = import(&cluster, file, &format!("--zone={zone} --replace {flag}")).ok().json();
+                    assert_eq!([&report["new"], &report["replaced"]], [rows; 2], "{zone} {file}");
+                }
+            }
+            assert_eq!(used(&cluster, customer, "2024-03"), quantities.iter().sum::<u64>());
+        }
+    }
+    let in_local_time = "customer,time,model,n a,2024-03-01T23:00,x,1 a,2024-03-02T00:00,x,5";
+    assert_eq!(import(&cluster, in_local_time, "--zone=+01:00").ok().json()["new"], 0);
+}
+
+#[test]
+fn adjacent_files_of_an_earlier_release_move_only_once_their_zone_is_named() {
+    let cluster = start();
+    let events = json!([10, 11, 12, 13].map(|hour| old_row("a", &format!("2024-03-01T{hour}:00:00Z"))));
+    cluster.cli().run(&["usage", "import", &write(&cluster, "old.json", events.to_string())]).ok();
+    for hour in [10, 12] {
+        let file = format!("customer,time,n a,2024-03-01T{hour}:00,5 a,2024-03-01T{}:00,5", hour + 1);
+        assert!(refusal(&cluster, &file, "--zone=-01:00 --replace").contains("--was-zone"));
+        for (flag, rows) in [("--was-zone UTC", 2), ("", 0)] {
+            let report = import(&cluster, &file, &format!("--zone=-01:00 --replace {flag}")).ok().json();
+            assert_eq!([&report["new"], &report["replaced"]], [rows; 2]);
+            assert_eq!(used(&cluster, "a", "2024-03"), 20);
+        }
+    }
+}
+
+#[test]
+fn removed_rows_get_a_warning_whose_flags_take_them_back() {
+    let cluster = start_with_models();
+    for (customer, column) in [("a", "note"), ("b", "id")] {
+        let rows =
+            ["01,x,10,p", "09,x,1,q", "05,x,4,r", "06,x,-1,s", "05,y,3,t"].map(|it| format!("{customer},2024-03-{it}"));
+        let file = |count: usize| format!("customer,date,model,n,{column} {}", rows[..count].join(" "));
+        import(&cluster, &file(5), "").ok();
+        for (count, flag, total) in [(4, "--was 'model=y'", 14), (2, "--drop-missing", 11)] {
+            let report = import(&cluster, &file(count), "--replace").ok().json();
+            let flags = report["warnings"][0].as_str().unwrap().split_once("; ").unwrap().1;
+            assert!(flags.contains(flag), "{report}");
+            import(&cluster, &file(count), &flags.trim_end_matches("takes them back").replace('\'', "")).ok();
+            assert_eq!(used(&cluster, customer, "2024-03"), total);
+        }
+    }
+}
+
+#[test]
+fn a_repeat_warns_of_an_overlap_that_no_import_has_recorded() {
+    let cluster = start_with_models();
+    for (customer, other) in [("a", "10:00,x,9"), ("b", "11:00,x,9"), ("c", "10:00,y,3")] {
+        let (file, flag) = ("time,model,n 2024-03-10T10:00,x,3 2024-03-10T12:00,x,4", format!("--customer {customer}"));
+        import(&cluster, file, &flag).ok();
+        // This leaves the same events as a race whose last import is killed.
+        import(&cluster, &format!("time,model,n 2024-03-10T{other}"), &format!("{flag} --count-again")).ok();
+        for skip in ["", "--skip-counted"] {
+            let report = import(&cluster, file, &format!("{flag} {skip}")).ok().json();
+            assert!(report["warnings"].to_string().contains("takes them back"), "{report}");
+        }
+    }
 }
 
 #[test]
@@ -122,6 +204,7 @@ fn erased_rows_and_counted_events_are_not_replaced() {
     let calls =
         ["usage", "import", &write(&cluster, "calls.csv", "customer,time\nb,2024-03-10 10:00"), "--type", "call"];
     cluster.cli().run(&calls).ok();
+    cluster.cli().run(&[&calls[..], &["--source", "/other"]].concat()).expect(3);
     let refused = cluster.cli().run(&[&calls[..], &["--zone", "CET", "--replace"]].concat()).expect(3);
     assert!(refused.stderr.contains("a meter counts events"), "{refused:?}");
 }
@@ -185,6 +268,11 @@ fn a_changed_source_stops_the_import_with_and_without_ids() {
         import(&cluster, &format!("customer,date,n a,2024-03-20,{n}"), &format!("--source {source}")).ok();
     }
     assert_eq!(used(&cluster, "a", "2024-03"), 200, "two sources need the flag only once");
+    for (row, code) in [("21,0", 0), ("22,1", 3)] {
+        let file = format!("customer,date,n a,2024-03-{row}");
+        import(&cluster, &file, "--source /new").ok();
+        import(&cluster, &file, "--source /second-a").expect(code);
+    }
 }
 
 #[test]
@@ -222,13 +310,7 @@ fn steady_usage_that_an_earlier_release_read_in_another_zone_stops_the_import() 
     };
     // The files of the 8th and the 9th, as imported with --zone +02:00.
     let events = ["a", "b"].into_iter().flat_map(|customer| {
-        (22..70).map(move |hour| {
-            let time = format!("2024-03-{:02}T{:02}:00:00Z", 7 + hour / 24, hour % 24);
-            let hash = tercet_core::wire::sha256(json!(["u", customer, time, [["n", "5"]]]).to_string().as_bytes());
-            let id = format!("{:032x}-1", u128::from_be_bytes(*hash.0.first_chunk().unwrap()));
-            json!({ "specversion": "1.0", "id": id, "source": format!("/usage/u/{customer}"), "type": "u",
-                    "subject": customer, "time": time, "data": { "n": 5 } })
-        })
+        (22..70).map(move |hour| old_row(customer, &format!("2024-03-{:02}T{:02}:00:00Z", 7 + hour / 24, hour % 24)))
     });
     cluster
         .cli()

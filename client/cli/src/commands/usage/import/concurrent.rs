@@ -34,7 +34,7 @@ pub(super) async fn check(
         return Ok(());
     }
     let has_other_version = report.existing > 0 && report.new > 0;
-    let how = Comparison { command, replaces: false, before: Some(before), has_other_version };
+    let how = Comparison { replaces: false, before: Some(before), has_other_version, ..Comparison::of(command) };
     let now = history::compare(cluster, tenant, how, open).await.map_err(|mut failure| {
         failure.message += "\nthe rows are counted, but were not compared with imports that ran at the same time; \
                             for CSV, --replace --drop-missing --dry-run shows any overlap";
@@ -54,7 +54,7 @@ pub(super) async fn check(
         Some(_) => format!(
             "to count this file instead of the rows that it overlaps, import it again with {}; \
              if they are other usage, with --count-again",
-            decision::replacing(&now.missing)
+            decision::replacing(&now.missing.flags)
         ),
         None => decision::BY_CORRECTION.into(),
     };

@@ -1,14 +1,15 @@
 //! Applies `--replace`, `--skip-counted` and `--count-again` to the rows that overlap counted usage. If no flag decides, the import stops.
 
 use super::marks::Mark;
-use super::missing::Missing;
 use super::overlap::{MAX_EXAMPLES, Overlap};
 use super::{Import, MAX_NAMED};
 use crate::exit::{Failure, REFUSED};
 use crate::output::grouped;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 const BY_HAND: &str = "leave those rows out of the file, and import any difference with --count-again";
+const WAS_ZONE: &str =
+    "an earlier release imported some of them; --was-zone takes the --zone that it had, or UTC for none";
 pub(super) const BY_CORRECTION: &str =
     "take back any repeated usage by events with negative quantities, and then pass --count-again";
 
@@ -25,16 +26,23 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
         let what = "of earlier imports overlap this file and are not in it, so usage may count twice";
         let mut advice = format!(
             "add {} to take back the earlier rows, or --count-again if these are other usage",
-            replacing(missing)
+            replacing(&missing.flags)
         );
         if missing.flags.len() > 1 || !restated.keys.is_empty() {
             advice += "\nwith both, --count-again keeps the rows that the other flags do not take back";
         }
+        if !missing.kept.is_empty() {
+            let kept = grouped(missing.kept.len() as u64);
+            advice += &format!("\nthe flags may take back {kept} more in the file's period; check with --dry-run");
+        }
         if missing.lacks_zone {
-            advice +=
-                "\nan earlier release imported some of them; --was-zone takes the --zone that it had, or UTC for none";
+            advice += &format!("\n{WAS_ZONE}");
         }
         return Err(refusal(missing.keys.len(), what, &missing.examples, &advice));
+    }
+    if command.replace && restated.assumes_utc {
+        let what = "of earlier imports may belong to this file or to an adjacent one";
+        return Err(refusal(restated.count as usize, what, &restated.examples, WAS_ZONE));
     }
     let lasting = restated.count as usize - restated.reversals.len();
     if command.replace && lasting > 0 {
@@ -66,9 +74,10 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
     if command.skip_counted {
         return Ok(certain.iter().chain(likely).chain(moved).copied().collect());
     }
-    if !likely.is_empty() && !command.count_again {
+    let likely = likely.difference(&overlap.zeros).count();
+    if likely > 0 && !command.count_again {
         let advice = "pass --skip-counted if they are that usage, or --count-again if they are other usage";
-        return Err(refusal(likely.len(), "look like counted usage, and would count twice", &overlap.examples, advice));
+        return Err(refusal(likely, "look like counted usage, and would count twice", &overlap.examples, advice));
     }
     Ok(certain.clone())
 }
@@ -88,12 +97,16 @@ pub(super) fn marks<'a>(command: &'a Import, overlap: &'a Overlap) -> Vec<Mark<'
 
 /// Describes the earlier rows that stay counted beside the file's.
 pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
-    let (restated, mut warnings) = (&overlap.restated, Vec::new());
-    if command.replace && restated.kept > 0 {
-        let (kept, advice) = (grouped(restated.kept), "to take one back, add a row with its time and quantity 0");
-        warnings.push(format!("the file lacks {kept} of the earlier rows in its period, which stay counted; {advice}"));
+    let (Overlap { restated, missing, certain, .. }, mut warnings) = (overlap, Vec::new());
+    if !missing.kept.is_empty() && (command.replace || !command.count_again && !certain.is_empty()) {
+        let (kept, flags) =
+            (grouped(missing.kept.len() as u64), replacing(&missing.kept.values().flatten().cloned().collect()));
+        warnings.push(format!(
+            "the file lacks {kept} of the earlier rows in its period, which stay counted; {flags} takes them back"
+        ));
     }
-    if restated.count > 0 && !(command.replace || command.count_again || command.skip_counted) {
+    let skipped = if command.skip_counted { restated.keys.len() as u64 } else { 0 };
+    if restated.count > skipped && !(command.replace || command.count_again) {
         let (count, total) = (grouped(restated.count), &restated.total);
         warnings.push(format!(
             "{count} of the earlier rows ({total}) overlap the file and are counted too; --replace takes them back"
@@ -103,13 +116,13 @@ pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
 }
 
 /// `--replace`, with the first few flags that name the missing rows.
-pub(super) fn replacing(Missing { flags, .. }: &Missing) -> String {
+pub(super) fn replacing(flags: &BTreeSet<String>) -> String {
     let more = (flags.len() > MAX_NAMED).then_some("...");
     Vec::from_iter(["--replace"].into_iter().chain(flags.iter().take(MAX_NAMED).map(String::as_str)).chain(more))
         .join(" ")
 }
 
 fn refusal(rows: usize, what: &str, examples: &[String], advice: &str) -> Failure {
-    let (rows, examples) = (grouped(rows as u64), examples.join("\n  "));
+    let (rows, examples) = (grouped(rows as u64), examples[..rows.min(examples.len())].join("\n  "));
     Failure::new(REFUSED, format!("{rows} of the rows {what}; nothing was imported\n  {examples}\n{advice}"))
 }

@@ -88,6 +88,7 @@ impl Erased {
             let is_counted = overlap.certain.contains(&number) || overlap.likely.contains(&number);
             matches.insert(number, if is_counted { Match::Key } else { Match::None });
             if !is_counted && self.usage(row).any(|(at, it)| erased.contains(&counter(at, &it.customer, it.day))) {
+                overlap.zeros.extend(self.usage(row).all(|(_, it)| it.quantity.0 == 0).then_some(number));
                 candidates.push(Candidate { number, line, key: row.key.clone(), readings: self.read(row) });
             }
         })?;
@@ -120,7 +121,8 @@ impl Erased {
             };
             repeated.extend(likely.iter().map(|row| row.number));
             overlap.likely.extend(&repeated);
-            overlap.examples.extend(likely.iter().take(MAX_EXAMPLES - overlap.examples.len()).map(example));
+            let used = likely.iter().filter(|row| !overlap.zeros.contains(&row.number));
+            overlap.examples.extend(used.take(MAX_EXAMPLES - overlap.examples.len()).map(example));
         }
         // A new ID does not tell a row apart, because the erased row may have had none.
         overlap.on_erased_days = self.lines_on_erased_days(open()?, tenant, &repeated, &new)?;

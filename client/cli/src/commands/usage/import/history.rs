@@ -4,9 +4,11 @@ use super::concurrent;
 use super::erased::Erased;
 use super::events::Source;
 use super::marks::{Mark, marked};
-use super::overlap::{Compared, Comparison, Counted, Overlap, Survey, Usage, each_row, hash};
+use super::missing::SOURCE;
+use super::overlap::{Compared, Comparison, Counted, Overlap, Survey, Usage, each_row, hash, source};
 use super::restated::{Earlier, Place};
 use super::reversal::Reversed;
+use super::rezoned::{self, TimedRow};
 use super::rows::is_derived;
 use crate::declared::Cluster;
 use crate::exit::Failure;
@@ -31,6 +33,8 @@ struct History<'a> {
     erased: Erased,
     has_erased: bool,
     reversed: Reversed,
+    /// The earlier rows of the file's source.
+    timed: Vec<TimedRow>,
 }
 
 pub(super) async fn compare(
@@ -59,10 +63,17 @@ pub(super) async fn compare(
         counted: Counted::default(),
         erased: Erased::default(),
         has_erased: false,
+        timed: Vec::new(),
     };
     let mut history = empty(Reversed::default(), HashSet::new());
     history.read(cluster, tenant, &survey, &parts).await?;
-    let reversed = history.reversed.clone();
+    let (mut reversed, mut is_reread) = (history.reversed.clone(), false);
+    if !history.timed.is_empty() {
+        for key in rezoned::other_rows(&history.timed, &reversed, open()?, tenant, &history.counted.meters)? {
+            reversed.reserve(key);
+            is_reread = true;
+        }
+    }
     let open = || open().map(|source| source.after(&reversed));
     let raced = match how.before {
         Some(_) => HashSet::new(),
@@ -77,6 +88,7 @@ pub(super) async fn compare(
     if how.before.is_some() && compared.iter().all(|(key, it)| !it.is_raced || earlier.sent.contains(key)) {
         return Ok(Overlap::default());
     }
+    earlier.how.is_reread |= is_reread;
     let own = how.command.source();
     let sources = Vec::from_iter(earlier.sources().into_iter().filter(|source| *source != own));
     let sources = marked(cluster, tenant, sources, |other| Mark::SeparateSources(own, other)).await?;
@@ -88,7 +100,14 @@ pub(super) async fn compare(
     let sent = earlier.sent;
     if !sent.is_empty() {
         let moved = overlap.moved.iter().filter(|_| !how.replaces);
-        let repeating: HashSet<_> = overlap.certain.iter().chain(&overlap.likely).chain(moved).copied().collect();
+        let repeating: HashSet<_> = overlap
+            .certain
+            .iter()
+            .chain(&overlap.likely)
+            .chain(moved)
+            .filter(|row| !overlap.zeros.contains(row))
+            .copied()
+            .collect();
         each_row(open()?, tenant, |number, _, row| {
             overlap.doubled.extend((repeating.contains(&number) && sent.contains(&hash(&row.key))).then_some(number));
         })?;
@@ -142,11 +161,20 @@ impl History<'_> {
         let is_raced = self.earlier.how.before.map_or(self.raced.contains(&key), |it| !it.compared.contains_key(&key));
         let is_in_file = has_key && (is_derived(event.key.id()) || survey.marks.contains(&usage.version(&event)));
         self.compared.insert(key, Compared { key: usage.key, customer: usage.customer, time: usage.time, is_raced });
+        let command = self.earlier.how.command;
+        if source(&event) == command.source()
+            || event.key.source() == command.source()
+            || command.was.names(SOURCE, source(&event))
+        {
+            self.timed.extend(TimedRow::of(&event, &self.counted.meters, command.was.zone));
+        }
         if is_raced && is_in_file {
             self.earlier.sent.insert(key);
             return;
         }
-        self.counted.add(survey, &event);
+        if !self.reversed.is_reserved(event.key.source(), event.key.id()) {
+            self.counted.add(survey, &event);
+        }
         self.earlier.add(Place { has_key, has_id, is_raced }, &self.counted.meters, event);
     }
 }

@@ -1,6 +1,6 @@
-//! Finds the earlier rows that a file neither repeats nor restates, although they lie in its period, less than a day from a new row.
-//! They stop the import whatever their quantities, dimensions and source. They may also belong to another export, so `--replace` takes
-//! them back only once the user has named them.
+//! Finds the earlier rows that a file neither repeats nor restates, although they lie in its period. Those less than a day from a new row
+//! stop the import whatever their quantities, dimensions and source, and the others get a warning. They may also belong to another
+//! export, so `--replace` takes them back only once the user has named them.
 
 use super::columns::parse_pair;
 use super::overlap::{DAY, SECOND, hash};
@@ -24,9 +24,9 @@ pub struct Was {
     /// With --replace: an earlier release imported the rows with this --zone
     #[arg(id = "was_zone", long = "was-zone", value_name = "ZONE", value_parser = Zone::parse, allow_hyphen_values = true, requires = "replace")]
     pub zone: Option<Zone>,
-    /// With --replace: also take back the earlier rows in the file's period that it lacks, if they are less than a day from one of its rows
+    /// With --replace: also take back every earlier row of the file's source, dimensions and period that it lacks
     #[arg(long, requires = "replace")]
-    drop_missing: bool,
+    pub drop_missing: bool,
 }
 
 impl Was {
@@ -47,6 +47,8 @@ pub struct Missing {
     pub sources: BTreeSet<String>,
     /// An earlier release imported some of them.
     pub lacks_zone: bool,
+    /// The other earlier rows in the file's period, which do not stop the import. Each index has the flags that name its row.
+    pub kept: BTreeMap<usize, Vec<String>>,
 }
 
 /// Earlier rows by index, each with a line that overlaps it and whether that line is new.
@@ -57,6 +59,8 @@ pub(super) struct Search<'a> {
     pub file: &'a File,
     /// The earlier import read the same times in another zone, so only the written times are comparable.
     pub is_reread: bool,
+    /// The earlier rows that seem to be corrections or another export. Only `--drop-missing` takes them back.
+    pub apart: HashSet<usize>,
 }
 
 impl Search<'_> {
@@ -67,22 +71,31 @@ impl Search<'_> {
         let own: HashSet<_> = file.series.values().flat_map(BTreeMap::keys).flatten().copied().collect();
         let own_names: HashSet<_> = own.iter().map(|field| field.0).collect();
         let (mut missing, mut found) = (Missing::default(), Overlapped::new());
-        for (at, line) in self.in_period(&left) {
+        let is_apart = |at: usize| self.apart.contains(&at) || file.has_other_ids(&events[at]);
+        for (at, (line, is_near)) in self.in_period(&left) {
             let event = &events[at];
             let others = event.dimensions.iter().filter(|it| own_names.contains(&it.0) && !own.contains(it));
             let others = Vec::from_iter(others.filter(|it| !event.former.contains(it)));
-            if how.replaces && others.is_empty() && (how.command.was.drop_missing || !event.former.is_empty()) {
-                restated.insert(at, line);
+            let is_named = how.command.was.drop_missing || !event.former.is_empty() && !is_apart(at);
+            if how.replaces && others.is_empty() && is_named {
+                restated.insert(at, (line, true));
                 left.remove(&at);
+                continue;
+            }
+            let named = others.iter().map(|field| &names[*field]);
+            let flags = named.map(|(name, value)| format!("--was {}", word(format!("{name}={value}"))));
+            let is_kept = !is_near || is_apart(at);
+            let flags = flags.chain((others.is_empty() || is_kept).then(|| "--drop-missing".to_owned()));
+            if is_kept {
+                missing.kept.insert(at, flags.collect());
                 continue;
             }
             let source = &event.dimensions[0];
             missing.sources.extend(others.contains(&source).then(|| names[source].1.clone()));
-            missing.flags.extend(others.is_empty().then(|| "--drop-missing".to_owned()));
-            let named = others.into_iter().map(|field| &names[field]);
-            missing.flags.extend(named.map(|(name, value)| format!("--was {}", word(format!("{name}={value}")))));
-            found.insert(at, line);
+            missing.flags.extend(flags);
+            found.insert(at, (line, true));
         }
+        left.retain(|at| !is_apart(*at));
         let zones = self.in_other_zones(&left);
         if let Some((east, moved)) = zones.iter().min_by_key(|(east, _)| east.abs()) {
             let zone = if zones.len() == 1 { zone_name(*east) } else { "ZONE".into() };
@@ -94,17 +107,17 @@ impl Search<'_> {
         (missing, found)
     }
 
-    /// Whether an earlier row is cancelled, or has other IDs, other meters or a source that is known to be separate.
+    /// Whether an earlier row is cancelled, or has other meters, a separate source or, without `--replace`, other IDs.
     fn is_told_apart(&self, event: &Entry) -> bool {
         let (Self { earlier, file, .. }, source) = (self, &event.dimensions[0]);
         let is_separate = earlier.separate_sources.contains(&earlier.names[source].1);
-        file.has_other_ids(event)
+        file.has_other_ids(event) && !earlier.how.replaces
             || file.balances.is_cancelled(event)
             || !file.shares_meter(event)
             || is_separate && !event.former.contains(source) && !event.shares_unique_id
     }
 
-    /// The earlier rows in the file's period that are less than a day from a new row, in UTC or as written.
+    /// The earlier rows in the file's period, in UTC or as written. Each has a line, and whether a new row is less than a day from it.
     fn in_period(&self, left: &BTreeSet<usize>) -> Overlapped {
         let (Self { earlier: Earlier { events, how, .. }, file, .. }, mut found) = (self, Overlapped::new());
         if left.is_empty() {
@@ -120,11 +133,12 @@ impl Search<'_> {
                 let time = if is_written { point.written } else { point.time };
                 (time, time + if point.is_date { DAY - 1 } else { 0 })
             };
-            let (mut periods, mut lines) = (HashMap::new(), BTreeMap::new());
+            let (mut periods, mut lines, mut all) = (HashMap::new(), BTreeMap::new(), BTreeMap::new());
             for (origin, row) in file.rows() {
                 let (start, end) = span(row.point);
                 let period = periods.entry(scope(origin)).or_insert((start, end));
                 *period = (start.min(period.0), end.max(period.1));
+                all.extend((!row.point.is_negative).then_some(((origin, start), row.line)));
                 if row.is_new || row.is_sent || how.command.was.drop_missing {
                     lines.insert((kind(origin, row.point), start), row);
                 }
@@ -140,6 +154,12 @@ impl Search<'_> {
                     start <= last && end >= first || has_raced
                 });
                 found.extend(row.map(|(_, row)| (at, (row.line, true))));
+                let previous = all.range((event.origin, 0)..=(event.origin, start)).next_back();
+                let neighbour =
+                    previous.or_else(|| all.range((event.origin, start)..=(event.origin, u128::MAX)).next());
+                if let Some((_, line)) = neighbour.filter(|_| start <= last && end >= first) {
+                    found.entry(at).or_insert((*line, false));
+                }
             }
         }
         found

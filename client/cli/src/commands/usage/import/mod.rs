@@ -14,6 +14,7 @@ mod missing;
 mod overlap;
 mod restated;
 mod reversal;
+mod rezoned;
 mod rows;
 mod series;
 #[cfg(test)]
@@ -80,7 +81,8 @@ pub struct Import {
     /// Show how the file is read and which rows are new, and import nothing
     #[arg(long)]
     dry_run: bool,
-    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them. Two sources need this only once
+    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them.
+    /// Two sources need this once, and again only for equal rows that add usage
     #[arg(long)]
     count_again: bool,
     /// Rows with the quantities of counted usage are that usage: import only the others, even with --count-again

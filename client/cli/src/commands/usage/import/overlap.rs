@@ -37,6 +37,8 @@ pub struct Overlap {
     pub certain: HashSet<u64>,
     /// The rows that match a counted event with a different ID.
     pub likely: HashSet<u64>,
+    /// The rows that match an event, but add nothing to any meter and so cannot count twice.
+    pub zeros: HashSet<u64>,
     /// Descriptions of some of the `likely` rows, for the user.
     pub examples: Vec<String>,
     /// Some counted events could not be compared in full, because they are erased or the nodes are too old.
@@ -86,11 +88,19 @@ pub struct Comparison<'a> {
     pub before: Option<&'a Overlap>,
     /// The other rows of a race may come from a version of this file.
     pub has_other_version: bool,
+    /// An earlier import is known to have read the same times in another zone.
+    pub is_reread: bool,
 }
 
 impl<'a> Comparison<'a> {
     pub fn of(command: &'a Import) -> Self {
-        Self { command, replaces: command.replace, before: None, has_other_version: true }
+        Self {
+            command,
+            replaces: command.replace,
+            before: None,
+            has_other_version: true,
+            is_reread: command.was.zone.is_some(),
+        }
     }
 }
 
@@ -99,11 +109,11 @@ pub(super) struct Usage {
     pub key: EventKey,
     pub customer: String,
     /// The hash of the usage's customer and event type.
-    kind: u64,
+    pub kind: u64,
     /// The usage's time, in nanoseconds since 1970.
     pub time: u128,
     /// For each meter, the hash of the values that it reads from the event.
-    readings: Vec<Option<u64>>,
+    pub readings: Vec<Option<u64>>,
     /// The hashes of the name and value of each field in the event's data.
     fields: Vec<(u64, u64)>,
 }
@@ -231,7 +241,7 @@ impl Counted {
             }
             // A second row with the same key is the same event, so it is classified like the first.
             if let Some(first) = first_rows.get(&hash(&row.key)) {
-                for rows in [&mut overlap.certain, &mut overlap.likely, &mut doubtful.likely] {
+                for rows in [&mut overlap.certain, &mut overlap.likely, &mut overlap.zeros, &mut doubtful.likely] {
                     if rows.contains(first) {
                         rows.insert(number);
                     }
@@ -242,6 +252,8 @@ impl Counted {
             matches.push(if event.is_some() { Match::Values } else { Match::None });
             let Some(event) = event else { return };
             first_rows.insert(hash(&row.key), number);
+            let is_zero = self.meters.iter().filter_map(|it| it.read(content).ok()?).all(|it| it.quantity.0 == 0);
+            overlap.zeros.extend(is_zero.then_some(number));
             let has_ids = !is_derived(row.key.id()) && !is_derived(event.key.id());
             let has_same_id = has_ids && row.key.id() == event.key.id();
             let fields: HashMap<_, _> = event.fields.iter().copied().collect();
@@ -255,7 +267,7 @@ impl Counted {
             let found = if is_doubtful { &mut doubtful } else { &mut overlap };
             found.likely.insert(number);
             found.pairs.insert(number, hash(&event.key));
-            if found.examples.len() < MAX_EXAMPLES {
+            if !is_zero && found.examples.len() < MAX_EXAMPLES {
                 let (time, id, source) =
                     (millis(event.time).to_rfc3339(), shown(event.key.id()), shown(event.key.source()));
                 found.examples.push(format!("line {line}: {} at {time}, counted as {id} from {source}", row.customer));
@@ -358,6 +370,12 @@ impl Usage {
 
 pub(super) fn attribute<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
     content.attributes.iter().find(|it| it.0 == name).map(|it| it.1.as_str())
+}
+
+/// The event's source, or nothing if that is the importer's default, which differs by customer.
+pub(super) fn source(event: &Content) -> &str {
+    let [event_type, customer] = ["type", "subject"].map(|name| attribute(event, name).unwrap_or_default());
+    Some(event.key.source()).filter(|it| *it != tercet::import_source(event_type, customer)).unwrap_or_default()
 }
 
 /// Reads an RFC 3339 time as nanoseconds since 1970.

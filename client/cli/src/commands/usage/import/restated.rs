@@ -2,9 +2,10 @@
 //! This file sorts both into series and sets aside the usage that can be told apart. `series.rs` compares the times.
 
 use super::events::Source;
-use super::missing::{Balances, Missing, Overlapped, SOURCE, Search};
-use super::overlap::{Comparison, MAX_EXAMPLES, MINUTE, Overlap, SECOND, attribute, each_row, hash, millis, nanos};
+use super::missing::{Balances, Overlapped, SOURCE, Search};
+use super::overlap::{Comparison, MAX_EXAMPLES, MINUTE, Overlap, attribute, each_row, hash, millis, nanos, source};
 use super::reversal::reversal;
+use super::rezoned::local;
 use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
 use super::series::{self, Point, Row, differ_by_zone};
 use crate::exit::Failure;
@@ -31,8 +32,8 @@ pub struct Restated {
     pub examples: Vec<String>,
     /// With `--replace`, the events that take them back. A row that cannot be taken back has none.
     pub reversals: Vec<Prepared>,
-    /// How many other imported rows lie between the file's rows, and are not in it.
-    pub kept: u64,
+    /// Some overlap the file only if an earlier release imported them without `--zone`.
+    pub assumes_utc: bool,
 }
 
 /// The rows of earlier imports around the file's times.
@@ -158,7 +159,8 @@ impl<'a> Earlier<'a> {
 
     pub fn add(&mut self, place: Place, meters: &[MeterSpec], content: Content) {
         let (was, source, has_id) = (&self.how.command.was, source(&content), !is_derived(content.key.id()));
-        let is_imported = !has_id || source.is_empty() || place.has_id || was.names(SOURCE, source);
+        let is_own = source.is_empty() || was.drop_missing && source == self.how.command.source();
+        let is_imported = !has_id || is_own || place.has_id || was.names(SOURCE, source);
         self.has_known_zone |= place.has_key && attribute(&content, WRITTEN_TIME).is_some();
         if !is_imported || place.has_key && !(has_id && self.how.replaces) {
             return;
@@ -172,8 +174,7 @@ impl<'a> Earlier<'a> {
             self.names.insert(*field, (name, value));
         }
         if let Some(zone) = was.zone.filter(|_| event.lacks_zone) {
-            let east = i128::from(zone.east_at((event.point.time / SECOND) as i64)) * SECOND as i128;
-            (event.point.written, event.lacks_zone) = (event.point.time.saturating_add_signed(east), false);
+            (event.point.written, event.lacks_zone) = (local(event.point.time, zone), false);
         }
         event.has_other_id = has_id && !place.has_id;
         event.shares_unique_id = has_id && place.has_id && content.key.id().parse::<u32>().is_err();
@@ -196,13 +197,12 @@ impl<'a> Earlier<'a> {
         let is_csv = matches!(source, Source::Csv(_));
         let file = self.read(source, tenant, meters, overlap)?;
         let (mut restated, mut between, mut is_reread) = (Overlapped::new(), HashSet::new(), false);
+        let (mut apart, mut assumes_utc) = (HashSet::new(), false);
         let mut left = BTreeSet::from_iter((0..self.events.len()).filter(|at| is_csv && !file.repeated.contains(at)));
         for series in file.series.values().flat_map(BTreeMap::values) {
             let others = self.labels_of_other_exports(&file, series);
             let is_own = |at: &usize| !self.events[*at].labels.iter().any(|label| others.contains(label));
-            for at in series.events.iter().filter(|at| !is_own(at)) {
-                left.remove(at);
-            }
+            apart.extend(series.events.iter().copied().filter(|at| !is_own(at)));
             for pair in series.pairs.iter().filter(|pair| is_own(&pair.event)) {
                 let was_likely = overlap.likely.remove(&pair.number);
                 if pair.is_revised {
@@ -219,6 +219,9 @@ impl<'a> Earlier<'a> {
             let points = Vec::from_iter(events.iter().map(|at| self.events[*at].point));
             let found = series::compare(&series.rows, &points, self.how);
             restated.extend(found.events.iter().map(|(at, row)| (events[*at], (row.line, row.is_new))));
+            let mut old = found.events.iter().filter(|(at, _)| self.events[events[*at]].lacks_zone);
+            assumes_utc |=
+                old.any(|(at, row)| points[*at].time == row.point.written && points[*at].time != row.point.time);
             let period = series::period(&series.rows);
             between.extend(events.into_iter().filter(|at| period.contains(&self.events[*at].point.time)));
             is_reread |= found.is_reread;
@@ -226,13 +229,13 @@ impl<'a> Earlier<'a> {
             overlap.changed.extend(found.changed);
         }
         left.retain(|at| !restated.contains_key(at));
-        let (corrections, mut rest): (BTreeSet<_>, BTreeSet<_>) =
-            left.into_iter().partition(|at| self.events[*at].point.is_negative);
+        let corrections =
+            Vec::from_iter(left.iter().copied().filter(|at| self.events[*at].point.is_negative && !apart.contains(at)));
         // A correction adds to the earlier corrections of its own series.
-        rest.extend(corrections.iter().filter(|at| !between.contains(*at)));
-        let (missing, found) = Search { earlier: self, file: &file, is_reread }.run(rest, &mut restated);
+        apart.extend(corrections.iter().copied().filter(|at| between.contains(at)));
+        let (mut missing, found) = Search { earlier: self, file: &file, is_reread, apart }.run(left, &mut restated);
         if !found.is_empty() {
-            overlap.missing = Missing { examples: self.examples(&found, open()?, tenant, meters)?, ..missing };
+            missing.examples = self.examples(&found, open()?, tenant, meters)?;
         }
         // A correction is taken back with the row that it corrects.
         let place = |at: usize| (self.events[at].origin, &self.events[at].dimensions, self.events[at].point.time);
@@ -241,7 +244,9 @@ impl<'a> Earlier<'a> {
         let corrections = corrections.into_iter().filter(|at| !file.has_other_ids(&self.events[*at]));
         let corrections = corrections.filter(|at| file.shares_meter(&self.events[*at]) || between.contains(at));
         restated.extend(corrections.filter_map(|at| Some((at, (*lines.get(&place(at))?, false)))));
-        if self.how.replaces || !restated.is_empty() {
+        missing.kept.retain(|at, _| !restated.contains_key(at));
+        overlap.missing = missing;
+        if !restated.is_empty() {
             let reverse = |(at, (line, _)): (&usize, &(u64, bool))| reversal(self.contents.get(*at)?, *line, meters);
             overlap.restated = Restated {
                 count: restated.len() as u64,
@@ -249,7 +254,7 @@ impl<'a> Earlier<'a> {
                 total: describe(&sum(restated.keys().map(|at| &self.events[*at]), meters), meters),
                 examples: self.examples(&restated, open()?, tenant, meters)?,
                 reversals: restated.iter().filter_map(reverse).collect(),
-                kept: between.iter().filter(|at| !restated.contains_key(at)).count() as u64,
+                assumes_utc,
             };
         }
         Ok(())
@@ -471,12 +476,6 @@ impl Entry {
     pub fn meters(&self) -> impl Iterator<Item = usize> {
         (0..self.quantities.len()).filter(|at| self.quantities[*at] != 0)
     }
-}
-
-/// The event's source, or nothing if that is the importer's default, which differs by customer.
-fn source(event: &Content) -> &str {
-    let [event_type, customer] = ["type", "subject"].map(|name| attribute(event, name).unwrap_or_default());
-    Some(event.key.source()).filter(|it| *it != tercet::import_source(event_type, customer)).unwrap_or_default()
 }
 
 fn sum<'a>(entries: impl Iterator<Item = &'a Entry>, meters: &[MeterSpec]) -> Vec<i128> {

@@ -16,34 +16,51 @@ use tercet_core::ids::EventKey;
 
 const PREFIX: &str = "reversal-";
 
-/// The rows that have been taken back, as the hashes of their reversals' keys.
+/// The rows that have been taken back.
 #[derive(Debug, Clone, Default)]
-pub struct Reversed(HashSet<u64>);
+pub struct Reversed {
+    /// The hashes of their reversals' keys.
+    reversals: HashSet<u64>,
+    /// The hashes of the keys that belong to other rows than the file's, and are skipped like reversed ones.
+    reserved: HashSet<u64>,
+}
 
 impl Reversed {
     /// Remembers the event if it is a reversal, and returns whether it is one.
     pub fn add(&mut self, key: &EventKey) -> bool {
         let is_reversal = key.id().strip_prefix(PREFIX).is_some_and(is_derived);
-        self.0.extend(is_reversal.then(|| hash(&(key.source(), key.id()))));
+        self.reversals.extend(is_reversal.then(|| hash(&(key.source(), key.id()))));
         is_reversal
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.reversals.is_empty() && self.reserved.is_empty()
+    }
+
+    pub fn reserve(&mut self, key: &EventKey) {
+        self.reserved.insert(hash(&(key.source(), key.id())));
+    }
+
+    pub fn is_reserved(&self, source: &str, id: &str) -> bool {
+        self.reserved.contains(&hash(&(source, id)))
     }
 
     pub fn contains(&self, source: &str, id: &str) -> bool {
-        !self.is_empty() && self.0.contains(&hash(&(source, reversal_id(id))))
+        !self.is_empty() && self.reversals.contains(&hash(&(source, reversal_id(id))))
     }
 
-    /// The ID under which a row counts now: its own, or the first successor that is not reversed.
+    /// The ID under which a row counts now: its own, or the first successor that is neither reversed nor reserved.
     pub fn current_id(&self, source: &str, mut id: String) -> String {
-        while self.contains(source, &id) {
-            let next = derived_id(fingerprint(&json!(["replacement", id])), 1);
-            id = if is_derived(&id) { next } else { format!("replacement-{next}") };
+        while self.contains(source, &id) || self.is_reserved(source, &id) {
+            id = successor(&id);
         }
         id
     }
+}
+
+pub fn successor(id: &str) -> String {
+    let next = derived_id(fingerprint(&json!(["replacement", id])), 1);
+    if is_derived(id) { next } else { format!("replacement-{next}") }
 }
 
 fn reversal_id(id: &str) -> String {

@@ -74,7 +74,7 @@ pub(super) struct Found<'a> {
 }
 
 pub(super) fn compare<'a>(rows: &'a [Row], events: &[Point], how: Comparison<'_>) -> Found<'a> {
-    let zones = if how.command.was.zone.is_some() { Zones::Reread } else { Zones::of(rows, events) };
+    let zones = if how.is_reread { Zones::Reread } else { Zones::of(rows, events) };
     let is_moved = !matches!(zones, Zones::Same);
     let mut found = Found { is_reread: matches!(zones, Zones::Reread), ..Found::default() };
     // A file of corrections adds to earlier corrections.
