@@ -3,6 +3,7 @@
 mod costs;
 mod economics;
 pub mod invoices;
+mod races;
 mod restated;
 mod totals;
 mod usage_files;

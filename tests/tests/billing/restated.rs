@@ -3,16 +3,13 @@
 use crate::billing::write;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::time::Duration;
-use tercet_tests::wait::check;
-use tercet_tests::{Cluster, Output, eventually};
+use tercet_tests::{Cluster, Output};
 
 const METERS: &str = "meter = [{ name = 'n', type = 'u', quantity = 'n' }, { name = 'calls', type = 'call' }]
 price = [{ name = 'n', meter = 'n', price = 1, from = '2024-01-01' }]
 customer = [{ name = 'a' }, { name = 'b' }, { name = 'c' }]";
 
-fn start() -> Cluster {
+pub(super) fn start() -> Cluster {
     start_with(METERS)
 }
 
@@ -27,23 +24,18 @@ fn start_with(meters: &str) -> Cluster {
 }
 
 /// Imports a file whose `lines` are separated by white space.
-fn import(cluster: &Cluster, lines: &str, flags: &str) -> Output {
+pub(super) fn import(cluster: &Cluster, lines: &str, flags: &str) -> Output {
     let file =
         write(cluster, &format!("{}.csv", fastrand::u64(..)), Vec::from_iter(lines.split_whitespace()).join("\n"));
     let usual = ["usage", "import", &file, "--type", "u", "-o", "json"];
     cluster.cli().run(&Vec::from_iter(usual.into_iter().chain(flags.split_whitespace())))
 }
 
-fn refusal(cluster: &Cluster, lines: &str, flags: &str) -> String {
+pub(super) fn refusal(cluster: &Cluster, lines: &str, flags: &str) -> String {
     import(cluster, lines, flags).expect(3).stderr
 }
 
-/// The flags that the report of a race advises.
-fn advised(said: &str) -> &str {
-    said.split_once("again with ").unwrap().1.split_once(';').unwrap().0
-}
-
-fn used(cluster: &Cluster, customer: &str, month: &str) -> u64 {
+pub(super) fn used(cluster: &Cluster, customer: &str, month: &str) -> u64 {
     let report = cluster.cli().json(&["usage", "show", customer, "--month", month]);
     report["revenue"].as_str().unwrap().parse().unwrap()
 }
@@ -376,66 +368,68 @@ fn a_changed_version_of_an_erased_row_stops_the_import() {
     }
 }
 
-/// Imports `other` after the import of `lines` has compared its rows. That import waits for its key, which comes through a pipe.
-fn import_during(cluster: &Cluster, lines: &str, other: &str) -> Output {
-    let pipe = cluster.scratch().join("key");
-    assert!(std::process::Command::new("mkfifo").arg("-m600").arg(&pipe).status().unwrap().success());
-    let (cli, file) = (cluster.cli(), write(cluster, "waiting.csv", lines.replace(' ', "\n")));
-    let (path, opened) = (pipe.clone(), pipe.clone());
-    let waiting = std::thread::spawn(move || {
-        cli.run(&["usage", "import", &file, "--type", "u", "--tenant-key", path.to_str().unwrap()])
-    });
-    let opening = std::thread::spawn(move || std::fs::File::create(opened).unwrap());
-    eventually("the import reads its key", Duration::from_secs(120), || check(opening.is_finished(), String::new));
-    std::fs::remove_file(&pipe).unwrap();
-    import(cluster, other, "").ok();
-    opening.join().unwrap().write_all(&std::fs::read(cluster.data_dir().join("tenants/default.key")).unwrap()).unwrap();
-    waiting.join().unwrap()
+#[test]
+fn an_equal_row_beside_a_file_with_a_wrong_zone_needs_a_flag() {
+    let cluster = start();
+    let first = "time,n 2024-03-01T22:00,1 2024-03-01T23:00,5";
+    let second = "time,n 2024-03-02T00:00,5 2024-03-02T01:00,2";
+    import(&cluster, first, "--customer a --zone=-01:00").ok();
+    for flags in ["--customer a", "--customer a --replace"] {
+        assert!(
+            refusal(&cluster, second, flags).contains("1 of the rows equal rows that were imported in another zone")
+        );
+    }
+    assert_eq!(import(&cluster, second, "--customer a --skip-counted --dry-run").ok().json()["new"], 1);
+    for (file, flag) in [(second, "--count-again"), (second, "--replace"), (first, "--replace"), (second, "")] {
+        import(&cluster, file, &format!("--customer a {flag}")).ok();
+        assert_eq!(used(&cluster, "a", "2024-03"), 13, "{file} {flag}");
+    }
 }
 
 #[test]
-fn of_two_versions_that_are_imported_at_once_the_later_fails_and_its_advice_corrects_the_amount() {
+fn times_that_were_corrected_in_the_file_do_not_merge_with_the_next_file() {
     let cluster = start();
-    // One row has grown, one has only another status, and one has grown and moved.
-    let noon = "customer,time,n,status a,2024-03-09,80,final a,2024-03-10,40,partial b,2024-03-10,7,partial \
-                c,2024-03-10T10:00,3,final c,2024-03-10T12:00,4,final";
-    let later = noon.replace("partial", "final").replace(",40", ",100").replace("12:00,4", "23:00,9");
-    let said = import_during(&cluster, &later, noon).expect(3).stderr;
-    assert!(said.contains("at the same time") && said.contains("imported before: n=40"), "{said}");
-    for (file, flags) in [(&*later, ""), (&later, "--skip-counted"), (noon, "--dry-run")] {
-        assert!(refusal(&cluster, file, flags).contains("--replace"));
+    let file = |first: u8, quantities: &[u8]| {
+        let rows = (first..).zip(quantities).map(|(hour, n)| format!(" a,2024-03-01T{hour}:00,{n}"));
+        format!("customer,time,n{}", String::from_iter(rows))
+    };
+    let (one, next) = ([1, 2, 5, 5], [5, 3, 4]);
+    import(&cluster, &file(10, &[&one[..], &next].concat()), "").ok();
+    assert!(refusal(&cluster, &file(11, &one), "--replace").contains("line 5: another import has a row"));
+    for file in [file(15, &next), file(11, &one)] {
+        import(&cluster, &file, "--replace").ok();
+        assert_eq!(used(&cluster, "a", "2024-03"), 25);
     }
-    let flags = advised(&said);
-    for replaced in [3, 0] {
-        assert_eq!(import(&cluster, &later, flags).ok().json()["replaced"], replaced);
-    }
-    assert_eq!(["a", "b", "c"].map(|customer| used(&cluster, customer, "2024-03")), [180, 7, 12]);
-    import(&cluster, &later, "").ok();
-
-    let file = "customer,date,n a,2024-03-11,1";
-    import_during(&cluster, file, &format!("{file} a,2024-03-12,1")).ok();
-    assert_eq!(used(&cluster, "a", "2024-03"), 182);
 }
 
 #[test]
-fn a_race_is_reported_until_a_flag_decides_also_if_rows_moved_or_have_ids() {
+fn a_grown_file_under_the_wrong_one_of_two_sources_stops() {
     let cluster = start();
-    let noon = "customer,time,n a,2024-03-10T10:00,3 a,2024-03-10T12:00,4";
-    let with_ids = "customer,id,time,n b,p,2024-03-10T10:00,7";
-    for (customer, file, other) in
-        [("a", noon, &*noon.replace("12:00,4", "23:00,9")), ("b", with_ids, "customer,time,n b,2024-03-10T10:00,7")]
-    {
-        let said = import_during(&cluster, file, other).expect(3).stderr;
-        assert!(refusal(&cluster, file, "").contains(advised(&said)));
-        import(&cluster, file, advised(&said)).ok();
-        assert_eq!(used(&cluster, customer, "2024-03"), 7);
+    import(&cluster, "customer,date,n c,2024-03-01,1", "--source /x").ok();
+    import(&cluster, "customer,date,n c,2024-03-01,2", "--source /y --count-again").ok();
+    for (customer, flags) in [("a", "--ignore id --skip-counted"), ("b", "")] {
+        let file = |n| format!("customer,id,date,n {customer},1,2024-03-09,80 {customer},2,2024-03-10,{n}");
+        import(&cluster, &file(40), &format!("{flags} --source /x")).ok();
+        assert!(refusal(&cluster, &file(100), &format!("{flags} --source /y")).contains("with source=/x"));
     }
-    let (one, other) = ("customer,date,n c,2024-03-10,1", "customer,date,n c,2024-03-10,2");
-    import_during(&cluster, one, other).expect(3);
-    for (file, flags, code) in [(other, "", 3), (one, "--count-again", 0), (one, "", 0), (other, "", 0)] {
-        import(&cluster, file, flags).expect(code);
+    // Without an equal row it is other usage, until it is moved.
+    let grown = "customer,date,n a,2024-03-10,100";
+    for (flags, total) in [("--source /y", 220), ("--source /x --replace --was source=/y", 180)] {
+        import(&cluster, grown, flags).ok();
+        assert_eq!(used(&cluster, "a", "2024-03"), total);
     }
-    assert_eq!(used(&cluster, "c", "2024-03"), 3);
+}
+
+#[test]
+fn a_customer_that_the_file_lacks_is_named_and_rows_of_zero_take_its_usage_back() {
+    let cluster = start();
+    let (file, flags) = ("customer,date,n a,2024-03-01,1 a,2024-03-09,2", "--replace --drop-missing");
+    import(&cluster, &format!("{file} b,2024-03-05,4 b,2024-03-10,8 c,2024-03-20,1"), "").ok();
+    let report = import(&cluster, file, flags).ok().json();
+    assert!(report["warnings"][0].as_str().unwrap().contains("keep their usage: b;"), "{report}");
+    let report = import(&cluster, &format!("{file} b,2024-03-01,0 b,2024-03-09,0"), flags).ok().json();
+    assert_eq!(report["warnings"], json!([]));
+    assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [3, 8]);
 }
 
 #[test]

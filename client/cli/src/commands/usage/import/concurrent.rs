@@ -3,6 +3,7 @@
 //!
 //! The rows of such a race are marked. Later imports compare them as if they were new, until a flag has decided about them.
 
+use super::baseline::Baseline;
 use super::events::Source;
 use super::marks::{self, Mark, marked};
 use super::overlap::{Compared, Comparison, DAY, MAX_EXAMPLES, Overlap, hash};
@@ -16,8 +17,7 @@ use tercet_core::ids::TenantId;
 
 /// What an import has done.
 pub(super) struct Sent<'a> {
-    /// The comparison before it sent its rows.
-    pub before: &'a Overlap,
+    pub baseline: &'a Baseline,
     pub report: &'a Report,
     pub signer: &'a Signer,
 }
@@ -28,23 +28,23 @@ pub(super) async fn check(
     tenant: &TenantId,
     command: &Import,
     open: impl Fn() -> Result<Source, Failure>,
-    Sent { before, report, signer }: Sent<'_>,
+    Sent { baseline, report, signer }: Sent<'_>,
 ) -> Result<(), Failure> {
-    if !before.is_compared || command.count_again && !command.replace && !command.skip_counted {
+    if command.count_again && !command.replace && !command.skip_counted {
         return Ok(());
     }
-    let has_other_version = report.existing > 0 && report.new > 0;
+    let before = &baseline.counted;
+    let has_other_version = !baseline.is_resumed && report.existing > 0 && report.new > 0;
     let how = Comparison { replaces: false, before: Some(before), has_other_version, ..Comparison::of(command) };
     let now = history::compare(cluster, tenant, how, open).await.map_err(|mut failure| {
         failure.message += "\nthe rows are counted, but were not compared with imports that ran at the same time; \
-                            for CSV, --replace --drop-missing --dry-run shows any overlap";
+                            run the command again";
         failure
     })?;
     let equal = now.doubled.iter().filter_map(|row| now.pairs.get(row));
     let restated = now.restated.keys.iter().filter(|_| command.replace || !command.count_again);
     let missing = now.missing.keys.iter().filter(|_| !command.count_again);
-    let others: HashSet<_> =
-        equal.chain(restated).chain(missing).filter(|key| !before.compared.contains_key(key)).collect();
+    let others: HashSet<_> = equal.chain(restated).chain(missing).filter(|key| !before.contains(key)).collect();
     if others.is_empty() {
         return Ok(());
     }
@@ -58,10 +58,11 @@ pub(super) async fn check(
         ),
         None => decision::BY_CORRECTION.into(),
     };
-    let mut why =
-        format!("the rows overlap usage that was imported at the same time, and both are counted{examples}\n{advice}");
-    if let Err(failure) = marks::write(cluster, tenant, signer, raced(&now, others)).await {
-        why += &format!("\nlater imports will not report this overlap: {}", failure.message);
+    let when = if baseline.is_resumed { "since an unfinished import of this file began" } else { "at the same time" };
+    let mut why = format!("the rows overlap usage that was imported {when}, and both are counted{examples}\n{advice}");
+    match marks::write(cluster, tenant, signer, raced(&now, others)).await {
+        Ok(()) => baseline.finish(),
+        Err(failure) => why += &format!("\nother imports will not report this overlap: {}", failure.message),
     }
     Err(Failure::new(REFUSED, why))
 }

@@ -17,10 +17,22 @@ pub(super) const BY_CORRECTION: &str =
 pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u64>, Failure> {
     let Overlap { certain, likely, moved, changed, restated, missing, doubled, on_erased_days: lines, .. } = overlap;
     if !lines.is_empty() && !command.count_again {
-        let example = |line| format!("line {line}: its customer has erased usage on that day");
-        let examples = Vec::from_iter(lines.iter().take(MAX_EXAMPLES).map(example));
+        let examples = examples(lines, "its customer has erased usage on that day");
         let advice = format!("pass --count-again if they are other usage; otherwise {BY_HAND}");
         return Err(refusal(lines.len(), "may overlap erased usage, which cannot be replaced", &examples, &advice));
+    }
+    if let lines @ [_, ..] = &overlap.colliding[..] {
+        let examples = examples(lines, "an earlier row has its quantities, and the same time in UTC");
+        let advice =
+            "pass --skip-counted if they are that usage, or --count-again if that was another file with a wrong zone";
+        return Err(refusal(lines.len(), "equal rows that were imported in another zone", &examples, advice));
+    }
+    if command.replace
+        && let lines @ [_, ..] = &overlap.merging[..]
+    {
+        let examples = examples(lines, "another import has a row with its new time and its quantities");
+        let advice = "replace that import first, or join both in one file";
+        return Err(refusal(lines.len(), "have moved onto equal rows, and would be lost", &examples, advice));
     }
     if !missing.keys.is_empty() && !command.count_again {
         let what = "of earlier imports overlap this file and are not in it, so usage may count twice";
@@ -120,6 +132,10 @@ pub(super) fn replacing(flags: &BTreeSet<String>) -> String {
     let more = (flags.len() > MAX_NAMED).then_some("...");
     Vec::from_iter(["--replace"].into_iter().chain(flags.iter().take(MAX_NAMED).map(String::as_str)).chain(more))
         .join(" ")
+}
+
+fn examples(lines: &[u64], what: &str) -> Vec<String> {
+    lines.iter().take(MAX_EXAMPLES).map(|line| format!("line {line}: {what}")).collect()
 }
 
 fn refusal(rows: usize, what: &str, examples: &[String], advice: &str) -> Failure {

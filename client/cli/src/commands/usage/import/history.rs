@@ -8,7 +8,7 @@ use super::missing::SOURCE;
 use super::overlap::{Compared, Comparison, Counted, Overlap, Survey, Usage, each_row, hash, source};
 use super::restated::{Earlier, Place};
 use super::reversal::Reversed;
-use super::rezoned::{self, TimedRow};
+use super::rezoned::{self, Collisions, TimedRow};
 use super::rows::is_derived;
 use crate::declared::Cluster;
 use crate::exit::Failure;
@@ -16,12 +16,13 @@ use futures::stream::{StreamExt, TryStreamExt, iter};
 use std::collections::{HashMap, HashSet};
 use tercet::{Error, OneCloud};
 use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
+use tercet_core::billing::Day;
 use tercet_core::cloudevents;
 use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, TenantId};
 
 /// How many customers' usage is requested concurrently.
-const AT_ONCE: usize = 16;
+pub(super) const AT_ONCE: usize = 16;
 
 /// The counted usage around a file's rows.
 struct History<'a> {
@@ -43,12 +44,9 @@ pub(super) async fn compare(
     how: Comparison<'_>,
     open: impl Fn() -> Result<Source, Failure>,
 ) -> Result<Overlap, Failure> {
-    let (client, survey) = (&cluster.client, Survey::of(open()?, tenant)?);
-    let asked = iter(&survey.near_days).map(|(customer, days)| {
-        let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
-        client.quorum("the usage that is counted", read)
-    });
-    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await {
+    let survey = Survey::of(open()?, tenant)?;
+    let asked = iter(&survey.near_days).map(|(customer, days)| positions(cluster, tenant, customer, *days));
+    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).try_collect().await {
         Err(Error::Refused(problem)) if problem.code == "not_found" && !how.replaces => {
             return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
         }
@@ -67,13 +65,11 @@ pub(super) async fn compare(
     };
     let mut history = empty(Reversed::default(), HashSet::new());
     history.read(cluster, tenant, &survey, &parts).await?;
-    let (mut reversed, mut is_reread) = (history.reversed.clone(), false);
-    if !history.timed.is_empty() {
-        for key in rezoned::other_rows(&history.timed, &reversed, open()?, tenant, &history.counted.meters)? {
-            reversed.reserve(key);
-            is_reread = true;
-        }
-    }
+    let mut reversed = history.reversed.clone();
+    let Collisions { others, undecided: colliding } =
+        rezoned::collisions(how.command, &history.timed, &reversed, &open, tenant, &history.counted.meters)?;
+    let is_reread = !others.is_empty();
+    others.into_iter().for_each(|key| reversed.reserve(key));
     let open = || open().map(|source| source.after(&reversed));
     let raced = match how.before {
         Some(_) => HashSet::new(),
@@ -112,7 +108,26 @@ pub(super) async fn compare(
             overlap.doubled.extend((repeating.contains(&number) && sent.contains(&hash(&row.key))).then_some(number));
         })?;
     }
-    Ok(Overlap { is_incomplete: has_erased, is_compared: true, reversed, compared, sent, ..overlap })
+    Ok(Overlap {
+        is_incomplete: has_erased,
+        is_compared: true,
+        reversed,
+        compared,
+        sent,
+        colliding,
+        file: survey.file,
+        ..overlap
+    })
+}
+
+pub(super) async fn positions(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    customer: &str,
+    days: (Day, Day),
+) -> Result<UsagePositions, Error> {
+    let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, days).await };
+    Ok(*cluster.client.quorum("the usage that is counted", read).await?)
 }
 
 impl History<'_> {
@@ -158,7 +173,7 @@ impl History<'_> {
             return self.counted.add(survey, &event);
         };
         let (key, has_key, has_id) = (hash(&event.key), survey.has_key(&event.key), survey.marks.contains(&usage.id()));
-        let is_raced = self.earlier.how.before.map_or(self.raced.contains(&key), |it| !it.compared.contains_key(&key));
+        let is_raced = self.earlier.how.before.map_or(self.raced.contains(&key), |it| !it.contains(&key));
         let is_in_file = has_key && (is_derived(event.key.id()) || survey.marks.contains(&usage.version(&event)));
         self.compared.insert(key, Compared { key: usage.key, customer: usage.customer, time: usage.time, is_raced });
         let command = self.earlier.how.command;

@@ -3,8 +3,9 @@
 //! export, so `--replace` takes them back only once the user has named them.
 
 use super::columns::parse_pair;
+use super::entry::Entry;
 use super::overlap::{DAY, SECOND, hash};
-use super::restated::{Earlier, Entry, File};
+use super::restated::{Earlier, File};
 use super::series::{Point, differ_by_zone, zone_name, zone_offsets};
 use crate::sheet::fold;
 use crate::sheet::times::Zone;
@@ -24,7 +25,7 @@ pub struct Was {
     /// With --replace: an earlier release imported the rows with this --zone
     #[arg(id = "was_zone", long = "was-zone", value_name = "ZONE", value_parser = Zone::parse, allow_hyphen_values = true, requires = "replace")]
     pub zone: Option<Zone>,
-    /// With --replace: also take back every earlier row of the file's source, dimensions and period that it lacks
+    /// With --replace: also take back every earlier row of the file's source, customers, dimensions and period that it lacks
     #[arg(long, requires = "replace")]
     pub drop_missing: bool,
 }
@@ -110,7 +111,9 @@ impl Search<'_> {
     /// Whether an earlier row is cancelled, or has other meters, a separate source or, without `--replace`, other IDs.
     fn is_told_apart(&self, event: &Entry) -> bool {
         let (Self { earlier, file, .. }, source) = (self, &event.dimensions[0]);
-        let is_separate = earlier.separate_sources.contains(&earlier.names[source].1);
+        // A file that repeats rows of the other source may have been given the wrong one.
+        let is_separate =
+            earlier.separate_sources.contains(&earlier.names[source].1) && !file.repeated_sources.contains(source);
         file.has_other_ids(event) && !earlier.how.replaces
             || file.balances.is_cancelled(event)
             || !file.shares_meter(event)

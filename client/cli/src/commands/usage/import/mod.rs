@@ -3,9 +3,11 @@
 //! `missing.rs` any other overlap. `decision.rs` applies the flags. This file sends the events, waits until they are counted, has
 //! `concurrent.rs` check them, and reports.
 
+mod baseline;
 mod columns;
 mod concurrent;
 mod decision;
+mod entry;
 mod erased;
 mod events;
 mod history;
@@ -19,23 +21,24 @@ mod rows;
 mod series;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 pub use columns::parse_pair;
 
 use crate::commands::event::import::{bar, draw, reporter, with_resume_advice};
-use crate::commands::invoice::lines::item;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, grouped};
 use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
 use crate::sheet::{Input, Spelling};
+use baseline::Baseline;
 use clap::Args;
 use columns::Mapping;
 use events::{Events, Source, Totals};
 use overlap::{Comparison, Overlap};
 use rows::{Layout, Rows};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -48,8 +51,7 @@ use tercet::import::{
     import_events_with_conflicts,
 };
 use tercet::sign::Signer;
-use tercet_core::billing::rating::PriceBook;
-use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
+use tercet_core::billing::{METER, MeterSpec};
 use tercet_core::events::Level;
 use tercet_core::ids::TenantId;
 
@@ -169,6 +171,8 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     if let Some(signer) = &signer {
         marks::write(&cluster, &tenant, signer, decision::marks(&command, &overlap)).await?;
     }
+    let baseline =
+        (overlap.is_compared && !command.dry_run).then(|| Baseline::begin(&cluster.context, &tenant, &overlap));
     let events = events(source.after(&overlap.reversed), counted, totals.clone());
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
@@ -187,7 +191,10 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         }
         other => other.map(|()| None),
     };
-    let mut warnings = warnings(&cluster, meters.is_some(), &totals, summary.total + totals.left_out).await;
+    let mut warnings = warnings::about(&cluster, meters.is_some(), &totals, summary.total + totals.left_out).await;
+    if command.was.drop_missing && csv.as_ref().is_some_and(|csv| csv.customer_column.is_some()) {
+        warnings.extend(warnings::absent_customers(&cluster, &tenant, &totals).await);
+    }
     warnings.extend(decision::warnings(&command, &overlap));
     let report = Report {
         total: summary.total + totals.left_out,
@@ -202,11 +209,12 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         csv,
     };
     if globals.is_json() { output::json(&report) } else { show(&report) }?;
-    if let (Some(_), Some(signer)) = (cut?, &signer)
-        && summary.total > summary.failed
-    {
-        let sent = concurrent::Sent { before: &overlap, report: &report, signer };
-        concurrent::check(&cluster, &tenant, &command, || open(&Arc::default()), sent).await?;
+    if let (cut, Some(signer), Some(baseline)) = (cut?, &signer, &baseline) {
+        if cut.is_some() && (summary.total > summary.failed || baseline.is_resumed) {
+            let sent = concurrent::Sent { baseline, report: &report, signer };
+            concurrent::check(&cluster, &tenant, &command, || open(&Arc::default()), sent).await?;
+        }
+        baseline.finish();
     }
     verdict(&report)
 }
@@ -414,59 +422,6 @@ async fn count(cluster: &Cluster<'_>) -> Result<u64, Failure> {
     bar.finish_and_clear();
     let stored = "the rows are stored, and will be counted without another import";
     cut.map_err(|error| Failure::new(WAITING, format!("{error}\n{stored}")))
-}
-
-async fn warnings(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, total: u64) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if total == 0 {
-        warnings.push("the file has no rows".into());
-    } else if !knows_meters {
-        warnings.push("this account may not read the meters, so the rows were not checked against them".into());
-    } else if totals.unmetered > 0 {
-        let events = grouped(totals.unmetered);
-        warnings
-            .push(format!("no meter reads {events} of the events; they count once one does. See `tercet get meter`"));
-    }
-    let Ok(declared) = cluster.specs::<CustomerSpec>(CUSTOMER).await else { return warnings };
-    let mut unknown = Vec::from_iter(totals.customers.iter().filter(|name| !declared.contains_key(*name)).cloned());
-    if !unknown.is_empty()
-        && let Ok(all) = cluster.client.agreed_objects(CUSTOMER, true).await
-    {
-        let names = BTreeSet::from_iter(all.iter().map(|it| it.name.as_str()));
-        let deleted = Vec::from_iter(unknown.extract_if(.., |name| names.contains(name.as_str())));
-        warnings
-            .extend(listed(deleted).map(|it| format!("a deleted customer is charged only up to its last day: {it}")));
-    }
-    warnings.extend(listed(unknown).map(|it| format!("usage stays unpriced until its customer is declared: {it}")));
-    if let Ok(prices) = cluster.specs::<PriceSpec>(PRICE).await {
-        let items = without_price(totals, &PriceBook::new(prices, BillingSpec::default()), &declared);
-        let advice = "check the spelling against `tercet get price`, or declare a price";
-        warnings.extend(listed(items).map(|it| format!("no price matches {it}; {advice}")));
-    }
-    warnings
-}
-
-/// Lists the file's usage that has no price, unless every customer in the file has an overage price for it.
-fn without_price(totals: &Totals, book: &PriceBook, declared: &BTreeMap<String, CustomerSpec>) -> Vec<String> {
-    let has_overage = |meter: &str| {
-        totals.customers.iter().all(|name| declared.get(name).is_some_and(|it| it.overage.contains_key(meter)))
-    };
-    let mut items = Vec::new();
-    for ((meter, dimensions), day) in &totals.items {
-        if book.price(meter, dimensions, *day).is_none() && !has_overage(meter) {
-            items.push(format!("{} on {day}", item(meter, dimensions)));
-        }
-    }
-    items
-}
-
-/// The first few names. `None` if there are none.
-fn listed(names: impl IntoIterator<Item = String>) -> Option<String> {
-    let mut names = Vec::from_iter(names.into_iter().take(MAX_NAMED + 1));
-    if let Some(last) = names.get_mut(MAX_NAMED) {
-        *last = "...".into();
-    }
-    (!names.is_empty()).then(|| names.join(", "))
 }
 
 fn show(report: &Report) -> Result<(), Failure> {

@@ -54,6 +54,12 @@ pub struct Overlap {
     pub restated: Restated,
     pub missing: Missing,
     pub reversed: Reversed,
+    /// The lines that equal an earlier row with another written time, and may or may not be that row.
+    pub colliding: Vec<u64>,
+    /// The lines whose changed time makes them equal to a row of another import.
+    pub merging: Vec<u64>,
+    /// The hash of the file's keys, in any order.
+    pub file: u64,
     /// The counted usage could be read.
     pub is_compared: bool,
     /// The counted events around the file's rows, by the hashes of their keys.
@@ -84,8 +90,8 @@ impl Overlap {
 pub struct Comparison<'a> {
     pub command: &'a Import,
     pub replaces: bool,
-    /// After the rows were sent, the comparison before it. The events that it did not see were counted in a race.
-    pub before: Option<&'a Overlap>,
+    /// After the rows were sent, the hashes of the keys that were counted before. The other events were counted in a race.
+    pub before: Option<&'a HashSet<u64>>,
     /// The other rows of a race may come from a version of this file.
     pub has_other_version: bool,
     /// An earlier import is known to have read the same times in another zone.
@@ -135,6 +141,8 @@ pub(super) struct Survey {
     /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, the
     /// same with its ID, its key, and its version if it has an ID.
     pub marks: HashSet<u64>,
+    /// The hash of the file's keys, in any order.
+    pub file: u64,
     /// The finest precision of the file's times, as an index of [`PRECISIONS`].
     precision: Option<usize>,
 }
@@ -178,6 +186,7 @@ impl Survey {
         let shift = if matches!(source, Source::Csv(_)) { MAX_ZONE_SHIFT } else { 0 };
         each_row(source, tenant, |_, _, content| {
             let Some(row) = Usage::of(content, &[]) else { return };
+            survey.file = survey.file.wrapping_add(hash(&row.key));
             survey.marks.extend(row.coarsened(MINUTE).map(|time| row.minute(time)));
             survey.marks.extend([row.minute(row.time / DAY * DAY), row.id(), hash(&row.key)]);
             survey.marks.extend((!is_derived(row.key.id())).then(|| row.version(content)));
@@ -252,7 +261,7 @@ impl Counted {
             matches.push(if event.is_some() { Match::Values } else { Match::None });
             let Some(event) = event else { return };
             first_rows.insert(hash(&row.key), number);
-            let is_zero = self.meters.iter().filter_map(|it| it.read(content).ok()?).all(|it| it.quantity.0 == 0);
+            let is_zero = is_zero(content, &self.meters);
             overlap.zeros.extend(is_zero.then_some(number));
             let has_ids = !is_derived(row.key.id()) && !is_derived(event.key.id());
             let has_same_id = has_ids && row.key.id() == event.key.id();
@@ -366,6 +375,11 @@ impl Usage {
     fn values(&self, time: u128, meters: &[usize]) -> u64 {
         hash(&(self.kind, time, Vec::from_iter(meters.iter().map(|at| (at, self.readings[*at])))))
     }
+}
+
+/// Whether an event adds nothing to any meter.
+pub(super) fn is_zero(event: &Content, meters: &[MeterSpec]) -> bool {
+    meters.iter().filter_map(|it| it.read(event).ok()?).all(|it| it.quantity.0 == 0)
 }
 
 pub(super) fn attribute<'a>(content: &'a Content, name: &str) -> Option<&'a str> {

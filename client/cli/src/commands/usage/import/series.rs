@@ -21,6 +21,8 @@ pub(super) struct Point {
     /// Its file had a date without a time.
     pub is_date: bool,
     pub is_negative: bool,
+    /// It adds nothing to any meter.
+    pub is_zero: bool,
     /// The hash of its quantities.
     pub values: u64,
 }
@@ -69,6 +71,8 @@ pub(super) struct Found<'a> {
     pub moved: Vec<u64>,
     /// The numbers of the other new rows that overlap one.
     pub changed: Vec<u64>,
+    /// The lines that a shift has made equal to an earlier row which the file does not shift.
+    pub merging: Vec<u64>,
     /// The earlier import read the same times in another zone.
     pub is_reread: bool,
 }
@@ -107,7 +111,25 @@ pub(super) fn compare<'a>(rows: &'a [Row], events: &[Point], how: Comparison<'_>
             found.changed.push(row.number);
         }
     }
+    if let Zones::Shifted { usual, .. } = zones {
+        found.merging = merging(rows, events, usual);
+    }
     found
+}
+
+/// A row that is counted stands for an earlier row at its time, which the file must also have after the `shift`. In a run of equal rows,
+/// that holds for all but the last.
+fn merging(rows: &[Row], events: &[Point], shift: i128) -> Vec<u64> {
+    let later = |point: &Point| (point.time.saturating_add_signed(shift), point.values);
+    let mut counted: HashMap<_, _> = rows.iter().map(|row| ((row.point.time, row.point.values), row)).collect();
+    for row in rows.iter().filter(|row| row.is_new || row.point.is_zero) {
+        counted.remove(&(row.point.time, row.point.values));
+    }
+    let times: HashSet<_> = rows.iter().map(|row| row.point.time).collect();
+    let ends = events.iter().filter_map(|event| {
+        std::iter::successors(counted.remove(&later(event)), |row| counted.remove(&later(&row.point))).last()
+    });
+    ends.filter(|row| !times.contains(&later(&row.point).0)).map(|row| row.line).collect()
 }
 
 /// The time from the first row to the last.

@@ -1,0 +1,84 @@
+//! Warns of usage that an import leaves without a meter or a price, and of the customers that `--drop-missing` does not change.
+
+use super::MAX_NAMED;
+use super::events::Totals;
+use super::history::AT_ONCE;
+use crate::commands::invoice::lines::item;
+use crate::declared::Cluster;
+use crate::output::grouped;
+use futures::stream::{StreamExt, iter};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use tercet_core::billing::rating::PriceBook;
+use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, PRICE, PriceSpec};
+use tercet_core::ids::TenantId;
+
+pub(super) async fn about(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, total: u64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if total == 0 {
+        warnings.push("the file has no rows".into());
+    } else if !knows_meters {
+        warnings.push("this account may not read the meters, so the rows were not checked against them".into());
+    } else if totals.unmetered > 0 {
+        let events = grouped(totals.unmetered);
+        warnings
+            .push(format!("no meter reads {events} of the events; they count once one does. See `tercet get meter`"));
+    }
+    let Ok(declared) = cluster.specs::<CustomerSpec>(CUSTOMER).await else { return warnings };
+    let mut unknown = Vec::from_iter(totals.customers.iter().filter(|name| !declared.contains_key(*name)).cloned());
+    if !unknown.is_empty()
+        && let Ok(all) = cluster.client.agreed_objects(CUSTOMER, true).await
+    {
+        let names = BTreeSet::from_iter(all.iter().map(|it| it.name.as_str()));
+        let deleted = Vec::from_iter(unknown.extract_if(.., |name| names.contains(name.as_str())));
+        warnings
+            .extend(listed(deleted).map(|it| format!("a deleted customer is charged only up to its last day: {it}")));
+    }
+    warnings.extend(listed(unknown).map(|it| format!("usage stays unpriced until its customer is declared: {it}")));
+    if let Ok(prices) = cluster.specs::<PriceSpec>(PRICE).await {
+        let items = without_price(totals, &PriceBook::new(prices, BillingSpec::default()), &declared);
+        let advice = "check the spelling against `tercet get price`, or declare a price";
+        warnings.extend(listed(items).map(|it| format!("no price matches {it}; {advice}")));
+    }
+    warnings
+}
+
+/// Names the customers that have usage on the file's days, and no row in it. They may have their own files, so their usage stays.
+pub(super) async fn absent_customers(cluster: &Cluster<'_>, tenant: &TenantId, totals: &Totals) -> Option<String> {
+    let days = totals.first_day.zip(totals.last_day)?;
+    let what = "customers that are not in the file keep their usage";
+    let advice = "to take it back, give them rows of 0 at the file's first and last time";
+    let declared = cluster.specs::<CustomerSpec>(CUSTOMER).await.unwrap_or_default();
+    if declared.is_empty() {
+        return Some(format!("{what}; {advice}"));
+    }
+    let absent = iter(declared.into_keys().filter(|name| !totals.customers.contains(name))).map(|name| async move {
+        let positions = super::history::positions(cluster, tenant, &name, days).await;
+        (!positions.is_ok_and(|it| it.from == it.to)).then_some(name)
+    });
+    let names: Vec<_> = absent.buffered(AT_ONCE).filter_map(ready).take(MAX_NAMED + 1).collect().await;
+    listed(names).map(|names| format!("{what}: {names}; {advice}"))
+}
+
+/// Lists the file's usage that has no price, unless every customer in the file has an overage price for it.
+fn without_price(totals: &Totals, book: &PriceBook, declared: &BTreeMap<String, CustomerSpec>) -> Vec<String> {
+    let has_overage = |meter: &str| {
+        totals.customers.iter().all(|name| declared.get(name).is_some_and(|it| it.overage.contains_key(meter)))
+    };
+    let mut items = Vec::new();
+    for ((meter, dimensions), day) in &totals.items {
+        if book.price(meter, dimensions, *day).is_none() && !has_overage(meter) {
+            items.push(format!("{} on {day}", item(meter, dimensions)));
+        }
+    }
+    items
+}
+
+/// The first few names. `None` if there are none.
+fn listed(names: impl IntoIterator<Item = String>) -> Option<String> {
+    let mut names = Vec::from_iter(names.into_iter().take(MAX_NAMED + 1));
+    if let Some(last) = names.get_mut(MAX_NAMED) {
+        *last = "...".into();
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}
