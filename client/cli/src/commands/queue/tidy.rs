@@ -32,14 +32,15 @@ pub struct Redrive {
   tercet queue purge shop/jobs --yes
   tercet queue purge shop/jobs --dead --yes
 
-Messages that are published during the purge may be discarded too. Purged ids cannot be used again.")]
+Messages that are published during the purge may be discarded too. Purged ids cannot be used again.
+The command does not wait for the other clouds. If the home fails before they learn of the purge, they deliver their copies.")]
 pub struct Purge {
     #[command(flatten)]
     named: Named,
     /// Discard the dead letters instead of the other messages
     #[arg(long)]
     dead: bool,
-    /// Confirm that the messages are discarded permanently, in every cloud
+    /// Confirm that the messages are discarded, which you cannot undo
     #[arg(long)]
     yes: bool,
 }
