@@ -425,11 +425,23 @@ fn a_customer_that_the_file_lacks_is_named_and_rows_of_zero_take_its_usage_back(
     let cluster = start();
     let (file, flags) = ("customer,date,n a,2024-03-01,1 a,2024-03-09,2", "--replace --drop-missing");
     import(&cluster, &format!("{file} b,2024-03-05,4 b,2024-03-10,8 c,2024-03-20,1"), "").ok();
+    import(&cluster, "customer,date,n c,2024-03-05,1", "--source /other").ok();
+    assert!(import(&cluster, file, "--replace --was customer=b").expect(2).stderr.contains("rows of 0"));
     let report = import(&cluster, file, flags).ok().json();
     assert!(report["warnings"][0].as_str().unwrap().contains("keep their usage: b;"), "{report}");
-    let report = import(&cluster, &format!("{file} b,2024-03-01,0 b,2024-03-09,0"), flags).ok().json();
-    assert_eq!(report["warnings"], json!([]));
+    import(&cluster, "customer,date,n b,2024-03-01,0 b,2024-03-09,0", flags).ok();
+    assert_eq!(import(&cluster, file, flags).ok().json()["warnings"], json!([]));
     assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [3, 8]);
+}
+
+#[test]
+fn a_report_says_that_a_month_before_the_customer_has_no_fee() {
+    let cluster = start_with(&METERS.replace("name = 'a'", "name = 'a', monthly_fee = 99"));
+    import(&cluster, "customer,date,n a,2024-03-01,1", "").ok();
+    let has_note = |flags: &[&str]| {
+        cluster.cli().run(&[&["usage", "show", "a"], flags].concat()).ok().text().contains("has no fee")
+    };
+    assert!(has_note(&["--month", "2024-03"]) && !has_note(&[]));
 }
 
 #[test]

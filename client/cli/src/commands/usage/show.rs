@@ -8,7 +8,7 @@ use crate::session::Globals;
 use clap::Args;
 use tercet::OneCloud;
 use tercet_api::billing::{UsageReport, UsageReports};
-use tercet_core::billing::rating::Unpriced;
+use tercet_core::billing::rating::{LineKind, Unpriced};
 use tercet_core::billing::{Malformed, Money, Month};
 
 #[derive(Debug, Args)]
@@ -57,9 +57,20 @@ fn one(report: &UsageReport) -> String {
         parts.push(format!("no usage is counted for {month}; name another month with --month"));
     }
     parts.extend((report.terms.len() > 1).then(|| format!("Terms:\n{}", periods(&report.terms, currency))));
+    parts.extend(uncharged_fee(report));
     parts.extend(lines::unpriced("Unpriced, and not in the totals:", &report.unpriced));
     parts.extend(malformed(&report.malformed, report.more_malformed));
     parts.join("\n\n")
+}
+
+/// Terms also price the usage from before a customer was declared, but its fee starts only then.
+fn uncharged_fee(UsageReport { terms, lines, month, .. }: &UsageReport) -> Option<String> {
+    let fee = terms.iter().rfind(|period| period.from.month() <= *month)?.monthly_fee?;
+    (!fee.is_zero() && !lines.is_empty() && lines.iter().all(|line| line.kind != LineKind::Fee)).then(|| {
+        format!(
+            "{month} has no fee: it is charged only for months in which the customer is declared. `charges` can add it."
+        )
+    })
 }
 
 fn overview(all: &UsageReports) -> String {

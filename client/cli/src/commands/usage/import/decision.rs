@@ -23,8 +23,8 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
     }
     if let lines @ [_, ..] = &overlap.colliding[..] {
         let examples = examples(lines, "an earlier row has its quantities, and the same time in UTC");
-        let advice =
-            "pass --skip-counted if they are that usage, or --count-again if that was another file with a wrong zone";
+        let advice = "check this file's --zone; if it is right, pass --skip-counted if they are that usage, \
+                      or --count-again if that was another file with a wrong zone";
         return Err(refusal(lines.len(), "equal rows that were imported in another zone", &examples, advice));
     }
     if command.replace
@@ -88,7 +88,8 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
     }
     let likely = likely.difference(&overlap.zeros).count();
     if likely > 0 && !command.count_again {
-        let advice = "pass --skip-counted if they are that usage, or --count-again if they are other usage";
+        let advice = "pass --skip-counted if they are that usage, or --count-again if they are other usage\n\
+                      if they had the wrong --source, --replace --was source=WRONG moves them";
         return Err(refusal(likely, "look like counted usage, and would count twice", &overlap.examples, advice));
     }
     Ok(certain.clone())

@@ -108,7 +108,8 @@ impl Entry {
     pub fn text(&self, meters: &[MeterSpec]) -> String {
         let time = millis(self.point.time).to_rfc3339();
         let time = if self.point.is_date { format!("on {}", &time[..10]) } else { format!("at {time}") };
-        format!("{} {time}", describe(&self.quantities, meters))
+        let quantities = if self.point.is_zero { "0".into() } else { describe(&self.quantities, meters) };
+        format!("{quantities} {time}")
     }
 
     /// Whether `--replace` may take this row for the earlier row that it was matched with. A row at midnight also matches equal rows at

@@ -1,6 +1,5 @@
 //! Reads the counted usage around a file's rows from the audit log, and runs each comparison on it.
 
-use super::concurrent;
 use super::erased::Erased;
 use super::events::Source;
 use super::marks::{Mark, marked};
@@ -10,10 +9,11 @@ use super::restated::{Earlier, Place};
 use super::reversal::Reversed;
 use super::rezoned::{self, Collisions, TimedRow};
 use super::rows::is_derived;
+use super::{Import, concurrent};
 use crate::declared::Cluster;
 use crate::exit::Failure;
 use futures::stream::{StreamExt, TryStreamExt, iter};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use tercet::{Error, OneCloud};
 use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
 use tercet_core::billing::Day;
@@ -22,7 +22,10 @@ use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, TenantId};
 
 /// How many customers' usage is requested concurrently.
-pub(super) const AT_ONCE: usize = 16;
+const AT_ONCE: usize = 16;
+/// The most customers and audit log entries that are searched for a warning about customers that a file lacks.
+const MAX_ABSENT_CUSTOMERS: usize = 1_000;
+const MAX_ABSENT_ENTRIES: u64 = 100_000;
 
 /// The counted usage around a file's rows.
 struct History<'a> {
@@ -45,25 +48,13 @@ pub(super) async fn compare(
     open: impl Fn() -> Result<Source, Failure>,
 ) -> Result<Overlap, Failure> {
     let survey = Survey::of(open()?, tenant)?;
-    let asked = iter(&survey.near_days).map(|(customer, days)| positions(cluster, tenant, customer, *days));
-    let mut parts: Vec<_> = match asked.buffered(AT_ONCE).try_collect().await {
+    let parts = match positions(cluster, tenant, &survey).await {
         Err(Error::Refused(problem)) if problem.code == "not_found" && !how.replaces => {
             return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
         }
         parts => parts?,
     };
-    parts.sort_unstable();
-    let empty = |reversed, raced| History {
-        raced,
-        earlier: Earlier::new(how),
-        reversed,
-        compared: HashMap::new(),
-        counted: Counted::default(),
-        erased: Erased::default(),
-        has_erased: false,
-        timed: Vec::new(),
-    };
-    let mut history = empty(Reversed::default(), HashSet::new());
+    let mut history = History::new(how, Reversed::default(), HashSet::new());
     history.read(cluster, tenant, &survey, &parts).await?;
     let mut reversed = history.reversed.clone();
     let Collisions { others, undecided: colliding } =
@@ -77,7 +68,7 @@ pub(super) async fn compare(
     };
     // A reversal comes after its row in the log and changes the file's IDs, so both are read again. So are the rows of a race.
     if !reversed.is_empty() || !raced.is_empty() {
-        history = empty(reversed.clone(), raced);
+        history = History::new(how, reversed.clone(), raced);
         history.read(cluster, tenant, &Survey::of(open()?, tenant)?, &parts).await?;
     }
     let History { counted, mut earlier, erased, has_erased, compared, .. } = history;
@@ -120,17 +111,60 @@ pub(super) async fn compare(
     })
 }
 
-pub(super) async fn positions(
+/// Returns the customers that have imported usage of the command's source on their `days`. `None` if that cannot be read quickly.
+pub(super) async fn customers_with_rows(
     cluster: &Cluster<'_>,
     tenant: &TenantId,
-    customer: &str,
-    days: (Day, Day),
-) -> Result<UsagePositions, Error> {
-    let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, days).await };
-    Ok(*cluster.client.quorum("the usage that is counted", read).await?)
+    command: &Import,
+    event_type: &str,
+    days: BTreeMap<String, (Day, Day)>,
+) -> Option<BTreeSet<String>> {
+    let mut survey = Survey::default();
+    survey.near_days = Some(days).filter(|days| days.len() <= MAX_ABSENT_CUSTOMERS)?;
+    let parts = positions(cluster, tenant, &survey).await.ok()?;
+    if parts.iter().any(|part| part.to.saturating_sub(parts[0].from) > MAX_ABSENT_ENTRIES) {
+        return None;
+    }
+    let mut history =
+        History::new(Comparison { replaces: false, ..Comparison::of(command) }, Reversed::default(), HashSet::new());
+    history.read(cluster, tenant, &survey, &parts).await.ok()?;
+    let History { earlier, compared, reversed, .. } = history;
+    let own =
+        earlier.events.iter().filter(|it| !it.point.is_zero && earlier.names[&it.dimensions[0]].1 == command.source());
+    let customers = own.filter_map(|event| {
+        let Compared { key, customer, .. } = &compared[&event.key];
+        let has_type = event.origin == hash(&(customer, Some(event_type)));
+        (has_type && !reversed.contains(key.source(), key.id())).then(|| customer.clone())
+    });
+    Some(customers.collect())
 }
 
-impl History<'_> {
+/// The parts of the audit log that hold usage of the survey's days, sorted.
+async fn positions(cluster: &Cluster<'_>, tenant: &TenantId, survey: &Survey) -> Result<Vec<UsagePositions>, Error> {
+    let asked = iter(&survey.near_days).map(|(customer, days)| {
+        let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
+        cluster.client.quorum("the usage that is counted", read)
+    });
+    let mut parts: Vec<_> = asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await?;
+    parts.retain(|part| part.from < part.to);
+    parts.sort_unstable();
+    Ok(parts)
+}
+
+impl<'a> History<'a> {
+    fn new(how: Comparison<'a>, reversed: Reversed, raced: HashSet<u64>) -> Self {
+        Self {
+            raced,
+            earlier: Earlier::new(how),
+            reversed,
+            compared: HashMap::new(),
+            counted: Counted::default(),
+            erased: Erased::default(),
+            has_erased: false,
+            timed: Vec::new(),
+        }
+    }
+
     /// Reads the sorted `parts` of the audit log, without the reversals and the rows that are known to be reversed.
     async fn read(
         &mut self,

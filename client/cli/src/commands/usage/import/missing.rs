@@ -2,19 +2,23 @@
 //! stop the import whatever their quantities, dimensions and source, and the others get a warning. They may also belong to another
 //! export, so `--replace` takes them back only once the user has named them.
 
-use super::columns::parse_pair;
+use super::columns::{Columns, Role, parse_pair};
 use super::entry::Entry;
 use super::overlap::{DAY, SECOND, hash};
 use super::restated::{Earlier, File};
 use super::series::{Point, differ_by_zone, zone_name, zone_offsets};
+use crate::exit::Failure;
 use crate::sheet::fold;
 use crate::sheet::times::Zone;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use tercet_core::quote::word;
+use tercet_core::quote::{shown, word};
 
 /// The name under which `--was` takes a source.
 pub(super) const SOURCE: &str = "source";
+
+pub(super) const BY_ZEROS: &str = "to take back a customer's usage, give it rows of 0 at the period's first and last time, \
+                                   and import them with its --source and --replace --drop-missing";
 
 /// How the import that `--replace` replaces differed from this one.
 #[derive(Debug, Args)]
@@ -31,6 +35,17 @@ pub struct Was {
 }
 
 impl Was {
+    /// Refuses a field that cannot name an earlier row. An account that may not read the meters does not know the dimensions.
+    pub fn check(&self, columns: &Columns) -> Result<(), Failure> {
+        let dimensions = columns.fields.iter().filter(|it| it.role == Role::Dimension || columns.meters.is_empty());
+        let known: HashSet<_> = dimensions.map(|it| fold(&it.name)).chain([fold(SOURCE)]).collect();
+        let Some((name, _)) = self.values.iter().find(|(name, _)| !known.contains(&fold(name))) else { return Ok(()) };
+        Err(Failure::usage(format!(
+            "--was takes a dimension or the source, and {} is neither\n{BY_ZEROS}",
+            shown(name)
+        )))
+    }
+
     pub fn names(&self, name: &str, value: &str) -> bool {
         self.values.iter().any(|given| given.1 == value && fold(&given.0) == fold(name))
     }

@@ -58,8 +58,9 @@ use tercet_core::ids::TenantId;
 const REDRAW: Duration = Duration::from_millis(200);
 /// The most undeclared customers, unpriced items or flags that a message names.
 const MAX_NAMED: usize = 5;
-const ID_REUSED: &str = "its ID was imported before with other values, and those stay counted. \
-                         --replace replaces a CSV row of the same time. If the IDs only number the rows, leave out their column with --ignore";
+const ID_REUSED: &str = "its ID was imported before with other values, which this import does not change. \
+                         --replace replaces a CSV row of the same customer and time. If the IDs only number the rows, \
+                         or went to the wrong customer, leave out their column with --ignore";
 const ID_ERASED: &str = "its ID was imported before with other values, and those stay counted. \
                          If instead a retention erased the row during this import, --dry-run now reports it as existing";
 
@@ -138,6 +139,9 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let open =
         |progress: &Arc<Progress>| open(&command, &input, &tenant, meters.as_deref().unwrap_or_default(), progress);
     let source = open(&progress)?;
+    if let Source::Csv(rows) = &source {
+        command.was.check(&rows.columns)?;
+    }
     let mut overlap = match meters.as_ref().is_some_and(Vec::is_empty) {
         true if command.replace => {
             return Err(Failure::new(
@@ -153,9 +157,9 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         erased::check_other_zones(&cluster, &tenant, rows, &overlap).await?;
     }
     let counted = decision::left_out(&command, &overlap)?;
-    let csv = match &source {
-        Source::Csv(rows) => Some(rows.layout.clone()),
-        Source::Json(_) => None,
+    let (csv, event_type) = match &source {
+        Source::Csv(rows) => (Some(rows.layout.clone()), rows.columns.event_type.clone()),
+        Source::Json(_) => (None, String::new()),
     };
     let reuse = if csv.as_ref().is_some_and(|csv| csv.id_column.is_none()) { Reuse::Exists } else { Reuse::Fails };
     let events = |source, counted, totals| {
@@ -192,8 +196,8 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         other => other.map(|()| None),
     };
     let mut warnings = warnings::about(&cluster, meters.is_some(), &totals, summary.total + totals.left_out).await;
-    if command.was.drop_missing && csv.as_ref().is_some_and(|csv| csv.customer_column.is_some()) {
-        warnings.extend(warnings::absent_customers(&cluster, &tenant, &totals).await);
+    if command.was.drop_missing && command.mapping.customer.is_none() {
+        warnings.extend(warnings::absent_customers(&cluster, &tenant, &command, &event_type, &totals).await);
     }
     warnings.extend(decision::warnings(&command, &overlap));
     let report = Report {

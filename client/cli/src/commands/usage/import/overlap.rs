@@ -6,7 +6,7 @@ use super::events::Source;
 use super::missing::Missing;
 use super::restated::Restated;
 use super::reversal::Reversed;
-use super::rows::is_derived;
+use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
 use super::series::MAX_ZONE_SHIFT;
 use crate::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -158,6 +158,8 @@ pub(super) struct Counted {
     events: Vec<Option<Usage>>,
     by_id: HashMap<u64, usize>,
     by_values: HashMap<u64, Vec<usize>>,
+    /// The kind and time of the imported rows that are known to have had a time of day.
+    timed: BTreeSet<(u64, u128)>,
     /// The sets of meters by which the events are compared.
     compared: BTreeSet<Vec<usize>>,
 }
@@ -217,6 +219,9 @@ impl Counted {
 
     pub(super) fn add(&mut self, survey: &Survey, content: &Content) {
         let Some(event) = Usage::of(content, &self.meters) else { return };
+        if attribute(content, WRITTEN_TIME).is_some() && !has_only_date(content) {
+            self.timed.insert((event.kind, event.time));
+        }
         if survey.has_key(&event.key) {
             self.same_key.insert(hash(&event.key), hash(&(event.kind, event.time, &event.readings)));
             return;
@@ -299,7 +304,12 @@ impl Counted {
         if let Some(event) = self.by_id.get(&row.id()).and_then(|at| self.events[*at].take_if(shares_values)) {
             return Some(event);
         }
-        for time in PRECISIONS.into_iter().flat_map(|step| row.coarsened(step)) {
+        // A row at midnight may be a date, and stand for its whole day. It does not if later rows follow it before this one.
+        let midnight = (row.kind, row.time / DAY * DAY);
+        let mut before = self.timed.range(midnight..(row.kind, row.time));
+        let is_timed = before.next() == Some(&midnight) && before.next().is_some();
+        for time in PRECISIONS.into_iter().filter(|step| *step < DAY || !is_timed).flat_map(|step| row.coarsened(step))
+        {
             for meters in &self.compared {
                 let Some(candidates) = self.by_values.get_mut(&row.values(time, meters)) else { continue };
                 while let Some(at) = candidates.pop() {

@@ -194,6 +194,12 @@ fn counted_usage_is_recognised_in_any_shape_and_other_usage_of_the_same_hour_is_
 }
 
 #[test]
+fn the_first_row_of_an_hourly_export_does_not_stand_for_its_whole_day() {
+    let first = events("time,tokens\n2024-05-05 00:00,10\n2024-05-05 01:00,10\n");
+    assert_eq!(repeated(&first, "time,tokens\n2024-05-05 01:00,10\n2024-05-05 02:00,10\n"), [1, 0]);
+}
+
+#[test]
 fn a_zone_does_not_move_a_date_without_a_time() {
     let spelling = Spelling { zone: crate::sheet::times::Zone::parse("Europe/Berlin").ok(), ..Spelling::default() };
     let input = Input::of(Path::new("f.csv"), b"time,tokens\n2024-06-01,1\n2024-06-01 00:00,1\n");

@@ -1,14 +1,12 @@
 //! Warns of usage that an import leaves without a meter or a price, and of the customers that `--drop-missing` does not change.
 
-use super::MAX_NAMED;
 use super::events::Totals;
-use super::history::AT_ONCE;
+use super::missing::BY_ZEROS;
+use super::{Import, MAX_NAMED, history};
 use crate::commands::invoice::lines::item;
 use crate::declared::Cluster;
 use crate::output::grouped;
-use futures::stream::{StreamExt, iter};
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::ready;
 use tercet_core::billing::rating::PriceBook;
 use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, PRICE, PriceSpec};
 use tercet_core::ids::TenantId;
@@ -43,21 +41,23 @@ pub(super) async fn about(cluster: &Cluster<'_>, knows_meters: bool, totals: &To
     warnings
 }
 
-/// Names the customers that have usage on the file's days, and no row in it. They may have their own files, so their usage stays.
-pub(super) async fn absent_customers(cluster: &Cluster<'_>, tenant: &TenantId, totals: &Totals) -> Option<String> {
+/// Names the customers that have usage of the file's source and days, and no row in it. They may have their own files, so their usage stays.
+pub(super) async fn absent_customers(
+    cluster: &Cluster<'_>,
+    tenant: &TenantId,
+    command: &Import,
+    event_type: &str,
+    totals: &Totals,
+) -> Option<String> {
     let days = totals.first_day.zip(totals.last_day)?;
-    let what = "customers that are not in the file keep their usage";
-    let advice = "to take it back, give them rows of 0 at the file's first and last time";
     let declared = cluster.specs::<CustomerSpec>(CUSTOMER).await.unwrap_or_default();
-    if declared.is_empty() {
-        return Some(format!("{what}; {advice}"));
-    }
-    let absent = iter(declared.into_keys().filter(|name| !totals.customers.contains(name))).map(|name| async move {
-        let positions = super::history::positions(cluster, tenant, &name, days).await;
-        (!positions.is_ok_and(|it| it.from == it.to)).then_some(name)
-    });
-    let names: Vec<_> = absent.buffered(AT_ONCE).filter_map(ready).take(MAX_NAMED + 1).collect().await;
-    listed(names).map(|names| format!("{what}: {names}; {advice}"))
+    let absent = declared.keys().filter(|name| !totals.customers.contains(*name));
+    let absent = absent.map(|name| (name.clone(), days)).collect();
+    let names = match history::customers_with_rows(cluster, tenant, command, event_type, absent).await {
+        Some(names) if !declared.is_empty() => format!(": {}", listed(names)?),
+        _ => String::new(),
+    };
+    Some(format!("customers that are not in the file keep their usage{names}; {BY_ZEROS}"))
 }
 
 /// Lists the file's usage that has no price, unless every customer in the file has an overage price for it.
