@@ -16,7 +16,7 @@ const EVENTS: u64 = 114_000;
 const REST: Duration = Duration::from_secs(190);
 /// Waiting for the clouds fails once they have made no progress for this long.
 const STALLED: Duration = Duration::from_secs(600);
-/// The time added for each counted event, because a renewed cloud passes over the audit log after its count has stopped growing.
+/// The time added for each stored event. A renewed cloud fetches the logs before its count grows, and passes over the audit log afterwards.
 const STALLED_US_PER_EVENT: u64 = 200;
 const YEAR_S: u64 = 365 * 86_400;
 
@@ -69,7 +69,7 @@ pub fn retain(cluster: &Cluster, keep: Duration) -> Result<()> {
 
 /// Waits until every cloud has erased this many events, and they are in no file.
 pub fn wait_erased(cluster: &Cluster, events: u64) -> Result<()> {
-    until("events are erased", || {
+    until("events are erased", events, || {
         let output = cluster.cli().run(&["event", "erasure", "-o", "json"]);
         let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let erased =
@@ -80,7 +80,7 @@ pub fn wait_erased(cluster: &Cluster, events: u64) -> Result<()> {
 }
 
 /// Polls a count that grows, until `look` says that it is done. Returns the last count.
-pub fn until(what: &str, look: impl Fn() -> (u64, bool)) -> Result<u64> {
+pub fn until(what: &str, stored: u64, look: impl Fn() -> (u64, bool)) -> Result<u64> {
     let (mut last, mut since, mut told) = (0, Instant::now(), Instant::now());
     loop {
         let (count, is_done) = look();
@@ -90,8 +90,8 @@ pub fn until(what: &str, look: impl Fn() -> (u64, bool)) -> Result<u64> {
         if std::mem::replace(&mut last, count) != count {
             since = Instant::now();
         }
-        let limit = STALLED + Duration::from_micros(count * STALLED_US_PER_EVENT);
-        ensure!(since.elapsed() < limit, "only {count} {what}");
+        let limit = STALLED + Duration::from_micros(stored * STALLED_US_PER_EVENT);
+        ensure!(since.elapsed() < limit, "only {count} {what}, and no more for {} s", limit.as_secs());
         if told.elapsed().as_secs() >= 10 {
             progress(&format!("{count} {what}"));
             told = Instant::now();

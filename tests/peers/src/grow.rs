@@ -71,7 +71,7 @@ fn renew(cluster: &mut Cluster) -> Result<Instant> {
 /// Waits until the renewed cloud has every event. The rate leaves out the first tenth, which waits for the logs.
 fn fetch_payloads(cluster: &Cluster, grown: &Grown) -> Result<Row> {
     let wait_for = |events| {
-        disk::until("events are SEALED at the renewed cloud", || {
+        disk::until("events are SEALED at the renewed cloud", grown.sent, || {
             let sealed = cluster.status("gcp-1").ok().and_then(|it| it["counts"]["sealed"].as_u64()).unwrap_or(0);
             (sealed, sealed >= events)
         })
