@@ -31,6 +31,7 @@ const TENANT: &str = "store";
 const SERVICE: &str = "store/web";
 const ROLE_NAME: &str = "store/db";
 const ZONE: &str = "store.example";
+const LAST_IMAGE: &str = "good:last";
 const REPLICAS: usize = 3;
 const TTL_MS: u64 = 5_000;
 /// Between two changes. An undisturbed rollout takes a little longer, so many are overtaken.
@@ -127,6 +128,12 @@ impl Rollouts {
                 };
                 until(end, "the route does not lead to the primary", follows).await?;
             }
+            // During the faults of a short run, an update hardly ever gets as far as the primary.
+            if is_replicated(world) {
+                tokio::time::sleep(devices::SHOWN).await;
+                let end = End { begun: tokio::time::Instant::now(), ..*end };
+                until(&end, "an update without faults does not end", || self.update(world, at)).await?;
+            }
             Ok(())
         };
         tokio::select! {
@@ -134,6 +141,16 @@ impl Rollouts {
             () = self.background(world, phase) => Ok(()),
             finished = finish => finished,
         }
+    }
+
+    /// Declares the last version, if that is still to do. Returns whether every replica runs it.
+    async fn update(&self, world: &World, at: &str) -> bool {
+        if let Some(listed) = Listed::at(world, at).await
+            && listed.spec("service", SERVICE).is_some_and(|it| it["image"] != LAST_IMAGE)
+        {
+            listed.make(vec![listed.put("service", SERVICE, &service(world, LAST_IMAGE, REPLICAS))], &[]).await;
+        }
+        self.devices.images() == [LAST_IMAGE; REPLICAS]
     }
 
     /// Never returns.

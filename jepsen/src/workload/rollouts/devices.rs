@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(4);
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The clouds know a role's holder this long after its grant.
-const SHOWN: Duration = Duration::from_secs(2);
+pub const SHOWN: Duration = Duration::from_secs(2);
 const VOLUME: &str = "data";
 
 #[derive(Default)]
