@@ -9,13 +9,13 @@ use tercet_core::content::Content;
 use tercet_core::genesis::{CLOUDS, CloudSet};
 use tercet_core::ids::Hash;
 use tercet_core::queues::message::Key;
-use tercet_core::queues::{Done, Guarantee, QueueName, Request, Signed, Stage};
+use tercet_core::queues::{Done, Guarantee, QueueName, QueueSpec, Request, Signed, Stage};
 use tercet_core::records::Broken;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::BatchTree;
 use tokio::time::timeout;
 
-/// How long a publisher waits for other clouds to hold copies of its messages.
+/// How long a request waits for other clouds to hold copies of the messages that it changed.
 const COPYING: Duration = Duration::from_secs(3);
 /// How long the next long-polling consumer waits, so that the previous one can take the messages that woke it.
 const HEAD_START: Duration = Duration::from_millis(10);
@@ -38,6 +38,9 @@ pub(super) async fn serve(
         }
         Task::Do(Request::Receive { max, lease_ms }, waiting) => {
             receive(shared, leader, name, (max, lease_ms), waiting).await?
+        }
+        Task::Do(request @ (Request::Purge { .. } | Request::Redrive { .. }), _) => {
+            Found::Done(purge_or_redrive(shared, leader, name, request).await?)
         }
         Task::Do(request, _) => Found::Done(leader.request(name, request).await?),
         Task::Show(key) => {
@@ -81,14 +84,62 @@ async fn publish(
         // cloud's own.
         Ok(if results.contains(&Ok(Published::Accepted { new: false })) { queues.pages() } else { queues.own_pages() })
     })?;
-    let genesis = &shared.directory.genesis;
-    let me = genesis.set([&shared.me]);
     if !results.iter().any(|result| matches!(result, Ok(Published::Accepted { .. }))) {
         return Ok(Found::Published { results, held_by: CloudSet::default() });
     }
     // A message with a quorum needs a copy, so that the next home knows that the quorum came in time. A broadcast does
     // not fail without copies: the answer tells its sender which clouds lack one.
     let needs_copy = wants_copy || needs_quorum;
+    let held_by = await_copies(shared, leader, &spec, page, needs_copy).await;
+    if needs_copy && held_by.iter().count() == 1 {
+        let detail = format!(
+            "cloud {} accepted the messages, but no other cloud has a copy yet; retry with the same ids",
+            shared.me
+        );
+        return Err(refusal(Code::OutcomeUnknown, detail));
+    }
+    Ok(Found::Published { results, held_by })
+}
+
+/// Waits until a second cloud knows the result, because the queue's next home would otherwise undo it.
+async fn purge_or_redrive(
+    shared: &Shared,
+    leader: &QueueLeader,
+    name: &QueueName,
+    request: Request,
+) -> Result<Done, Failed> {
+    let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
+    let purges_live = request == Request::Purge { dead: false };
+    let done = leader.request(name, request).await?;
+    // Each target has its own dead letters.
+    if spec.fans_out() && !purges_live {
+        return Ok(done);
+    }
+    let page = shared.replica.read(|view| Ok(view.state.queues().own_pages()))?;
+    let known_by = await_copies(shared, leader, &spec, page, !shared.connected_clouds().is_empty()).await;
+    // Dead letters can wait for this cloud's return, but a delivery cannot be undone. Only the last batch fails, so that a cloud
+    // that is alone can still empty its queue.
+    if purges_live && known_by.iter().count() == 1 && matches!(done, Done::Moved { left: 0, .. }) {
+        let detail = format!(
+            "cloud {} purged the messages, but no other cloud knows that yet, so they may still be delivered there; try again",
+            shared.me
+        );
+        return Err(refusal(Code::OutcomeUnknown, detail));
+    }
+    Ok(done)
+}
+
+/// Waits at most [`COPYING`] until the queue's reachable targets, and with `needs_copy` any other cloud, have read the replication
+/// journal up to `page`. Returns the clouds that have, including this one.
+async fn await_copies(
+    shared: &Shared,
+    leader: &QueueLeader,
+    spec: &QueueSpec,
+    page: u64,
+    needs_copy: bool,
+) -> CloudSet {
+    let genesis = &shared.directory.genesis;
+    let me = genesis.set([&shared.me]);
     let connected = shared.connected_clouds();
     let targets =
         genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud) && shared.stall_of(cloud).is_none()));
@@ -99,15 +150,7 @@ async fn publish(
         leader.urgent.send_modify(|urgent| *urgent = page.max(*urgent));
         let _ = timeout(COPYING, leader.copied.subscribe().wait_for(is_enough)).await;
     }
-    let held_by = holders(&leader.copied.borrow());
-    if needs_copy && held_by == me {
-        let detail = format!(
-            "cloud {} accepted the messages, but no other cloud has a copy yet; retry with the same ids",
-            shared.me
-        );
-        return Err(refusal(Code::OutcomeUnknown, detail));
-    }
-    Ok(Found::Published { results, held_by })
+    holders(&leader.copied.borrow())
 }
 
 /// Verifies the tenant's signature of a batch (PROTOCOL.md, "Tenant signatures"). The other clouds do not vote for a

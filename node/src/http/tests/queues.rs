@@ -11,7 +11,7 @@ use tercet_core::canonical;
 use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, Hash};
 use tercet_core::queues::route::{HOPS, Route};
-use tercet_core::queues::{QueueName, Request};
+use tercet_core::queues::{MAX_BATCH, QueueName, Request};
 use tercet_core::register::change::secret_content;
 use tercet_core::tenants::{BatchTree, TenantSignature};
 use tokio::time::{Instant, sleep, timeout};
@@ -68,6 +68,51 @@ async fn a_queue_moves_under_a_new_token_says_what_waits_and_returns() {
     let back = clouds.get("azure-1", QUEUE).await.json();
     assert_eq!((&back["home"], &back["messages"]["acknowledged"]), (&json!("gcp"), &json!(2)));
     assert!(back["fencing"].as_u64() > moved["fencing"].as_u64());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_outlives_a_home_that_fails_right_after_it() {
+    for guarantee in ["at-least-once", "broadcast", "global-quorum"] {
+        let clouds = declared(guarantee).await;
+        clouds.messages("gcp-1", "?copied=true", json!({ "id": "a" })).await.expect(200);
+        assert_eq!(clouds.messages("gcp-1", ":purge", json!({})).await.expect(200).json()["count"], 1);
+        clouds.isolate("gcp");
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(clouds.consume("azure-1").await, json!([]), "{guarantee}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redrive_outlives_a_home_that_fails_right_after_it() {
+    let clouds = declared("at-least-once").await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "maxDeliveries": 1 })).await;
+    sleep(Duration::from_secs(1)).await;
+    clouds.messages("gcp-1", "", json!({ "id": "a" })).await.expect(200);
+    clouds.messages("gcp-1", ":receive", json!({ "leaseMs": 1_000 })).await.expect(200);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(clouds.messages("gcp-1", ":redrive", json!({})).await.expect(200).json()["count"], 1);
+    clouds.isolate("gcp");
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(clouds.consume("azure-1").await, json!(["a"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_home_that_is_cut_off_purges_everything_but_reports_no_success() {
+    let clouds = declared("at-least-once").await;
+    for id in 0..=MAX_BATCH {
+        clouds.messages("gcp-1", "", json!({ "id": id.to_string() })).await.expect(200);
+    }
+    sleep(Duration::from_secs(1)).await;
+    clouds.isolate("gcp");
+    let purge = |node| clouds.messages(node, ":purge", json!({}));
+    assert_eq!(purge("gcp-1").await.expect(200).json()["left"], 1);
+    for attempt in 1..=2 {
+        assert_eq!(purge("gcp-1").await.expect(504).json()["code"], "outcome_unknown", "attempt {attempt}");
+    }
+    assert_eq!(clouds.consume("gcp-1").await, json!([]));
+    for left in [1, 0] {
+        assert_eq!(purge("azure-1").await.expect(200).json()["left"], left, "two clouds are enough");
+    }
 }
 
 #[tokio::test(start_paused = true)]

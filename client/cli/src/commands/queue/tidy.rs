@@ -33,7 +33,7 @@ pub struct Redrive {
   tercet queue purge shop/jobs --dead --yes
 
 Messages that are published during the purge may be discarded too. Purged ids cannot be used again.
-The command does not wait for the other clouds. If the home fails before they learn of the purge, they deliver their copies.")]
+Without --dead, the command fails unless a second cloud learns of the purge. A cloud that is cut off can still deliver its copies.")]
 pub struct Purge {
     #[command(flatten)]
     named: Named,
