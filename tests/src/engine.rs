@@ -27,10 +27,13 @@ fn main() {
     };
     for stream in listener.incoming() {
         let Ok(mut stream) = stream else { continue };
-        let _ = stream.read(&mut [0; 4096]);
-        let token = std::fs::read_to_string("/run/tercet/token").unwrap_or_else(|_| "none".into());
-        let body = format!("{name} {token}");
-        let _ = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len());
+        let name = name.clone();
+        std::thread::spawn(move || {
+            let _ = stream.read(&mut [0; 4096]);
+            let token = std::fs::read_to_string("/run/tercet/token").unwrap_or_else(|_| "none".into());
+            let body = format!("{name} {token}");
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len());
+        });
     }
 }
 "#;

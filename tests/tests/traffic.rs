@@ -3,7 +3,7 @@
 mod challenges;
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tercet_tests::process::Process;
@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const CLOUDS: [(&str, &str); 3] = [("aws", "127.0.1.1"), ("azure", "127.0.2.1"), ("gcp", "127.0.3.1")];
 
 fn free_port() -> u16 {
-    let ports = std::iter::repeat_with(|| TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port());
+    let ports = std::iter::repeat_with(tercet_tests::slots::port);
     ports.take(100).find(|port| UdpSocket::bind(("0.0.0.0", *port)).is_ok()).unwrap()
 }
 
@@ -236,15 +236,11 @@ fn a_dead_endpoint_leaves_the_answers_and_the_drill_measures_the_loss_of_a_cloud
     let cluster = Cluster::small();
     let (cli, history) = (cluster.cli(), cluster.scratch());
     serve(&cluster);
+    let mut idle = Vec::new();
     for ((cloud, at), status) in [(CLOUDS[0], "200 OK"), (CLOUDS[2], "503 Unavailable")] {
-        let listener = TcpListener::bind((at, 0)).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let _ =
-                    stream.read(&mut [0; 1024]).and(write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n"));
-            }
-        });
+        let port = http_server(at, status, 0, "plain text");
+        // The drill can pause a node between its connection and its request, which must not block the other clouds' probes.
+        idle.push(TcpStream::connect((at, port)).unwrap());
         apply(&cluster, &format!("[[endpoint]]\nname = '{cloud}'\nprobe = 'http://:{port}/'"));
     }
     eventually("gcp's endpoint leaves", LIMIT, || {
@@ -265,7 +261,7 @@ fn a_dead_endpoint_leaves_the_answers_and_the_drill_measures_the_loss_of_a_cloud
 }
 
 /// An HTTP server on a loopback address that answers after a delay, and sends its body in two parts. Returns its port.
-fn slow_server(address: &str, delay_ms: u64, body: &'static str) -> u16 {
+fn http_server(address: &str, status: &'static str, delay_ms: u64, body: &'static str) -> u16 {
     let listener = TcpListener::bind((address, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -276,7 +272,7 @@ fn slow_server(address: &str, delay_ms: u64, body: &'static str) -> u16 {
                 let (first, rest) = body.split_at(3);
                 let chunks = format!("3\r\n{first}\r\n{:x}\r\n{rest}\r\n0\r\n\r\n", rest.len());
                 let _ = stream
-                    .write_all(format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{chunks}").as_bytes());
+                    .write_all(format!("HTTP/1.1 {status}\r\ntransfer-encoding: chunked\r\n\r\n{chunks}").as_bytes());
             });
         }
     });
@@ -289,7 +285,7 @@ fn a_degraded_status_halves_an_endpoints_share_and_an_unhealthy_one_ends_it() {
     serve(&cluster);
     let bodies = [r#"{"status":"healthy"}"#, r#"{"status":"degraded"}"#, r#"{"status":"unhealthy"}"#];
     let endpoints = CLOUDS.into_iter().zip(bodies).map(|((cloud, at), body)| {
-        format!("[[endpoint]]\nname = '{cloud}'\nprobe = 'http://:{}/'\n", slow_server(at, 0, body))
+        format!("[[endpoint]]\nname = '{cloud}'\nprobe = 'http://:{}/'\n", http_server(at, "200 OK", 0, body))
     });
     apply(&cluster, &String::from_iter(endpoints));
     eventually("the shares follow the statuses", LIMIT / 2, || {
@@ -304,7 +300,7 @@ fn the_adaptive_policy_moves_answers_from_slow_endpoints_to_the_fast_one() {
     let (cli, port) = (cluster.cli(), serve(&cluster));
     let mut file = "[[zone]]\nname = 'shop.example'\ndown_after = '1s'\n".to_owned();
     for ((cloud, at), delay_ms) in CLOUDS.into_iter().zip([5, 210, 600]) {
-        let port = slow_server(at, delay_ms, r#"{"load":0.1}"#);
+        let port = http_server(at, "200 OK", delay_ms, r#"{"load":0.1}"#);
         file += &format!("[[endpoint]]\nname = '{cloud}'\nprobe = 'http://:{port}/'\n");
     }
     apply(&cluster, &format!("{file}[[route]]\nname = 'www.shop.example'\npolicy = 'adaptive'\n"));
