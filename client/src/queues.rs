@@ -288,7 +288,8 @@ impl Queue {
     async fn move_checked(&self, dead: bool, goes_on: bool, call: &Call) -> Reply<u64> {
         let is_meant = |stage: &Stage| Stage::HELD.contains(stage) && (*stage == Stage::Dead) == dead;
         let has_some = |stats: QueueStats| stats.messages.iter().any(|(stage, count)| *count > 0 && is_meant(stage));
-        let (first, mut count) = self.consuming().or_another(|cloud| move_all(cloud, goes_on, call)).await?;
+        let cloud = if dead { self.consuming() } else { self.settling() };
+        let (first, mut count) = cloud.or_another(|cloud| move_all(cloud, goes_on, call)).await?;
         if let Some(second) = self.second_cloud(count.cloud())
             && let Ok(stats) = second.queue_stats(self.name()).await
             && stats

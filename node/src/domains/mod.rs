@@ -60,6 +60,7 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<ForwardedRequest>(),
     topic::<notifications::Exchange>(),
     topic::<queues::Copies>(),
+    topic::<queues::PurgeRedriven>(),
     topic::<queues::ReadClock>(),
     topic::<audit::FetchPage>(),
     topic::<erasure::AskHoldings>(),

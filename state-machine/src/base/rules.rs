@@ -124,3 +124,5 @@ pub const REISSUES_SINCE: u32 = 10;
 pub const PERIODS_SINCE: u32 = 10;
 /// From this version of the register rules, a writer ignores one cloud's votes on block numbers far above the others'.
 pub const FAR_VOTES_SINCE: u32 = 10;
+/// From this version of the register rules, a purge of a queue with targets leaves each target its dead letters, and nothing else.
+pub const LOCAL_DEAD_LETTERS_SINCE: u32 = 10;

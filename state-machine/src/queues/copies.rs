@@ -235,7 +235,11 @@ impl Journal {
             let (packed, copies) = queues.entry(page.queue.clone()).or_default();
             let new = page.keys.into_iter().filter(|key| packed.insert(*key, ()).is_none());
             let (line, tombstones) = (&lines[&page.queue], recent.tombstones(&page.queue));
-            let found = Vec::from_iter(new.map(|key| (key, line.find(key))));
+            let find = |key| match line.find(key) {
+                Some(held) if held.is_local(records, &page.queue)? => Ok((key, None)),
+                held => Ok((key, held)),
+            };
+            let found = new.map(find).collect::<Result<Vec<_>, Broken>>()?;
             let held = Vec::from_iter(found.iter().filter_map(|(_, held)| *held));
             let mut contents = page.queue.contents(records, recent, &held)?.into_iter();
             for (key, held) in found {
@@ -264,6 +268,7 @@ impl Work<'_, '_> {
             Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.overrides(*key, ended)? => {}
             Copied::Ended(key, ended) if self.is_reused(*key, || ended.content)? => {}
             Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
+                Some(seq) if self.keep_despite(seq, ended)? => {}
                 Some(seq) => {
                     let held = self.line.remove(seq);
                     // A message that each of several target clouds delivers keeps this cloud's receipt rather than the

@@ -76,7 +76,7 @@ fn messages(step: &Step) -> Vec<(&QueueName, &Content)> {
                 }));
             }
         }
-        Step::Tick | Step::Upgrade | Step::Clocks { .. } | Step::Retarget { .. } => {}
+        Step::Tick | Step::Upgrade | Step::Clocks { .. } | Step::Retarget { .. } | Step::Purge { .. } => {}
     }
     found
 }

@@ -4,6 +4,7 @@
 use super::declared::QueueSpec;
 use super::message::Key;
 use super::request::Receipt;
+use super::tables::Ended;
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
 use crate::base::records::ByHash;
@@ -132,6 +133,8 @@ pub(super) struct Line {
     pub behind: [u64; CLOUDS],
     /// The sequence numbers of deliverable messages: they are ready, and first in their group if they have one.
     pub next: BTreeSet<u64>,
+    /// The sequence numbers of this cloud's dead letters that another target has not acknowledged.
+    pub dead_with_other_targets: BTreeSet<u64>,
     pub timers: BTreeSet<(Millis, u64)>,
     seqs: ByHash<Key, u64>,
     stages: [BTreeSet<u64>; Stage::HELD.len()],
@@ -158,6 +161,10 @@ impl Held {
 
     pub fn missing(&self) -> CloudSet {
         self.targets.iter().filter(|cloud| !self.done.contains(*cloud)).collect()
+    }
+
+    pub fn tombstone(&self, stage: Stage) -> Ended {
+        Ended { stage, content: self.content, receipt: self.receipt, reached: self.done, missing: self.missing() }
     }
 
     pub fn enter(&mut self, stage: Stage, now: Millis, until: Option<Millis>) {
@@ -246,6 +253,9 @@ impl Line {
         count(&mut self.waiting_bytes, if held.stage == Stage::Waiting { held.bytes } else { 0 });
         held.missing().iter().for_each(|cloud| count(&mut self.behind[cloud], 1));
         mark(&mut self.stages[held.stage as usize], held.seq, is_in);
+        if held.stage == Stage::Dead && held.missing().iter().count() > 1 {
+            mark(&mut self.dead_with_other_targets, held.seq, is_in);
+        }
         held.due().into_iter().for_each(|due| mark(&mut self.timers, (due, held.seq), is_in));
         held.after.iter().for_each(|cause| mark(&mut self.effects, (*cause, held.seq), is_in));
         match held.group.filter(|_| !held.stage.is_done() && !mutant!(QueueGroupsOvertake)) {

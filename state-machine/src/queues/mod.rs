@@ -17,6 +17,7 @@ mod erased;
 pub mod forget;
 mod line;
 pub mod message;
+mod purge;
 mod quorum;
 mod read;
 mod recent;
@@ -89,6 +90,9 @@ pub enum Step {
     /// Stops these messages from waiting for delivery by clouds that were removed from the queue's targets. Does
     /// nothing if the queue's fencing token is no longer `fencing`.
     Retarget { queue: QueueName, fencing: u64, seqs: Vec<u64> },
+    /// Purges these messages, unless they have become dead letters: see [`Queues::purge_redriven`]. Such messages exist only under
+    /// rules 10, so every node can read the step.
+    Purge { queue: QueueName, seqs: Vec<u64> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -58,7 +58,8 @@ impl Work<'_, '_> {
                 Ok(Done::Settled(each.collect::<Result<_, _>>()?))
             }
             Request::Redrive { keys } => self.redrive(keys.as_deref()),
-            Request::Purge { dead } => Ok(self.purge(*dead)),
+            Request::Purge { dead: true } => Ok(self.purge_dead()),
+            Request::Purge { dead: false } => Ok(self.purge()?),
         }
     }
 
@@ -238,7 +239,7 @@ impl Work<'_, '_> {
 
     /// Completes a message in this cloud. A message that each target cloud must deliver stays until the other targets
     /// have completed it too.
-    fn finish(&mut self, seq: u64, stage: Stage) {
+    pub(super) fn finish(&mut self, seq: u64, stage: Stage) {
         let mut held = self.line.remove(seq);
         if held.targets.is_empty() {
             return self.end(&held, stage);
@@ -263,24 +264,6 @@ impl Work<'_, '_> {
             count += 1;
         }
         Ok(Done::Moved { count, left: self.line.at(Stage::Dead).len() as u64 })
-    }
-
-    /// Purges one batch of messages. Messages that wait for others go first, because purging those others would make
-    /// them deliverable. A dead letter that each target cloud must deliver is purged only in this cloud.
-    fn purge(&mut self, dead: bool) -> Done {
-        let others = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
-        let stages = if dead { &[Stage::Dead] } else { &others[..] };
-        let all: usize = stages.iter().map(|stage| self.line.at(*stage).len()).sum();
-        let batch: Vec<u64> = stages.iter().flat_map(|stage| self.line.at(*stage)).copied().take(MAX_BATCH).collect();
-        for &seq in &batch {
-            if dead {
-                self.finish(seq, Stage::Purged);
-            } else {
-                let held = self.line.remove(seq);
-                self.end(&held, Stage::Purged);
-            }
-        }
-        Done::Moved { count: batch.len() as u64, left: (all - batch.len()) as u64 }
     }
 }
 

@@ -134,6 +134,9 @@ impl Queues {
                     });
                 }
             }
+            Step::Purge { queue, seqs } => {
+                answers.push(Ok(self.work((tx, facts), queue, None, |work| work.purge_listed(seqs))));
+            }
         }
         Ok(answers)
     }

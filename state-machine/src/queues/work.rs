@@ -128,10 +128,8 @@ impl Work<'_, '_> {
     }
 
     pub fn end(&mut self, held: &Held, stage: Stage) {
-        let ended =
-            Ended { stage, content: held.content, receipt: held.receipt, reached: held.done, missing: held.missing() };
         self.forget(held);
-        self.note_end(held.key, &ended);
+        self.note_end(held.key, &held.tombstone(stage));
     }
 
     pub fn forget(&mut self, held: &Held) {

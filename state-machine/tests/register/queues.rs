@@ -25,6 +25,8 @@ struct Script {
     /// How far each cloud's wall clock is off.
     skew_ms: BTreeMap<String, i64>,
     backup: Option<crate::clouds::Backup>,
+    /// The rules that a declaration switches to, if not the latest.
+    rules: Option<u32>,
 }
 
 fn jobs() -> QueueName {
@@ -160,8 +162,9 @@ impl Script {
         let (register, secret) = (&mut self.register, secret_content(&[9; 32]));
         let tenant =
             json!({"confirm": "auto", "keys": [], "maxPending": 50, "secret": secret.key.id(), "unsigned": true});
+        let rules = self.rules.unwrap_or(register::RULES);
         for at in clouds {
-            register.clouds.must(at, Command::Register(register::Command::Learn { rules: register::RULES }));
+            register.clouds.must(at, Command::Register(register::Command::Learn { rules }));
         }
         register.submit_content(clouds[0], "ann", secret);
         let change =
@@ -209,6 +212,13 @@ impl goldenscript::Runner for Script {
             }
             ("redrive", [at]) => said = self.ask(at, Request::Redrive { keys: None }),
             ("purge", [at, dead @ ..]) => said = self.ask(at, Request::Purge { dead: !dead.is_empty() }),
+            ("purge-redriven", [at]) => {
+                let (cloud, state) = &self.register.clouds.clouds[*at];
+                for step in state.queues().purge_redriven(&cloud.records, &jobs())? {
+                    self.step(at, step);
+                }
+            }
+            ("rules", [rules]) => self.rules = Some(rules.parse()?),
             // Milliseconds pass, and these clouds notice it.
             ("pass", [ms, clouds @ ..]) => {
                 self.register.clouds.passed += ms.parse::<u64>()?;
@@ -467,5 +477,8 @@ scripts!(
     a_backoff_survives_a_move_of_the_home,
     a_message_that_can_never_fit_is_not_retryable,
     a_removed_target_leaves_no_backlog,
+    a_purge_leaves_each_target_only_its_dead_letters,
+    a_dead_letter_outlives_what_other_targets_do_after_a_purge,
+    a_purge_under_rules_9_is_replayed_as_it_was,
     each_target_delivers_once_the_quorum_is_reached,
 );

@@ -6,6 +6,7 @@ mod copies;
 pub(crate) mod homes;
 mod leader;
 pub(crate) mod older;
+mod purge;
 pub(crate) mod quorum;
 mod serve;
 mod trim;
@@ -14,6 +15,7 @@ mod upkeep;
 pub(crate) use copies::Copies;
 use leader::QueueLeader;
 pub(crate) use leader::{WhileLeading, lead};
+pub(crate) use purge::PurgeRedriven;
 pub(crate) use upkeep::{ReadClock, ask_others};
 
 use crate::federation::frames::{Answer, Question};
@@ -156,6 +158,8 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         }
         _ => refused.into(),
     })?;
+    // Any cloud can purge a queue with targets, but only the home is sure to have the latest messages.
+    let goal = home.clone().filter(|_| request.task.request() == Some(&Request::Purge { dead: false })).unwrap_or(goal);
     if goal == shared.me {
         expect_readable(shared, &request.task).await?;
         let found = serve::serve(shared, &leader, &request.queue, request.task).await?;

@@ -1,5 +1,6 @@
 //! Serves a request at the responsible cloud: the checks before Raft, and the waits for a quorum, copies or messages after it.
 
+use super::purge::purge_or_redrive;
 use super::{Failed, Found, MAX_POLL, Published, QueueLeader, Task, Waiting, refusal, upkeep};
 use crate::federation::Shared;
 use crate::mutex::lock;
@@ -101,37 +102,9 @@ async fn publish(
     Ok(Found::Published { results, held_by })
 }
 
-/// Waits until a second cloud knows the result, because the queue's next home would otherwise undo it.
-async fn purge_or_redrive(
-    shared: &Shared,
-    leader: &QueueLeader,
-    name: &QueueName,
-    request: Request,
-) -> Result<Done, Failed> {
-    let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
-    let purges_live = request == Request::Purge { dead: false };
-    let done = leader.request(name, request).await?;
-    // Each target has its own dead letters.
-    if spec.fans_out() && !purges_live {
-        return Ok(done);
-    }
-    let page = shared.replica.read(|view| Ok(view.state.queues().own_pages()))?;
-    let known_by = await_copies(shared, leader, &spec, page, !shared.connected_clouds().is_empty()).await;
-    // Dead letters can wait for this cloud's return, but a delivery cannot be undone. Only the last batch fails, so that a cloud
-    // that is alone can still empty its queue.
-    if purges_live && known_by.iter().count() == 1 && matches!(done, Done::Moved { left: 0, .. }) {
-        let detail = format!(
-            "cloud {} purged the messages, but no other cloud knows that yet, so they may still be delivered there; try again",
-            shared.me
-        );
-        return Err(refusal(Code::OutcomeUnknown, detail));
-    }
-    Ok(done)
-}
-
 /// Waits at most [`COPYING`] until the queue's reachable targets, and with `needs_copy` any other cloud, have read the replication
 /// journal up to `page`. Returns the clouds that have, including this one.
-async fn await_copies(
+pub(super) async fn await_copies(
     shared: &Shared,
     leader: &QueueLeader,
     spec: &QueueSpec,

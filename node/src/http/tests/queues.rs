@@ -83,6 +83,25 @@ async fn a_purge_outlives_a_home_that_fails_right_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_purge_at_any_cloud_keeps_a_targets_dead_letter_until_it_is_redriven() {
+    let clouds = declared("broadcast").await;
+    let spec = json!({ "home": "gcp", "guarantee": "broadcast", "targets": ["aws", "gcp"], "maxDeliveries": 1 });
+    clouds.declare("queue", "post/jobs", spec).await;
+    sleep(Duration::from_secs(1)).await;
+    let count = async |node, end| clouds.messages(node, end, json!({})).await.expect(200).json()["count"].take();
+    for node in ["aws-1", "azure-1", "gcp-1"] {
+        clouds.messages(node, "", json!({ "id": node })).await.expect(200);
+        clouds.messages("aws-1", ":receive", json!({ "leaseMs": 1_000 })).await.expect(200);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(count(node, ":purge").await, 1, "{node}");
+        assert_eq!(clouds.consume("gcp-1").await, json!([]), "{node}");
+        assert_eq!(count("aws-1", ":redrive").await, 1, "{node}");
+        assert_eq!(count(node, ":purge").await, 1, "{node}");
+        assert_eq!(clouds.consume("aws-1").await, json!([]), "{node}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_redrive_outlives_a_home_that_fails_right_after_it() {
     let clouds = declared("at-least-once").await;
     clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "maxDeliveries": 1 })).await;

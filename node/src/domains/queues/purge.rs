@@ -1,0 +1,70 @@
+//! Serves a purge or a redrive, and makes it take effect in the other clouds.
+
+use super::serve::await_copies;
+use super::{Failed, QueueLeader, expect_honest, honest_clouds, leading, refusal};
+use crate::federation::Shared;
+use crate::federation::requests::CloudRequest;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tercet_core::command::Reply;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::{Done, MAX_HELD, QueueName, Request};
+use tercet_core::rejection::Code;
+
+/// How long a purge waits for the answers to [`PurgeRedriven`]. With the wait for copies, it stays below a request's timeout.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Waits until a second cloud knows the result, because the queue's next home would otherwise undo it.
+pub(super) async fn purge_or_redrive(
+    shared: &Shared,
+    leader: &QueueLeader,
+    name: &QueueName,
+    request: Request,
+) -> Result<Done, Failed> {
+    let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
+    let purges_live = request == Request::Purge { dead: false };
+    let done = leader.request(name, request).await?;
+    // Each target has its own dead letters.
+    if spec.fans_out() && !purges_live {
+        return Ok(done);
+    }
+    let page = shared.replica.read(|view| Ok(view.state.queues().own_pages()))?;
+    let known_by = await_copies(shared, leader, &spec, page, !shared.connected_clouds().is_empty()).await;
+    // Dead letters can wait for this cloud's return, but a delivery cannot be undone. Only the last batch fails, so that a cloud
+    // that is alone can still empty its queue.
+    let (true, &Done::Moved { count, left: 0 }) = (purges_live, &done) else { return Ok(done) };
+    if known_by.iter().count() == 1 {
+        let detail = format!(
+            "cloud {} purged the messages, but no other cloud knows that yet, so they may still be delivered there; try again",
+            shared.me
+        );
+        return Err(refusal(Code::OutcomeUnknown, detail));
+    }
+    let targets = honest_clouds(shared).into_iter().filter(|cloud| spec.is_target(cloud));
+    let ask = |cloud| async move { shared.request(&cloud, PurgeRedriven(name.clone()), TIMEOUT).await?.ok() };
+    let redriven: u64 = join_all(targets.map(ask)).await.into_iter().flatten().filter(|it| *it <= MAX_HELD).sum();
+    Ok(Done::Moved { count: count + redriven, left: 0 })
+}
+
+/// Asks a target to purge the dead letters that it kept in an earlier purge and has redriven since. The answer is their number.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PurgeRedriven(QueueName);
+
+impl CloudRequest for PurgeRedriven {
+    const TOPIC: &'static str = "queues/purge-redriven";
+    type Answer = Result<u64, Failed>;
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        let (leader, mut purged) = (leading(shared)?, 0);
+        for step in shared.replica.read(|view| view.state.queues().purge_redriven(view.records, &self.0))? {
+            if let Reply::Queued(answers) = leader.propose(shared, step).await?
+                && let [Ok(Done::Moved { count, .. })] = answers[..]
+            {
+                purged += count;
+            }
+        }
+        Ok(purged)
+    }
+}

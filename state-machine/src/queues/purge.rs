@@ -1,0 +1,107 @@
+//! Purges. A purged message ends, and its tombstone removes it from the other clouds.
+//!
+//! In a queue with targets, only a target itself knows its dead letters, and a purge must not remove them. The target stores the
+//! tombstone and also keeps the message, which is then **local**: it has ended for the other clouds, and no copy changes that.
+
+use super::line::{Held, Stage};
+use super::message::QueueName;
+use super::request::Done;
+use super::store::Queues;
+use super::tables::{ENDED, Ended};
+use super::work::Work;
+use super::{MAX_BATCH, Step};
+use crate::base::learnt::learnt;
+use crate::base::records::{Broken, Records};
+use crate::base::rules::LOCAL_DEAD_LETTERS_SINCE;
+
+impl Held {
+    /// Whether this message was a dead letter when it ended for the other clouds. It may have been redriven since.
+    pub(super) fn is_local(&self, records: &dyn Records, queue: &QueueName) -> Result<bool, Broken> {
+        Ok(self.turns > 0 && !self.targets.is_empty() && queue.ended(records, self.key)?.is_some())
+    }
+}
+
+impl Queues {
+    /// The steps that purge the redriven messages that only this cloud holds. A purge at another cloud cannot name them.
+    pub fn purge_redriven(&self, records: &dyn Records, queue: &QueueName) -> Result<Vec<Step>, Broken> {
+        let held = self.lines.get(queue).into_iter().flat_map(|line| line.held.values());
+        let mut seqs = Vec::new();
+        for held in held.filter(|held| !held.is_dead()) {
+            seqs.extend(held.is_local(records, queue)?.then_some(held.seq));
+        }
+        Ok(seqs.chunks(MAX_BATCH).map(|seqs| Step::Purge { queue: queue.clone(), seqs: seqs.to_vec() }).collect())
+    }
+}
+
+impl Work<'_, '_> {
+    /// Purges one batch of dead letters. In a queue with targets, that concerns only this cloud.
+    pub(super) fn purge_dead(&mut self) -> Done {
+        let batch = Vec::from_iter(self.line.at(Stage::Dead).iter().copied().take(MAX_BATCH));
+        batch.iter().for_each(|seq| self.finish(*seq, Stage::Purged));
+        Done::Moved { count: batch.len() as u64, left: self.line.at(Stage::Dead).len() as u64 }
+    }
+
+    /// Purges one batch of the messages that any cloud may still deliver. Messages that wait for others go first, because
+    /// purging those others would make them deliverable.
+    pub(super) fn purge(&mut self) -> Result<Done, Broken> {
+        let stages = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
+        let mut sets = Vec::from(stages.map(|stage| self.line.at(stage)));
+        sets.extend(self.keeps_dead_letters()?.then_some(&self.line.dead_with_other_targets));
+        let all: usize = sets.iter().map(|set| set.len()).sum();
+        let batch = Vec::from_iter(sets.into_iter().flatten().copied().take(MAX_BATCH));
+        for &seq in &batch {
+            let held = self.line.remove(seq);
+            if held.stage == Stage::Dead {
+                let ended = held.tombstone(Stage::Purged);
+                self.make_local(held, &ended);
+            } else {
+                self.end(&held, Stage::Purged);
+            }
+        }
+        Ok(Done::Moved { count: batch.len() as u64, left: (all - batch.len()) as u64 })
+    }
+
+    /// Applies [`Step::Purge`].
+    pub(super) fn purge_listed(&mut self, seqs: &[u64]) -> Done {
+        let mut count = 0;
+        for seq in seqs {
+            if self.line.held.get(seq).is_some_and(|held| !held.is_dead()) {
+                let held = self.line.remove(*seq);
+                self.end(&held, Stage::Purged);
+                count += 1;
+            }
+        }
+        Done::Moved { count, left: 0 }
+    }
+
+    /// Keeps a message despite another cloud's tombstone if it is this target's dead letter, or local already. Returns whether it did.
+    pub(super) fn keep_despite(&mut self, seq: u64, ended: &Ended) -> Result<bool, Broken> {
+        let held = &self.line.held[&seq];
+        if held.is_local(self.tx.records, self.name)? {
+            return Ok(true);
+        }
+        // The tombstone may be that of its sender's local message. Then it need not say `Purged`, and does not name this cloud.
+        let is_kept = (held.stage == Stage::Dead || held.turns > 0 && !ended.missing.contains(self.me))
+            && !held.targets.is_empty()
+            && ended.stage != Stage::Expired
+            && !ended.reached.contains(self.me)
+            && self.keeps_dead_letters()?;
+        if is_kept {
+            let held = self.line.remove(seq);
+            self.make_local(held, ended);
+        }
+        Ok(is_kept)
+    }
+
+    fn make_local(&mut self, mut held: Box<Held>, ended: &Ended) {
+        held.done = held.done.union(ended.reached);
+        held.targets = held.done.with(self.me);
+        ENDED.put(self.tx.records, &self.name.row(&held.key.0.to_be_bytes()), ended);
+        self.news.push(held.key);
+        self.keep(held);
+    }
+
+    fn keeps_dead_letters(&self) -> Result<bool, Broken> {
+        Ok(learnt(self.tx.records)? >= LOCAL_DEAD_LETTERS_SINCE)
+    }
+}
