@@ -15,14 +15,14 @@ use crate::base::records::{Broken, Records};
 use crate::base::rules::LOCAL_DEAD_LETTERS_SINCE;
 
 impl Held {
-    /// Whether this message was a dead letter when it ended for the other clouds. It may have been redriven since.
+    /// Whether this message is or was a dead letter here, and has ended for the other clouds.
     pub(super) fn is_local(&self, records: &dyn Records, queue: &QueueName) -> Result<bool, Broken> {
         Ok(self.turns > 0 && !self.targets.is_empty() && queue.ended(records, self.key)?.is_some())
     }
 }
 
 impl Queues {
-    /// The steps that purge the redriven messages that only this cloud holds. A purge at another cloud cannot name them.
+    /// The steps that purge the redriven messages that only this cloud holds. Another cloud's tombstones leave them.
     pub fn purge_redriven(&self, records: &dyn Records, queue: &QueueName) -> Result<Vec<Step>, Broken> {
         let held = self.lines.get(queue).into_iter().flat_map(|line| line.held.values());
         let mut seqs = Vec::new();
@@ -74,14 +74,15 @@ impl Work<'_, '_> {
         Done::Moved { count, left: 0 }
     }
 
-    /// Keeps a message despite another cloud's tombstone if it is this target's dead letter, or local already. Returns whether it did.
+    /// Keeps a message despite another cloud's tombstone if it is or was this target's dead letter. Returns whether it did.
     pub(super) fn keep_despite(&mut self, seq: u64, ended: &Ended) -> Result<bool, Broken> {
         let held = &self.line.held[&seq];
         if held.is_local(self.tx.records, self.name)? {
             return Ok(true);
         }
-        // The tombstone may be that of its sender's local message. Then it need not say `Purged`, and does not name this cloud.
-        let is_kept = (held.stage == Stage::Dead || held.turns > 0 && !ended.missing.contains(self.me))
+        // A redrive may be later than the purge, if this cloud was cut off. The tombstone need not say `Purged`, because its sender
+        // may have acknowledged a local message since.
+        let is_kept = held.turns > 0
             && !held.targets.is_empty()
             && ended.stage != Stage::Expired
             && !ended.reached.contains(self.me)

@@ -43,11 +43,12 @@ pub(super) async fn purge_or_redrive(
     }
     let targets = honest_clouds(shared).into_iter().filter(|cloud| spec.is_target(cloud));
     let ask = |cloud| async move { shared.request(&cloud, PurgeRedriven(name.clone()), TIMEOUT).await?.ok() };
-    let redriven: u64 = join_all(targets.map(ask)).await.into_iter().flatten().filter(|it| *it <= MAX_HELD).sum();
-    Ok(Done::Moved { count: count + redriven, left: 0 })
+    let redriven = join_all(targets.map(ask)).await.into_iter().flatten().filter(|it| *it <= MAX_HELD).max();
+    // The clouds may have purged the same messages, so a sum could count one twice.
+    Ok(Done::Moved { count: redriven.filter(|_| count == 0).unwrap_or(count), left: 0 })
 }
 
-/// Asks a target to purge the dead letters that it kept in an earlier purge and has redriven since. The answer is their number.
+/// Asks a target to purge the redriven messages that it has kept despite their tombstones. The answer is their number.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PurgeRedriven(QueueName);
 

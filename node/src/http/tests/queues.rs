@@ -89,12 +89,14 @@ async fn a_purge_at_any_cloud_keeps_a_targets_dead_letter_until_it_is_redriven()
     clouds.declare("queue", "post/jobs", spec).await;
     sleep(Duration::from_secs(1)).await;
     let count = async |node, end| clouds.messages(node, end, json!({})).await.expect(200).json()["count"].take();
-    for node in ["aws-1", "azure-1", "gcp-1"] {
-        clouds.messages(node, "", json!({ "id": node })).await.expect(200);
+    for (node, purges_twice) in [("aws-1", true), ("azure-1", true), ("gcp-1", true), ("gcp-1", false)] {
+        clouds.messages(node, "", json!({ "id": format!("{node}-{purges_twice}") })).await.expect(200);
         clouds.messages("aws-1", ":receive", json!({ "leaseMs": 1_000 })).await.expect(200);
         sleep(Duration::from_secs(2)).await;
-        assert_eq!(count(node, ":purge").await, 1, "{node}");
-        assert_eq!(clouds.consume("gcp-1").await, json!([]), "{node}");
+        if purges_twice {
+            assert_eq!(count(node, ":purge").await, 1, "{node}");
+            assert_eq!(clouds.consume("gcp-1").await, json!([]), "{node}");
+        }
         assert_eq!(count("aws-1", ":redrive").await, 1, "{node}");
         assert_eq!(count(node, ":purge").await, 1, "{node}");
         assert_eq!(clouds.consume("aws-1").await, json!([]), "{node}");
