@@ -9,6 +9,7 @@ mod real;
 mod restores;
 mod sickness;
 mod sim;
+mod tamper;
 mod values;
 
 /// A planted bug is switched on for a whole process. So this runs the calling test again in a process of its own, and is true only there.

@@ -25,3 +25,5 @@ pub mod summary;
 pub mod swarm;
 pub mod trace;
 pub mod views;
+
+pub use liar::tamper::Message;

@@ -10,7 +10,7 @@ mod forge;
 mod leases;
 mod replay;
 mod retired;
-mod tamper;
+pub(super) mod tamper;
 mod twins;
 mod withhold;
 
