@@ -32,7 +32,7 @@ use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{QueueSpec, Request};
 use tercet_core::rejection::{Code, Rejection};
-use tercet_core::rules::SALTED_BATCHES_SINCE;
+use tercet_core::rules::{LOCAL_DEAD_LETTERS_SINCE, SALTED_BATCHES_SINCE};
 
 /// The timeout of a request, on top of the time that it may wait.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -158,8 +158,11 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         }
         _ => refused.into(),
     })?;
-    // Any cloud can purge a queue with targets, but only the home is sure to have the latest messages.
-    let goal = home.clone().filter(|_| request.task.request() == Some(&Request::Purge { dead: false })).unwrap_or(goal);
+    // Any cloud can purge a queue with targets, but only the home is sure to have the latest messages. Under earlier rules, a purge
+    // there would delete this cloud's dead letters.
+    let purges_at_home = request.task.request() == Some(&Request::Purge { dead: false })
+        && shared.replica.read(|view| view.state.register().learnt_rules(view.records))? >= LOCAL_DEAD_LETTERS_SINCE;
+    let goal = home.clone().filter(|_| purges_at_home).unwrap_or(goal);
     if goal == shared.me {
         expect_readable(shared, &request.task).await?;
         let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
