@@ -1,6 +1,6 @@
 //! Finds `tercetd` and `tercet` next to the test executable, in `target/<profile>/`, after rebuilding them with cargo
-//! (optimised, once per process, under a cross-process lock). Set `TERCET_PROGRAMS` to a directory to use the executables there
-//! without building.
+//! (once per process, under a cross-process lock). They are optimised, unless `TERCET_CARGO_FLAGS` gives other flags. Set
+//! `TERCET_PROGRAMS` to a directory to use the executables there without building.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -73,6 +73,10 @@ fn build() -> PathBuf {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_about_this_package)) {
         command.env_remove(name);
     }
+    let flags = match name {
+        "debug" => std::env::var("TERCET_CARGO_FLAGS").unwrap_or_else(|_| "--config .cargo/optimised.toml".into()),
+        _ => format!("--profile {name}"),
+    };
     let built = command
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .args([
@@ -80,7 +84,7 @@ fn build() -> PathBuf {
             // Not `-p`: what a package asks of its dependencies by itself is less than what all ask together, so they would be built again.
             "--bin", "tercetd", "--bin", "tercet",
         ])
-        .args(if name == "debug" { ["--config", ".cargo/optimised.toml"] } else { ["--profile", name] })
+        .args(flags.split_whitespace())
         .arg("--target-dir")
         .arg(target)
         .status();
