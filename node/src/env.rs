@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use std::io;
 use std::sync::Arc;
 use tercet_core::ids::NodeId;
+use tercet_core::mirrors::PeerLimits;
 use tercet_core::time::WallMillis;
 
 /// A source of wall-clock time. It is displayed, and no safety decision depends on it.
@@ -43,6 +44,12 @@ pub trait PeerNetwork: Send + Sync + 'static {
     /// Whether devices' addresses can be probed from this network. A simulated one has only nodes.
     fn reaches_devices(&self) -> bool {
         false
+    }
+
+    /// The limits between clouds. Only a simulated network changes them.
+    #[doc(hidden)]
+    fn limits(&self) -> PeerLimits {
+        PeerLimits::default()
     }
 }
 

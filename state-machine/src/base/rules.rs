@@ -8,7 +8,7 @@
 //! never changes. `register/rules.rs` decides when a cloud adopts a version.
 
 /// The highest version of the register rules that this program knows.
-pub const RULES: u32 = 10;
+pub const RULES: u32 = 11;
 
 /// The version of the register rules that added devices, tiers, services and placements.
 pub const SERVICES_SINCE: u32 = 2;
@@ -126,3 +126,7 @@ pub const PERIODS_SINCE: u32 = 10;
 pub const FAR_VOTES_SINCE: u32 = 10;
 /// From this version of the register rules, a purge of a queue with targets leaves each target its dead letters, and nothing else.
 pub const LOCAL_DEAD_LETTERS_SINCE: u32 = 10;
+
+/// From this version of the register rules, a cloud acts only on input that it can pass on to the third cloud, and each
+/// other cloud has its own share of the bounded lists.
+pub const PEERS_SINCE: u32 = 11;

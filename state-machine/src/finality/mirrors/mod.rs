@@ -2,11 +2,13 @@
 //! used for replication, catch-up, relaying and fork detection.
 
 mod apply;
+mod limits;
 mod serve;
 
 pub(crate) use apply::{
     apply, check_claims, drop_void_claims, keep_forked_note, take_forked_notes, take_leaves, touch,
 };
+pub use limits::{MAX_UNBACKED_BYTES, MAX_UNBACKED_LEAVES, PeerLimits};
 pub use serve::Dispute;
 
 use crate::base::ids::{CloudId, EpochId, Hash};
