@@ -36,6 +36,7 @@ mod quotas;
 pub mod raft;
 #[doc(hidden)]
 pub mod storage;
+mod supervisor;
 mod systemd;
 
 // The paths of earlier releases.

@@ -20,6 +20,7 @@ use crate::peer::{PeerClient, PeerServer};
 use crate::raft::{Replica, ReplicaConfig, Retention, open_log};
 use crate::storage;
 use crate::storage::wal::Log;
+use crate::supervisor::supervise;
 use crate::systemd;
 use anyhow::{Context, Result, anyhow, bail};
 use futures::future::{BoxFuture, FutureExt, join};
@@ -103,9 +104,12 @@ impl Core {
                 Federation::start_with_keys(directory, node, keys, replica.clone(), env.clone(), peers.clone(), hooks);
             let mut methods = replica.methods();
             methods.extend(federation.methods());
+            let changing = federation.clone();
             let membership = join(
-                members::gossip::run(members.clone(), peers, replica.clone()),
-                members::change::run(federation.clone()),
+                federation.shared.supervised("gossip", move |shared| {
+                    members::gossip::run(shared.members.clone(), peers.clone(), shared.replica.clone())
+                }),
+                supervise(&replica, "membership", move || members::change::run(changing.clone())),
             );
             let membership = AbortOnDropHandle::new(tokio::spawn(membership.map(drop)));
             let known = members.clone();
@@ -217,16 +221,7 @@ async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()
         }
     };
     alerts.get_or_init(|| core.replica.local_alerts());
-    let dns = domains::traffic::dns::run(
-        core.federation.shared.clone(),
-        client.host().to_string(),
-        config.root.clone(),
-        core.published.clone(),
-    );
-    let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
-    let _anchors = AbortOnDropHandle::new(tokio::spawn(anchors::run(core.federation.clone(), config.root.clone())));
-    let receivers = notifications::follow_file(core.federation.clone(), config.root.clone(), looked);
-    let _receivers = AbortOnDropHandle::new(tokio::spawn(receivers));
+    let _tasks = start_file_tasks(&core, &config, client.host().to_string(), looked);
     let api = Api {
         directory,
         node: config.node.clone(),
@@ -269,6 +264,21 @@ async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()
     }
     core.stop().await;
     outcome
+}
+
+/// Starts the domains' tasks that need files or sockets.
+fn start_file_tasks(core: &Core, config: &Config, host: String, looked: Arc<Notify>) -> [AbortOnDropHandle<()>; 3] {
+    let (root, published) = (config.root.clone(), core.published.clone());
+    let dns = core.federation.shared.supervised("dns", move |shared| {
+        domains::traffic::dns::run(shared, host.clone(), root.clone(), published.clone())
+    });
+    let (root, federation) = (config.root.clone(), core.federation.clone());
+    let anchors = supervise(&core.replica, "anchors", move || anchors::run(federation.clone(), root.clone()));
+    let (root, federation) = (config.root.clone(), core.federation.clone());
+    let receivers = supervise(&core.replica, "receivers", move || {
+        notifications::follow_file(federation.clone(), root.clone(), looked.clone())
+    });
+    [dns, anchors, receivers].map(|task| AbortOnDropHandle::new(tokio::spawn(task)))
 }
 
 /// The member lists in the node's directory.

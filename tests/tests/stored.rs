@@ -56,6 +56,31 @@ fn reissued_invoices_with_periods_keep_their_bytes_also_at_a_renewed_cloud() {
     keeps_invoices("2-rules-10", ["30", "-10"]);
 }
 
+#[test]
+fn an_upgrade_is_unfinished_until_the_switch_and_a_cloud_that_was_left_out_follows() {
+    let mut cluster = unpacked(&Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/2-rules-10-fjall.tar.xz"));
+    cluster.reconnect();
+    ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
+    let cli = cluster.cli();
+    let finish = |more: &[&str]| cli.run(&[&["member", "finish-upgrade"], more].concat());
+    for command in ["status", "doctor"] {
+        eventually("it names the switch", LIMIT, || {
+            let text = cli.run(&[command]).text();
+            check(text.contains("unfinished, according to aws, azure") && text.contains("finish-upgrade"), || text)
+        });
+    }
+    assert!(finish(&["--yes", "--timeout", "2s"]).expect(4).stderr.contains("--without gcp"));
+    finish(&["--without", "gcp"]).expect(2);
+    finish(&["--without", "gcp", "--yes"]).ok();
+    cli.run(&["account", "create", "ben"]).ok();
+    cluster.run("gcp-1");
+    eventually("gcp executes the change", LIMIT, || {
+        let found = cli.run(&["--cloud", "gcp", "get", "account", "ben"]);
+        check(found.code == 0, || found.stderr)
+    });
+    assert!(!cli.run(&["status"]).text().contains("unfinished"));
+}
+
 fn keeps_invoices(example: &str, totals: [&str; 2]) {
     let example = format!("stored/invoices/{example}-fjall.tar.xz");
     let mut cluster = unpacked(&Path::new(env!("CARGO_MANIFEST_DIR")).join(example));
@@ -166,7 +191,7 @@ fn opens_whole(example: &Path) {
         }
         // The account's key is the same one, and its history goes on.
         cli.run(&["account", "create", "ben"]).ok();
-        // That change has switched to the newest rules, under which nodes convert their events to pages.
+        // That change has switched to rules 10 at least, under which nodes convert their events to pages.
         for cloud in CLOUDS.into_iter().filter(|_| !is_in_pages) {
             eventually("the stored events are converted", LIMIT, || {
                 let log = std::fs::read_to_string(dir.join(format!("nodes/{cloud}-1/log.txt"))).unwrap();
@@ -183,6 +208,13 @@ fn opens_whole(example: &Path) {
         for part in ["level", "hash", "contentHash", "createdAt", "originCloud"] {
             assert_eq!(now[part], before[part], "{cloud}: {part}");
         }
+    }
+
+    if dir.join("objects.json").exists() {
+        let state = if dir.join("switch.json").exists() { "switched" } else { "planned" };
+        assert_eq!(cli.json(&["member", "finish-upgrade", "--plan"])["state"], state);
+        cli.run(&["member", "finish-upgrade", "--yes"]).ok();
+        cli.run(&["account", "create", "switched"]).ok();
     }
 
     // It goes on from there: with its keys, its roles and what waits for an operator.

@@ -22,6 +22,7 @@ use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, FedId, Hash, RequestId};
 use tercet_core::register::change::{Change, Operation, RootSignature, secret_content};
+use tercet_core::register::switch::Switch;
 use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
@@ -66,6 +67,11 @@ impl Author {
     #[must_use]
     pub fn with_roots(self, roots: Vec<(CloudId, SigningKey)>) -> Self {
         Self { roots, ..self }
+    }
+
+    /// Signs the statement that starts these register rules. The key must be an administrator's.
+    pub fn switch(&self, rules: u32) -> Switch {
+        Switch::sign(&self.fed, rules, &self.key)
     }
 
     /// Loads the author's key from the given file, else from the file that the environment names, else from the one

@@ -164,6 +164,7 @@ fn directory() -> Directory {
     let root = |entry: &CloudEntry| roots::root_key(entry.cloud.as_str(), 0);
     let voter = |entry: &CloudEntry| Voter { cloud: entry.cloud.clone(), weight: 1, root_key: root(entry).public() };
     let genesis = Genesis { voters: clouds.iter().map(voter).collect(), quorum: 2, nonce: [7; 32] };
+    let genesis = genesis.starting_with(tercet_core::rules::RULES);
     let openings = clouds.iter().map(|entry| opening(&genesis, entry, 0, &root(entry))).collect();
     Directory { genesis, openings, clouds }
 }

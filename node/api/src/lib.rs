@@ -49,6 +49,7 @@ pub mod queues;
 pub mod reason;
 pub mod rollouts;
 pub mod roots;
+pub mod rules;
 #[cfg(feature = "schemas")]
 #[doc(hidden)]
 pub mod schemas;

@@ -405,6 +405,16 @@ pub struct RootUpdateSignature {
     pub signature: SignatureHex,
 }
 
+/// An administrator's statement that the cluster is to use newer register rules.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Switch {
+    pub rules: u32,
+    pub key: KeyHex,
+    pub signature: SignatureHex,
+}
+
 /// The node keys that sign for a cloud, certified by its root key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

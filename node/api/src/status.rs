@@ -75,6 +75,9 @@ pub struct StatusWithReplaced {
     /// The highest register rules that this node's program knows. Nodes before 0.3.0 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_rules: Option<u32>,
+    /// The highest register rules that this node's cloud has adopted. Nodes before 0.4.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopted_rules: Option<u32>,
     /// The reason behind `refusals`, or else behind `waitsFor`. Some refusals have none, and nodes before 0.3.0 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
@@ -86,7 +89,7 @@ pub struct StatusWithReplaced {
 
 impl StatusWithReplaced {
     pub fn new(status: Status, replaced: Vec<CloudId>) -> Self {
-        Self { status, replaced, known_rules: None, reason: None, missed_renewal: Vec::new() }
+        Self { status, replaced, known_rules: None, adopted_rules: None, reason: None, missed_renewal: Vec::new() }
     }
 }
 

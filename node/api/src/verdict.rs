@@ -10,18 +10,33 @@ use tercet_core::alerts::Severity;
 
 /// The suffix of the local alert about another cloud that answers, but makes no progress.
 pub const STALLED: &str = "stalled";
+/// The local alert about a change that has waited too long, although two clouds are connected.
+pub const REGISTER_STUCK: &str = "register.stuck";
+/// The suffix of the local alert about an absent or convicted cloud that voted on the blocks where the register is stuck.
+pub const BLOCKING: &str = "blocking";
 const HUNG_DISK: &str = "node.disk.stalled";
 const SLOW_DISK: &str = "node.disk.slow";
 
-/// The number of other clouds that see no progress at this cloud.
-fn witnesses(cloud: &str, active: &[&Alert]) -> usize {
-    let alerts = active.iter().filter(|alert| alert.name.split_once('.') == Some((cloud, STALLED)));
+/// The number of other clouds that have the alert `CLOUD.WHAT` about this cloud.
+fn witnesses(cloud: &str, what: &str, active: &[&Alert]) -> usize {
+    let alerts = active.iter().filter(|alert| alert.name.split_once('.') == Some((cloud, what)));
     BTreeSet::from_iter(alerts.filter_map(|alert| alert.cloud.as_ref()).filter(|by| by.as_str() != cloud)).len()
 }
 
 /// Whether both other clouds see no progress at this cloud.
 pub fn is_stalled(cloud: &str, active: &[&Alert]) -> bool {
-    witnesses(cloud, active) > 1
+    witnesses(cloud, STALLED, active) > 1
+}
+
+/// Whether two clouds report that changes make no progress. One cloud's report is only an alert.
+pub fn is_stuck(active: &[&Alert]) -> bool {
+    let alerts = active.iter().filter(|alert| alert.name == REGISTER_STUCK);
+    BTreeSet::from_iter(alerts.filter_map(|alert| alert.cloud.as_ref())).len() > 1
+}
+
+/// Whether both other clouds report that the register is stuck at this cloud's votes.
+pub fn is_blocking(cloud: &str, active: &[&Alert]) -> bool {
+    witnesses(cloud, BLOCKING, active) > 1
 }
 
 /// `Dashboard` supplies the counts of services and devices. An acknowledgement or a silence does not change the status, because it repairs nothing.
@@ -50,7 +65,7 @@ pub fn assess(
         CloudHealth::Down if has_alert(cloud, SLOW_DISK) => {
             Some((Degraded, format!("cloud {cloud} is down: a disk is too slow")))
         }
-        CloudHealth::Down if witnesses(cloud, active) > 0 => {
+        CloudHealth::Down if witnesses(cloud, STALLED, active) > 0 => {
             Some((Degraded, format!("cloud {cloud} is down: it answers, but makes no progress")))
         }
         CloudHealth::Down => Some((Degraded, format!("cloud {cloud} is down"))),
@@ -59,9 +74,14 @@ pub fn assess(
     if clouds.values().filter(|health| **health != CloudHealth::Up).count() > 1 {
         reasons.push((Critical, "too many clouds are down, cut off or convicted for an event to become FINAL".into()));
     }
+    if is_stuck(active) {
+        let at =
+            clouds.keys().find(|cloud| is_blocking(cloud, active)).map(|it| format!(" at the votes of cloud {it}"));
+        reasons.push((Critical, format!("changes and failovers are stuck{}", at.unwrap_or_default())));
+    }
     // The cluster is built to work without one cloud, and that loss is already among the reasons.
     let is_lost_cloud = |alert: &Alert| match alert.name.split_once('.') {
-        Some((cloud, "down" | "unreachable" | STALLED)) => {
+        Some((cloud, "down" | "unreachable" | STALLED | BLOCKING)) => {
             clouds.get(cloud).is_some_and(|health| *health != CloudHealth::Up)
         }
         _ => false,
@@ -97,9 +117,10 @@ impl std::fmt::Display for SystemHealth {
 }
 
 #[cfg(test)]
-#[test]
-fn a_cloud_is_stalled_only_if_both_others_say_so() {
-    let verdict = |alerts: &[(&str, &str)]| {
+mod tests {
+    use super::*;
+
+    fn verdict(alerts: &[(&str, &str)]) -> String {
         let alert = |(cloud, name): &(&str, &str)| -> Alert {
             let json = serde_json::json!({ "name": name, "severity": "high", "says": "", "version": 1, "since": 1, "cloud": cloud });
             serde_json::from_value(json).unwrap()
@@ -107,10 +128,25 @@ fn a_cloud_is_stalled_only_if_both_others_say_so() {
         let alerts = Vec::from_iter(alerts.iter().map(alert));
         let clouds = ["aws", "azure", "gcp"].map(|cloud| (cloud.to_owned(), CloudHealth::Up));
         assess(clouds.into(), None, &Dashboard::default(), &Vec::from_iter(&alerts)).to_string()
-    };
-    let [aws, azure] = [("aws", "gcp.stalled"), ("azure", "gcp.stalled")];
-    assert_eq!(verdict(&[aws, aws]), "degraded: 2 high-severity alerts are active");
-    assert_eq!(verdict(&[aws, azure]), "degraded: cloud gcp is down: it answers, but makes no progress");
-    assert!(verdict(&[aws, azure, ("gcp", HUNG_DISK)]).starts_with("degraded: cloud gcp is down: a disk hangs"));
-    assert!(verdict(&[aws, azure, ("gcp", SLOW_DISK)]).starts_with("degraded: cloud gcp is down: a disk is too slow"));
+    }
+
+    #[test]
+    fn a_cloud_is_stalled_only_if_both_others_say_so() {
+        let [aws, azure] = [("aws", "gcp.stalled"), ("azure", "gcp.stalled")];
+        assert_eq!(verdict(&[aws, aws]), "degraded: 2 high-severity alerts are active");
+        assert_eq!(verdict(&[aws, azure]), "degraded: cloud gcp is down: it answers, but makes no progress");
+        assert!(verdict(&[aws, azure, ("gcp", HUNG_DISK)]).starts_with("degraded: cloud gcp is down: a disk hangs"));
+        assert!(
+            verdict(&[aws, azure, ("gcp", SLOW_DISK)]).starts_with("degraded: cloud gcp is down: a disk is too slow")
+        );
+    }
+
+    #[test]
+    fn changes_are_stuck_and_a_cloud_is_named_only_if_two_clouds_say_so() {
+        let all =
+            [("aws", REGISTER_STUCK), ("aws", "gcp.blocking"), ("azure", REGISTER_STUCK), ("azure", "gcp.blocking")];
+        assert!(!verdict(&[all[0], all[0], all[1]]).contains("stuck"));
+        assert!(verdict(&all[..3]).starts_with("critical: changes and failovers are stuck;"));
+        assert!(verdict(&all).starts_with("critical: changes and failovers are stuck at the votes of cloud gcp"));
+    }
 }

@@ -77,7 +77,7 @@ pub enum Error {
 #[non_exhaustive]
 pub struct Header {
     pub cloud: CloudId,
-    /// The highest register rules of the program that wrote the state.
+    /// The register rules that a program must know to restore the state.
     pub rules: u32,
     /// The backup holds everything that its cloud had committed at this time.
     pub taken_at: WallMillis,

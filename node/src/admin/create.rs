@@ -17,6 +17,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, FedId, NodeId, TenantId};
 use tercet_core::roots::Roots;
+use tercet_core::rules::RULES;
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::tenants::{Confirm, Tenant};
 
@@ -139,7 +140,7 @@ pub(super) fn create_with(
     });
     let mut voters: Vec<Voter> = voters.collect();
     voters.sort_by(|a, b| a.cloud.cmp(&b.cloud));
-    let genesis = Genesis { voters, quorum: template.quorum, nonce: keys::random(entropy) };
+    let genesis = Genesis { voters, quorum: template.quorum, nonce: keys::random(entropy) }.starting_with(RULES);
     genesis.check()?;
     let openings = make_nodes(dir, template, &placed, &genesis, &roots, entropy)?;
     make_tenant(dir, entropy)?;

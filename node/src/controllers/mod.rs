@@ -16,6 +16,7 @@ pub(crate) use results::{Answered, Current, Raised};
 use crate::env::Env;
 use crate::federation::Federation;
 use crate::raft::Replica;
+use crate::supervisor::supervise;
 use futures::future::BoxFuture;
 use motions::Motions;
 use object_cache::ObjectCache;
@@ -102,7 +103,10 @@ pub(crate) struct Round<'a> {
 impl Controllers {
     pub(crate) fn run(self, factory: Factory) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            tokio::join!(self.run_while_leading(&factory), unapplied::run(&self.replica));
+            tokio::join!(
+                supervise(&self.replica, "controllers", || self.run_while_leading(&factory)),
+                supervise(&self.replica, "unapplied", || unapplied::run(&self.replica))
+            );
         })
     }
 

@@ -21,7 +21,7 @@ use crate::federation::frames::{Answer, Question};
 use crate::federation::hooks::Hooks;
 use crate::federation::queues::ForwardedRequest;
 use crate::federation::requests::{Topic, topic};
-use crate::federation::{Federation, Shared, replacement, restore};
+use crate::federation::{Federation, Shared, replacement, restore, stuck, switch};
 use crate::peer::{Handler, Method};
 use crate::raft::leader;
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
@@ -69,6 +69,8 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<restore::ClosedChunk>(),
     topic::<backups::AskLatest>(),
     topic::<replacement::FetchRetired>(),
+    topic::<switch::Exchange>(),
+    topic::<stuck::AskPosition>(),
 ];
 
 impl Hooks for Domains {
@@ -86,12 +88,12 @@ impl Hooks for Domains {
     }
 
     fn lead(&self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
-        tasks.spawn(billing::metering::lead(shared.clone()));
-        tasks.spawn(erasure::lead(shared.clone()));
-        tasks.spawn(notifications::lead(shared.clone()));
-        tasks.spawn(queues::lead(shared.clone()));
-        tasks.spawn(audit::lead(shared.clone()));
-        tasks.spawn(backups::lead(shared.clone()));
+        tasks.spawn(shared.supervised("metering", billing::metering::lead));
+        tasks.spawn(shared.supervised("erasure", erasure::lead));
+        tasks.spawn(shared.supervised("notifications", notifications::lead));
+        tasks.spawn(shared.supervised("queues", queues::lead));
+        tasks.spawn(shared.supervised("audit", audit::lead));
+        tasks.spawn(shared.supervised("backups", backups::lead));
     }
 
     fn answer_older<'a>(

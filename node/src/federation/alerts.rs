@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::status::Disk;
 use tercet_core::alerts::Severity;
+use tercet_core::billing::Day;
 use tercet_core::codec;
 use tercet_core::ids::NodeId;
 use tokio::time::timeout;
@@ -60,6 +61,18 @@ fn own(shared: &Shared) -> Vec<LocalAlert> {
     let stopped =
         stopped.unwrap_or_default().map(|why| format!("this node applies no more configuration changes: {why}"));
     alerts.set("register", "stopped", Severity::Critical, stopped);
+
+    let now = shared.env.wall.now();
+    let ahead = shared.replica.read(|view| view.state.register().time_ahead(view.records, now)).unwrap_or_default();
+    let ahead = ahead.filter(|_| shared.replica.leadership().borrow().is_leader).map(|time| {
+        format!(
+            "the register's time is {} h ahead of this node's clock; correct the clock if it is behind. Otherwise new changes and \
+             snapshots are dated {} until then, and no cut is made that would close a month early: wait, or restore an earlier backup",
+            (time.0 - now.0) / 3_600_000,
+            Day::of(time)
+        )
+    });
+    alerts.set("register", "time-ahead", Severity::High, ahead);
 
     let refusal = shared.peer_status.peers().into_iter().find_map(|peer| peer.refusal);
     let refusal = refusal.map(|why| format!("cloud {} refuses to sign: {why}", shared.me));

@@ -13,6 +13,8 @@ use tercet_backup::{Header, Trailer, Writer, envelope};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::records::Broken;
+use tercet_core::register::learnt_rules;
+use tercet_core::rules::LAST_AUTOMATIC;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -60,7 +62,7 @@ impl Federation {
         recipients: Option<Vec<[u8; 32]>>,
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>, NoBackup> {
         let shared = self.shared.clone();
-        let header = Header::new(shared.me.clone(), shared.env.wall.now());
+        let mut header = Header::new(shared.me.clone(), shared.env.wall.now());
         shared.replica.linearize().await?;
         let _slot = shared.backups.0.clone().try_acquire_owned().map_err(|_| NoBackup::Busy)?;
         let keys = keys(&shared)?;
@@ -68,6 +70,8 @@ impl Federation {
             return Err(NoBackup::NotReady(why));
         }
         let state = shared.replica.read_state().await.map_err(|_| NoBackup::Busy)?;
+        // Until the switch, the previous release can restore this backup. The rules only rise, so they are read after the state.
+        header.rules = shared.replica.read(|view| learnt_rules(view.records))?.max(LAST_AUTOMATIC);
         let writer = Writer::new(Vec::new(), &header, None).expect("a header is small, and written to memory");
         let receipt =
             envelope::Receipt::new(header, shared.fed, shared.replica.read(|view| Ok(view.state.counts().events))?);

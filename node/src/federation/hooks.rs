@@ -18,7 +18,8 @@ pub(crate) trait Hooks: Any + Send + Sync {
     /// The requests that this cloud's leader answers for its followers.
     fn methods(&self, shared: &Arc<Shared>) -> Vec<(Method, Handler)>;
 
-    /// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does.
+    /// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does. Each is
+    /// [supervised](Shared::supervised).
     fn lead(&self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>);
 
     /// Answers a domain's request from a node of version 0.2.0 or earlier, which has no topics.

@@ -32,6 +32,8 @@ mod serve;
 mod sign;
 mod signers;
 mod stalls;
+pub(crate) mod stuck;
+pub(crate) mod switch;
 mod testimony;
 #[cfg(test)]
 mod tests;
@@ -55,10 +57,13 @@ use crate::members::Members;
 use crate::mutex::lock;
 use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
+use crate::supervisor::supervise;
+use futures::future::{BoxFuture, FutureExt};
 use hooks::Hooks;
 use leases::LeaseQuestion;
 use peer_status::PeerStatus;
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -107,6 +112,7 @@ pub(crate) struct Shared {
     leases: leases::Clock,
     logs: logs::Requests,
     versions: versions::Versions,
+    switches: switch::Switches,
     backups: backup::Slots,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
@@ -114,6 +120,16 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// A background task that is restarted whenever it panics or returns.
+    pub(crate) fn supervised<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        name: &str,
+        task: impl Fn(Arc<Self>) -> F + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        let shared = self.clone();
+        supervise(&self.replica, name, move || task(shared.clone()))
+    }
+
     /// Returns the cloud that `node` is a member of, unless that is this cloud.
     fn other_cloud_of(&self, node: &NodeId) -> Option<CloudId> {
         self.members.admit(node).filter(|cloud| *cloud != self.me)
@@ -188,6 +204,7 @@ impl Federation {
             leases: leases::Clock::default(),
             logs: logs::Requests::default(),
             versions: versions::Versions::default(),
+            switches: switch::Switches::default(),
             backups: backup::Slots::default(),
             hooks,
             probes: Mutex::default(),
@@ -196,17 +213,17 @@ impl Federation {
             directory,
         });
         long_stop::check(&shared);
-        let running = shared.clone();
-        shared.tasks.spawn(async move { running.stop.run_until_cancelled(long_stop::run(&running)).await });
         shared.tasks.spawn(follow_leadership(shared.clone()));
-        let scrubbing = shared.clone();
-        shared.tasks.spawn(async move { scrubbing.stop.run_until_cancelled(scrubbing.replica.keep_scrubbing()).await });
-        let measuring = shared.clone();
-        shared.tasks.spawn(async move { measuring.stop.run_until_cancelled(measuring.replica.measure_waits()).await });
-        let exchanging = shared.clone();
-        shared.tasks.spawn(async move { exchanging.stop.run_until_cancelled(versions::exchange(&exchanging)).await });
-        let following = shared.clone();
-        shared.tasks.spawn(async move { following.stop.run_until_cancelled(rotation::follow(&following)).await });
+        for task in [
+            shared.supervised("last-run", |shared| async move { long_stop::run(&shared).await }),
+            shared.supervised("scrub", |shared| async move { shared.replica.keep_scrubbing().await }),
+            shared.supervised("waits", |shared| async move { shared.replica.measure_waits().await }),
+            shared.supervised("versions", |shared| async move { may_end(versions::exchange(&shared)).await }),
+            shared.supervised("rotation", |shared| async move { rotation::follow(&shared).await }),
+        ] {
+            let stop = shared.stop.clone();
+            shared.tasks.spawn(async move { stop.run_until_cancelled(task).await });
+        }
         Arc::new(Self { shared })
     }
 
@@ -380,16 +397,41 @@ async fn follow_leadership(shared: Arc<Shared>) {
 
 fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     for cloud in shared.peer_status.clouds() {
-        work.spawn(pull::run(shared.clone(), cloud));
+        work.spawn(
+            shared.supervised(&format!("pull-{cloud}"), move |shared| may_end(pull_from(shared, cloud.clone()))),
+        );
     }
-    work.spawn(guard::lead(shared.clone()));
-    work.spawn(restore::lead(shared.clone()));
-    work.spawn(replacement::lead(shared.clone()));
-    work.spawn(sign::lead(shared.clone()));
-    work.spawn(leases::lead(shared.clone()));
-    work.spawn(register::lead(shared.clone()));
+    work.spawn(shared.supervised("switch", |shared| may_end(switch::lead(shared))));
+    work.spawn(shared.supervised("guard", |shared| may_end(guard::lead(shared))));
+    work.spawn(shared.supervised("restore", |shared| switch::after_rules(shared, restore::lead)));
+    work.spawn(shared.supervised("replacement", |shared| switch::after_rules(shared, replacement::lead)));
+    work.spawn(shared.supervised("sign", |shared| async move {
+        switch::first_rules(&shared).await;
+        sign::lead(shared).await;
+    }));
+    work.spawn(shared.supervised("roles", |shared| may_end(leases::lead(shared))));
+    work.spawn(shared.supervised("register", register::lead));
     shared.hooks.lead(shared, work);
-    work.spawn(relay::run(shared.clone()));
-    work.spawn(stalls::run(shared.clone()));
-    work.spawn(testimony::run(shared.clone()));
+    work.spawn(shared.supervised("relay", relay::run));
+    work.spawn(shared.supervised("stalls", stalls::run));
+    work.spawn(shared.supervised("stuck", stuck::run));
+    work.spawn(shared.supervised("testimony", testimony::run));
+}
+
+/// Marks a task whose work can be complete, so that only a panic restarts it.
+fn may_end(task: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    task.then(|()| pending())
+}
+
+/// Pulls a cloud's log. However that ends, the cloud is no longer shown as connected.
+async fn pull_from(shared: Arc<Shared>, cloud: CloudId) {
+    struct Connected<'a>(&'a Shared, &'a CloudId);
+    impl Drop for Connected<'_> {
+        fn drop(&mut self) {
+            self.0.peer_status.update(self.1, |peer| (peer.link, peer.via) = (None, None));
+        }
+    }
+    let _connected = Connected(&shared, &cloud);
+    switch::first_rules(&shared).await;
+    pull::run(shared.clone(), cloud.clone()).await;
 }

@@ -1,8 +1,8 @@
 //! Drives the register from the leader: proposes a `Go` command whenever a link or a delayed vote is due, and a `Learn` command when this
-//! cloud is to adopt newer rules. It stays asleep while the register is unused.
+//! cloud is to adopt newer rules by itself (`switch.rs` starts the later ones). It stays asleep while the register is unused.
 
-use super::Shared;
 use super::versions::{all_know, awaits_a_version, may_switch, other_clouds_know};
+use super::{Shared, switch};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::billing::hold;
@@ -11,7 +11,7 @@ use tercet_core::content::Content;
 use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
 use tercet_core::register;
-use tercet_core::rules::{AUDIT_SINCE, REISSUES_SINCE, VALIDATED_SINCE};
+use tercet_core::rules::{AUDIT_SINCE, LAST_AUTOMATIC, REISSUES_SINCE, VALIDATED_SINCE};
 use tokio::time::sleep;
 
 /// The pause after each `Go` command. It avoids a busy loop if the register could not make progress.
@@ -60,15 +60,15 @@ async fn learn_awaited(shared: &Shared) -> bool {
     true
 }
 
-/// Whether this cloud can accept a change. It first learns the newest rules that would stop no node or cloud, so that
-/// their checks apply to the change, and then any later rules that the change needs.
+/// Whether this cloud can accept a change. It first learns the last automatic rules if they would stop no node or cloud,
+/// so that their checks apply to the change, and then any later rules that the change needs.
 pub(super) async fn knows_rules_of(shared: &Shared, change: &Content) -> Result<bool, Broken> {
     let learnt = shared.replica.read(|view| view.state.register().learnt_rules(view.records))?;
     if learnt == register::RULES {
         return Ok(true);
     }
-    if may_switch(shared).await {
-        return Ok(learn(shared, register::RULES).await);
+    if learnt < LAST_AUTOMATIC && may_switch(shared).await {
+        return Ok(learn(shared, LAST_AUTOMATIC).await);
     }
     if learnt < VALIDATED_SINCE && all_know(shared, VALIDATED_SINCE).await && !learn(shared, VALIDATED_SINCE).await {
         return Ok(false);
@@ -88,11 +88,16 @@ pub(super) async fn knows_rules_of_motion(shared: &Shared, motion: &Content) -> 
     })
 }
 
-/// Learns the newest rules after the restore of an earlier release's backup, whose rules would close its open months
+/// Whether this cloud has the rules under which it must take the next chunk of a cloud's `log`.
+pub(super) async fn has_rules_for(shared: &Shared, log: &CloudId) -> bool {
+    switch::may_ingest(shared) && upgrade_after_restore(shared, Some(log), None).await
+}
+
+/// Learns the last automatic rules after the restore of an earlier release's backup, whose rules would close its open months
 /// instead of holding them. That must precede this cloud's first block, so this runs before each chunk of a cloud's
 /// `log`, which may end the recovery, and before the cloud learns the rules `next`. Returns false if the caller must try
 /// again later.
-pub(super) async fn upgrade_after_restore(shared: &Shared, log: Option<&CloudId>, next: Option<u32>) -> bool {
+async fn upgrade_after_restore(shared: &Shared, log: Option<&CloudId>, next: Option<u32>) -> bool {
     let unheard = shared.replica.read(|view| {
         let (state, register) = (view.state, view.state.register());
         let is_due = hold::may_start(state, register)
@@ -105,17 +110,19 @@ pub(super) async fn upgrade_after_restore(shared: &Shared, log: Option<&CloudId>
     if !unheard.iter().all(|cloud| Some(cloud) == log || shared.connected_clouds().contains(cloud)) {
         return true;
     }
-    if !all_know(shared, register::RULES).await {
+    if !all_know(shared, LAST_AUTOMATIC).await {
         return !awaits_a_version(shared);
     }
-    match other_clouds_know(shared, register::RULES).await {
-        Ok(are_upgraded) => !are_upgraded || propose_rules(shared, register::RULES).await,
+    match other_clouds_know(shared, LAST_AUTOMATIC).await {
+        Ok(are_upgraded) => !are_upgraded || propose_rules(shared, LAST_AUTOMATIC).await,
         Err(_) => false,
     }
 }
 
 async fn learn(shared: &Shared, rules: u32) -> bool {
-    upgrade_after_restore(shared, None, Some(rules)).await && propose_rules(shared, rules).await
+    rules <= LAST_AUTOMATIC
+        && upgrade_after_restore(shared, None, Some(rules)).await
+        && propose_rules(shared, rules).await
 }
 
 async fn propose_rules(shared: &Shared, rules: u32) -> bool {

@@ -67,6 +67,8 @@ pub(super) struct Signs {
     pub announced: Option<(EpochId, u64)>,
     /// Set when a part of a backlog has passed in either direction. Audits arrive only after the last part.
     pub catches_up: bool,
+    /// When `catches_up` was last seen set.
+    backlog_at: Option<Instant>,
     /// How long the logs have stood still although they are not up to date.
     still: Duration,
 }
@@ -102,6 +104,12 @@ impl Shared {
     /// Why another cloud makes no progress, if it does not.
     pub(crate) fn stall_of(&self, cloud: &CloudId) -> Option<Stall> {
         self.stall_within(cloud, NOT_READY_AFTER)
+    }
+
+    /// Whether a backlog of leaves is passing between this cloud and another.
+    pub(super) fn exchanges_backlog(&self, cloud: &CloudId) -> bool {
+        let at = self.peer_status.with(cloud, |peer| peer.signs.backlog_at).flatten();
+        at.is_some_and(|at| at.elapsed() < STALLED_AFTER)
     }
 
     fn is_waiting(&self) -> bool {
@@ -145,7 +153,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Whether both clouds are expected to audit each other.
-fn exchanges_logs(view: &View<'_>, cloud: &CloudId) -> bool {
+pub(super) fn exchanges_logs(view: &View<'_>, cloud: &CloudId) -> bool {
     let is_out = |cloud: &CloudId| view.state.is_flagged(cloud) || view.state.awaits_successor(cloud);
     !view.state.is_recovering() && !is_out(view.state.me()) && !is_out(cloud)
 }
@@ -174,6 +182,7 @@ impl Watch {
         let counted = shared.peer_status.with(cloud, |peer| {
             let seen = &mut peer.signs;
             let catches_up = std::mem::take(&mut seen.catches_up);
+            seen.backlog_at = catches_up.then(Instant::now).or(seen.backlog_at);
             seen.still = if is_still && !catches_up { seen.still + tick } else { Duration::ZERO };
             (seen.still, seen.waits() != Waits::default() || seen.is_slow())
         });

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::register::RULES;
+use tercet_core::rules::LAST_AUTOMATIC;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The version of a program that does not announce one.
@@ -103,14 +104,23 @@ pub(crate) async fn all_know(shared: &Shared, wanted: u32) -> bool {
     shared.versions.failing(shared, |version| version.permits(wanted)).is_empty()
 }
 
+/// Asks every node of this cloud for its version. A silent node has none, because it may have been downgraded.
+pub(super) async fn of_members(shared: &Shared) -> BTreeMap<NodeId, Option<u32>> {
+    let others = shared.versions.failing(shared, |_| false);
+    ask(shared, others.clone()).await;
+    let all = lock(&shared.versions.0);
+    let version = |node: &NodeId| all.get(node).filter(|it| it.silent_since.is_none())?.rules;
+    others.iter().map(|node| (node.clone(), version(node))).chain([(shared.node.clone(), Some(RULES))]).collect()
+}
+
 /// Whether a node of this cloud has never given its version, and is not yet ignored for its silence.
 pub(super) fn awaits_a_version(shared: &Shared) -> bool {
     !shared.versions.failing(shared, |version| version.rules.is_some() || version.permits(RULES)).is_empty()
 }
 
-/// Whether the newest rules would stop neither a node of this cloud nor another cloud that is connected.
+/// Whether the last automatic rules would stop neither a node of this cloud nor another cloud that is connected.
 pub(super) async fn may_switch(shared: &Shared) -> bool {
-    all_know(shared, RULES).await && other_clouds_know(shared, RULES).await == Ok(true)
+    all_know(shared, LAST_AUTOMATIC).await && other_clouds_know(shared, LAST_AUTOMATIC).await == Ok(true)
 }
 
 /// Whether no connected cloud is older than these rules.

@@ -37,6 +37,7 @@ mod snapshots;
 mod sockets;
 mod stalls;
 mod submitting;
+mod switch;
 mod tenant_routes;
 mod tokens;
 mod traffic;

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The number of clouds in a cluster. Version 1 of the protocol allows exactly three.
 pub const CLOUDS: usize = 3;
 
+/// Begins a nonce that names the cluster's first rules. A new field would make released clients refuse the genesis.
+const RULES_MARK: &[u8; 8] = b"rules\0\0\0";
+
 /// A cloud as the genesis lists it. Its root key is kept offline and certifies the node keys of each epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,7 +32,8 @@ pub struct Genesis {
     pub voters: Vec<Voter>,
     /// The total weight of votes that an event's content needs to become FINAL.
     pub quorum: u32,
-    /// 32 random bytes in the genesis, so that two clusters never share an id, which is the hash of the genesis.
+    /// Random bytes, so that two clusters never share an id, which is the hash of the genesis. From 0.4.0 on, the first 12
+    /// name the cluster's [first rules](Genesis::first_rules).
     #[serde(with = "hex::serde")]
     pub nonce: [u8; 32],
 }
@@ -114,6 +118,18 @@ pub enum GenesisError {
 }
 
 impl Genesis {
+    /// The genesis of a new cluster, which uses these register rules from its first Raft entries on.
+    #[must_use]
+    pub fn starting_with(mut self, rules: u32) -> Self {
+        self.nonce[..12].copy_from_slice(&[&RULES_MARK[..], &rules.to_be_bytes()].concat());
+        self
+    }
+
+    /// The register rules with which the cluster was created. `None` if that was before 0.4.0.
+    pub fn first_rules(&self) -> Option<u32> {
+        self.nonce.strip_prefix(RULES_MARK)?.first_chunk().copied().map(u32::from_be_bytes)
+    }
+
     /// Validates the genesis (PROTOCOL.md section 2), with quorum Q and total voting weight W. Without 2Q > W, two
     /// disjoint quorums could finalize different contents of an event. Without Q <= W, nothing could become FINAL.
     /// Every cloud's weight must be below Q, or one cloud could decide alone.

@@ -133,6 +133,8 @@ pub enum Prefix {
     // Operations
     SignerSets = b'x',
     MembershipChange = b'5',
+    /// The row with the administrator's statement that started this cloud's rules.
+    Switch = 0x8e,
     LatestBackup = b'*',
     RootUpdates = 0x80,
     /// The row with the retired epochs of replaced clouds, and the heads that their successors named.

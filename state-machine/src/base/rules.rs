@@ -9,6 +9,8 @@
 
 /// The highest version of the register rules that this program knows.
 pub const RULES: u32 = 11;
+/// The highest version that a cluster adopts by itself. A later one needs an administrator's switch, or a genesis that names it.
+pub const LAST_AUTOMATIC: u32 = 10;
 
 /// The version of the register rules that added devices, tiers, services and placements.
 pub const SERVICES_SINCE: u32 = 2;

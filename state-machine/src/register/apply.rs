@@ -125,6 +125,7 @@ impl Stateful for Register {
             }
             Command::Move { at, wishes } => motion::make(tx, *at, wishes)?,
             Command::Answer { at, wishes } => motion::answer(tx, *at, wishes)?,
+            Command::KeepSwitch(switch) => switch.keep(tx.records)?,
         }
         Ok(())
     }

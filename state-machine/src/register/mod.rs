@@ -38,10 +38,12 @@ pub mod roots;
 mod round;
 pub(crate) mod rules;
 mod stateful;
+pub mod switch;
 mod tiers;
 pub mod tokens;
 mod turn;
 pub mod values;
+pub mod waits;
 
 pub use crate::base::learnt::learnt as learnt_rules;
 pub use crate::base::rules::RULES;
@@ -112,6 +114,8 @@ pub enum Command {
     /// one, this cloud writes a proposal with the same object change and the same timestamp, which the other cloud can
     /// then vote for.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::Wish)> },
+    /// Stores an administrator's switch, which the node has verified. A `Learn` entry follows it.
+    KeepSwitch(Box<switch::Switch>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //!
 //! A newer program replays old Raft entries and must produce the same links and votes, or its cloud would fork its own
 //! log. So the version never depends on the running program: a cloud adopts (*learns*) a newer one only by a `Learn`
-//! entry in its Raft log.
+//! entry in its Raft log. A block causes such an entry only up to [`LAST_AUTOMATIC`]; `switch.rs` starts later versions.
 //!
 //! From version 5 on, a link names the version that its writer has learnt, because each one adds checks. Before that it
 //! names the lowest version that its changes need. Under an older version, a later kind or field must look as it does
@@ -19,6 +19,7 @@ use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::Hash;
 use crate::base::learnt::{LEARNT, Learnt};
 use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::rules::LAST_AUTOMATIC;
 use crate::domains::traffic::records_since;
 use crate::finality::ledger::Tx;
 
@@ -145,9 +146,15 @@ impl Register {
         Ok(self.awaited_rules(records)?.is_some())
     }
 
-    /// The lowest version of the register rules that a waiting block names and this cloud has not adopted yet.
+    /// The lowest version of the register rules that a waiting block names and this cloud has not adopted yet. A version
+    /// that needs the switch does not count, or one cloud could start it by writing a block.
     pub fn awaited_rules(&self, records: &dyn Records) -> Result<Option<u32>, Broken> {
-        let unlearnt = learnt(records)? + 1..=RULES;
+        self.newer_rules(records, LAST_AUTOMATIC)
+    }
+
+    /// The lowest version up to `most` that a waiting block names and this cloud has not adopted.
+    pub fn newer_rules(&self, records: &dyn Records, most: u32) -> Result<Option<u32>, Broken> {
+        let unlearnt = learnt(records)? + 1..=most;
         if unlearnt.is_empty() {
             return Ok(None);
         }

@@ -151,7 +151,8 @@ impl Register {
     fn pass(&mut self, at: &str, ms: u64) {
         self.clouds.passed += ms;
         let (cloud, state) = &self.clouds.clouds[at];
-        if state.register().has_to_learn(&cloud.records).unwrap() {
+        // Nodes relay the switch, which this stands in for once a block of its rules is here.
+        if state.register().newer_rules(&cloud.records, register::RULES).unwrap().is_some() {
             self.clouds.must(at, Command::Register(register::Command::Learn { rules: register::RULES }));
         }
         let at_wall = WallMillis(1_000_000 + self.clouds.passed);

@@ -15,9 +15,11 @@ use tercet::{Client, ConnectionFault, Context};
 use tercet_api::alerts::Alert;
 use tercet_api::health::{AWAIT_ADVICE, replace_advice};
 use tercet_api::program::Program;
+use tercet_api::rules::{PROTECTIONS, switch_command};
 use tercet_api::verdict::is_stalled;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::word;
+use tercet_core::register::RULES;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -158,6 +160,17 @@ impl Versions {
     }
 }
 
+/// Names the upgraded clouds that have not switched to the newest rules, and the protections that wait for it.
+pub fn unfinished_upgrade(status: &ClusterStatus, details: &BTreeMap<NodeId, NodeDetails>) -> Option<String> {
+    let waits = |cloud: &&CloudStatus| {
+        let adopted = cloud.nodes.iter().filter_map(|node| details.get(&node.id)?.adopted_rules);
+        cloud.ready && adopted.max().is_some_and(|rules| rules < RULES)
+    };
+    let clouds = Vec::from_iter(status.clouds.iter().filter(waits).map(|cloud| &cloud.cloud));
+    let by = (!clouds.is_empty()).then(|| named(&clouds))?;
+    Some(format!("the upgrade is unfinished, according to {by}: until rules {RULES} start, {PROTECTIONS}"))
+}
+
 /// The JSON output. It names the context file, which identifies the cluster even if no node answers.
 #[derive(Serialize)]
 struct Shown<'a> {
@@ -259,6 +272,10 @@ fn draw(
     }
     let programs = Vec::from_iter(details.iter().filter_map(|(node, it)| Some((node, it.program.clone()?))));
     for text in Versions::of(status, &programs).iter().flat_map(|it| [it.behind(), it.ahead()]).flatten() {
+        out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
+    }
+    if let Some(text) = unfinished_upgrade(status, details) {
+        let text = format!("{text}; run `{}`", switch_command(None).words("--plan"));
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
     if !status.counts.is_empty() {

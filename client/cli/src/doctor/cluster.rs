@@ -3,9 +3,12 @@
 use super::credentials::rotate_cluster_token;
 use super::nodes::{answered, bring_back};
 use super::{Check, Finding, Fix, Observed, Status, count, named, span};
+use crate::commands::status::unfinished_upgrade;
 use std::collections::BTreeSet;
 use tercet_api::alerts::Alert;
+use tercet_api::rules::switch_command;
 use tercet_api::unverified::{Unverified, reached};
+use tercet_api::verdict::{BLOCKING, is_blocking};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::Command;
@@ -227,8 +230,27 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
     let at = Vec::from_iter(alike.iter().map(place)).join(",").replace(",,", ",");
     let fix = match (subject, what) {
         (_, "away") => bring_back(seen),
+        ("register", "stuck") | (_, BLOCKING) => free_register(seen),
+        ("audit", "stalled") if alert.severity == Severity::Critical => free_register(seen),
         ("token.cluster", "exposed") => rotate_cluster_token(seen),
         _ => Fix::new(how, seen.with_context(command)),
     };
     check.add(status, format!("{}{at}: {}", alert.name, alert.says), fix);
+}
+
+/// The way out when the clouds decide nothing. It names a cloud only if that is not ready, or both others name it.
+fn free_register(seen: &Observed) -> Fix {
+    let (alerts, clouds) = (active(seen), || seen.status.clouds.iter());
+    let blocking = clouds().find(|it| is_blocking(it.cloud.as_str(), &alerts)).map(|it| &it.cloud);
+    if unfinished_upgrade(&seen.status, &seen.node_details).is_some() {
+        let absent = blocking.or_else(|| clouds().find(|it| !it.ready).map(|it| &it.cloud));
+        return Fix::new("upgrade the nodes, then", seen.with_context(switch_command(absent)));
+    }
+    match blocking {
+        Some(cloud) => Fix::new(
+            format!("bring {cloud} back; if it is lost or faulty, then in the cluster folder"),
+            Command::new("tercetd renew").option("--cloud", cloud).words("--replace --plan"),
+        ),
+        None => Fix::new("follow \"Changes are stuck\" in docs/operating.md, then", seen.tercet("doctor")),
+    }
 }

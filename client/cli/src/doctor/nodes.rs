@@ -2,7 +2,7 @@
 
 use super::observe::{Missing, Seen, silence, upgrade};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named, size, span};
-use crate::commands::status::{Versions, unproven_text};
+use crate::commands::status::{Versions, unfinished_upgrade, unproven_text};
 use crate::output::grouped;
 use crate::signers::OLDER_CLIENTS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,7 @@ use tercet::status::{Clock, CloudStatus, NodeLine};
 use tercet_api::diagnostics::Growth;
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
+use tercet_api::rules::switch_command;
 use tercet_core::ids::NodeId;
 use tercet_core::quote::Command;
 
@@ -330,6 +331,10 @@ pub(super) fn versions(seen: &Observed) -> Vec<Finding> {
     if let Some(summary) = versions.ahead() {
         let how = "if you began an upgrade, go on with the other clouds; otherwise check that cloud. Then";
         check.add(Status::Warning, summary, Fix::new(how, seen.tercet("doctor")));
+    }
+    if let Some(summary) = unfinished_upgrade(&seen.status, &seen.node_details) {
+        let how = "once all nodes are upgraded, and you will not go back";
+        check.add(Status::Warning, summary, Fix::new(how, seen.with_context(switch_command(None))));
     }
     let older = seen.diagnostics.iter().filter_map(|(node, it)| Some((node, &it.as_ref().ok()?.older_clients)));
     let (by, clients): (Vec<_>, Vec<_>) = older.filter(|(_, clients)| !clients.is_empty()).unzip();

@@ -21,6 +21,9 @@ pub struct NodeDetails {
     /// The program that the node runs; `None` if it reports no status, or no valid version.
     #[serde(flatten)]
     pub program: Option<Program>,
+    /// The highest register rules that the node's cloud has adopted; `None` before 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adopted_rules: Option<u32>,
     /// Why the node is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
@@ -41,6 +44,7 @@ pub struct NodeDetails {
 pub(super) struct Reported {
     version: String,
     known_rules: Option<u32>,
+    adopted_rules: Option<u32>,
     reason: Option<Reason>,
     missed_renewal: Vec<NodeId>,
     refusals: Vec<String>,
@@ -51,7 +55,16 @@ pub(super) struct Reported {
 impl NodeDetails {
     /// `members` are the nodes of the cloud whose node sent the status.
     pub(super) fn of_status(status: Reported, members: &[Node]) -> Self {
-        let Reported { version, known_rules, mut reason, mut missed_renewal, refusals, waits_for, clouds } = status;
+        let Reported {
+            version,
+            known_rules,
+            adopted_rules,
+            mut reason,
+            mut missed_renewal,
+            refusals,
+            waits_for,
+            clouds,
+        } = status;
         if let Some(why) = refusals.first().or(waits_for.as_ref()).filter(|_| reason.is_none()) {
             (reason, missed_renewal) = (compat::not_ready(why), compat::missed_renewal(why));
         }
@@ -59,7 +72,7 @@ impl NodeDetails {
         missed_renewal.retain(|name| members.iter().any(|node| node.id == *name));
         let program = Program::is_version(&version).then(|| Program::new(version, known_rules));
         let accuses = clouds.into_iter().filter(|seen| seen.flagged).map(|seen| seen.cloud).collect();
-        Self { program, reason, missed_renewal, accuses, fault: None }
+        Self { program, adopted_rules, reason, missed_renewal, accuses, fault: None }
     }
 
     pub(super) fn of_failure(failure: &Failure) -> Self {

@@ -40,6 +40,7 @@ pub const GUIDE: &[&str] = &[
     "anchors.toml.invalid",
     "audit.stalled",
     "backup.overdue",
+    "CLOUD.blocking",
     "CLOUD.cut-off",
     "CLOUD.log-rejected",
     "CLOUD.stalled",
@@ -79,10 +80,14 @@ pub const GUIDE: &[&str] = &[
     "openings.json.invalid",
     "PEER.unreachable",
     "register.stopped",
+    "register.stuck",
+    "register.time-ahead",
     "replacement.missing-log",
     "roots.split",
+    "rules.behind",
     "signing.failing",
     "signing.refused",
+    "task.NAME.restarted",
     "token.NAME.exposed",
 ];
 

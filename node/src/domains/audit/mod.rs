@@ -66,6 +66,8 @@ enum Round {
     Idle,
     /// The audit log cannot advance, for the given reason.
     Waiting(String),
+    /// No cut is agreed for the given reason, although two working clouds are connected.
+    Disagreeing(String),
 }
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
@@ -83,6 +85,7 @@ async fn run(shared: &Shared) -> Result<(), Broken> {
     }
     let alerts = shared.replica.local_alerts().while_leading().after(STALLED_AFTER);
     let (mut next, mut lister) = (next::NextCut::default(), list::Lister::default());
+    let mut disagrees_since = None;
     loop {
         agreed.mark_unchanged();
         let round = match shared.replica.read(|view| audit::unlisted(view.records))? {
@@ -93,8 +96,14 @@ async fn run(shared: &Shared) -> Result<(), Broken> {
             }
             None => next.round(shared).await?,
         };
+        disagrees_since = matches!(round, Round::Disagreeing(_)).then(|| disagrees_since.unwrap_or_else(Instant::now));
         match &round {
-            Round::Waiting(why) => alerts.raise("audit", "stalled", Severity::High, why),
+            Round::Disagreeing(why) if disagrees_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER) => {
+                let absent = shared.other_clouds().into_iter().find(|cloud| !shared.connected_clouds().contains(cloud));
+                let message = format!("{why}. To go on, {}", shared.way_out(absent.as_ref()));
+                alerts.raise("audit", "stalled", Severity::Critical, message);
+            }
+            Round::Waiting(why) | Round::Disagreeing(why) => alerts.raise("audit", "stalled", Severity::High, why),
             Round::Listed | Round::Idle => alerts.clear("audit", "stalled"),
         }
         if !matches!(round, Round::Listed) && matches!(timeout(POLL, agreed.changed()).await, Ok(Err(_))) {

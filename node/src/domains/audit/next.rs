@@ -6,6 +6,7 @@ use crate::mutex::lock;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use tercet_core::audit::{self, CUT, CUT_NAME, Cut, Derivation, MAX_ADVANCE, Urgency, snapshot};
+use tercet_core::billing::{self, Month};
 use tercet_core::ids::Hash;
 use tercet_core::records::Broken;
 use tercet_core::register::motion;
@@ -86,6 +87,13 @@ impl NextCut {
             self.attempt = Attempt { before, ..Attempt::default() };
         }
         self.remember(&view);
+        if let Some(month) = closed_early(shared)? {
+            lock(&shared.domains().cuts.derived).clear();
+            return Ok(Round::Waiting(format!(
+                "the audit log waits until {month} is due: the register's time is ahead, so a cut would close that month early; see \
+                 the alert register.time-ahead"
+            )));
+        }
         let (now, due, attempt) = (Instant::now(), self.due(shared, &view)?, &mut self.attempt);
         attempt.failures += u32::from(attempt.own.take_if(|own| own.until <= now).is_some());
         attempt.adopted.take_if(|adopted| adopted.until <= now);
@@ -114,7 +122,8 @@ impl NextCut {
             Some(why) => format!("another cloud's proposal was refused, because {why}"),
             None => "no other cloud adopts this cloud's proposal".into(),
         };
-        Ok(Round::Waiting(format!("the audit log waits for cut {}: {why}; see `tercet status`", before.number + 1)))
+        let why = format!("the audit log waits for cut {}: {why}; see `tercet status`", before.number + 1);
+        Ok(if may_vote && shared.has_partner() { Round::Disagreeing(why) } else { Round::Waiting(why) })
     }
 
     fn remember(&mut self, view: &Cut) {
@@ -198,6 +207,18 @@ impl NextCut {
             [first, ..] => Some(format!("its head of cloud {first} is more than a minute old")),
         }
     }
+}
+
+/// The month that the next cut would close too early, because a cut takes the register's time. Pausing the metering instead would
+/// not help: the cut would still close the month later, without the usage that came after it.
+fn closed_early(shared: &Shared) -> Result<Option<Month>, Broken> {
+    let now = shared.env.wall.now();
+    shared.replica.read(|view| {
+        let Some(time) = view.state.register().time_ahead(view.records, now)? else { return Ok(None) };
+        let Some(last) = audit::last_cut(view.records)? else { return Ok(None) };
+        let open = Month::open_at(time);
+        Ok((open > Month::open_at(now.max(last.time)) && billing::is_used(view.records)?).then(|| open.previous()))
+    })
 }
 
 impl Attempt {

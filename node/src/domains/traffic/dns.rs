@@ -35,7 +35,10 @@ pub(crate) async fn run(shared: Arc<Shared>, host: String, folder: PathBuf, publ
     let replica = shared.replica.clone();
     let (mut committed, all) = (traffic::follow(&replica), watch::Sender::new(Arc::default()));
     shared.domains().zones.get_or_init(|| committed.clone());
-    let _publishing = AbortOnDropHandle::new(tokio::spawn(publish(shared, folder, all.subscribe(), published)));
+    let zones = all.subscribe();
+    let publishing =
+        shared.supervised("publish", move |it| publish(it, folder.clone(), zones.clone(), published.clone()));
+    let _publishing = AbortOnDropHandle::new(tokio::spawn(publishing));
     let Ok(cluster) = replica.read(|view| Ok(view.state.genesis().fed_id().to_string())) else { return };
     let (mut listeners, mut zone_alerts) = (BTreeMap::<u16, Listener>::new(), BTreeMap::new());
     loop {
@@ -208,7 +211,7 @@ impl Publishers {
         let new = || Arc::new(Alert::new(self.shared.replica.local_alerts(), format!("dns.{name}"), "unpublished"));
         let (alert, zones) = (self.server_alerts.entry(name.clone()).or_insert_with(new).clone(), self.zones.clone());
         let (publisher, shared) = (self.published.track(publisher), self.shared.clone());
-        let tracked = publisher.clone();
+        let (tracked, task) = (publisher.clone(), format!("publish-{name}"));
         let report = move |result: Result<(), String>| {
             let result = result.and_then(|()| tracked.check_propagation());
             alert.set(result.err().map(|why| format!("publishing zone {name} fails: {why}")));
@@ -217,13 +220,17 @@ impl Publishers {
             let shared = shared.clone();
             async move { confirm::is_confirmed(&shared, serial).await }
         };
-        AbortOnDropHandle::new(tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = keep_published_confirmed(&*publisher, zones, Some(confirm), report) => {}
-                never = publisher.follow_propagation() => match never {},
+        AbortOnDropHandle::new(tokio::spawn(self.shared.supervised(&task, move |_| {
+            let (publisher, zones, confirm, report) =
+                (publisher.clone(), zones.clone(), confirm.clone(), report.clone());
+            async move {
+                tokio::select! {
+                    biased;
+                    () = keep_published_confirmed(&*publisher, zones, Some(confirm), report) => {}
+                    never = publisher.follow_propagation() => match never {},
+                }
             }
-        }))
+        })))
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod weights;
 
 use crate::controllers::object_cache::ObjectCache;
 use crate::raft::Replica;
+use crate::supervisor::supervise;
 use std::sync::Arc;
 use tercet_core::ids::CloudId;
 use tercet_core::traffic::{Health, Traffic};
@@ -27,23 +28,25 @@ pub struct Committed {
 pub fn follow(replica: &Replica) -> watch::Receiver<Arc<Committed>> {
     let (replica, (tell, told)) = (replica.clone(), watch::channel(Arc::default()));
     tokio::spawn(async move {
-        let (mut objects, mut agreed) = (ObjectCache::new(Traffic::ALL_KINDS.iter().copied()), replica.agreed());
-        while let Ok(changed) = objects.follow(&replica).await {
-            if !changed.is_empty() {
-                let down = objects.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);
-                let down = down.filter_map(|(name, _)| CloudId::new(name).ok()).collect();
-                tell.send_replace(Arc::new(Committed {
-                    traffic: objects.traffic.clone(),
-                    height: objects.height,
-                    down,
-                }));
-            }
-            tokio::select! {
-                biased;
-                () = tell.closed() => return,
-                Ok(()) = agreed.changed() => {}
-            }
+        tokio::select! {
+            biased;
+            () = tell.closed() => {}
+            () = supervise(&replica, "traffic", || tell_changes(&replica, &tell)) => {}
         }
     });
     told
+}
+
+async fn tell_changes(replica: &Replica, tell: &watch::Sender<Arc<Committed>>) {
+    let (mut objects, mut agreed) = (ObjectCache::new(Traffic::ALL_KINDS.iter().copied()), replica.agreed());
+    while let Ok(changed) = objects.follow(replica).await {
+        if !changed.is_empty() {
+            let down = objects.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);
+            let down = down.filter_map(|(name, _)| CloudId::new(name).ok()).collect();
+            tell.send_replace(Arc::new(Committed { traffic: objects.traffic.clone(), height: objects.height, down }));
+        }
+        if agreed.changed().await.is_err() {
+            return;
+        }
+    }
 }

@@ -10,7 +10,7 @@ use crate::federation::frames::{
 use crate::federation::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
 use crate::federation::missing::WantedBodies;
 use crate::federation::peer_status::{Link, Stats, Wish};
-use crate::federation::register::upgrade_after_restore;
+use crate::federation::register::has_rules_for;
 use crate::federation::requests::MAX_REQUESTS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
 use crate::federation::versions::UNANNOUNCED;
@@ -267,9 +267,7 @@ impl Session<'_> {
         }
         Stats::add(&self.shared.peer_status.stats.chunks_received);
         match self.verifier.chunk(self.shared, chunk).await.map_err(io::Error::other)? {
-            Checked::Good(_) if !upgrade_after_restore(self.shared, Some(&cloud), None).await => {
-                self.pause(&cloud).await?
-            }
+            Checked::Good(_) if !has_rules_for(self.shared, &cloud).await => self.pause(&cloud).await?,
             Checked::Good(chunk) => return Ok(Some(Piece::Chunk { chunk, serial })),
             Checked::Known => self.fits(&cloud, serial).await?,
             Checked::UnknownEpoch => {

@@ -92,15 +92,27 @@ pub struct Sim {
 impl Sim {
     /// All clouds with that many nodes each, ready, and knowing the tenant.
     pub async fn start(nodes_per_cloud: usize) -> Self {
-        let sim = Self::start_without_tenant(nodes_per_cloud).await;
+        Self::start_without_tenant(nodes_per_cloud).await.with_tenant().await
+    }
+
+    /// Like `start`, for a cluster that was created before 0.4.0 and has learned no rules.
+    pub async fn upgraded(nodes_per_cloud: usize) -> Self {
+        Self::start_in(directory(nodes_per_cloud, false)).await.with_tenant().await
+    }
+
+    async fn with_tenant(self) -> Self {
         for name in CLOUDS {
-            sim.put_tenant(name).await;
+            self.put_tenant(name).await;
         }
-        sim
+        self
     }
 
     pub async fn start_without_tenant(nodes_per_cloud: usize) -> Self {
-        let directory = Arc::new(directory(nodes_per_cloud));
+        Self::start_in(directory(nodes_per_cloud, true)).await
+    }
+
+    async fn start_in(directory: Directory) -> Self {
+        let directory = Arc::new(directory);
         let network = MemoryNetwork::new();
         network.set_latency(Duration::from_millis(5));
         let (nodes, wires) = (BTreeMap::new(), Arc::default());
@@ -547,9 +559,10 @@ pub fn forged_vote(tag: &str) -> Leaf {
     })
 }
 
-fn directory(nodes_per_cloud: usize) -> Directory {
+fn directory(nodes_per_cloud: usize, is_new: bool) -> Directory {
     let voters = CLOUDS.map(|name| Voter { cloud: cloud(name), weight: 1, root_key: root_key(name).public() });
     let genesis = Genesis { voters: voters.to_vec(), quorum: 2, nonce: [1; 32] };
+    let genesis = if is_new { genesis.starting_with(tercet_core::rules::RULES) } else { genesis };
     let addr = || "127.0.0.1:1".parse().unwrap();
     let clouds = CLOUDS.map(|name| CloudEntry {
         cloud: cloud(name),

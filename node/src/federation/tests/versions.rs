@@ -4,6 +4,7 @@ use super::sim::{Sim, cloud};
 use crate::domains::queues::ReadClock;
 use crate::federation::frames::Extension;
 use crate::federation::requests::CloudRequest;
+use crate::federation::switch;
 use crate::federation::versions::MAX_SILENCE;
 use crate::federation::{Shared, all_know};
 use crate::mutex::lock;
@@ -13,11 +14,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::register::RULES;
+use tercet_core::register::switch::Switch;
+use tercet_core::signature::SigningKey;
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_node_blocks_new_rules_only_if_its_version_is_unknown_and_only_for_a_while() {
-    let mut sim = Sim::start(3).await;
+    let mut sim = Sim::upgraded(3).await;
     sleep(Duration::from_secs(60)).await;
     let leader = sim.leader("aws").await;
     sim.kill(&NodeId::new(if leader.as_str() == "aws-1" { "aws-2" } else { "aws-1" }).unwrap()).await;
@@ -29,6 +32,19 @@ async fn a_dead_node_blocks_new_rules_only_if_its_version_is_unknown_and_only_fo
     sleep(MAX_SILENCE).await;
     assert!(all_know(&shared, RULES).await);
     assert!(!all_know(&shared, RULES + 1).await, "the third node answers with an older version");
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_cloud_learns_the_switch_from_both_others_before_it_takes_a_leaf() {
+    let mut sim = Sim::upgraded(1).await;
+    for name in ["aws", "azure"] {
+        let shared = sim.federation(name).await.shared.clone();
+        switch::commit(&shared, Switch::sign(&shared.fed, RULES, &SigningKey::from_seed(&[8; 32]))).await.unwrap();
+    }
+    sim.recover("gcp").await;
+    sim.until(|| sim.size("gcp", "aws") + sim.size("gcp", "azure") > 0, "gcp takes leaves").await;
+    assert_eq!(sim.read("gcp", |view| view.state.register().learnt_rules(view.records).unwrap()), RULES);
     sim.stop().await;
 }
 

@@ -41,6 +41,7 @@ pub mod queues;
 pub mod respelled;
 pub mod rollouts;
 pub mod roots;
+pub mod rules;
 pub mod sealing;
 pub mod secrets;
 pub mod services;
@@ -98,6 +99,7 @@ pub fn routes() -> Routes {
         .and(queues::routes())
         .and(rollouts::routes())
         .and(roots::routes())
+        .and(rules::routes())
         .and(sealing::routes())
         .and(secrets::routes())
         .and(services::routes())

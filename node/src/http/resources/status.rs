@@ -138,6 +138,7 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
     };
     let mut answer = StatusWithReplaced::new(status, replaced);
     (answer.known_rules, answer.reason) = (Some(RULES), reason);
+    answer.adopted_rules = Some(api.replica.read(|view| view.state.register().learnt_rules(view.records))?);
     if reason == Some(Reason::MissedRenewal) {
         answer.missed_renewal = api.federation.members().behind_latest_epoch().1;
     }

@@ -94,7 +94,7 @@ pub fn key_of(name: &str) -> SigningKey {
     SigningKey::from_seed(&sha256(name.as_bytes()).0)
 }
 
-fn directory(nodes_per_cloud: usize) -> Directory {
+fn directory(nodes_per_cloud: usize, is_new: bool) -> Directory {
     let clouds: Vec<CloudEntry> = (1..)
         .zip(CLOUDS)
         .map(|(place, name)| CloudEntry {
@@ -115,6 +115,7 @@ fn directory(nodes_per_cloud: usize) -> Directory {
         root_key: key_of(&format!("root {name}")).public(),
     };
     let genesis = Genesis { voters: CLOUDS.map(voter).to_vec(), quorum: 2, nonce: [1; 32] };
+    let genesis = if is_new { genesis.starting_with(tercet_core::rules::RULES) } else { genesis };
     let openings = clouds.iter().map(|entry| opening(&genesis, entry)).collect();
     Directory { genesis, openings, clouds }
 }
@@ -147,9 +148,18 @@ impl Clouds {
 
     /// Only the named clouds run; the others exist on paper.
     pub async fn start(names: &[&str], nodes_per_cloud: usize) -> Self {
+        Self::start_in(directory(nodes_per_cloud, true), names).await
+    }
+
+    /// Three clouds of a cluster that was created before 0.4.0, and so needs the switch.
+    pub async fn upgraded(nodes_per_cloud: usize) -> Self {
+        Self::start_in(directory(nodes_per_cloud, false), &CLOUDS).await
+    }
+
+    async fn start_in(directory: Directory, names: &[&str]) -> Self {
         let network = MemoryNetwork::new();
         network.set_latency(Duration::from_millis(5));
-        let directory = Arc::new(directory(nodes_per_cloud));
+        let directory = Arc::new(directory);
         let mut clouds = Self { network, directory, nodes: BTreeMap::new(), older: None };
         let directory = clouds.directory.clone();
         for entry in directory.clouds.iter().filter(|entry| names.contains(&entry.cloud.as_str())) {

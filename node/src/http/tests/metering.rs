@@ -235,3 +235,27 @@ async fn only_an_administrator_changes_what_customers_pay() {
         assert_eq!(stored(), before, "{id}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_cut_closes_a_month_while_the_registers_time_is_ahead() {
+    use tercet_core::{audit, time::DAY_MS};
+    let clouds = declared().await;
+    let set_clocks = |days: u64| clouds.nodes.values().for_each(|node| node.wall.set_off((days * DAY_MS) as i64));
+    let last_cut =
+        || clouds.nodes["aws-1"].api.replica.read(|view| audit::last_cut(view.records)).unwrap().unwrap().time;
+    // Scheduled cuts are 10 s apart, so none is made while the clocks are wrong.
+    while clouds.nodes["aws-1"].api.replica.read(|view| audit::last_cut(view.records)).unwrap().is_none() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    set_clocks(40);
+    clouds.declare("account", "ahead", json!({})).await;
+    set_clocks(0);
+    clouds.declare("meter", "later", json!({ "tenant": "ops", "type": "other", "quantity": "tokens" })).await;
+    tokio::time::sleep(Duration::from_secs(150)).await;
+    let alerts = clouds.alerts("aws-1").await;
+    assert!(alerts.contains(&"register.time-ahead".into()) && last_cut() < clouds.now(), "{alerts:?}");
+    let today = clouds.now();
+    set_clocks(40);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert!(last_cut() > today && !clouds.alerts("aws-1").await.contains(&"register.time-ahead".into()));
+}

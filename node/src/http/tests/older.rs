@@ -14,9 +14,10 @@ use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::command::Command;
 use tercet_core::ids::NodeId;
+use tercet_core::register;
 use tercet_core::register::change::{Operation, secret_content};
 use tercet_core::register::motion::Motion;
-use tercet_core::register::{self, RULES};
+use tercet_core::rules::LAST_AUTOMATIC;
 use tokio::time::sleep;
 
 /// The network of a node that neither asks for a version nor announces one, and disconnects on an extension.
@@ -67,7 +68,7 @@ impl FrameSource for Source {
 impl Clouds {
     /// A cluster on rules 5 in which gcp is not upgraded.
     async fn with_older_gcp() -> Self {
-        let mut clouds = Self::three(1).await;
+        let mut clouds = Self::upgraded(1).await;
         for node in clouds.nodes.values() {
             node.api.replica.propose(None, Command::Register(register::Command::Learn { rules: 5 })).await.unwrap();
         }
@@ -83,7 +84,7 @@ impl Clouds {
         sleep(Duration::from_secs(10)).await;
     }
 
-    fn learnt_rules(&self) -> [u32; 3] {
+    pub fn learnt_rules(&self) -> [u32; 3] {
         let replicas = CLOUDS.map(|cloud| &self.nodes[&format!("{cloud}-1")].api.replica);
         replicas.map(|replica| replica.read(|view| view.state.register().learnt_rules(view.records)).unwrap())
     }
@@ -99,7 +100,7 @@ async fn changes_stay_on_rules_5_until_the_last_cloud_is_upgraded() {
     clouds.restart_gcp(false).await;
     clouds.declare("account", "late", json!({})).await;
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(clouds.learnt_rules(), [RULES; 3]);
+    assert_eq!(clouds.learnt_rules(), [LAST_AUTOMATIC; 3]);
 }
 
 #[tokio::test(start_paused = true)]
