@@ -165,6 +165,7 @@ planted! {
     LatestVoteAlone, Core, "state-machine/src/register/order.rs", "only a cloud's latest vote says what it passed over";
     GoesOnFromFinalAlone, Model, "state-machine/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
     GoesOnFromAny, Core, "state-machine/src/register/order.rs", "a cloud votes for a link that goes on from any one with two votes";
+    WriterBelieved, Simulation, "state-machine/src/register/turn.rs", "a cloud stops writing blocks after four whose envelopes name it as their writer";
     NumbersNotAscending, Core, "state-machine/src/register/order.rs", "a cloud votes for a lower number after a higher one";
     // ---- Bugs planted for mutation testing in the audit log ----
     SecondVoteListed, Core, "state-machine/src/audit/derive.rs", "a cloud's second vote on an event counts towards listing it";

@@ -37,6 +37,8 @@ pub enum Prefix {
     /// The table of undo records, with which register blocks that are not yet sealed can be rolled back.
     Undo = b'z',
     RegisterProgress = b'g',
+    /// The row with the timers and budgets by which a cloud delays its votes on blocks.
+    RegisterPace = 0x8c,
     /// The table of the clouds' proposals, indexed by the hash of the proposed operation.
     Motions = b'M',
     /// The table of two versions of the register rules: the one that this cloud adopted, and the highest that it

@@ -1,13 +1,12 @@
 //! Advances the register: executes the links that came into force, and rolls back links of a fork that a Byzantine cloud caused.
 
-use super::apply::{Head, Register, content};
+use super::apply::{Head, Register, content, has_peer_rules};
 use super::change::{self, Change};
 use super::execute::{Context, Listed, execute};
 use super::link::{Link, Place, Results};
 use super::objects::{LINKS, OBJECTS, OUTCOMES, Outcome, UNDO, Undo, key, key_of_link};
 use super::{CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, motion, order, rules};
 use crate::base::declared::{Declarer, ObjectId};
-use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut, Row};
 use crate::base::rejection::reply;
 use crate::base::rules::BRANCH_RESULTS_SINCE;
@@ -61,8 +60,7 @@ impl Register {
         facts: &mut dyn Facts<Fact>,
         changed: &mut Changed,
     ) -> Result<bool, Broken> {
-        let convicted = tx.ledger.genesis.set(&tx.ledger.memory.flagged);
-        let (best, seen) = order::in_force(&tx.ledger.genesis, &self.known(tx)?, convicted);
+        let (best, seen) = self.in_force(tx)?;
         let before = (self.head(), self.sealed);
         self.index.is_behind = false;
         if let Some(best) = best.filter(|best| order::goes_before(*best, self.head().place)) {
@@ -75,9 +73,14 @@ impl Register {
         if self.head() != before.0 {
             Arc::make_mut(&mut self.index.tags).retain(|_, number| *number >= first);
         }
-        self.index.heard = self.index.heard.split_off(&first);
-        self.index.parents = self.index.parents.split_off(&Place { number: first, link: Hash([0; 32]) });
+        self.index.forget_below(first);
         Ok(before != (self.head(), self.sealed))
+    }
+
+    /// The highest block in force and the highest sealed block, by the votes that this cloud knows now.
+    pub(super) fn in_force(&self, tx: &Tx<'_>) -> Result<(Option<Place>, Option<Place>), Broken> {
+        let (genesis, locks_all) = (&tx.ledger.genesis, |place| self.index.has_older_rules(place));
+        Ok(order::in_force_with_locks(genesis, &self.known(tx)?, genesis.set(&tx.ledger.memory.flagged), &locks_all))
     }
 
     /// Makes `best` the last executed block: rolls back the executed blocks that are not its ancestors, then executes
@@ -122,6 +125,10 @@ impl Register {
             }
             for _ in 0..back {
                 self.roll_back(tx, kinds, changed)?;
+            }
+            // The window now begins at a lower number.
+            if has_peer_rules(tx.records)? {
+                self.index.clear_window();
             }
             facts.tell(Fact::ListTurned { height: self.head().results.height });
         }
@@ -232,6 +239,7 @@ impl Register {
             let outcome = Outcome { place, height: link.height, time: link.time, result };
             OUTCOMES.put(&mut journal, &hash.0, &outcome);
             self.waiting.remove(&hash);
+            self.pace.refill();
         }
         if let Some(broken) = journal.failed {
             return Err(broken);

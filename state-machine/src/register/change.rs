@@ -73,7 +73,8 @@ impl Change {
         }
         // Only the canonical encoding is accepted (PROTOCOL.md section 1), or two programs could parse one change
         // differently.
-        if change.content() != *content {
+        let json = serde_json::to_vec(&change).map_err(|error| error.to_string())?;
+        if canonical::canonicalise(&json).map_err(|error| error.to_string())? != payload {
             return Err("a field is missing, empty or duplicated; encode the change as Tercet's library does".into());
         }
         Ok(change)

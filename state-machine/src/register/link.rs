@@ -67,9 +67,13 @@ pub fn key(number: u64) -> EventKey {
 
 impl Link {
     pub fn content(&self, number: u64) -> Content {
-        let json = serde_json::to_vec(self).expect("links are plain JSON");
-        let payload = canonical::canonicalise(&json).expect("numbers stay below 2^53");
-        Content::json(TenantId::new(LINKS).expect("a sound name"), key(number), payload)
+        self.encode(number).expect("numbers stay below 2^53")
+    }
+
+    /// The block's event, or `None` if canonical JSON cannot hold one of its numbers.
+    pub(super) fn encode(&self, number: u64) -> Option<Content> {
+        let payload = canonical::canonicalise(&serde_json::to_vec(self).ok()?).ok()?;
+        Some(Content::json(TenantId::new(LINKS).expect("a sound name"), key(number), payload))
     }
 
     /// Parses an event as a block, and returns its number too. Returns `None` if it is malformed or not canonical.
@@ -78,7 +82,7 @@ impl Link {
         let link: Self = serde_json::from_slice(&content.payload).ok()?;
         let all: BTreeSet<&Hash> = link.changes.iter().collect();
         let sound = all.len() <= MAX_CHANGES && all.len() == link.changes.len();
-        (sound && link.rules > 0 && link.parent.number < number && link.content(number) == *content)
+        (sound && link.rules > 0 && link.parent.number < number && link.encode(number)? == *content)
             .then_some((number, link))
     }
 }

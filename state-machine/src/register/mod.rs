@@ -5,17 +5,17 @@
 //! the three rules of docs/ordering.md, which `order.rs` implements:
 //!
 //! - Rule 1: a cloud votes at most once per link number, in ascending order.
-//! - Rule 2: a cloud votes only for a child of its *tip*, the highest link for which it knows a quorum of matching
-//!   votes. If the parent or a change is missing, it waits. It never rejects a link.
+//! - Rule 2: a cloud votes only for a link whose parent has a quorum of votes and is no lower than the cloud's
+//!   *lock*. If the parent or a change is missing, it waits. It never rejects a link.
 //! - Rule 3: a cloud *passes over* a link when it votes for a higher link that does not descend from it. A link is *in
 //!   force* (committed), with all its ancestors, once a quorum has voted for it, audited those votes, and not passed it
 //!   over.
 //!
 //! Only a link in force is executed (`execute.rs`). Changes in abandoned links go into a later link. A link is *sealed*
-//! once every unconvicted cloud has audited its votes and none has passed it over; it is then never rolled back.
+//! once every unconvicted cloud has voted for it, audited its votes and not passed it over; it is never rolled back.
 //!
 //! A **motion** (`motion.rs`) is a proposal by the clouds themselves; it counts as a change once it is FINAL. The
-//! choice of the next writer (`turn.rs`) affects only latency, never safety. docs/ordering.md has a worked example and
+//! choice of the next writer (`turn.rs`, `pace.rs`) affects only progress. docs/ordering.md has a worked example and
 //! the safety argument, and PROTOCOL.md section 18 has the formats.
 
 pub mod accounts;
@@ -26,11 +26,13 @@ mod credentials;
 mod dry_run;
 mod execute;
 mod expiry;
+mod index;
 mod limits;
 pub mod link;
 pub mod motion;
 pub mod objects;
 pub mod order;
+mod pace;
 mod read;
 pub(crate) mod restore;
 mod rights;
@@ -44,6 +46,8 @@ pub mod tokens;
 mod turn;
 pub mod values;
 pub mod waits;
+||||||| parent of ba2dd1a5 (Let two correct clouds order changes whatever the third sends)
+mod vote;
 
 pub use crate::base::learnt::learnt as learnt_rules;
 pub use crate::base::rules::RULES;

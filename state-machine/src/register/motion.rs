@@ -6,8 +6,9 @@
 //! receiving cloud does not vote for it. It **answers** with a motion of its own under the same date, and the first writer votes for that
 //! one if the date is recent by its own clock and it still wants the change.
 
-use super::apply::{content, own};
+use super::apply::{content, has_peer_rules, own};
 use super::change::{Operation, key};
+use super::pace::age;
 use super::{LINKS, MOTIONS};
 use crate::base::canonical::canonicalise;
 use crate::base::content::Content;
@@ -20,6 +21,7 @@ use crate::base::wire::sha256;
 use crate::finality::events::{self, Level};
 use crate::finality::ledger::{Ledger, Tx};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The author that an object's history shows for a proposal. It is only a label: an account of that name gets no rights
 /// from it.
@@ -38,6 +40,8 @@ const MAX_ALIKE: usize = 4;
 /// The maximum number of stored proposals for one object change that a cloud reads when it looks for one that it has
 /// not yet agreed to.
 const MAX_ANSWERED: usize = 32;
+/// How long a cloud relies on its vote for another cloud's proposal, before it also writes its own.
+const RELY_MS: u64 = 2_000;
 
 /// The kinds of objects that one cloud computes and proposes, and another only verifies and agrees to, because no two
 /// clouds would compute the same bytes.
@@ -47,7 +51,8 @@ pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
 const MAX_PROPOSALS: usize = 8;
 
 /// An index of proposals by the hash of their object change, newest first. Proposals for the kinds that one cloud
-/// computes and another only verifies ([`ADOPTED`]) are also indexed by kind and proposing cloud.
+/// computes and another only verifies ([`ADOPTED`]) are also indexed by kind and proposing cloud. From rules 11 on,
+/// all are also indexed by object change and voter, in the order of arrival, so that no cloud can hide another's.
 const HEARD: Table<Heard> = Table::new(Prefix::Motions);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -87,6 +92,11 @@ struct Heard {
 impl Record for Heard {}
 
 impl Heard {
+    /// The key under `prefix` by which the latest arrival sorts first.
+    fn by_arrival(&self, prefix: Hash) -> Vec<u8> {
+        [&prefix.0[..], &(u64::MAX >> 1).saturating_sub(self.since.0).to_be_bytes(), &self.id.0].concat()
+    }
+
     fn lacks_own_vote(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
         let Some(tag) = ledger.tag(&own(LINKS), &key(MOTIONS, &self.id)) else { return Ok(false) };
         Ok(ledger.seen(records, &tag)?.is_some_and(|record| !record.has_vote_of(&ledger.me)))
@@ -124,7 +134,7 @@ impl Wish {
         logged: Millis,
         now: WallMillis,
     ) -> Result<bool, Broken> {
-        for heard in self.alike(records, logged, now)? {
+        for heard in self.alike(ledger, records, logged, now)? {
             if heard.lacks_own_vote(ledger, records)? {
                 return Ok(true);
             }
@@ -142,6 +152,21 @@ impl Wish {
     ) -> Result<Option<WallMillis>, Broken> {
         let Some((wanted, _)) = self.motion(WallMillis(0)).and_then(|motion| motion.row()) else { return Ok(None) };
         let found = HEARD.starting(records, &wanted.0, None, MAX_ANSWERED)?;
+        if has_peer_rules(records)? {
+            // Each peer has one candidate and the older goes first, so that a flood cannot take every turn.
+            let mut latest = of_peers(ledger, records, wanted, 1)?;
+            latest.sort_by_key(|heard| heard.since);
+            for heard in latest.iter().filter(|heard| self.has_just_come(heard, logged)) {
+                let mut is_open = HEARD.get(records, &written_at(wanted, heard.at).0)?.is_none();
+                for dated in found.iter().map(|(_, it)| it).filter(|it| it.at == heard.at).chain([heard]) {
+                    is_open = is_open && dated.lacks_own_vote(ledger, records)?;
+                }
+                if is_open {
+                    return Ok(Some(heard.at));
+                }
+            }
+            return Ok(None);
+        }
         for dated in found.chunk_by(|(_, one), (_, other)| one.at == other.at) {
             let mut is_open = dated.iter().any(|(_, heard)| self.has_just_come(heard, logged));
             for (_, heard) in dated {
@@ -164,14 +189,23 @@ impl Wish {
         Some(Motion { at, operation: Operation { kind, name, replaces: self.replaces, spec }, why: plain(&self.why) })
     }
 
-    fn alike(&self, records: &dyn Records, logged: Millis, now: WallMillis) -> Result<Vec<Heard>, Broken> {
+    fn alike(
+        &self,
+        ledger: &Ledger,
+        records: &dyn Records,
+        logged: Millis,
+        now: WallMillis,
+    ) -> Result<Vec<Heard>, Broken> {
         let latest = self.motion(WallMillis(now.0.saturating_add(LIFE_MS))).and_then(|motion| motion.row());
         let Some((wanted, time)) = latest else { return Ok(Vec::new()) };
         let found = HEARD.starting(records, &wanted.0, Some(&[&wanted.0[..], &time].concat()), MAX_ALIKE)?;
+        let mut voted = of_peers(ledger, records, wanted, MAX_ALIKE)?;
+        voted.retain(|heard| heard.at.0.saturating_sub(now.0) <= LIFE_MS);
         let is_fresh = |it: &Heard| self.has_just_come(it, logged) && now.0.saturating_sub(it.at.0) <= LIFE_MS;
         Ok(found
             .into_iter()
             .map(|(_, heard)| heard)
+            .chain(voted)
             .filter(|heard| is_fresh(heard) || mutant!(MotionsNeverEnd))
             .collect())
     }
@@ -184,15 +218,31 @@ pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(
         return Ok(());
     }
     for wish in wishes.iter().take(MAX_WISHES) {
-        let mut voted = false;
-        for heard in wish.alike(tx.records, tx.ledger.now(), at)? {
-            voted |= events::confirm(tx, &own(LINKS), &key(MOTIONS, &heard.id), &heard.content)?;
+        let mut voted = None;
+        for heard in wish.alike(tx.ledger, tx.records, tx.ledger.now(), at)? {
+            if events::confirm(tx, &own(LINKS), &key(MOTIONS, &heard.id), &heard.content)? {
+                voted = Some(heard);
+            }
         }
-        if !voted {
+        if !voted.map_or(Ok(false), |voted| relies_on(tx, wish, voted))? {
             write(tx, wish, at, at)?;
         }
     }
     Ok(())
+}
+
+/// Whether this vote saves the cloud a proposal of its own. It does not if an earlier such vote has carried nothing: a
+/// Byzantine cloud may keep offering proposals that it never audits, and whose dates the third cloud refuses.
+fn relies_on(tx: &mut Tx<'_>, wish: &Wish, voted: Heard) -> Result<bool, Broken> {
+    let Some((wanted, _)) = wish.motion(voted.at).and_then(|motion| motion.row()) else { return Ok(true) };
+    let key = sha256(format!("relied on {wanted}").as_bytes());
+    if let Some(first) = HEARD.get(tx.records, &key.0)?.filter(|first| age(tx, first.since) <= LIFE_MS) {
+        return Ok(age(tx, first.since) < RELY_MS || is_carried(tx, &first.id)?);
+    }
+    if has_peer_rules(tx.records)? {
+        HEARD.put(tx.records, &key.0, &Heard { since: tx.ledger.now(), ..voted });
+    }
+    Ok(true)
 }
 
 /// Agrees to other clouds' proposals without voting on them, because their timestamps are too far from this cloud's
@@ -211,11 +261,19 @@ pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, Wis
     Ok(())
 }
 
-fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMillis) -> Result<(), Broken> {
-    if let Some(new) = wish.motion(date).and_then(|motion| motion.content()).filter(|new| new.check().is_ok())
-        && content(tx, LINKS, &new.key, None)?.is_none()
-    {
+pub(super) fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMillis) -> Result<(), Broken> {
+    let Some(motion) = wish.motion(date) else { return Ok(()) };
+    let Some(new) = motion.content().filter(|new| new.check().is_ok()) else { return Ok(()) };
+    if content(tx, LINKS, &new.key, None)?.is_none() {
         events::write(tx, &new, at)?;
+    }
+    if has_peer_rules(tx.records)?
+        && let Some((wanted, _)) = motion.row()
+    {
+        let heard = Heard { id: sha256(&new.payload), content: new.hash(), since: tx.ledger.now(), at: date };
+        // Another cloud may have foreseen these bytes, and written them first.
+        events::confirm(tx, &new.tenant, &new.key, &heard.content)?;
+        HEARD.put(tx.records, &written_at(wanted, date).0, &heard);
     }
     Ok(())
 }
@@ -228,13 +286,59 @@ pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broke
         HEARD.put(tx.records, &[&wanted.0[..], &time, &id.0].concat(), &heard);
     }
     let kind = motion.operation.kind.as_str();
-    if ADOPTED.contains(&kind) {
+    if ADOPTED.contains(&kind) && !has_peer_rules(tx.records)? {
         let record = tx.ledger.tag(&own(LINKS), &key(MOTIONS, &id)).map(|tag| tx.record(&tag)).transpose()?.flatten();
         let writer = record.as_ref().and_then(|record| record.votes.first()).map(|vote| &vote.cloud);
-        let time = (u64::MAX >> 1).saturating_sub(heard.since.0).to_be_bytes();
-        HEARD.put(tx.records, &[&by_writer(kind, writer).0[..], &time, &id.0].concat(), &heard);
+        HEARD.put(tx.records, &heard.by_arrival(by_writer(kind, writer)), &heard);
     }
     Ok(())
+}
+
+/// From rules 11 on, indexes proposals under each peer whose vote this command brought. The first voter need not be the
+/// writer, since a cloud can copy another's proposal. Returns each such peer's index, with the proposal's object.
+pub(super) fn index_voters(tx: &mut Tx<'_>) -> Result<Vec<(usize, ObjectId)>, Broken> {
+    let mut votes = BTreeSet::new();
+    for record in tx.changed.values() {
+        if let Some((tenant, key)) = &record.key
+            && tenant.as_str() == LINKS
+            && key.source() == MOTIONS
+            && !record.has_vote_of(&tx.ledger.me)
+            && let (Ok(id), Some(content)) = (key.id().parse::<Hash>(), record.contents.first())
+        {
+            votes.extend(record.votes.iter().map(|vote| (vote.cloud.clone(), vote.index, id, *content)));
+        }
+    }
+    let mut indexed = Vec::new();
+    for (voter, _, id, content) in votes {
+        let done = by_writer(&format!("vote on {id}"), Some(&voter));
+        if !has_peer_rules(tx.records)? || HEARD.get(tx.records, &done.0)?.is_some() {
+            continue;
+        }
+        let Some(motion) = held(tx, &id)? else { continue };
+        let heard = Heard { id, content, since: tx.ledger.now(), at: motion.at };
+        HEARD.put(tx.records, &done.0, &heard);
+        let kind = Some(motion.operation.kind.clone()).filter(|kind| ADOPTED.contains(&kind.as_str()));
+        for subject in motion.row().map(|(wanted, _)| wanted.to_string()).into_iter().chain(kind) {
+            HEARD.put(tx.records, &heard.by_arrival(by_writer(&subject, Some(&voter))), &heard);
+        }
+        indexed.extend(tx.ledger.genesis.position(&voter).map(|peer| (peer, motion.operation.id())));
+    }
+    Ok(indexed)
+}
+
+/// The latest proposals of an object change that each peer has voted for, at most `limit` of each.
+fn of_peers(ledger: &Ledger, records: &dyn Records, wanted: Hash, limit: usize) -> Result<Vec<Heard>, Broken> {
+    let mut found = Vec::new();
+    for peer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me) {
+        let latest = HEARD.starting(records, &by_writer(&wanted.to_string(), Some(peer)).0, None, limit)?;
+        found.extend(latest.into_iter().map(|(_, heard)| heard));
+    }
+    Ok(found)
+}
+
+/// The index key of this cloud's own proposal of an object change under this date.
+fn written_at(wanted: Hash, date: WallMillis) -> Hash {
+    sha256(format!("written {wanted} {}", date.0).as_bytes())
 }
 
 /// The index key prefix for the proposals that one cloud wrote about one kind of object. Each cloud has its own prefix,
@@ -248,10 +352,13 @@ fn by_writer(kind: &str, writer: Option<&CloudId>) -> Hash {
 /// which one cloud computes and another only verifies, such as a cut. To agree with one, the caller verifies it and
 /// proposes the same bytes.
 pub fn proposals(ledger: &Ledger, records: &dyn Records, kind: &str, logged: Millis) -> Result<Vec<Operation>, Broken> {
-    let mut found = Vec::new();
+    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
     for writer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me).map(Some).chain([None]) {
         for (_, heard) in HEARD.starting(records, &by_writer(kind, writer).0, None, MAX_PROPOSALS)? {
-            if logged.0.saturating_sub(heard.since.0) <= LIFE_MS && heard.lacks_own_vote(ledger, records)? {
+            if logged.0.saturating_sub(heard.since.0) <= LIFE_MS
+                && seen.insert(heard.id)
+                && heard.lacks_own_vote(ledger, records)?
+            {
                 let event = ledger.event(records, &own(LINKS), &key(MOTIONS, &heard.id))?;
                 let motion = event.and_then(|event| event.bodies.iter().find_map(|body| Motion::read(&body.content)));
                 found.extend(motion.map(|motion| (heard.since, motion.operation)));

@@ -18,12 +18,16 @@ pub struct Known {
 }
 
 impl Known {
-    fn voters(&self) -> CloudSet {
+    pub(super) fn voters(&self) -> CloudSet {
         (0..CLOUDS).filter(|cloud| self.votes[*cloud].is_some()).collect()
     }
 
-    fn has_quorum(&self, genesis: &Genesis) -> bool {
+    pub(super) fn has_quorum(&self, genesis: &Genesis) -> bool {
         genesis.is_quorum(self.voters())
+    }
+
+    fn may_be_parent(&self, genesis: &Genesis) -> bool {
+        self.has_quorum(genesis) && (!mutant!(GoesOnFromFinalAlone) || self.final_by(genesis).next().is_some())
     }
 
     /// Whether every cloud in `members` voted for this block, and every cloud in `by` audited those votes.
@@ -56,16 +60,48 @@ fn rank(place: Place) -> (u64, Reverse<Place>) {
 /// The tip, which new blocks must extend (ordering.md, rule 2): the highest block with matching votes of a quorum,
 /// whether or not it is FINAL or in force. Model checking shows that requiring a FINAL parent fails.
 pub fn tip(genesis: &Genesis, known: &[Known], head: Place) -> Place {
-    let wanted = known.iter().filter(|link| {
-        link.has_quorum(genesis) && (!mutant!(GoesOnFromFinalAlone) || link.final_by(genesis).next().is_some())
-    });
-    wanted.map(|link| link.place).chain([head]).max_by_key(|place| rank(*place)).expect("the head is one")
+    highest(known.iter().filter(|link| link.may_be_parent(genesis)), head)
+}
+
+fn highest<'a>(links: impl Iterator<Item = &'a Known>, head: Place) -> Place {
+    links.map(|link| link.place).chain([head]).max_by_key(|place| rank(*place)).expect("the head is one")
+}
+
+/// The lock of cloud `me` (ordering.md, rule 2): the highest block with a quorum that may be in force or sealed on its
+/// word. That excludes a block that it did not vote for, or that a later vote of its own has skipped.
+fn lock(genesis: &Genesis, known: &[Known], head: Place, me: usize, locks_all: &dyn Fn(Place) -> bool) -> Place {
+    let mut own = Vec::from_iter(known.iter().filter(|link| link.votes[me].is_some()));
+    own.retain(|link| link.place.number > head.number);
+    let is_skipped = |number: u64| {
+        own.iter().any(|later| later.place.number > number && later.parent.is_some_and(|it| it.number < number))
+    };
+    let locks = |link: &&Known| locks_all(link.place) || (link.votes[me].is_some() && !is_skipped(link.place.number));
+    highest(known.iter().filter(|link| link.may_be_parent(genesis)).filter(locks), head)
+}
+
+/// The tip, if cloud `me` can still add its vote. The tip has its quorum already, so that vote only helps to seal it.
+pub fn votable_tip<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize) -> Option<&'a Known> {
+    let tip = tip(genesis, known, head);
+    let is_next = known.iter().all(|link| link.votes[me].is_none() || link.place.number < tip.number);
+    known.iter().find(|link| is_next && link.place == tip && link.has_quorum(genesis))
+}
+
+/// [`votable_from_lock`] for blocks of rules 10 and older, under which a cloud's lock is its tip.
+pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize) -> Vec<&'a Known> {
+    votable_from_lock(genesis, known, head, me, &|_| true)
 }
 
 /// The blocks that cloud `me` may vote for (ordering.md, rules 1 and 2), in the order of `known`: those numbered above
-/// all that it has voted for, whose parent is the highest block with a quorum of votes.
-pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize) -> Vec<&'a Known> {
-    let tip = tip(genesis, known, head);
+/// all that it has voted for, whose parent has a quorum of votes and is no lower than its lock. `locks_all` says
+/// whether a block with a quorum locks a cloud that did not vote for it.
+pub fn votable_from_lock<'a>(
+    genesis: &Genesis,
+    known: &'a [Known],
+    head: Place,
+    me: usize,
+    locks_all: &dyn Fn(Place) -> bool,
+) -> Vec<&'a Known> {
+    let lock = lock(genesis, known, head, me, locks_all);
     let own = || known.iter().filter(|link| link.votes[me].is_some()).map(|link| link.place.number);
     let highest = own().max();
     // Rule 1 of ordering.md: a cloud votes only for a block number above all that it has voted for. Otherwise two
@@ -75,10 +111,11 @@ pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize
         true => own().all(|voted| voted != number),
         false => Some(number) > highest,
     };
-    // Rule 2 of ordering.md: a block's parent must be the tip, the highest block with a quorum of votes. Otherwise a
+    // Rule 2 of ordering.md: a block's parent must have a quorum, and be no lower than the lock. Otherwise a
     // later block could branch off below a block in force, and an acknowledged change would be lost.
     let goes_on = |parent: Place| {
-        parent == tip
+        parent == lock
+            || goes_before(parent, lock) && known.iter().any(|link| link.place == parent && link.may_be_parent(genesis))
             || mutant!(GoesOnFromAny) && known.iter().any(|link| link.place == parent && link.has_quorum(genesis))
     };
     known.iter().filter(|link| is_next(link.place.number) && link.parent.is_some_and(goes_on)).collect()
@@ -86,7 +123,7 @@ pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize
 
 /// The clouds that passed over block `at`: they voted for a higher block that does not descend from it (ordering.md,
 /// rule 3). A vote for a block whose content has not arrived also counts, because its parent is unknown.
-fn passed_over(known: &[Known], at: Place) -> CloudSet {
+pub(super) fn passed_over(known: &[Known], at: Place) -> CloudSet {
     let mut higher: Vec<&Known> = known.iter().filter(|other| other.place.number > at.number).collect();
     higher.sort_unstable_by_key(|link| link.place.number);
     let is_latest = |of: usize, at: Place| {
@@ -105,12 +142,29 @@ fn passed_over(known: &[Known], at: Place) -> CloudSet {
     passed
 }
 
+/// Whether these clouds need no other's word for a block numbered `from` or higher: they voted for it, audited each
+/// other's votes, and have not passed it over.
+pub(super) fn is_shared(known: &[Known], clouds: CloudSet, from: u64) -> bool {
+    let mut audited = known.iter().rev().filter(|link| link.place.number >= from && link.is_audited(clouds, clouds));
+    audited.any(|link| passed_over(known, link.place).iter().all(|cloud| !clouds.contains(cloud)))
+}
+
+/// [`in_force_with_locks`] for blocks of rules 10 and older.
+pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Option<Place>, Option<Place>) {
+    in_force_with_locks(genesis, known, convicted, &|_| true)
+}
+
 /// Returns the highest block in force and the highest sealed block.
 ///
 /// A block is in force once a quorum has voted for it, audited those votes, and not passed it over, that is, not voted
 /// for a higher block that does not descend from it (ordering.md, rule 3). It is sealed once every unconvicted cloud
-/// has audited the votes and none has passed it over.
-pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Option<Place>, Option<Place>) {
+/// has audited the votes and none has passed it over. Unless the block `locks_all`, each must also have voted for it.
+pub fn in_force_with_locks(
+    genesis: &Genesis,
+    known: &[Known],
+    convicted: CloudSet,
+    locks_all: &dyn Fn(Place) -> bool,
+) -> (Option<Place>, Option<Place>) {
     let mut ranked: Vec<&Known> = known.iter().filter(|link| link.parent.is_some()).collect();
     ranked.sort_unstable_by_key(|link| Reverse(link.rank()));
     let honest: CloudSet = genesis.everybody().iter().filter(|cloud| !convicted.contains(*cloud)).collect();
@@ -129,7 +183,8 @@ pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Opt
         }
         best = best.or(Some(link.place));
         let seen = |members: CloudSet| honest.holds_all(members) && link.is_audited(members, honest);
-        if stays(honest) && link.final_by(genesis).any(seen) {
+        let are_locked = locks_all(link.place) || link.voters().holds_all(honest);
+        if are_locked && stays(honest) && link.final_by(genesis).any(seen) {
             return (best, Some(link.place));
         }
     }

@@ -35,6 +35,7 @@ impl<'a> Round<'a> {
         }
         let mut noticed = 0;
         register.notice(tx, kinds, &mut noticed)?;
+        register.take_proposers(tx)?;
         register.wake_if_due(tx);
         Ok(Self { register, kinds, wall, noticed, changed: Changed::new() })
     }
@@ -46,12 +47,16 @@ impl<'a> Round<'a> {
 
     /// Writes the register's next block if it is this cloud's turn to do so.
     pub fn write_link(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
-        self.wall.map_or(Ok(()), |at| self.register.write(tx, self.kinds, at))
+        let Some(at) = self.wall else { return Ok(()) };
+        self.register.update_pace(tx, self.wall)?;
+        self.register.report_overdue(tx, at)?;
+        self.register.write(tx, self.kinds, at)
     }
 
     /// Votes for every block that this cloud may vote for now.
     pub fn vote(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
         self.register.notice(tx, self.kinds, &mut self.noticed)?;
+        self.register.update_pace(tx, self.wall)?;
         while self.register.vote(tx, self.kinds, self.wall)? {}
         Ok(())
     }
@@ -79,20 +84,20 @@ impl<'a> Round<'a> {
     }
 
     /// Schedules the register's next timer tick (`Command::Go`), and returns the objects that changed.
-    pub fn finish(self, tx: &Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
+    pub fn finish(self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
         let Self { register, kinds, wall, changed, .. } = self;
         register.index.has_work = false;
         let expiry = register.expire(tx)?;
-        // Only a waiting change makes this cloud write a block or delay a vote.
-        let known = if register.waiting.is_empty() { Vec::new() } else { register.known(tx)? };
+        let tick = register.store_pace(tx)?;
+        let known = if register.may_need_block(tx) { register.counted(tx)? } else { Vec::new() };
         let turn = register.turn(tx, &known)?.map(|turn| turn.from);
         // A vote on the first block after a restore needs the wall clock, which the next tick carries.
         let needs_clock = wall.is_none()
             && restore::follows(tx, register.head().place)?
-            && !register.votable(tx, &register.known(tx)?)?.is_empty();
+            && !register.votable(tx, &register.counted(tx)?)?.is_empty();
         let is_due = needs_clock || register.index.is_behind || register.has_to_learn(tx.records)?;
         let at_once = is_due.then_some(tx.ledger.now());
-        register.due = [turn, register.held_back(tx, &known)?, at_once, expiry].into_iter().flatten().min();
+        register.due = [turn, register.held_back(tx, &known)?, at_once, expiry, tick].into_iter().flatten().min();
         changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
     }
 }

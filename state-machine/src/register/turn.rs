@@ -1,17 +1,20 @@
 //! Decides which cloud writes the next link, and its content. The writer of the last link continues at once. The others wait for
 //! staggered delays, so two rarely write at the same time. This affects only progress, with one exception: a
-//! renewed cloud writes nothing until it has its history back.
+//! renewed cloud writes nothing until it has its history back. While a change is overdue, a leader writes instead (`pace.rs`).
 
-use super::apply::{Register, Waiting, has_secrets};
-use super::link::{Link, Place};
+use super::apply::{Register, Waiting, has_peer_rules, has_secrets};
+use super::link::{Link, Place, Results};
 use super::objects::{LINKS, key_of_link};
-use super::order::{Known, tip};
-use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, rules, values};
-use crate::base::genesis::CLOUDS;
+use super::order::{Known, passed_over, tip};
+use super::pace::{OVERDUE_MS, age, position};
+use super::vote::lacks_administrators;
+use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, link_at, rules, values};
+use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
 use crate::base::rules::{BRANCH_RESULTS_SINCE, FAR_VOTES_SINCE, RESTORED_SINCE};
 use crate::base::time::{Millis, WallMillis};
+use crate::finality::events;
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
 
@@ -23,6 +26,11 @@ const MAX_IN_A_ROW: u32 = 4;
 /// Caps the exponential backoff after clouds wrote competing blocks at the same time: at 4 s for the cloud whose turn
 /// to write comes first, and 12 s for the one whose turn comes last.
 const MAX_DOUBLINGS: u32 = 3;
+/// How long a leader waits for votes before it writes again.
+const RETRY_MS: u64 = 2_500;
+/// The last numbers of the allowed jump are reserved, one for each cloud that can lead. A leader can thus always write
+/// above its follower's own blocks.
+const RESERVED_NUMBERS: u64 = 2;
 
 /// The next block that this cloud would write.
 pub(super) struct Turn {
@@ -33,6 +41,14 @@ pub(super) struct Turn {
     changes: Vec<Hash>,
     /// The other blocks that extend the tip.
     rivals: Vec<Place>,
+    /// The sealed height to name, if this cloud writes as the leader. It then names no results.
+    leader_sealed: Option<u64>,
+}
+
+/// The number above which a child of `tip` is written. A renewed cloud has forgotten its votes, so numbers restart above
+/// all earlier ones after each renewal, and it cannot vote twice on one (ordering.md, rule 1).
+fn base(tx: &Tx<'_>, tip: Place) -> u64 {
+    tip.number.max(tx.ledger.cloud().renewals_floor())
 }
 
 /// Ignores the blocks by which one other cloud is far ahead, once half of the numbers allowed above `base` are used. A
@@ -47,40 +63,131 @@ fn drop_far_votes(above: &mut Vec<&Known>, base: u64, me: usize) {
 }
 
 impl Register {
+    /// Writes the register's next block if it is this cloud's turn to do so.
+    pub(super) fn write(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, at: WallMillis) -> Result<(), Broken> {
+        if !self.may_need_block(tx) {
+            return Ok(());
+        }
+        let (known, now) = (self.counted(tx)?, tx.ledger.now());
+        let Some(turn) = self.turn(tx, &known)?.filter(|turn| turn.from <= now) else { return Ok(()) };
+        let Some(content) = self.next_link(tx, kinds, &turn, at)?.encode(turn.number) else { return Ok(()) };
+        if has_peer_rules(tx.records)? {
+            if turn.changes.is_empty() && turn.leader_sealed.is_none() {
+                self.pace.take_empty_vote(tx, CloudSet::default().with(position(tx)));
+            }
+            (self.pace.wrote, self.pace.voted) = (now, Some(now));
+            // Another cloud may have written the same bytes.
+            if events::confirm(tx, &content.tenant, &content.key, &content.hash())? {
+                return Ok(());
+            }
+        }
+        events::write(tx, &content, at)
+    }
+
+    /// Whether this cloud may have to write a block or delay a vote.
+    pub(super) fn may_need_block(&self, tx: &Tx<'_>) -> bool {
+        !self.waiting.is_empty() || self.pace.leader(tx).is_some() || self.may_write_to_seal(tx)
+    }
+
+    /// Whether the last executed block awaits every cloud's vote, and this cloud may write an empty block to that end.
+    fn may_write_to_seal(&self, tx: &Tx<'_>) -> bool {
+        self.sealed < self.head().results.height
+            && !self.index.has_older_rules(self.head().place)
+            && self.pace.allows_empty_block(position(tx))
+            && !tx.ledger.is_flagged(&tx.ledger.me)
+    }
+
     /// Plans this cloud's next block. Returns `None` if there is nothing to write, or this cloud may not write now.
     pub(super) fn turn(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Turn>, Broken> {
-        if self.waiting.is_empty() || !tx.ledger.may_vote() {
+        if !self.may_need_block(tx) || !tx.ledger.may_vote() {
             return Ok(None);
         }
-        let genesis = &tx.ledger.genesis;
-        let tip = tip(genesis, known, self.head().place);
+        let tip = tip(&tx.ledger.genesis, known, self.head().place);
         let Some(listed) = self.listed_up_to(tx, tip)? else { return Ok(None) };
         let (changes, oldest) = self.left_out(tx, &listed)?;
-        // All waiting changes may already be in blocks that are not in force, because a voter also voted for a higher,
-        // competing block. An empty child block brings those blocks into force.
-        let since = match oldest {
-            Some(oldest) => oldest,
-            None if tip != self.head().place => Millis(self.moved.0 + TURN_MS),
-            None => return Ok(None),
-        };
-        let me = genesis.position(&tx.ledger.me).unwrap_or(0);
+        let above: Vec<&Known> = known.iter().filter(|link| link.place.number > tip.number).collect();
+        if mutant!(WriterBelieved) && self.in_a_row(tx, tip, &above)? >= MAX_IN_A_ROW {
+            return Ok(None);
+        }
+        let mut turn = self.leaders_turn(tx, tip, &above, &changes)?;
+        if turn.is_none() && (oldest.is_some() || self.needs_child(tx, known, tip)) {
+            turn = self.ordinary_turn(tx, tip, above, changes, oldest)?;
+        }
+        let Some(mut turn) = turn else { return Ok(None) };
+        // A renewed cloud that has not recovered its history may have forgotten that a block is in force. Its own block
+        // would compete with the forgotten one, and break rule 2 of ordering.md.
+        if rules::learnt(tx.records)? >= RESTORED_SINCE
+            && tx.ledger.lacks_history(tx.records)?
+            && !mutant!(LinkWrittenWithoutHistory)
+        {
+            turn.from = turn.from.max(Millis(tx.ledger.now().0 + TURN_MS));
+        }
+        Ok(self.is_open_to_me(tx, turn.number)?.then_some(turn))
+    }
+
+    /// Whether the tip needs a child, if only an empty one. A block that a voter has passed over comes into force only
+    /// with a child. Likewise, only a child seals a block that this cloud passed over or could not vote for.
+    fn needs_child(&self, tx: &Tx<'_>, known: &[Known], tip: Place) -> bool {
+        if tip != self.head().place {
+            return !self.waiting.is_empty() || self.may_write_to_seal(tx);
+        }
+        let me = position(tx);
+        let has_voted = known.iter().any(|link| link.place == tip && link.votes[me].is_some());
+        self.may_write_to_seal(tx) && (!has_voted || passed_over(known, tip).contains(me))
+    }
+
+    /// Plans a block that the follower can vote for, whatever the third cloud has shown to either (ordering.md,
+    /// "Progress"). The leader writes one for each tip, and another whenever a peer has voted as high.
+    fn leaders_turn(
+        &self,
+        tx: &Tx<'_>,
+        tip: Place,
+        above: &[&Known],
+        changes: &[Hash],
+    ) -> Result<Option<Turn>, Broken> {
+        let me = position(tx);
+        if self.pace.leader(tx) != Some(me) {
+            return Ok(None);
+        }
+        let (mut changes, mut reserved) = (changes.to_vec(), me as u64);
+        let mut sealed = link_at(tx.records, &tip)?.map_or(0, |parent| parent.sealed);
+        if self.is_urgent(tx)? {
+            // The third cloud may keep showing the newest changes to this cloud first.
+            changes.retain(|change| self.waiting.get(change).is_some_and(|it| age(tx, it.since) >= OVERDUE_MS));
+        } else if !changes.is_empty() && lacks_administrators(tx, sealed, self.sealed)? {
+            // The follower may not have sealed this height, so the reserved number stays free for another attempt.
+            (sealed, reserved) = (accounts::administrators(tx.records)?.height, RESERVED_NUMBERS);
+        }
+        let number = self.next_number(tx, tip, above)?.min(base(tx, tip) + MAX_JUMP - reserved);
+        if let Some(own) = above.iter().rfind(|link| link.votes[me].is_some()).map(|link| link.place) {
+            let has_rival = above.iter().any(|link| link.place != own && link.place.number >= own.number);
+            let is_alike = |it: Link| (it.parent, it.results.height, it.sealed) == (tip, 0, sealed);
+            if number <= own.number || (!has_rival && link_at(tx.records, &own)?.is_some_and(is_alike)) {
+                return Ok(None);
+            }
+        }
+        let goes_on = above.is_empty() && tip == self.head().place && !changes.is_empty();
+        let from = Millis(self.pace.wrote.0 + if goes_on { 0 } else { RETRY_MS });
+        Ok(Some(Turn { from, number, tip, changes, rivals: Vec::new(), leader_sealed: Some(sealed) }))
+    }
+
+    /// Plans a block by the staggered delays. `oldest` is the arrival of the oldest of `changes`.
+    fn ordinary_turn(
+        &self,
+        tx: &Tx<'_>,
+        tip: Place,
+        mut above: Vec<&Known>,
+        changes: Vec<Hash>,
+        oldest: Option<Millis>,
+    ) -> Result<Option<Turn>, Broken> {
+        let (genesis, me, base) = (&tx.ledger.genesis, position(tx), base(tx, tip));
         let last = self.writer(tx, tip)?.unwrap_or(0);
         let mut rank = ((me + genesis.voters.len() - last) % genesis.voters.len()) as u64;
-        // A renewed cloud has forgotten its votes. Link numbers restart above all earlier ones after each renewal, so
-        // that the cloud cannot vote twice on one number (ordering.md, rule 1).
-        let base = tip.number.max(tx.ledger.cloud().renewals_floor());
-        let mut above: Vec<&Known> = known.iter().filter(|link| link.place.number > tip.number).collect();
         if rules::learnt(tx.records)? >= FAR_VOTES_SINCE {
             drop_far_votes(&mut above, base, me);
         }
         let numbers = above.iter().map(|link| link.place.number).collect::<BTreeSet<_>>().len() as u32;
-        let mut in_a_row = 0;
-        for link in above.iter().rev() {
-            if self.writer(tx, link.place)? != Some(me) {
-                break;
-            }
-            in_a_row += 1;
-        }
+        let in_a_row = self.in_a_row(tx, tip, &above)?;
         if in_a_row >= MAX_IN_A_ROW {
             return Ok(None);
         }
@@ -92,33 +199,63 @@ impl Register {
         if self.would_refuse_administrators(tx)? {
             rank += genesis.voters.len() as u64;
         }
+        let moved = self.last_arrival(tx, tip, &above)?;
+        let since = oldest.unwrap_or(Millis(moved.0 + TURN_MS));
         let from = match above.is_empty() {
             true => since.0 + TURN_MS * rank,
             // A block above the highest one with a quorum is still collecting votes, or two clouds wrote competing
             // blocks and neither has a quorum. The delay before this cloud writes a block doubles with each attempt, so
             // collisions end once the delay exceeds the network latency.
-            false => since.max(self.moved).0 + ((TURN_MS * (rank + 1)) << numbers.min(MAX_DOUBLINGS)),
+            false => since.max(moved).0 + ((TURN_MS * (rank + 1)) << numbers.min(MAX_DOUBLINGS)),
         };
-        // A renewed cloud that has not recovered its history may have forgotten that a block is in force. Its own block
-        // would compete with the forgotten one, and break rule 2 of ordering.md.
-        let may_have_forgotten = rules::learnt(tx.records)? >= RESTORED_SINCE
-            && tx.ledger.lacks_history(tx.records)?
-            && !mutant!(LinkWrittenWithoutHistory);
-        let from = if may_have_forgotten { from.max(tx.ledger.now().0 + TURN_MS) } else { from };
-        let highest = above.last().map_or(tip.number, |link| link.place.number);
-        let next = highest.max(base) + 1;
+        let (from, number) = (Millis(from).max(self.pace.bound_until()), self.next_number(tx, tip, &above)?);
+        let last = base + MAX_JUMP - if has_peer_rules(tx.records)? { RESERVED_NUMBERS } else { 0 };
+        let rivals = above.iter().filter(|link| link.parent == Some(tip)).map(|link| link.place).collect();
+        Ok((number <= last).then_some(Turn { from, number, tip, changes, rivals, leader_sealed: None }))
+    }
+
+    /// The first number after the tip and the blocks above it.
+    fn next_number(&self, tx: &Tx<'_>, tip: Place, above: &[&Known]) -> Result<u64, Broken> {
+        let base = base(tx, tip);
+        let next = above.last().map_or(base, |link| link.place.number.max(base)) + 1;
         // A successor cannot vote on a number that its predecessor voted on, so such numbers are skipped. Half of the
         // allowed jump stays free for collisions.
-        let mut number = next;
         for candidate in next..=base + MAX_JUMP / 2 {
             if self.retired_voters(tx, candidate)?.is_empty() {
-                number = candidate;
-                break;
+                return Ok(candidate);
             }
         }
-        let is_allowed = number <= base + MAX_JUMP && self.is_open_to_me(tx, number)?;
-        let rivals = above.iter().filter(|link| link.parent == Some(tip)).map(|link| link.place).collect();
-        Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes, rivals }))
+        Ok(next)
+    }
+
+    /// How many of the highest blocks are this cloud's attempts to extend the tip. From rules 11 on, its own log says
+    /// so, because any cloud can put any writer's name into an envelope.
+    fn in_a_row(&self, tx: &Tx<'_>, tip: Place, above: &[&Known]) -> Result<u32, Broken> {
+        let (me, reads_own_log) = (position(tx), has_peer_rules(tx.records)? && !mutant!(WriterBelieved));
+        let mut count = 0;
+        for link in above.iter().rev() {
+            let is_own = match reads_own_log {
+                true => link.voters().iter().eq([me]) && link.parent == Some(tip),
+                false => self.writer(tx, link.place)? == Some(me),
+            };
+            if !is_own {
+                break;
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// The time from which the delays count. From rules 11 on, a block that does not compete does not restart them.
+    fn last_arrival(&self, tx: &Tx<'_>, tip: Place, above: &[&Known]) -> Result<Millis, Broken> {
+        if !has_peer_rules(tx.records)? {
+            return Ok(self.moved);
+        }
+        let mut last = self.pace.voted.unwrap_or_default();
+        for place in above.iter().rev().take(CLOUDS).map(|link| link.place).chain([tip]) {
+            last = LINKS.get(tx.records, &key_of_link(&place))?.map_or(last, |written| written.since.max(last));
+        }
+        Ok(last)
     }
 
     /// The lowest height whose results the competing children of the tip name. Their writers may be unable to execute
@@ -182,16 +319,11 @@ impl Register {
         Ok((changes, left.first().map(|(_, waiting)| waiting.since)))
     }
 
-    pub(super) fn next_link(
-        &self,
-        tx: &Tx<'_>,
-        kinds: &dyn Kinds,
-        turn: &Turn,
-        at: WallMillis,
-    ) -> Result<Link, Broken> {
+    fn next_link(&self, tx: &Tx<'_>, kinds: &dyn Kinds, turn: &Turn, at: WallMillis) -> Result<Link, Broken> {
         let parent = LINKS.get(tx.records, &key_of_link(&turn.tip))?.map(|written| written.link);
         let rules = rules::needed(tx, kinds, parent.as_ref().map_or(0, |parent| parent.rules), &turn.changes)?;
-        let (height, time) = parent.map_or((0, WallMillis(0)), |parent| (parent.height, parent.time));
+        let (height, time, sealed) = parent.map_or((0, WallMillis(0), 0), |it| (it.height, it.time, it.sealed));
+        let sealed = if has_peer_rules(tx.records)? { sealed.max(self.sealed) } else { self.sealed };
         let mut results = self.results_on_branch(tx, turn.tip)?;
         let lowest = self.lowest_results(tx, &turn.rivals)?;
         if results.height > lowest {
@@ -202,9 +334,9 @@ impl Register {
             changes: turn.changes.clone(),
             height: height + 1,
             parent: turn.tip,
-            results,
+            results: if turn.leader_sealed.is_some() { Results::default() } else { results },
             rules,
-            sealed: self.sealed,
+            sealed: turn.leader_sealed.unwrap_or(sealed),
             time: at.max(time),
         })
     }
@@ -221,7 +353,7 @@ impl Register {
         Ok(Some(listed))
     }
 
-    /// The index in the genesis of the cloud that wrote a block.
+    /// The index in the genesis of the cloud that a block's envelope names as its writer.
     fn writer(&self, tx: &Tx<'_>, place: Place) -> Result<Option<usize>, Broken> {
         let written = LINKS.get(tx.records, &key_of_link(&place))?;
         Ok(written.and_then(|written| tx.ledger.genesis.position(&written.by)))

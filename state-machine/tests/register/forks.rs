@@ -54,7 +54,8 @@ fn honest_clouds_go_on_when_the_tip_is_not_on_the_branch_that_they_executed() {
 /// Returns a cluster in which gcp is convicted, azure has executed more than aws can, and aws has sealed more than azure can.
 fn each_ahead(nonce: u8) -> Register {
     let mut register = Register { written: nonce, ..Register::default() };
-    NAMES.iter().for_each(|label| cluster::learn(&mut register, label, register::RULES));
+    // aws seals a block without having voted for it, which rules 11 do not allow.
+    NAMES.iter().for_each(|label| cluster::learn(&mut register, label, 10));
     let execute_without_aws = |register: &mut Register, account| {
         run(register, &[Put { at: 1, account, right: 0 }]);
         register.settle(&["azure", "gcp"]);
@@ -74,10 +75,11 @@ fn each_ahead(nonce: u8) -> Register {
 #[test]
 fn honest_clouds_go_on_when_one_has_executed_more_and_the_other_has_sealed_more() {
     // The links' hashes decide which branch has the tip.
-    for nonce in 1..8 {
+    for (nonce, rules) in (1..8).flat_map(|nonce| [(nonce, 10), (nonce, register::RULES)]) {
         let mut register = each_ahead(nonce * 10);
         let [aws, azure] = ["aws", "azure"].map(|label| register.clouds.clouds[label].1.register());
         assert!(aws.sealed() > azure.sealed() && aws.head().results.height < azure.head().results.height);
+        NAMES.iter().for_each(|label| cluster::learn(&mut register, label, rules));
         register.settle(&["aws", "azure"]);
         assert_eq!(table(&register, "aws"), table(&register, "azure"));
         assert!((0..3).all(|account| register.object("aws", "account", &format!("a{account}")).is_some()));

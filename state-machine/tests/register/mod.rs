@@ -16,6 +16,7 @@ mod measured;
 mod motions;
 mod pages;
 mod pricing;
+mod progress;
 mod queues;
 mod replacement;
 mod replay;
@@ -157,6 +158,19 @@ impl Register {
         }
         let at_wall = WallMillis(1_000_000 + self.clouds.passed);
         self.clouds.must(at, Command::Register(register::Command::Go { at: at_wall }));
+    }
+
+    /// Until all three have sealed every change. After a collision, that takes one more block.
+    fn seal(&mut self) {
+        for _ in 0..40 {
+            self.settle(&NAMES);
+            let registers = NAMES.map(|label| self.clouds.clouds[label].1.register());
+            if registers.iter().all(|it| it.sealed() == it.head().results.height) {
+                return;
+            }
+            NAMES.iter().for_each(|label| self.pass(label, 100));
+        }
+        panic!("connected clouds do not seal the register");
     }
 
     /// Until none of these waits for another.

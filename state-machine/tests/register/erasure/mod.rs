@@ -62,8 +62,7 @@ fn others(label: &str) -> Vec<&'static str> {
 
 /// All clouds execute what waits, see that the others did, and erase.
 pub fn work_everywhere(register: &mut Register) {
-    register.settle(&NAMES);
-    register.clouds.exchange(&NAMES);
+    register.seal();
     NAMES.iter().for_each(|label| work(register, label, &others(label)));
 }
 

@@ -106,7 +106,7 @@ fn erasing_in_storage_order_erases_the_same_events_with_the_same_markers() {
 
     let expiry = due(&cluster, "aws", 0).unwrap();
     propose(&mut cluster, &["aws", "gcp"], &expiry);
-    cluster.0.clouds.exchange(&NAMES);
+    cluster.0.seal();
     let (state, records) = at(&cluster.0, "aws");
     let mut events = erasure::ExpiredEvents::after(records, &shop(), 0).unwrap().expect("the order is seen");
     while !events.step(state, records).unwrap() {}

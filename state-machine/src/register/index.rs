@@ -1,0 +1,198 @@
+//! The window of block numbers that a cloud watches, and the votes that it knows for them. The window is a function of
+//! the stored rows, so that a restarted replica votes like the others.
+
+use super::apply::{Register, has_peer_rules, own};
+use super::link::{self, Place};
+use super::objects::{LINKS as WRITTEN, key_of_link};
+use super::order::Known;
+use super::{LINKS, MAX_JUMP};
+use crate::base::genesis::CloudSet;
+use crate::base::ids::{Hash, Tag};
+use crate::base::records::{Broken, ByTag};
+use crate::base::rules::PEERS_SINCE;
+use crate::base::transparency::Verdict;
+use crate::finality::epochs::adopted;
+use crate::finality::events::RecordedVote;
+use crate::finality::ledger::Tx;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The register's in-memory index of blocks. It is not stored, but rebuilt from the stored rows after a start, and is
+/// empty until the first block arrives.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Index {
+    /// Maps the event tags of upcoming blocks to their block numbers. A vote names only a tag, and may arrive before
+    /// its block.
+    pub tags: Arc<ByTag<u64>>,
+    /// The block numbers for which a vote or a block's body has arrived, with their event tags.
+    pub heard: BTreeMap<u64, Tag>,
+    /// The numbers in `heard` that rest on more than one other cloud's vote. From rules 11 on, only they extend the
+    /// window.
+    backed: BTreeSet<u64>,
+    /// The parent and the rules of each stored block in the window.
+    parents: BTreeMap<Place, (Place, u32)>,
+    /// Whether the window was built under rules 11 or later.
+    has_peer_rules: bool,
+    /// A vote names only its block's tag, so this cloud computes the tags of upcoming block numbers in advance. This is
+    /// the highest block number whose tag is computed, for each count of cloud renewals. That count forms the upper 32
+    /// bits of a block number.
+    listening: BTreeMap<u64, u64>,
+    /// Whether the current command may allow the register to write a block, vote on one or execute one.
+    pub has_work: bool,
+    /// Whether the current command adopted newer register rules. Waiting changes may then contain objects that could
+    /// not be parsed before, so the secrets that those changes refer to must be determined again.
+    pub knows_more_kinds: bool,
+    /// Whether blocks in force remain to be executed by a later command.
+    pub is_behind: bool,
+    /// The reason why this cloud has stopped executing blocks, if it has.
+    pub stopped: Option<String>,
+}
+
+impl Index {
+    /// Whether a block is sealed by audits alone, and so locks every cloud that knows its quorum. A block whose
+    /// content is missing may be one of those.
+    pub fn has_older_rules(&self, place: Place) -> bool {
+        !self.has_peer_rules || self.parents.get(&place).is_none_or(|(_, rules)| *rules < PEERS_SINCE)
+    }
+
+    /// Stops watching the numbers below `first`.
+    pub fn forget_below(&mut self, first: u64) {
+        self.heard = self.heard.split_off(&first);
+        self.backed = self.backed.split_off(&first);
+        self.parents = self.parents.split_off(&Place { number: first, link: Hash([0; 32]) });
+    }
+
+    /// Empties the window, which is then rebuilt as after a start.
+    pub fn clear_window(&mut self) {
+        (self.tags, self.heard, self.backed, self.parents, self.listening) = Default::default();
+    }
+
+    /// Indexes the votes and contents of a watched number.
+    fn read(&mut self, tx: &Tx<'_>, number: u64, tag: Tag) -> Result<(), Broken> {
+        let Some(record) = tx.record(&tag)? else { return Ok(()) };
+        self.heard.insert(number, tag);
+        let voters = tx.ledger.genesis.set(record.votes.iter().map(|vote| &vote.cloud));
+        if voters.iter().count() > 1 || tx.ledger.genesis.is_quorum(voters) || record.has_vote_of(&tx.ledger.me) {
+            self.backed.insert(number);
+        }
+        for place in record.contents.iter().map(|link| Place { number, link: *link }) {
+            if !self.parents.contains_key(&place) {
+                let written = WRITTEN.get(tx.records, &key_of_link(&place))?;
+                self.parents.extend(written.map(|it| (place, (it.link.parent, it.link.rules))));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Register {
+    /// Updates the window after the votes, audits and contents that this command has brought so far.
+    pub(super) fn follow_votes(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
+        if !self.index.has_peer_rules && has_peer_rules(tx.records)? {
+            self.index.has_peer_rules = true;
+            self.index.clear_window();
+        }
+        self.listen(tx)?;
+        let touched = tx.touched.iter().filter_map(|tag| Some((*self.index.tags.get(tag)?, *tag)));
+        for (number, tag) in BTreeMap::from_iter(touched) {
+            self.index.heard.insert(number, tag);
+            self.index.read(tx, number, tag)?;
+            self.index.has_work = true;
+        }
+        self.listen(tx)
+    }
+
+    /// Computes the event tags of the next `MAX_JUMP` block numbers, because a vote names only a tag, and records which
+    /// of those blocks already have votes or contents. Block numbers jump to a new range whenever a cloud is renewed. A
+    /// cloud that is catching up can receive blocks of several ranges at once, so this covers each range.
+    fn listen(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
+        let (links, first) = (own(LINKS), self.first());
+        let latest = tx.ledger.cloud().renewals_floor().max(self.head().place.number) >> 32;
+        for renewals in first >> 32..=latest {
+            let begin = first.max(renewals << 32);
+            let end = begin | u64::from(u32::MAX);
+            let head = Some(self.head().place.number).filter(|head| (begin..=end).contains(head));
+            loop {
+                let highest = match self.index.has_peer_rules {
+                    true => self.index.backed.range(begin..=end).next_back().copied().max(head),
+                    false => self.index.heard.range(begin..=end).next_back().map(|(number, _)| *number),
+                };
+                let upto = end.min(highest.unwrap_or(begin).saturating_add(MAX_JUMP));
+                let from = self.index.listening.get(&renewals).map_or(begin, |upto| begin.max(upto + 1));
+                if from > upto {
+                    break;
+                }
+                for number in from..=upto {
+                    let Some(tag) = tx.ledger.tag(&links, &link::key(number)) else { return Ok(()) };
+                    Arc::make_mut(&mut self.index.tags).insert(tag, number);
+                    self.index.read(tx, number, tag)?;
+                }
+                self.index.listening.insert(renewals, upto);
+            }
+        }
+        Ok(())
+    }
+
+    /// The votes and parents of the recent and upcoming blocks, in ascending order of block number. `order.rs` decides
+    /// from them which blocks are in force.
+    pub(super) fn known(&self, tx: &Tx<'_>) -> Result<Vec<Known>, Broken> {
+        self.votes(tx, false)
+    }
+
+    /// The part of [`Self::known`] by which this cloud writes and votes. From rules 11 on, it lacks the votes that the
+    /// third cloud might never count, and the blocks that only a convicted cloud has voted for.
+    pub(super) fn counted(&self, tx: &Tx<'_>) -> Result<Vec<Known>, Broken> {
+        let mut known = self.votes(tx, self.index.has_peer_rules && !mutant!(TailDropped))?;
+        if self.index.has_peer_rules {
+            let genesis = &tx.ledger.genesis;
+            let convicted = genesis.set(tx.ledger.memory.flagged.iter().filter(|cloud| **cloud != tx.ledger.me));
+            known.retain(|link| !convicted.holds_all(link.voters()) || link.has_quorum(genesis));
+        }
+        Ok(known)
+    }
+
+    fn votes(&self, tx: &Tx<'_>, only_attested: bool) -> Result<Vec<Known>, Broken> {
+        let Some(tenant) = tx.ledger.tenants.get(&own(LINKS)).cloned() else { return Ok(Vec::new()) };
+        let convicted = tx.ledger.genesis.set(&tx.ledger.memory.flagged);
+        let me = tx.ledger.genesis.position(&tx.ledger.me);
+        let mut all = Vec::new();
+        for (number, tag) in self.index.heard.range(self.first()..) {
+            let Some(mut record) = tx.record(tag)? else { continue };
+            let salted = record.salted_contents(&tenant.secret).to_vec();
+            let mut links: BTreeMap<Hash, Known> = BTreeMap::new();
+            for recorded in record.votes.iter().filter(|vote| tx.ledger.counts_for_block(vote, *number)) {
+                let Some(vote) = tx.ledger.vote_fact(recorded) else { continue };
+                let counts = !convicted.contains(vote.cloud) || !vote.audited_by.is_empty() || Some(vote.cloud) == me;
+                if vote.verdict != Verdict::Confirm || !counts {
+                    continue;
+                }
+                if only_attested && Some(vote.cloud) != me && !is_attested(tx, recorded)? {
+                    continue;
+                }
+                let held = salted.iter().position(|content| *content == vote.content);
+                let place = Place { number: *number, link: held.map_or(vote.content, |at| record.contents[at]) };
+                let parent = held.and_then(|_| self.index.parents.get(&place)).map(|(parent, _)| *parent);
+                let link = links.entry(vote.content).or_insert(Known { place, parent, votes: Default::default() });
+                // While this cloud recovers from lost data, it does not know yet which of its earlier votes its new
+                // epoch will keep (PROTOCOL.md section 7). Those votes must not bring a block into force, so their
+                // audits are ignored until the recovery ends.
+                let is_sure = Some(vote.cloud) != me || !tx.ledger.is_recovering();
+                let audited_by = if is_sure {
+                    tx.ledger.auditors_for_block(&record, recorded, *number)
+                } else {
+                    CloudSet::default()
+                };
+                let audits = &mut link.votes[vote.cloud];
+                *audits = Some(audits.unwrap_or_default().union(audited_by));
+            }
+            all.extend(links.into_values());
+        }
+        Ok(all)
+    }
+}
+
+/// Whether another cloud has audited a vote, or a later epoch of its own cloud has adopted it.
+fn is_attested(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Broken> {
+    Ok(tx.ledger.genesis.names(tx.ledger.audited_by(vote)).any(|by| *by != vote.cloud)
+        || adopted(tx.ledger, tx.records, &vote.cloud, &vote.epoch)?.is_some_and(|head| vote.index < head.size))
+}

@@ -1,0 +1,239 @@
+//! Casts this cloud's votes on blocks. `order.rs` says which votes are safe. This module checks a block's content, and
+//! delays the votes that would let a Byzantine writer stop or bend the register (ordering.md, "Progress").
+
+use super::apply::{Register, Waiting, has_peer_rules, has_secrets, named_secrets, own};
+use super::link::{self, Link, Place};
+use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
+use super::order::{self, Known};
+use super::{Kinds, LINKS, MAX_CHANGES, MAX_JUMP, accounts, expiry, motion, restore, rules, values};
+use crate::base::ids::{CloudId, Hash};
+use crate::base::records::Broken;
+use crate::base::rules::PEERS_SINCE;
+use crate::base::time::{Millis, WallMillis};
+use crate::finality::events;
+use crate::finality::ledger::Tx;
+
+/// The delay before voting for a block that omits a change which has itself waited longer than this. It gives another
+/// cloud time to write a block that includes the change.
+const VOTE_DELAY_MS: u64 = 2_000;
+
+/// A block that is dated further behind this cloud's clock waits for another cloud to write a better one.
+const MAX_BEHIND_MS: u64 = 300_000;
+
+impl Register {
+    /// Votes for the first of the votable blocks that is valid and not delayed. Returns whether this cloud voted.
+    pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, now: Option<WallMillis>) -> Result<bool, Broken> {
+        let (known, has_peer_rules) = (self.counted(tx)?, has_peer_rules(tx.records)?);
+        for (block, written) in self.votable(tx, &known)? {
+            let (place, link) = (block.place, &written.link);
+            // A correct cloud has accepted the writer's claims, and a delay would only put off the sealing.
+            let is_agreed = has_peer_rules && block.has_quorum(&tx.ledger.genesis);
+            if !self.fits(tx, kinds, &place, link, is_agreed)? {
+                continue;
+            }
+            let is_prompt = self.pace.binds_to(tx).is_some() || self.waits_until(tx, &written)?.is_none();
+            if !(is_agreed || (is_prompt && restore::allows(tx, place.number, link, now)?)) {
+                continue;
+            }
+            if has_peer_rules && !is_agreed {
+                let is_allowed = match self.lists_news(tx, link)? {
+                    true => !(self.is_outdated(tx, link)? && self.expects_better(tx, block.voters())?),
+                    false => self.pace.take_empty_vote(tx, block.voters()),
+                };
+                if !is_allowed {
+                    continue;
+                }
+            }
+            let has_voted = events::confirm(tx, &own(LINKS), &link::key(place.number), &place.link)?;
+            if has_peer_rules && has_voted {
+                self.pace.voted = Some(tx.ledger.now());
+                self.follow_votes(tx)?;
+            }
+            return Ok(has_voted);
+        }
+        Ok(false)
+    }
+
+    /// The blocks that this cloud may vote for (ordering.md, rules 1 and 2), in the order of its preference.
+    pub(super) fn votable<'a>(&self, tx: &Tx<'_>, known: &'a [Known]) -> Result<Vec<(&'a Known, Written)>, Broken> {
+        let (genesis, head) = (&tx.ledger.genesis, self.head().place);
+        let Some(me) = genesis.position(&tx.ledger.me).filter(|_| tx.ledger.may_vote()) else {
+            return Ok(Vec::new());
+        };
+        // After a renewal, a cloud cannot rely on knowing what it or its predecessor voted for.
+        let floor = tx.ledger.cloud().renewals_floor();
+        let locks_all = |place: Place| place.number < floor || self.index.has_older_rules(place);
+        let mut blocks = order::votable_from_lock(genesis, known, head, me, &locks_all);
+        if has_peer_rules(tx.records)? {
+            let tip = order::tip(genesis, known, head);
+            blocks.retain(|block| block.place.number > tip.number || block.place == tip);
+            // A writer of several blocks has passed over all but the highest.
+            blocks.reverse();
+            match self.pace.binds_to(tx) {
+                Some(cloud) => blocks.retain(|block| block.votes[cloud].is_some()),
+                None if self.index.has_older_rules(tip) => {}
+                None => blocks.extend(order::votable_tip(genesis, known, head, me)),
+            }
+        }
+        let mut votable = Vec::new();
+        for block in blocks {
+            if self.is_open_to_me(tx, block.place.number)? {
+                votable.extend(WRITTEN.get(tx.records, &key_of_link(&block.place))?.map(|it| (block, it)));
+            }
+        }
+        Ok(votable)
+    }
+
+    /// Whether this cloud may vote on this block number at all. A successor votes only in its own range of numbers, and
+    /// never on one that its predecessor voted on ahead of time (ordering.md, "Replaced clouds").
+    pub(super) fn is_open_to_me(&self, tx: &Tx<'_>, number: u64) -> Result<bool, Broken> {
+        Ok(number >= tx.ledger.first_block_number() && !self.retired_voters(tx, number)?.contains(&tx.ledger.me))
+    }
+
+    /// The replaced clouds that voted on this block number.
+    pub(super) fn retired_voters(&self, tx: &Tx<'_>, number: u64) -> Result<Vec<CloudId>, Broken> {
+        let tag = self.index.heard.get(&number).filter(|_| tx.ledger.has_retired());
+        let votes = tag.map(|tag| tx.record(tag)).transpose()?.flatten().into_iter().flat_map(|record| record.votes);
+        Ok(votes.filter(|vote| tx.ledger.is_retired(&vote.epoch)).map(|vote| vote.cloud).collect())
+    }
+
+    /// Whether a block is valid (PROTOCOL.md section 18, "A block") and this cloud holds its parent, changes and
+    /// secrets. On `false` the cloud waits, and never votes against the block (ordering.md, rule 2): the missing parts
+    /// may still arrive.
+    fn fits(
+        &self,
+        tx: &Tx<'_>,
+        kinds: &dyn Kinds,
+        place: &Place,
+        link: &Link,
+        is_agreed: bool,
+    ) -> Result<bool, Broken> {
+        let (height, time, before, sealed) = match link.parent == Place::default() {
+            true => (0, WallMillis(0), 0, 0),
+            false => match WRITTEN.get(tx.records, &key_of_link(&link.parent))? {
+                Some(parent) => (parent.link.height, parent.link.time, parent.link.rules, parent.link.sealed),
+                None => return Ok(false),
+            },
+        };
+        // A block must not name older register rules than its parent (PROTOCOL.md section 18), or a Byzantine cloud
+        // could get valid changes refused under the older rules. Versions up to 2 are exempt, because stored registers
+        // contain blocks that alternate between them.
+        let has_rules = link.rules <= rules::learnt(tx.records)? && (link.rules >= before || before <= rules::LEAST);
+        let is_next = has_rules && link.height == height + 1 && link.time >= time;
+        let floor = tx.ledger.cloud().renewals_floor();
+        // A block number more than `MAX_JUMP` above its parent's could hide a vote beyond the numbers that other clouds
+        // watch (ordering.md, "Byzantine and renewed clouds").
+        let is_near = place.number <= link.parent.number.max(floor).saturating_add(MAX_JUMP);
+        let are_claims_sound = if has_peer_rules(tx.records)? {
+            // The numbers between the parent's window and the start of a later range are not watched either.
+            let range = place.number >> u32::BITS << u32::BITS;
+            let is_watched = place.number - link.parent.number.max(range) <= MAX_JUMP;
+            // Under older rules, a correct writer may name a lower sealed height than the parent does.
+            let unseals =
+                link.sealed < sealed && (link.rules >= PEERS_SINCE || lacks_administrators(tx, link.sealed, sealed)?);
+            is_agreed || (is_watched && !unseals && link.sealed <= self.sealed.max(sealed))
+        } else {
+            link.sealed <= self.sealed
+        };
+        Ok(is_next
+            && is_near
+            && are_claims_sound
+            && self.agrees(link) == Some(true)
+            && self.names_an_ancestor(tx, link)?
+            && self.is_whole(tx, kinds, link, false)?)
+    }
+
+    /// Whether the hash of execution results in a block matches this cloud's hash at the same height. Returns `None` if
+    /// this cloud has not executed that height yet, and `true` if the height is too old to compare.
+    pub(super) fn agrees(&self, link: &Link) -> Option<bool> {
+        if link.results.height > self.head().results.height {
+            return None;
+        }
+        let known = self.recent.iter().find(|head| head.results.height == link.results.height);
+        Some(known.is_none_or(|head| head.results == link.results))
+    }
+
+    /// Whether this cloud holds all of a block's changes, and their secrets. A vote without them could commit a block
+    /// that no cloud can execute (ordering.md, rule 2). If the block `is_in_force`, its proposals need not be FINAL
+    /// here, because an honest voter has checked that.
+    pub(super) fn is_whole(
+        &self,
+        tx: &Tx<'_>,
+        kinds: &dyn Kinds,
+        link: &Link,
+        is_in_force: bool,
+    ) -> Result<bool, Broken> {
+        for change in &link.changes {
+            let waiting = self.waiting.get(change);
+            if waiting.is_none() {
+                if OUTCOMES.get(tx.records, &change.0)?.is_some()
+                    || (is_in_force && motion::held(tx, change)?.is_some())
+                {
+                    continue;
+                }
+                if !expiry::has_expired(tx, change)? {
+                    return Ok(false);
+                }
+            }
+            if !is_in_force && !values::are_held(tx, change, link.rules)? {
+                return Ok(false);
+            }
+            // Under the block's older register rules, some of the change's objects may be unknown, and the secrets that
+            // they refer to are not required. Older versions of Tercet vote without those secrets, so this version must
+            // not wait for them either.
+            if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
+                && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The time until which the vote for a block is delayed, if the block omits a change that has waited long. The
+    /// delay gives another cloud time to write a block that includes the change.
+    fn waits_until(&self, tx: &Tx<'_>, written: &Written) -> Result<Option<Millis>, Broken> {
+        let (now, until) = (tx.ledger.now(), Millis(written.since.0 + VOTE_DELAY_MS));
+        if now >= until || written.link.changes.len() >= MAX_CHANGES {
+            return Ok(None);
+        }
+        let listed = self.listed_up_to(tx, written.link.parent)?.unwrap_or_default();
+        let is_left_out = |(change, waiting): (&Hash, &Waiting)| {
+            waiting.since.0 + VOTE_DELAY_MS < now.0
+                && !written.link.changes.contains(change)
+                && !listed.contains(change)
+        };
+        Ok(self.listable(tx)?.into_iter().any(is_left_out).then_some(until))
+    }
+
+    /// The earliest time at which this cloud casts a vote that it delays because the block omits a long-waiting change.
+    pub(super) fn held_back(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Millis>, Broken> {
+        let mut until = None;
+        for (_, written) in self.votable(tx, known)? {
+            until = until.into_iter().chain(self.waits_until(tx, &written)?).min();
+        }
+        Ok(until)
+    }
+
+    /// Whether a block lists a change that none of its ancestors lists. Any other block counts as empty.
+    fn lists_news(&self, tx: &Tx<'_>, link: &Link) -> Result<bool, Broken> {
+        let Some(listed) = self.listed_up_to(tx, link.parent)? else { return Ok(false) };
+        for change in link.changes.iter().filter(|change| !listed.contains(change)) {
+            if self.is_waiting(change) || OUTCOMES.get(tx.records, &change.0)?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a block would execute its changes at an old time, or without an administrator who counts here.
+    fn is_outdated(&self, tx: &Tx<'_>, link: &Link) -> Result<bool, Broken> {
+        let is_old = self.pace.wall(tx).is_some_and(|now| now.0.saturating_sub(link.time.0) > MAX_BEHIND_MS);
+        Ok(is_old || lacks_administrators(tx, link.sealed, self.sealed)?)
+    }
+}
+
+/// Whether fewer administrators count under the sealed height `named` than under `known`.
+pub(super) fn lacks_administrators(tx: &Tx<'_>, named: u64, known: u64) -> Result<bool, Broken> {
+    Ok(named < known && accounts::administrators(tx.records).map(|all| all.at(named) != all.at(known))?)
+}

@@ -1,0 +1,82 @@
+//! A liar's proposals do not keep the other two clouds from finding each other's.
+
+use super::*;
+use tercet_core::register::motion::{self, LIFE_MS, Motion, Wish};
+
+const PAIR: [&str; 2] = ["aws", "azure"];
+
+fn wish(kind: &str) -> Wish {
+    let spec = Some(br#"{"health":"down"}"#.to_vec());
+    Wish { id: ObjectId::new(kind, "gcp"), replaces: None, spec, why: String::new(), fresh_ms: 5_000 }
+}
+
+fn proposal(kind: &str, name: &str, at: u64) -> Content {
+    let spec = to_raw_value(&json!({"health": "down"})).ok();
+    let operation = Operation { kind: kind.into(), name: name.into(), replaces: None, spec };
+    Motion { at: WallMillis(at), operation, why: String::new() }.content().unwrap()
+}
+
+fn propose(register: &mut Register, by: &str, kind: &str, at: u64) {
+    let (at, wishes) = (WallMillis(at), vec![wish(kind)]);
+    register.clouds.must(by, Command::Register(register::Command::Move { at, wishes }));
+    register.settle(&PAIR);
+}
+
+#[test]
+fn later_dated_proposals_of_the_same_change_hide_none_from_a_vote_or_an_answer() {
+    let mut register = under_rules(register::RULES);
+    let (mut liar, now) = (Liar::new(&register, "gcp"), register.wall_clock().0);
+    (0..40).for_each(|later| liar.vote(&register, proposal("outage", "gcp", now + 100_000 + later)));
+    liar.publish(&mut register);
+    register.clouds.passed += 10_000;
+    propose(&mut register, "aws", "outage", now);
+    let (cloud, state) = &register.clouds.clouds["azure"];
+    assert_eq!(wish("outage").unanswered(state, &cloud.records, state.now()), Ok(Some(WallMillis(now))));
+    propose(&mut register, "azure", "outage", now + 1);
+    assert!(register.object("aws", "outage", "gcp").is_some());
+}
+
+#[test]
+fn a_cloud_writes_its_own_proposal_once_its_vote_for_another_has_carried_nothing() {
+    let mut register = under_rules(register::RULES);
+    let mut liar = Liar::new(&register, "gcp");
+    for at in PAIR.repeat(2) {
+        register.clouds.passed += 1_500;
+        let now = register.wall_clock().0;
+        liar.vote(&register, proposal("outage", "gcp", now - LIFE_MS));
+        liar.show(&mut register, at);
+        propose(&mut register, at, "outage", now);
+    }
+    assert!(register.object("aws", "outage", "gcp").is_some());
+}
+
+#[test]
+fn a_proposed_cut_is_found_although_the_liar_voted_for_it_first() {
+    let mut register = under_rules(register::RULES);
+    let (mut liar, now) = (Liar::new(&register, "gcp"), register.wall_clock().0);
+    for name in ["gcp"].into_iter().chain(["other"; 9]) {
+        liar.vote(&register, proposal("cut", name, now + if name == "gcp" { 0 } else { liar.frontier.size() }));
+        liar.show(&mut register, "azure");
+    }
+    propose(&mut register, "aws", "cut", now);
+    let (cloud, state) = &register.clouds.clouds["azure"];
+    assert!(motion::proposals(state, &cloud.records, "cut", state.now()).unwrap().iter().any(|it| it.name == "gcp"));
+}
+
+#[test]
+fn reports_of_an_overdue_change_make_the_leader_write_but_not_without_end() {
+    let mut register = under_rules(register::RULES);
+    let change = register.add_account("aws");
+    register.settle(&PAIR);
+    let mut liar = Liar::new(&register, "gcp");
+    let heights = [0, 35, 10].map(|rounds| {
+        for _ in 0..rounds {
+            register.clouds.passed += 2_500;
+            liar.vote(&register, proposal("overdue", &change.to_string(), register.wall_clock().0));
+            liar.publish(&mut register);
+            register.run_for(&PAIR, STEP_MS);
+        }
+        register.at("aws").register().head().results.height
+    });
+    assert!(heights[0] < heights[1] && heights[1] == heights[2], "{heights:?}");
+}
