@@ -45,9 +45,8 @@ mod tiers;
 pub mod tokens;
 mod turn;
 pub mod values;
-pub mod waits;
-||||||| parent of ba2dd1a5 (Let two correct clouds order changes whatever the third sends)
 mod vote;
+pub mod waits;
 
 pub use crate::base::learnt::learnt as learnt_rules;
 pub use crate::base::rules::RULES;
