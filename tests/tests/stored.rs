@@ -59,9 +59,12 @@ fn reissued_invoices_with_periods_keep_their_bytes_also_at_a_renewed_cloud() {
 #[test]
 fn an_upgrade_is_unfinished_until_the_switch_and_a_cloud_that_was_left_out_follows() {
     let mut cluster = unpacked(&Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/2-rules-10-fjall.tar.xz"));
-    cluster.reconnect();
-    ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
+    // After a long stop, no cloud signs until it has heard from both others.
+    cluster.start();
     let cli = cluster.cli();
+    cli.run(&["event", "submit", "--id", "back", "--payload", "1", "--wait", "sealed"]).ok();
+    cluster.stop();
+    ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
     let finish = |more: &[&str]| cli.run(&[&["member", "finish-upgrade"], more].concat());
     for command in ["status", "doctor"] {
         eventually("it names the switch", LIMIT, || {
