@@ -38,6 +38,8 @@ pub mod raft;
 pub mod storage;
 mod supervisor;
 mod systemd;
+#[doc(hidden)]
+pub mod topics;
 
 // The paths of earlier releases.
 #[doc(hidden)]

@@ -6,6 +6,7 @@ use super::{Output, not_shown};
 use anyhow::{Context as _, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use jepsen::sim::disk::Commits;
+use jepsen::sim::peers::{UNASKED, message_types};
 use jepsen::sim::summary::{self, Failure, Summary};
 use jepsen::sim::swarm::Lie;
 use jepsen::sim::views::Checks;
@@ -30,12 +31,13 @@ const COMES_TO_ITS_END: &str = "a run comes to its end";
 #[command(after_help = "Examples:
   jepsen sim --seeds 0..200 --sim-time 10m
   jepsen sim --seeds random:50 --sim-time 5m      # new seeds each time; they are printed
+  jepsen sim --seeds random:100 --liar mutate     # two clouds go on, whatever the third sends
   jepsen replay --seed 17 --sim-time 10m --trace  # the trace of one seed")]
 pub struct Args {
     /// Which seeds: A..B, one number, or random:N for N new ones
     #[arg(long, default_value = "0..20", value_parser = parse_seeds)]
     seeds: Range<u64>,
-    /// Simulated time of each seed until the last fault (30s, 10m, 1h)
+    /// Simulated time of each seed until the last fault (30s, 10m, 1h); --liar mutate draws its own
     #[arg(long, default_value = "10m", value_parser = duration::parse)]
     sim_time: Duration,
     /// Seeds to run in parallel
@@ -53,7 +55,8 @@ pub struct Args {
     /// Where histories and reports of failing seeds go
     #[arg(long, value_name = "DIR", default_value = "target/jepsen")]
     out: PathBuf,
-    /// Fail unless every invariant was exercised by at least N seeds [default: one seed in 100; 0 with --liar]
+    /// Fail unless every invariant was exercised by at least N seeds [default: one seed in 100; 0 with --liar].
+    /// With --liar mutate: unless every message type was changed N times [default: 1]
     #[arg(long, value_name = "N")]
     min_exercised: Option<usize>,
     /// Stop at the first seed that fails
@@ -215,6 +218,16 @@ fn simulated_s(all: &[Summary]) -> f64 {
     all.iter().fold(0.0, |sum, summary| sum + summary.simulated_s)
 }
 
+/// Fails unless the liar changed each type of message at least so often.
+fn check_changed(changed: &BTreeMap<&str, usize>, least: usize) -> Result<()> {
+    let times = |kind: &str| changed.get(kind).copied().unwrap_or(0);
+    let is_rare = |kind: &String| times(kind) + times(&format!("{kind}{UNASKED}")) < least;
+    match Vec::from_iter(message_types().into_iter().filter(is_rare)).join(", ") {
+        rare if rare.is_empty() => Ok(()),
+        rare => not_shown(format!("these message types were changed too seldom: {rare}; run more seeds")),
+    }
+}
+
 fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
     if all.is_empty() {
         return not_shown("no seed was run; give more time with --within");
@@ -268,6 +281,15 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             "digests": all.iter().map(|summary| (summary.seed.to_string(), &summary.digest)).collect::<BTreeMap<_, _>>(),
         });
         println!("{told}");
+    } else if args.liar == Some(Lie::Mutate) {
+        let convicted = all.iter().filter(|summary| summary.convictions > 0).count();
+        println!(
+            "{} seeds in {real:.0} s: {} failed; {convicted} of {liars} liars were convicted",
+            all.len(),
+            failed.len()
+        );
+        println!("messages that were changed or invented:");
+        faults.iter().for_each(|(kind, times)| println!("{times:>6}  {kind}"));
     } else {
         println!("{} seeds: {} failed, {} were quiet", all.len(), failed.len(), quiet.len());
         println!(
@@ -306,6 +328,9 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
         );
         println!("seeds in which each invariant was exercised and held:");
         exercised.iter().for_each(|(invariant, seeds)| println!("{seeds:>6}  {invariant}"));
+    }
+    if failed.is_empty() && args.liar == Some(Lie::Mutate) {
+        return check_changed(&faults, args.min_exercised.unwrap_or(1));
     }
     if failed.is_empty() {
         // A liar in every seed leaves some invariants unexercised by design.

@@ -20,6 +20,7 @@ use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, FedId, NodeId};
+use tercet_core::mirrors::PeerLimits;
 use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::time::WallMillis;
@@ -122,6 +123,7 @@ pub struct Cluster {
     /// The signer sets that the operator has signed, committed or not.
     signer_sets: Arc<Mutex<Vec<Opening>>>,
     timers: Timers,
+    limits: PeerLimits,
     /// How many bytes a second the disks take, if that is limited.
     narrow: Arc<OnceLock<u64>>,
     /// Processes that ended by themselves although their disk was sound.
@@ -147,11 +149,11 @@ fn opening(genesis: &Genesis, entry: &CloudEntry, number: u32, root: &SigningKey
     opening
 }
 
-fn directory() -> Directory {
+fn directory(nodes_per_cloud: usize) -> Directory {
     let entry = |(place, name): (u8, &str)| CloudEntry {
         cloud: CloudId::new(name).expect("a cloud's name"),
         region: format!("{name}-region"),
-        nodes: (1..=NODES_PER_CLOUD)
+        nodes: (1..=nodes_per_cloud)
             .map(|n| NodeEntry {
                 node: NodeId::new(format!("{name}-{n}")).expect("a node's name"),
                 // Shown to clients, never dialled: the network goes by node ids.
@@ -172,7 +174,12 @@ fn directory() -> Directory {
 impl Cluster {
     /// Nine places, nothing running.
     pub fn new(seed: u64, timers: Timers, trace: Trace) -> Self {
-        let directory = Arc::new(directory());
+        Self::sized(seed, timers, trace, NODES_PER_CLOUD, PeerLimits::default())
+    }
+
+    /// Like [`Self::new`], with another number of nodes and other limits between clouds.
+    pub fn sized(seed: u64, timers: Timers, trace: Trace, nodes_per_cloud: usize, limits: PeerLimits) -> Self {
+        let directory = Arc::new(directory(nodes_per_cloud));
         let network = Network::new(seed, trace.clone());
         let mut places = BTreeMap::new();
         for entry in &directory.clouds {
@@ -191,6 +198,7 @@ impl Cluster {
             signer_sets: Arc::default(),
             directory: Arc::new(Mutex::new(directory)),
             timers,
+            limits,
             narrow: Arc::default(),
             exits: Arc::default(),
         }
@@ -232,6 +240,11 @@ impl Cluster {
         seats.iter().filter_map(leads).max().map(|(_, seat)| seat)
     }
 
+    /// The process that leads a cloud.
+    pub fn leading(&self, cloud: &str) -> Option<Arc<Running>> {
+        self.running(&self.leader(&self.seats_of(cloud))?)
+    }
+
     pub fn directory(&self) -> Arc<Directory> {
         lock(&self.directory).clone()
     }
@@ -259,7 +272,7 @@ impl Cluster {
             let mount = place.disk.mount();
             let name = format!("{seat} start {}", place.starts);
             let entropy = Arc::new(SeededEntropy::new(self.seed, &name));
-            let network = members::network(place, self.network.start(seat, &place.node));
+            let network = members::network(place, self.network.start(seat, &place.node), self.limits);
             let env = Env { wall: place.wall.clone(), entropy, network };
             let config = mount.engine().map(|engine| self.replica_config(place, engine));
             (env, config, mount, place.directory.clone(), place.keys.clone(), place.starts)

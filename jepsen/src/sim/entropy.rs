@@ -44,24 +44,33 @@ extern "C" fn getrandom(buffer: *mut libc::c_void, length: libc::size_t, flags: 
 }
 
 /// Runs `work` on a fresh thread on which all chance follows from the seed.
-pub fn seeded<T: Send>(seed: u64, work: impl FnOnce() -> T + Send) -> std::thread::Result<T> {
+fn seeded<T: Send>(stack_bytes: usize, seed: u64, work: impl FnOnce() -> T + Send) -> std::thread::Result<T> {
     std::thread::scope(|scope| {
         let run = move || {
             seed_this_thread(seed);
             work()
         };
-        let thread = std::thread::Builder::new().name(format!("seed-{seed}")).stack_size(STACK_BYTES);
+        let thread = std::thread::Builder::new().name(format!("seed-{seed}")).stack_size(stack_bytes);
         thread.spawn_scoped(scope, run).expect("the system can start a thread").join()
     })
 }
 
 /// Runs a future on such a thread, with a paused clock. A panic is passed on.
 pub(super) fn simulated<T: Send, F: Future<Output = T>>(seed: u64, work: impl FnOnce() -> F + Send) -> T {
+    simulated_on(STACK_BYTES, seed, work)
+}
+
+/// Like [`simulated`], on a stack of this size.
+pub(super) fn simulated_on<T: Send, F: Future<Output = T>>(
+    stack_bytes: usize,
+    seed: u64,
+    work: impl FnOnce() -> F + Send,
+) -> T {
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime without I/O needs nothing").block_on(work())
     };
-    seeded(seed, run).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    seeded(stack_bytes, seed, run).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 const STACK_BYTES: usize = 16 << 20;
@@ -82,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_seed_fixes_what_libraries_draw_themselves() {
-        let of = |seed| seeded(seed, draw).unwrap();
+        let of = |seed| seeded(STACK_BYTES, seed, draw).unwrap();
         assert_eq!(of(1), of(1));
         assert_ne!(of(1), of(2));
     }

@@ -15,6 +15,7 @@ mod narrow;
 mod nemesis;
 pub mod network;
 pub mod overload;
+pub mod peers;
 pub mod port;
 pub mod restores;
 pub mod run;

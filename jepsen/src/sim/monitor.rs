@@ -101,7 +101,7 @@ impl Monitor {
     }
 
     /// Evaluates the invariants of states on what the honest clouds hold now.
-    fn evaluate(&self) {
+    pub fn evaluate(&self) {
         let broken = self.views().look(&self.cluster);
         broken.into_iter().for_each(|(invariant, why)| self.violated(invariant, why));
     }

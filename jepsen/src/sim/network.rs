@@ -113,6 +113,9 @@ struct Process {
 struct Wire {
     ends: Way,
     broken: Weak<CancellationToken>,
+    connection: u64,
+    /// Towards the side that dialled, and from it.
+    senders: [mpsc::WeakSender<ends::Travelling>; 2],
 }
 
 impl Network {

@@ -7,6 +7,7 @@ use super::issued::Issued;
 use super::liar::Liar;
 use super::monitor::Monitor;
 use super::nemesis::Nemesis;
+use super::peers;
 use super::port::SimPort;
 use super::sickness;
 use super::succession::Succession;
@@ -72,6 +73,9 @@ pub struct Report {
 /// Runs a seed on a thread of its own. A panic of the harness itself is passed on.
 pub fn run(options: Options) -> Report {
     let seed = options.seed;
+    if options.liar == Some(Lie::Mutate) {
+        return entropy::simulated_on(peers::STACK_BYTES, seed, move || peers::simulate(options));
+    }
     entropy::simulated(seed, move || simulate(options))
 }
 
@@ -139,7 +143,7 @@ async fn simulate(options: Options) -> Report {
     Report { seed: options.seed, history, digest, simulated, real, frames, conflicts, checks, commits, swarm }
 }
 
-fn digest(trace: &Trace, history: &[Record]) -> u64 {
+pub(super) fn digest(trace: &Trace, history: &[Record]) -> u64 {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let mut hasher = DefaultHasher::new();
     trace.digest().hash(&mut hasher);
@@ -229,7 +233,7 @@ pub(super) fn has_panicked() -> bool {
     lock(&PANICS).iter().any(|(thread, _)| *thread == me)
 }
 
-fn take_panics() -> Vec<String> {
+pub(super) fn take_panics() -> Vec<String> {
     let me = std::thread::current().id();
     let mut panics = lock(&PANICS);
     let (own, others) = std::mem::take(&mut *panics).into_iter().partition(|(thread, _)| *thread == me);

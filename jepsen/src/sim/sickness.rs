@@ -149,7 +149,13 @@ async fn keep_working(world: &World, mut well: [&str; 2], work: Work) {
 }
 
 /// Submits an event at one cloud, and returns true once the other shows it at this level.
-async fn reach(world: &World, [from, to]: [&str; 2], id: &str, payload: String, is: fn(&Seen) -> bool) -> bool {
+pub(super) async fn reach(
+    world: &World,
+    [from, to]: [&str; 2],
+    id: &str,
+    payload: String,
+    is: fn(&Seen) -> bool,
+) -> bool {
     let event = Event { confirm: Confirm::Auto, id: format!("c-{id}"), payload };
     while !matches!(world.port.submit(from, &event).await, Answer::Acknowledged { .. }) {
         sleep(POLL).await;

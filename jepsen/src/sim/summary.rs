@@ -87,7 +87,7 @@ impl Summary {
         } else {
             checker::failures(&report.history).into_iter().map(failure).collect()
         };
-        Self {
+        let summary = Self {
             seed: report.seed,
             digest: format!("{:016x}", report.digest),
             simulated_s: report.simulated.as_secs_f64(),
@@ -110,6 +110,7 @@ impl Summary {
             quiet,
             failures,
             held: judged.iter().filter(|it| it.verdict.holds()).map(|it| it.invariant.to_owned()).collect(),
-        }
+        };
+        super::peers::summarise(&report.history, summary)
     }
 }

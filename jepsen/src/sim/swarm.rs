@@ -164,9 +164,12 @@ pub enum Lie {
     FalseAccuse,
     /// Votes for two holders of one lease.
     VoteTwice,
+    /// Any field of any message changed, and then signed. A short run of its own, which checks progress before healing.
+    Mutate,
 }
 
 impl Lie {
+    /// The lies that seeds draw by themselves.
     pub const ALL: [Self; 10] = [
         Self::Twins,
         Self::Equivocate,
@@ -192,6 +195,7 @@ impl Lie {
             Self::WrongDomain => "wrong-domain",
             Self::FalseAccuse => "false-accuse",
             Self::VoteTwice => "vote-twice",
+            Self::Mutate => "mutate",
         }
     }
 

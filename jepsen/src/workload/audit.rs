@@ -114,7 +114,7 @@ pub(crate) async fn take_snapshot(world: &World, end: &End<'_>, at: &str) -> Res
     retry(end, "the clouds agree on no snapshot", answered).await
 }
 
-async fn page(world: &World, at: &str, tenant: &str, from: u64) -> Option<AuditLogPage> {
+pub(crate) async fn page(world: &World, at: &str, tenant: &str, from: u64) -> Option<AuditLogPage> {
     ask(world, at, Call::get(&["v1", "tenants", tenant, "audit", "log"]).query("from", from)).await
 }
 

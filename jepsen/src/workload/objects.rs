@@ -134,7 +134,7 @@ async fn became(world: &World, cloud: &str, change: Hash) -> Result<Option<Strin
 }
 
 /// What one cloud lists, and changes of that.
-pub(super) struct Listed<'a> {
+pub(crate) struct Listed<'a> {
     world: &'a World,
     cloud: &'a str,
     all: Value,
@@ -238,7 +238,7 @@ async fn draft(world: &World, cloud: &str, random: &mut Random) -> Option<(Hash,
 }
 
 /// The key that signs all changes.
-pub(super) fn key() -> SigningKey {
+pub(crate) fn key() -> SigningKey {
     SigningKey::from_seed(&[1; 32])
 }
 

@@ -265,7 +265,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(world: &World, at: &str, call: Call
     Some(serde_json::from_value(answer).expect("nodes answer with the types of the API"))
 }
 
-async fn home(world: &World, at: &str, queue: &str) -> Option<String> {
+pub(crate) async fn home(world: &World, at: &str, queue: &str) -> Option<String> {
     let Queues { queues, .. } = ask(world, at, Call::get(&["v1", "queues"])).await?;
     queues.into_iter().find(|it| it.name == queue).map(|it| it.home.to_string())
 }

@@ -89,7 +89,7 @@ async fn work(world: Arc<World>, at: String, number: u64) {
 }
 
 /// Where a cloud sends people. If it knows no host, that is declared.
-async fn ask(world: &World, at: &str) -> Option<(u64, BTreeSet<String>)> {
+pub(crate) async fn ask(world: &World, at: &str) -> Option<(u64, BTreeSet<String>)> {
     let routes: HostRoutes =
         serde_json::from_value(world.port.call(at, Call::get(&["v1", "routes"])).await.ok()?).ok()?;
     if let Some(host) = routes.hosts.iter().find(|host| host.host == ZONE) {

@@ -55,8 +55,8 @@ impl Shared {
     }
 }
 
-/// The requests that this cloud's leader answers for other clouds.
-pub(crate) const TOPICS: &[Topic] = &[
+// The requests that this cloud's leader answers for other clouds.
+crate::topics::topics![
     topic::<ForwardedRequest>(),
     topic::<notifications::Exchange>(),
     topic::<queues::Copies>(),

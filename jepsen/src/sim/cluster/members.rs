@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use tercet_api::members::MemberLists;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList};
+use tercet_core::mirrors::PeerLimits;
 use tercetd::config::{CloudEntry, Directory, NodeEntry};
 use tercetd::env::{Connection, PeerNetwork};
 use tercetd::members::Members;
@@ -146,7 +147,7 @@ fn listed(entry: &NodeEntry) -> ListedNode {
 }
 
 /// The network of a starting process, with the member lists that its disk holds.
-pub(super) fn network(place: &Place, network: Arc<dyn PeerNetwork>) -> Arc<dyn PeerNetwork> {
+pub(super) fn network(place: &Place, network: Arc<dyn PeerNetwork>, limits: PeerLimits) -> Arc<dyn PeerNetwork> {
     let (file, is_predecessor) = (place.membership.lists.clone(), place.membership.is_predecessor.clone());
     let saved = lock(&file).clone();
     let save = move |lists: &MemberLists| {
@@ -158,6 +159,7 @@ pub(super) fn network(place: &Place, network: Arc<dyn PeerNetwork>) -> Arc<dyn P
     };
     Arc::new(WithMembers {
         network,
+        limits,
         members: Members::new(place.directory.clone(), place.node.clone(), saved, Box::new(save)),
     })
 }
@@ -165,6 +167,7 @@ pub(super) fn network(place: &Place, network: Arc<dyn PeerNetwork>) -> Arc<dyn P
 struct WithMembers {
     network: Arc<dyn PeerNetwork>,
     members: Members,
+    limits: PeerLimits,
 }
 
 impl PeerNetwork for WithMembers {
@@ -178,6 +181,10 @@ impl PeerNetwork for WithMembers {
 
     fn accept(&self) -> BoxFuture<'_, io::Result<Connection>> {
         self.network.accept()
+    }
+
+    fn limits(&self) -> PeerLimits {
+        self.limits
     }
 
     fn members(&self) -> Option<Members> {

@@ -8,6 +8,7 @@ mod equivocate;
 mod foreign;
 mod forge;
 mod leases;
+pub(super) mod mutate;
 mod replay;
 mod retired;
 pub(super) mod tamper;
@@ -84,6 +85,7 @@ impl Liar {
         let (victim, votes) = (random.choose(&self.others()).clone(), Votes::default());
         let lying: Box<dyn Lying> = match lie {
             Lie::Twins | Lie::TwoContents | Lie::VoteTwice => unreachable!("told without changing messages"),
+            Lie::Mutate => unreachable!("it has a run of its own"),
             Lie::Equivocate => Box::new(Equivocate::new(&hands, victim.clone(), votes.clone())),
             Lie::Withhold => Box::new(withhold::Withhold::new(&mut hands, self.others())),
             Lie::Forge => Box::new(forge::Forge),

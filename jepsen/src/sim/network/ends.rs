@@ -45,6 +45,22 @@ impl Network {
         Arc::new(SeatPort { seat: seat.clone(), start, network: self.clone(), queue, gone })
     }
 
+    /// Sends a frame that the process did not send, so much later than usual. Returns `None` if the connection is full or closed.
+    pub fn inject(&self, lane: &Lane, later: Duration, frame: Bytes) -> Option<()> {
+        let due = Instant::now() + self.condition(&lane.from, &lane.to).delay + later;
+        self.sender(lane)?.try_send(Travelling { due, frame, slowed: false, held: false, dropped: None }).ok()
+    }
+
+    /// Whether the connection is open and can take a frame.
+    pub fn has_room(&self, lane: &Lane) -> bool {
+        self.sender(lane).is_some_and(|sender| sender.capacity() > 0)
+    }
+
+    fn sender(&self, lane: &Lane) -> Option<mpsc::Sender<Travelling>> {
+        let hub = self.hub();
+        hub.wires.iter().find(|wire| wire.connection == lane.connection)?.senders[usize::from(lane.dialled)].upgrade()
+    }
+
     fn open(
         &self,
         from: &Seat,
@@ -59,10 +75,11 @@ impl Network {
         hub.wires.retain(|wire| wire.broken.strong_count() > 0);
         hub.connections += 1;
         let (there, back) = Lane::pair(from, &to, hub.connections);
-        hub.wires.push(Wire { ends: (from.clone(), to.clone()), broken: Arc::downgrade(&broken) });
-        drop(hub);
         let (there_tx, there_rx) = mpsc::channel(WIRE_FRAMES);
         let (back_tx, back_rx) = mpsc::channel(WIRE_FRAMES);
+        let (connection, senders) = (there.connection, [back_tx.downgrade(), there_tx.downgrade()]);
+        hub.wires.push(Wire { ends: (from.clone(), to.clone()), broken: Arc::downgrade(&broken), connection, senders });
+        drop(hub);
         let end = |peer: &NodeId, out: &Lane, back: &Lane, tx, rx| Connection {
             peer: peer.clone(),
             sink: Box::new(Sink {
@@ -135,7 +152,7 @@ impl PeerNetwork for SeatPort {
 }
 
 /// A frame on its way.
-struct Travelling {
+pub(super) struct Travelling {
     due: Instant,
     frame: Bytes,
     /// Whether a fault made it late.
