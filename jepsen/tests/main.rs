@@ -5,6 +5,7 @@ mod commands;
 mod deletions;
 mod model;
 mod overload;
+mod peers;
 mod real;
 mod restores;
 mod sickness;

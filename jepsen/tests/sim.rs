@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
 
-fn jepsen(args: &[&str]) -> (bool, String, String) {
+pub fn jepsen(args: &[&str]) -> (bool, String, String) {
     let folder = tempfile::tempdir().expect("the temporary folder is writable");
     let output = Command::new(env!("CARGO_BIN_EXE_jepsen")).args(args).current_dir(folder.path()).output();
     let output = output.expect("the program of this package runs");

@@ -16,6 +16,11 @@ use tokio::process::{Child, Command};
 const MAX_FOUND_CHARS: usize = 160;
 /// What our own commands exit with if something does not hold.
 const BROKEN: i32 = 1;
+/// The bugs that only the campaign of `--liar mutate` can reach.
+const OF_PEERS: [&str; 5] =
+    ["CopiesRecurse", "LongNotesAdmitted", "MissingListShared", "TailDropped", "WriterBelieved"];
+/// Its seeds are short, so it runs this many for each seed of the usual campaign.
+const PEER_SEEDS_PER_SEED: u64 = 10;
 
 /// Built once, run many times.
 pub struct Programs {
@@ -97,12 +102,29 @@ impl Programs {
         Ok((Work::Model { states, red }, ended.found(why, limit)?))
     }
 
-    /// `jepsen sim`: every seed, also after one has failed.
+    /// `jepsen sim`, with the campaign that can reach this bug. Without a bug, both campaigns must pass.
     pub(super) async fn sim(&self, mutant: Option<Mutant>, effort: &Effort) -> Result<(Work, Option<String>)> {
-        let (seeds, time) = (format!("0..{}", effort.seeds), &effort.sim_time);
+        if mutant.is_none_or(|mutant| !OF_PEERS.contains(&mutant.name())) {
+            let usual = self.campaign(mutant, effort, effort.seeds, &[]).await?;
+            if mutant.is_some() || usual.1.is_some() {
+                return Ok(usual);
+            }
+        }
+        self.campaign(mutant, effort, effort.seeds * PEER_SEEDS_PER_SEED, &["--liar", "mutate"]).await
+    }
+
+    /// Runs every seed, also after one has failed.
+    async fn campaign(
+        &self,
+        mutant: Option<Mutant>,
+        effort: &Effort,
+        seeds: u64,
+        more: &[&str],
+    ) -> Result<(Work, Option<String>)> {
+        let (seeds, time) = (format!("0..{seeds}"), &effort.sim_time);
         let histories = format!("target/jepsen/mutants/{}", mutant.map_or("none", Mutant::name));
         let args = ["sim", "--seeds", &seeds, "--sim-time", time, "--threads", "1", "--out", &histories, "-o", "json"];
-        let ended = self.jepsen(&args, mutant, effort.limit).await?;
+        let ended = self.jepsen(&[&args, more].concat(), mutant, effort.limit).await?;
         let told = serde_json::from_str::<Value>(&ended.stdout).unwrap_or_default();
         let work = Work::Seeds { run: told["seeds"].as_u64().unwrap_or(0), broken: broken_seeds(&told) };
         Ok((work, ended.found_broken(effort.limit)?))

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 const INVARIANT: &str = "the healthy clouds stay within their budgets";
 const LOOK: Duration = Duration::from_secs(1);
 /// The chunks that a cloud may have admitted and not yet applied when a budget runs out.
-const WINDOW_CHUNKS: u64 = 16;
+const WINDOW_CHUNKS: u64 = 4;
 /// After so many looks, the chunks that were admitted before a conviction are applied.
 const LOOKS_AFTER_CONVICTION: usize = 3;
 
