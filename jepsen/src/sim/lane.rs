@@ -140,7 +140,7 @@ fn reply(message: &Reply) -> String {
             chunk.cloud,
             short(&chunk.epoch),
             chunk.first_index,
-            chunk.first_index + chunk.leaves.len() as u64,
+            chunk.first_index.saturating_add(chunk.leaves.len() as u64),
             chunk.note.body.size,
             chunk.bodies.len()
         ),
