@@ -84,6 +84,9 @@ planted! {
     DomainIgnored, Core, "state-machine/src/base/wire.rs", "hashed and signed bytes do not begin with their domain";
 
     // ---- Bugs planted for mutation testing in mirrors and audits ----
+    TailDropped, Simulation, "state-machine/src/finality/mirrors/tail.rs", "the votes of an unfinished chunk count, and its checkpoint is dropped";
+    MissingListShared, Simulation, "state-machine/src/finality/mirrors/missing.rs", "one cloud's votes can fill the whole list of missing bodies";
+    LongNotesAdmitted, Simulation, "node/src/federation/admission.rs", "only a chunk's checkpoint has a limit on its size";
     AuditSkipped, Core, "state-machine/src/finality/mirrors/apply.rs", "the root is not recomputed from the leaves before it is audited";
     DoubleVoteNotLookedFor, Core, "state-machine/src/finality/mirrors/apply.rs", "a second, different vote of a cloud raises no suspicion";
     FlaggedStillAudited, Core, "state-machine/src/finality/mirrors/apply.rs", "a convicted cloud is audited on";

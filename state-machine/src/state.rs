@@ -15,6 +15,7 @@ use crate::domains::scope::Rights;
 use crate::domains::tenants;
 use crate::erasure;
 use crate::finality::ledger::{self, InMemory, Ledger, Tx};
+use crate::finality::mirrors::{PeerLimits, Reserves};
 use crate::finality::replacement::{self, REPLACED};
 use crate::finality::{epochs, events, evidence};
 use crate::parts::{Declarable, Domains, Fact};
@@ -82,6 +83,7 @@ impl State {
         }
         state.ledger.roots = replacement::load_roots(&state.ledger.genesis, records)?;
         state.ledger.replaced = REPLACED.get(records, &[])?.unwrap_or_default();
+        state.ledger.reserves = Reserves::load(records)?;
         epochs::load_signer_sets(&mut state.ledger, records)?;
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
@@ -92,12 +94,18 @@ impl State {
         Ok(state)
     }
 
+    /// Replaces the default limits between clouds. They are not stored, so this must follow each load.
+    pub fn set_limits(&mut self, limits: PeerLimits) {
+        self.ledger.limits = limits;
+    }
+
     /// The rows that persist the in-memory state. They must be flushed to disk together with the buffered writes to the
     /// key-value store and the id of the last applied Raft entry.
     pub fn hot_rows(&self) -> Vec<Row> {
         [IN_MEMORY.row(&[], &(&self.ledger.memory, &self.replies))]
             .into_iter()
             .chain(self.roots().updates().first().map(|_| REPLACED.row(&[], &self.ledger.replaced)))
+            .chain(self.ledger.reserves.flushed_row())
             .chain(self.domains.flushed_rows())
             .chain(self.ledger.unwritten_rows())
             .collect()

@@ -17,6 +17,7 @@ mod lost;
 mod merkle;
 mod notes;
 mod order;
+mod peers;
 mod placement;
 mod planted_bugs;
 mod register;

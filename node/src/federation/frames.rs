@@ -1,13 +1,14 @@
 //! The messages between two clouds. The subscriber dials and the server streams; requests and responses share the connection with log
-//! chunks. All input is untrusted: every collection is bounded, and signatures are verified afterwards. The types are public so that
+//! chunks. All input is untrusted: it passes `admission.rs`, and signatures are verified afterwards. The types are public so that
 //! fault injection can read and alter messages in transit.
 //!
 //! [`Request`] and [`Reply`] are closed: every version disconnects on a variant that it does not know. New messages are [`Extension`]s.
 
+use super::admission::{self, Admitted, Message};
 use super::queues::{Failed, ForwardedRequest, Served};
 use crate::env::{Connection, FrameSink, FrameSource};
 use bytes::{BufMut, Bytes};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 use tercet_core::codec;
@@ -34,9 +35,8 @@ const READ_AHEAD: usize = 8;
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Chunks of one subscription that may be sent and not yet acknowledged.
 pub(super) const WINDOW_CHUNKS: usize = 4;
-/// Maximum tags in one request for bodies, and maximum body bytes in its answer.
+/// Maximum tags in one request for bodies.
 pub(super) const MAX_ASKED_TAGS: usize = 512;
-pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// Maximum pieces of evidence, and maximum openings, in one answer.
 pub(super) const MAX_ASKED_EVIDENCE: usize = 16;
 pub(super) const MAX_OPENINGS: usize = 256;
@@ -50,7 +50,7 @@ pub(super) const MAX_ANNOUNCED: usize = 1024;
 /// 0.2.0 ignore it.
 pub(crate) const ASK_VERSION: u64 = u64::MAX;
 /// The first byte of an [`Extension`]. Other frames begin with the codec's version.
-const EXTENSION: u8 = 0xE0;
+pub(super) const EXTENSION: u8 = 0xE0;
 
 /// A message from the subscriber, which dialled, to the server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -240,7 +240,7 @@ impl Sender {
         }
     }
 
-    async fn send_bytes(&mut self, frame: Bytes) -> io::Result<()> {
+    pub async fn send_bytes(&mut self, frame: Bytes) -> io::Result<()> {
         match tokio::time::timeout(SEND_TIMEOUT, self.0.send(frame)).await {
             Ok(sent) => sent,
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read")),
@@ -283,13 +283,13 @@ impl Outbox {
 
 /// The receiving half: a task reads ahead, so that neither side waits for the other to read.
 pub(super) struct Receiver<T> {
-    messages: mpsc::Receiver<io::Result<Frame<T>>>,
+    messages: mpsc::Receiver<io::Result<Admitted<Frame<T>>>>,
     task: JoinHandle<()>,
 }
 
 impl<T> Receiver<T> {
     /// The next message; `None` once the peer closed. Cancel-safe.
-    pub async fn recv(&mut self) -> Option<io::Result<Frame<T>>> {
+    pub async fn recv(&mut self) -> Option<io::Result<Admitted<Frame<T>>>> {
         self.messages.recv().await
     }
 }
@@ -301,31 +301,21 @@ impl<T> Drop for Receiver<T> {
 }
 
 /// Splits a connection into its sending and receiving halves.
-pub(super) fn split<T: DeserializeOwned + Send + 'static>(connection: Connection) -> (Sender, Receiver<T>) {
+pub(super) fn split<T: Message>(connection: Connection) -> (Sender, Receiver<T>) {
     let Connection { sink, source, .. } = connection;
     let (sender, messages) = mpsc::channel(READ_AHEAD);
     let task = tokio::spawn(read_ahead(source, sender));
     (Sender(sink), Receiver { messages, task })
 }
 
-async fn read_ahead<T: DeserializeOwned + Send>(
-    mut source: Box<dyn FrameSource>,
-    out: mpsc::Sender<io::Result<Frame<T>>>,
-) {
+async fn read_ahead<T: Message>(mut source: Box<dyn FrameSource>, out: mpsc::Sender<io::Result<Admitted<Frame<T>>>>) {
     loop {
         let message = match source.recv().await {
             Ok(None) => return,
-            Ok(Some(frame)) if frame.len() > MAX_MESSAGE_BYTES => {
-                let text = format!("a message of {} bytes, at most {MAX_MESSAGE_BYTES} are allowed", frame.len());
-                Err(io::Error::new(io::ErrorKind::InvalidData, text))
-            }
-            Ok(Some(frame)) if frame.first() == Some(&EXTENSION) => match Extension::decode(&frame) {
-                Some(extension) => Ok(Frame::Extension(extension)),
+            Ok(Some(frame)) => match admission::frame(&frame).transpose() {
+                Some(admitted) => admitted.map_err(io::Error::from),
                 None => continue,
             },
-            Ok(Some(frame)) => {
-                codec::decode(&frame).map(Frame::Message).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
-            }
             Err(error) => Err(error),
         };
         let last = message.is_err();

@@ -5,8 +5,10 @@
 
 use super::Shared;
 use super::frames::{Answer, Question};
+use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::ids::CloudId;
 use tokio::time::{Instant, sleep};
 
 /// How long a peer that is not signing must keep answering before its answer counts. This is longer than the third
@@ -16,13 +18,18 @@ const VOUCH_AFTER: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn lead(shared: Arc<Shared>) {
+    // Each peer is asked by itself, so that a silent one does not keep the other from vouching.
+    join_all(shared.other_clouds().iter().map(|cloud| ask(&shared, cloud))).await;
+}
+
+async fn ask(shared: &Shared, cloud: &CloudId) {
     let mut answering_since = None;
     loop {
         sleep(PAUSE).await;
         if shared.peer_status.is_vouched_for() {
             return;
         }
-        let Some(link) = shared.peer_status.links().pop() else {
+        let Some(link) = shared.peer_status.link(cloud) else {
             answering_since = None;
             continue;
         };
@@ -32,7 +39,7 @@ pub(super) async fn lead(shared: Arc<Shared>) {
             continue;
         };
         // The peer may have received more of this cloud's log from the third cloud since its greeting.
-        shared.peer_status.shown(&shared, &link.cloud, held.map(|note| *note).as_slice());
+        shared.peer_status.shown(shared, &link.cloud, held.map(|note| *note).as_slice());
         if asked >= *answering_since.get_or_insert_with(Instant::now) + VOUCH_AFTER {
             shared.peer_status.update(&link.cloud, |peer| peer.vouches = true);
         }

@@ -32,8 +32,9 @@ pub(super) fn start_with_latest(shared: &Arc<Shared>, cloud: CloudId, link: Link
 
 fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link: Link) {
     let flagged = shared.replica.read(|view| Ok(view.state.is_flagged(&cloud))).unwrap_or(true);
-    // Each cloud is investigated at most once at a time, and a convicted cloud not at all.
-    if flagged || !lock(&shared.peer_status.hunts).insert(cloud.clone()) {
+    // Each peer is asked about a cloud once at a time, so that a slow liar delays no other investigation.
+    let key = (cloud.clone(), link.cloud.clone());
+    if flagged || !lock(&shared.peer_status.hunts).insert(key.clone()) {
         return;
     }
     Stats::add(&shared.peer_status.stats.hunts);
@@ -53,7 +54,7 @@ fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link:
                 tracing::warn!(%cloud, "the search for a fork took too long");
             },
         }
-        lock(&task.peer_status.hunts).remove(&cloud);
+        lock(&task.peer_status.hunts).remove(&key);
     });
 }
 
@@ -72,26 +73,27 @@ async fn hunt(
         },
     };
     let (ours, head, opening) = shared.replica.read(|view| {
-        Ok((view.state.note(cloud).cloned(), view.state.head(cloud), view.state.signers_of(&theirs).cloned()))
+        let ours = [view.state.note(cloud).cloned(), view.state.longest_note(view.records, cloud)?];
+        Ok((
+            Vec::from_iter(ours.into_iter().flatten()),
+            view.state.head(cloud),
+            view.state.signers_of(&theirs).cloned(),
+        ))
     })?;
-    let (Some(ours), Some(head), Some(opening)) = (ours, head, opening) else { return Ok(None) };
-    let same_log = ours.body.origin == theirs.body.origin && ours.body.origin.cloud == *cloud;
+    let (Some(longest), Some(head), Some(opening)) = (ours.last(), head, opening) else { return Ok(None) };
+    let same_log = longest.body.origin == theirs.body.origin;
     if !same_log || theirs.verify(&shared.fed, &opening).is_err() {
         return Ok(None);
     }
-    if ours.body.size == theirs.body.size {
+    if let Some(ours) = ours.iter().find(|ours| ours.body.size == theirs.body.size) {
         let forked = ours.body.root != theirs.body.root;
-        return Ok(forked.then(|| Evidence::fork_at_size(ours, theirs)));
+        return Ok(forked.then(|| Evidence::fork_at_size(ours.clone(), theirs)));
     }
-    // Inclusion proofs under the local note need all the leaves that it covers.
-    if head.size < ours.body.size {
-        return Ok(None);
-    }
-    let common = ours.body.size.min(theirs.body.size);
+    let common = longest.body.size.min(head.size).min(theirs.body.size);
     let Some(index) = first_difference(shared, cloud, common, link).await? else {
         return Ok(None);
     };
-    tracing::warn!(%cloud, index, "its log forks; it is being proven");
+    let Some(ours) = ours.into_iter().find(|ours| index < ours.body.size) else { return Ok(None) };
     let mine = shared.replica.read(|view| {
         let leaf = view.state.leaf(view.records, cloud, index)?;
         Ok(leaf.zip(view.state.proof(view.records, cloud, index, ours.body.size)?))
@@ -101,6 +103,7 @@ async fn hunt(
     else {
         return Ok(None);
     };
+    tracing::warn!(%cloud, index, "its log forks; it is being proven");
     let here = Statement { note: ours, index, leaf, proof };
     let there = Statement { note: theirs, index, leaf: their_leaf, proof: their_proof };
     Ok(Some(Evidence::fork_at_index(here, there)))
@@ -122,14 +125,15 @@ async fn first_difference(shared: &Shared, cloud: &CloudId, common: u64, link: &
             None => return Ok(None),
         }
     }
-    Ok(Some(differs - 1))
+    Ok(differs.checked_sub(1))
 }
 
-/// Whether both sides have the same root at a size; `None` if either side does not know its root.
+/// Whether both sides have the same root at a size; `None` without an answer. A peer that holds only a part of
+/// the leaves under its checkpoint differs beyond them.
 async fn agree(shared: &Shared, cloud: &CloudId, size: u64, link: &Link) -> Result<Option<bool>, Broken> {
     let mine: Option<Hash> = shared.replica.read(|view| view.state.root_at(view.records, cloud, size))?;
     Ok(match link.ask(Question::Root { cloud: cloud.clone(), size }).await {
-        Some(Answer::Root(theirs)) => mine.zip(theirs).map(|(mine, theirs)| mine == theirs),
+        Some(Answer::Root(theirs)) => mine.map(|mine| Some(mine) == theirs),
         _ => None,
     })
 }

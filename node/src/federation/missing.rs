@@ -13,6 +13,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(300);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The most tags that a connection is given at once. It asks for the next of them as soon as an answer arrives.
 const MAX_WANTED: usize = 16 * MAX_ASKED_TAGS;
+/// A body that was asked for this often goes behind the others, even after a retry. It may be a liar's invention.
+const FAIR_TRIES: usize = 4;
 
 #[derive(Default)]
 pub(super) struct MissingBodies {
@@ -78,7 +80,7 @@ impl MissingBodies {
             }
             let is_due = |entry: &Missing| entry.due <= now && entry.asked % clouds.len() == at;
             let mut due = Vec::from_iter(self.tags.iter_mut().filter(|(_, entry)| is_due(entry)));
-            due.sort_by_key(|(_, entry)| (entry.pause, entry.since));
+            due.sort_by_key(|(_, entry)| (entry.asked >= FAIR_TRIES, entry.pause, entry.since));
             due.truncate(MAX_WANTED);
             let (tags, (unasked, _unasked)) = (Vec::from_iter(due.iter().map(|(tag, _)| **tag)), oneshot::channel());
             if tags.is_empty() || !send(at, WantedBodies { tags, _unasked }) {

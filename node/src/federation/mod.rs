@@ -3,8 +3,10 @@
 //! the leader signs, pulls and serves; followers redirect to it. Nothing here decides a vote or a level: it proposes what it has
 //! verified, and signs what Raft has committed.
 
+pub(crate) mod admission;
 mod alerts;
 mod backup;
+mod budgets;
 pub(crate) mod candidates;
 mod contact;
 mod elsewhere;
@@ -39,6 +41,7 @@ mod testimony;
 mod tests;
 mod verify;
 mod versions;
+mod withheld;
 
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
 pub(crate) use backup::NoBackup;
@@ -157,9 +160,11 @@ impl Shared {
         let own = self.signed.borrow().as_ref().map(|note| SignedNote::clone(note));
         let others = self.replica.read(|view| {
             let clouds = view.state.genesis().clouds().filter(|cloud| **cloud != self.me);
-            Ok(clouds.filter_map(|cloud| view.state.note(cloud).cloned()).collect::<Vec<_>>())
+            clouds
+                .filter_map(|cloud| view.state.longest_note(view.records, cloud).transpose())
+                .collect::<Result<Vec<_>, _>>()
         });
-        own.into_iter().chain(others.unwrap_or_default()).collect()
+        own.into_iter().chain(others.unwrap_or_default()).filter(admission::note_fits).collect()
     }
 
     /// A random delay below `max`, so that nodes do not retry in step.

@@ -1,6 +1,7 @@
 //! Peer status: which connections to other clouds are up, what those clouds hold of this cloud's log, and whether their streams make
 //! progress. It lives in memory and decides nothing by itself.
 
+use super::budgets::Budgets;
 use super::frames::{Answer, Question};
 use super::missing::WantedBodies;
 use super::stalls::Signs;
@@ -144,8 +145,9 @@ pub(super) struct PeerStatus {
     changed: watch::Sender<u64>,
     /// Wakes when a peer answers a ping or a dial.
     pub answered: watch::Sender<()>,
-    /// The clouds that are being investigated for a fork.
-    pub hunts: Mutex<BTreeSet<CloudId>>,
+    /// The clouds that are being investigated for a fork, each with the cloud that is asked.
+    pub hunts: Mutex<BTreeSet<(CloudId, CloudId)>>,
+    pub budgets: Budgets,
     /// Whether this process has waited for the others before its first signature.
     pub guarded: AtomicBool,
     /// Whether both peers must answer, because this cloud was stopped for a long time (`long_stop.rs`).
@@ -209,6 +211,7 @@ impl PeerStatus {
             changed: watch::Sender::new(0),
             answered: watch::Sender::new(()),
             hunts: Mutex::default(),
+            budgets: Budgets::default(),
             guarded: AtomicBool::new(false),
             may_be_copy: AtomicBool::new(false),
             backup_checked: AtomicBool::new(false),

@@ -127,7 +127,7 @@ async fn greet(shared: &Shared, node: &NodeId) -> io::Result<Greeted> {
     let (fed, cloud, me) = (shared.fed, shared.me.clone(), shared.node.clone());
     sender.send(&Request::Hello { protocol: PROTOCOL, fed, cloud, node: me, notes: shared.notes() }).await?;
     let reply = tokio::time::timeout(WELCOME_TIMEOUT, receiver.recv()).await.map_err(|_| late("greet"))?;
-    match reply.ok_or_else(|| io::Error::other(format!("{node} closed the connection")))?? {
+    match reply.ok_or_else(|| io::Error::other(format!("{node} closed the connection")))??.into_inner() {
         Frame::Message(Reply::Welcome { notes, openings, evidence }) => {
             Ok(Greeted::Welcome(Welcome { notes, openings, evidence }, sender, receiver))
         }

@@ -4,14 +4,13 @@
 
 use super::missing::MissingBodies;
 use super::peer_status::Wish;
-use super::{Shared, investigate};
-use std::collections::BTreeMap;
+use super::{Shared, investigate, withheld};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
-use tercet_core::events::MAX_MISSING;
-use tercet_core::ids::{CloudId, EpochId};
+use tercet_core::ids::{CloudId, EpochId, Tag};
 use tercet_core::mirrors;
 use tercet_core::records::Broken;
 use tercet_core::transparency::Audit;
@@ -28,6 +27,8 @@ const RESTART_AFTER: Duration = Duration::from_secs(5);
 /// cannot be disproven stays disputed forever.
 const DISPUTE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_DISPUTE_PAUSE: Duration = Duration::from_secs(60);
+/// The number of missing events whose voters are looked up for the alert.
+const SAMPLED_TAGS: usize = 64;
 
 #[derive(Default)]
 struct Watch {
@@ -55,19 +56,28 @@ struct Relay {
 }
 
 pub(super) async fn run(shared: Arc<Shared>) {
+    let [one, other] = &shared.other_clouds()[..] else { return };
+    let all = futures::future::try_join3(
+        repair(&shared),
+        withheld::fetch(&shared, one, other),
+        withheld::fetch(&shared, other, one),
+    );
+    if let Err(error) = all.await {
+        tracing::error!("relaying stopped: {error}");
+    }
+}
+
+async fn repair(shared: &Arc<Shared>) -> Result<(), Broken> {
     let mut relay = Relay::default();
     let (mut applied, mut peer_status) = (shared.replica.applied(), shared.peer_status.watch());
     loop {
         applied.mark_unchanged();
         peer_status.mark_unchanged();
-        if let Err(error) = relay.check(&shared) {
-            tracing::error!("relaying stopped: {error}");
-            return;
-        }
+        relay.check(shared)?;
         tokio::time::sleep(CHECK_INTERVAL).await;
         if !relay.pending {
             tokio::select! {
-                changed = applied.changed() => if changed.is_err() { return },
+                changed = applied.changed() => if changed.is_err() { return Ok(()) },
                 _ = peer_status.changed() => {}
             }
         }
@@ -83,6 +93,22 @@ async fn work_off_backlog(shared: Arc<Shared>) {
         _ = shared.replica.propose(None, ingest) => {}
         () = shared.stop.cancelled() => {}
     }
+}
+
+/// The text of the alert about `stuck` bodies. It names a cloud if the first of the `missing` events have only its votes.
+fn missing_advice(shared: &Shared, missing: &[Tag], stuck: usize) -> Result<String, Broken> {
+    let mut voters = BTreeSet::new();
+    for tag in missing.iter().take(SAMPLED_TAGS) {
+        let record = shared.replica.read(|view| view.state.record_of(view.records, tag))?;
+        voters.extend(record.into_iter().flat_map(|record| record.votes).map(|vote| vote.cloud));
+    }
+    let suspect = voters.first().filter(|cloud| voters.len() == 1 && **cloud != shared.me);
+    let advice = suspect.map(|cloud| format!(". If they do, and cloud {cloud} is running, it votes alone on events that it does not supply; see docs/replacing.md"));
+    Ok(format!(
+        "other clouds voted on {stuck} events whose bodies this cloud cannot get or accept; check that every cloud has the \
+         same tenants and tenant keys{}",
+        advice.unwrap_or_default()
+    ))
 }
 
 impl Relay {
@@ -141,9 +167,10 @@ impl Relay {
             watch.detour = Some((now, link.cloud));
         }
 
+        // The third cloud's audit may be a lie, so the pause between restarts grows.
         let quiet = waited >= RESTART_AFTER
             && progress.is_none_or(|at| now - at >= RESTART_AFTER)
-            && watch.restarted.is_none_or(|at| now - at >= RESTART_AFTER);
+            && watch.restarted.is_none_or(|at| now - at >= RESTART_AFTER.max(waited / 2));
         if let Some(link) = link.filter(|_| quiet && behind && !misfit) {
             watch.restarted = Some(now);
             link.wish(Wish::Restart);
@@ -187,19 +214,14 @@ impl Relay {
     fn request_missing_bodies(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         let now = Instant::now();
         let (missing, has_backlog) =
-            shared.replica.read(|view| Ok((view.state.missing_bodies(MAX_MISSING), view.state.has_backlog())))?;
+            shared.replica.read(|view| Ok((view.state.missing_bodies(usize::MAX), view.state.has_backlog())))?;
         if has_backlog && self.backlog_task.as_ref().is_none_or(JoinHandle::is_finished) {
             self.backlog_task = Some(shared.tasks.spawn(work_off_backlog(shared.clone())));
         }
         self.pending |= has_backlog || !missing.is_empty();
         self.missing.update(&missing, now);
         let stuck = self.missing.stuck();
-        let message = (stuck > 0).then(|| {
-            format!(
-                "other clouds voted on {stuck} events whose bodies this cloud cannot get or accept; check that every cloud has the \
-                 same tenants and tenant keys"
-            )
-        });
+        let message = (stuck > 0).then(|| missing_advice(shared, &missing, stuck)).transpose()?;
         shared.replica.local_alerts().while_leading().set("events", "missing-bodies", Severity::Medium, message);
         if missing.is_empty() {
             return Ok(());

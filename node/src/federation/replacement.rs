@@ -1,6 +1,7 @@
 //! The leader's part in replacing a root key or a cloud. Root updates spread with the member lists (`members/gossip.rs`),
 //! and the leader commits them. It then fetches the leaves of a replaced cloud that this cloud lacks.
 
+use super::admission::{self, Refused};
 use super::peer_status::{Rival, Wish};
 use super::requests::CloudRequest;
 use super::versions::all_know;
@@ -15,7 +16,7 @@ use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
 use tercet_core::roots::RootUpdate;
 use tercet_core::rules::ROOT_UPDATES_SINCE;
-use tercet_core::transparency::{Predecessor, SignedNote};
+use tercet_core::transparency::{MAX_PATH, Predecessor, SignedNote};
 use tokio::time::sleep;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -135,7 +136,7 @@ async fn fetch_chunk(shared: &Shared, head: &Predecessor) -> Result<bool, Broken
             };
             match commit(shared, epochs::Command::StoreRetired(chunk)).await {
                 Some(true) => {
-                    for note in notes.into_iter().take(MAX_NOTES) {
+                    for note in notes {
                         testimony::keep(shared, note).await;
                     }
                     return Ok(true);
@@ -163,11 +164,26 @@ impl CloudRequest for FetchRetired {
     const TOPIC: &'static str = "epochs/retired-chunk";
     type Answer = Option<(Box<RetiredChunk>, Vec<SignedNote>)>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        let Some((chunk, notes)) = answer else { return Ok(()) };
+        admission::keep(notes, MAX_NOTES, admission::note_fits);
+        admission::require(chunk.consistency.len() <= MAX_PATH, "the proof of a chunk is too long")
+    }
+
     async fn answer(self, shared: &Shared, _: &CloudId) -> Self::Answer {
         let answer = shared.replica.read(|view| {
             let Some(chunk) = view.state.retired_chunk(view.records, &self.head, self.from)? else { return Ok(None) };
             let is_last = self.from + chunk.leaves.len() as u64 == self.head.size;
-            let notes = view.state.notes_in(&self.head.epoch).filter(|_| is_last).cloned().collect();
+            let notes = view
+                .state
+                .notes_in(&self.head.epoch)
+                .filter(|it| is_last && admission::note_fits(it))
+                .cloned()
+                .collect();
             Ok(Some((Box::new(chunk), notes)))
         });
         answer.ok().flatten()

@@ -3,6 +3,7 @@
 //! They share the log streams, as [`Extension`] frames. A node that lacks a topic says so and keeps the connection. Nodes up to 0.2.0
 //! disconnect on such a frame, so none is sent before the other side has announced its version (`versions.rs`).
 
+use super::admission::{self, Refused};
 use super::frames::{Answer, Extension, Question};
 use super::peer_status::{Link, Wish};
 use super::versions::UNANNOUNCED;
@@ -26,6 +27,16 @@ pub(crate) trait CloudRequest: Serialize + DeserializeOwned + Send + 'static {
     /// Names the request and its encoding on the wire. A new encoding needs a new topic.
     const TOPIC: &'static str;
     type Answer: Serialize + DeserializeOwned + Send;
+
+    /// Refuses a request that no correct cloud sends, or removes such parts. It runs before [`Self::answer`].
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// Does the same for an answer, before the caller gets it.
+    fn admit_answer(_: &mut Self::Answer) -> Result<(), Refused> {
+        Ok(())
+    }
 
     /// Runs on the other cloud's leader, concurrently with other requests. TLS has authenticated `from`, which may be convicted.
     fn answer(self, shared: &Shared, from: &CloudId) -> impl Future<Output = Self::Answer> + Send;
@@ -56,7 +67,7 @@ fn decode_and_answer<'a, R: CloudRequest>(
     body: Bytes,
 ) -> BoxFuture<'a, Option<Bytes>> {
     Box::pin(async move {
-        let request: R = codec::decode(&body).ok()?;
+        let request = admission::decode(&body, R::admit).ok()?.into_inner();
         drop(body);
         let answer = request.answer(shared, from).await;
         Some(codec::encode(&answer).into())
@@ -80,7 +91,7 @@ impl Link {
         let (body, (answer, answered)) = (codec::encode(&request).into(), oneshot::channel());
         drop(request);
         self.wishes.send(Wish::Request { topic: R::TOPIC, body, answer }).await.ok()?;
-        codec::decode(&answered.await.ok()??).ok()
+        Some(admission::decode(&answered.await.ok()??, R::admit_answer).ok()?.into_inner())
     }
 }
 

@@ -6,6 +6,8 @@
 //!   loss, only the restored cloud has its own old log.
 
 use super::Shared;
+use super::admission::{self, Refused};
+use super::frames::MAX_OPENINGS;
 use super::requests::CloudRequest;
 use super::verify::{Checked, Verifier};
 use futures::future::join_all;
@@ -99,6 +101,14 @@ impl CloudRequest for Continuations {
     const TOPIC: &'static str = "epochs/continuations";
     type Answer = Option<Vec<Continuation>>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        admission::require(answer.as_ref().is_none_or(|all| all.len() <= MAX_OPENINGS), "too many epochs")
+    }
+
     async fn answer(self, shared: &Shared, _: &CloudId) -> Self::Answer {
         shared.replica.linearize().await.ok()?;
         shared.replica.read(|view| view.state.continuations(view.records)).ok()
@@ -116,10 +126,18 @@ impl CloudRequest for ClosedChunk {
     const TOPIC: &'static str = "epochs/closed-chunk";
     type Answer = Option<Box<LogChunk>>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        answer.as_deref().map_or(Ok(()), admission::check_chunk)
+    }
+
     async fn answer(self, shared: &Shared, _: &CloudId) -> Self::Answer {
-        let chunk = shared.replica.read(|view| {
-            let note = view.state.note_in(&shared.me, &self.epoch).filter(|_| !view.state.is_recovering());
-            note.map_or(Ok(None), |note| view.state.log_chunk(view.records, &shared.me, self.from, note))
+        let chunk = shared.replica.read(|view| match view.state.is_recovering() {
+            true => Ok(None),
+            false => view.state.mirror_chunk(view.records, &shared.me, &self.epoch, self.from),
         });
         chunk.ok().flatten().map(Box::new)
     }
@@ -132,7 +150,7 @@ async fn fetch_closed_epochs(shared: &Shared, cloud: &CloudId) -> Result<(), Bro
             Ok(epoch.map(|epoch| (epoch, view.state.log_size(cloud, &epoch).unwrap_or(0))))
         })
     };
-    let (mut applied, mut delay, mut verifier) = (shared.replica.applied(), FETCH_DELAY, Verifier::new());
+    let (mut applied, mut delay, mut verifier) = (shared.replica.applied(), FETCH_DELAY, Verifier::new(cloud.clone()));
     loop {
         applied.mark_unchanged();
         let before = missing()?;

@@ -2,9 +2,10 @@
 //! with it. Each subscription has its own cursor and a small window of unacknowledged chunks, so a slow receiver slows only itself. An
 //! idle stream sends nothing.
 
+use super::admission::{self, Admitted, MAX_STRAYS};
 use super::frames::{
-    ASK_VERSION, Answer, Extension, Frame, MAX_ANNOUNCED, MAX_ANSWER_BYTES, MAX_ASKED_EVIDENCE, MAX_ASKED_TAGS,
-    MAX_TRUSTED_KEYS, PROTOCOL, Question, Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
+    ASK_VERSION, Answer, Extension, Frame, MAX_ANNOUNCED, MAX_TRUSTED_KEYS, PROTOCOL, Question, Receiver, Reply,
+    Request, Sender, WINDOW_CHUNKS, split,
 };
 use super::peer_status::Stats;
 use super::requests::{MAX_REQUESTS, respond};
@@ -12,6 +13,7 @@ use super::{Shared, epochs};
 use crate::env::Connection;
 use crate::mutex::lock;
 use crate::raft::{Leadership, Waits};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use tercet_core::register::RULES;
 use tercet_core::rules::WAITS_SINCE;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +38,8 @@ use tokio_util::sync::CancellationToken;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if its subscriber acknowledges no outstanding chunk for this long.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most bytes of domains' requests, and of their unsent answers, that one connection holds. Further ones are dropped.
+const MAX_HELD_BYTES: usize = 256 << 20;
 
 /// Takes over a connection that a node of another cloud opened.
 pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
@@ -50,7 +55,8 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
     }
     let (sender, receiver) = split(connection);
     let (subscriptions, answers) = Default::default();
-    let mut stream = Stream { shared: &shared, cloud, sender, subscriptions, unanswered: None, answers };
+    let room = Arc::new(Semaphore::new(MAX_HELD_BYTES));
+    let mut stream = Stream { shared: &shared, cloud, sender, subscriptions, unanswered: None, answers, room };
     let ended = tokio::select! {
         biased;
         () = replaced.cancelled() => Err(io::Error::other("the peer opened another connection")),
@@ -73,7 +79,7 @@ pub(super) struct Subscription {
     /// The note that the stream is catching up to. Later notes wait until it is reached, because the receiver audits
     /// only when a chunk ends at its note. Otherwise a log that grows faster than it is read would never be audited.
     towards: Option<SignedNote>,
-    /// The note last sent, once the stream reached its size.
+    /// The note last sent.
     sent: Option<SignedNote>,
 }
 
@@ -85,7 +91,7 @@ impl Subscription {
     pub fn sends(&mut self, chunk: &LogChunk) {
         self.next = chunk.first_index + chunk.leaves.len() as u64;
         let arrived = self.next == chunk.note.body.size;
-        self.sent = arrived.then(|| chunk.note.clone());
+        self.sent = Some(chunk.note.clone());
         self.towards = (!arrived).then(|| chunk.note.clone());
         self.unacknowledged += 1;
     }
@@ -99,7 +105,9 @@ struct Stream<'a> {
     /// The start of the current wait for an acknowledgement; `None` while no chunk is outstanding.
     unanswered: Option<Instant>,
     /// Requests that domains are answering.
-    answers: JoinSet<Result<Frame<Reply>, Broken>>,
+    answers: JoinSet<Result<Option<(Bytes, OwnedSemaphorePermit)>, Broken>>,
+    /// What is left of [`MAX_HELD_BYTES`].
+    room: Arc<Semaphore>,
 }
 
 impl Stream<'_> {
@@ -110,7 +118,8 @@ impl Stream<'_> {
         let mut signed = shared.signed.subscribe();
         let mut leadership = shared.replica.leadership();
         let (mut own_waits, mut has_reported) = (shared.replica.waits(), false);
-        match tokio::time::timeout(HELLO_TIMEOUT, requests.recv()).await {
+        let first = async { Some(requests.recv().await?.map(Admitted::into_inner)) };
+        match tokio::time::timeout(HELLO_TIMEOUT, first).await {
             Ok(Some(Ok(Frame::Message(Request::Hello { protocol: PROTOCOL, fed, cloud, node, notes }))))
                 if fed == shared.fed && cloud == self.cloud && node == *peer =>
             {
@@ -149,7 +158,7 @@ impl Stream<'_> {
                 }
                 request = requests.recv() => match request {
                     None => return Ok(()),
-                    Some(frame) => match frame? {
+                    Some(frame) => match frame?.into_inner() {
                         Frame::Message(request) => self.handle(request).await?,
                         Frame::Extension(extension) => self.handle_extension(extension),
                     },
@@ -164,7 +173,9 @@ impl Stream<'_> {
                     Err(RecvError::Closed) => return Ok(()),
                 },
                 Some(answered) = self.answers.join_next() => {
-                    self.sender.send_frame(&answered?.map_err(io::Error::other)?).await?;
+                    if let Some((frame, _held)) = answered?.map_err(io::Error::other)? {
+                        self.sender.send_bytes(frame).await?;
+                    }
                 }
             }
         }
@@ -246,8 +257,8 @@ impl Stream<'_> {
             }
             Request::Ask { id, question } if question.is_for_domain() => {
                 let (shared, from) = (self.shared.clone(), self.cloud.clone());
-                self.answer_later(async move {
-                    Ok(Frame::Message(Reply::Answer { id, answer: answer(&shared, &from, question).await? }))
+                self.answer_later(codec::encode(&question).len(), async move {
+                    Ok(codec::encode(&Reply::Answer { id, answer: answer(&shared, &from, question).await? }).into())
                 });
             }
             Request::Ask { id, question } => {
@@ -261,15 +272,23 @@ impl Stream<'_> {
     fn handle_extension(&mut self, extension: Extension) {
         if let Extension::Request { id, topic, body } = extension {
             let (shared, from) = (self.shared.clone(), self.cloud.clone());
-            self.answer_later(async move { Ok(Frame::Extension(respond(&shared, &from, id, &topic, body).await)) });
+            self.answer_later(body.len(), async move { Ok(respond(&shared, &from, id, &topic, body).await.encode()) });
         }
     }
 
-    fn answer_later(&mut self, answer: impl Future<Output = Result<Frame<Reply>, Broken>> + Send + 'static) {
+    fn answer_later(&mut self, bytes: usize, answer: impl Future<Output = Result<Bytes, Broken>> + Send + 'static) {
+        let room = self.room.clone();
+        let hold = move |bytes: usize| room.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok();
         // The limit is twice what a cloud may have in flight, because it may have abandoned some requests. Further
         // requests get no answer.
-        if self.answers.len() < 2 * MAX_REQUESTS {
-            self.answers.spawn(answer);
+        if self.answers.len() < 2 * MAX_REQUESTS
+            && let Some(request) = hold(bytes)
+        {
+            self.answers.spawn(async move {
+                let frame = answer.await?;
+                drop(request);
+                Ok(hold(frame.len()).map(|held| (frame, held)))
+            });
         }
     }
 
@@ -305,33 +324,42 @@ pub(super) fn next_chunk(
         if shared.is_unchecked_backup(view.state) {
             return Ok(None);
         }
-        let mirrored = || view.state.note_in(cloud, &subscription.epoch);
-        let latest = || if *cloud == shared.me { own } else { mirrored() };
-        let note = subscription.towards.as_ref().or_else(latest);
-        let Some(note) = note.filter(|note| note.body.origin.epoch == subscription.epoch) else { return Ok(None) };
-        let stale = note.body.size < subscription.next;
-        let nothing_new = note.body.size == subscription.next && subscription.sent.as_ref() == Some(note);
-        if stale || nothing_new {
-            return Ok(None);
+        let Subscription { epoch, next, towards, sent, .. } = subscription;
+        let (latest, tail) = match *cloud == shared.me {
+            true => (own, None),
+            false => (view.state.note_in(cloud, epoch), view.state.tail_note(view.records, cloud, epoch)?),
+        };
+        for note in [towards.as_ref(), latest, tail.as_ref()].into_iter().flatten() {
+            let is_sent = sent.as_ref() == Some(note);
+            if note.body.origin.epoch != *epoch || (is_sent && note.body.size == *next) || !admission::note_fits(note) {
+                continue;
+            }
+            // A tail's checkpoint goes without leaves to a subscriber whose tail is as long, because the two may differ.
+            let is_news = !is_sent && (note.body.size == *next || latest.is_none_or(|it| it.body.size < *next));
+            let chunk = view.state.log_chunk(view.records, cloud, *next, note)?;
+            if let Some(chunk) = chunk.filter(|chunk| is_news || !chunk.leaves.is_empty()) {
+                return Ok(Some(chunk));
+            }
         }
-        let chunk = view.state.log_chunk(view.records, cloud, subscription.next, note)?;
-        // A chunk that does not advance the stream would be sent again forever.
-        let moves = |chunk: &LogChunk| !chunk.leaves.is_empty() || note.body.size == subscription.next;
-        Ok(chunk.filter(moves))
+        Ok(None)
     })
 }
 
 async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer, Broken> {
-    let replica = &shared.replica;
+    let (replica, most) = (&shared.replica, shared.env.network.limits().answer_bytes);
     Ok(match question {
         Question::Bodies(ref tags) => {
             let held = |tag| replica.read(|view| view.state.bodies(view.records, std::slice::from_ref(tag)));
-            Answer::Bodies(fitting(tags, held, PackedBody::size)?)
+            Answer::Bodies(fitting(tags, most, held, PackedBody::size)?)
         }
         Question::Evidence(ids) => {
-            let held = replica.read(|view| view.state.evidence(view.records))?;
-            let wanted = held.into_iter().filter(|evidence| ids.contains(&evidence.id()));
-            Answer::Evidence(wanted.take(MAX_ASKED_EVIDENCE).collect())
+            let mut found = Vec::new();
+            for id in &ids {
+                found.extend(
+                    replica.read(|view| view.state.find_evidence(view.records, id))?.filter(admission::evidence_fits),
+                );
+            }
+            Answer::Evidence(found)
         }
         Question::Openings => {
             let known = replica.read(|view| Ok(view.state.trusted_keys()))?;
@@ -341,7 +369,9 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
         Question::Note(cloud) if cloud == *from && shared.peer_status.is_outdated(shared)? => Answer::Outdated,
         Question::Note(ref cloud) => Answer::Note(match *cloud == shared.me {
             true => shared.signed.borrow().as_ref().map(|note| Box::new(SignedNote::clone(note))),
-            false => replica.read(|view| Ok(view.state.note(cloud).cloned().map(Box::new)))?,
+            false if cloud == from => replica.read(|view| view.state.longest_note(view.records, cloud))?.map(Box::new),
+            false => replica
+                .read(|view| Ok(view.state.note(cloud).filter(|it| admission::note_fits(it)).cloned().map(Box::new)))?,
         }),
         Question::Root { ref cloud, size } => {
             Answer::Root(replica.read(|view| view.state.root_at(view.records, cloud, size))?)
@@ -353,12 +383,17 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
         })?),
         Question::Testimony(ref tags) => replica.read(|view| {
             // A request for a single event may be for a certificate, which can need all of its proofs.
-            let held = |tag| match tags.len() {
-                1 => view.state.full_testimony(view.records, tag),
-                _ => view.state.testimony(view.records, std::slice::from_ref(tag)),
+            let held = |tag| {
+                let mut statements = match tags.len() {
+                    1 => view.state.full_testimony(view.records, tag)?,
+                    _ => view.state.testimony(view.records, std::slice::from_ref(tag))?,
+                };
+                admission::keep(&mut statements, MAX_STRAYS, admission::statement_fits);
+                Ok(statements)
             };
-            let statements = fitting(tags, held, |statement| codec::encode(statement).len())?;
-            let strays = view.state.stray_notes().into_iter().map(|chunk| chunk.note).collect();
+            let statements = fitting(tags, most, held, |statement| codec::encode(statement).len())?;
+            let mut strays = view.state.stray_notes().into_iter().map(|chunk| chunk.note).collect();
+            admission::keep(&mut strays, MAX_STRAYS, admission::note_fits);
             Ok(Answer::Testimony { statements, strays })
         })?,
         other => {
@@ -371,15 +406,16 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
 /// Collects the items for these tags until the answer is full. The peer asks again for the rest.
 fn fitting<'t, T>(
     tags: &'t [Tag],
+    most_bytes: usize,
     held: impl Fn(&'t Tag) -> Result<Vec<T>, Broken>,
     size: impl Fn(&T) -> usize,
 ) -> Result<Vec<T>, Broken> {
     let (mut found, mut bytes) = (Vec::new(), 0);
-    for tag in tags.iter().take(MAX_ASKED_TAGS) {
+    for tag in tags {
         let held = held(tag)?;
         bytes += held.iter().map(&size).sum::<usize>();
         found.extend(held);
-        if bytes >= MAX_ANSWER_BYTES {
+        if bytes >= most_bytes {
             break;
         }
     }

@@ -2,11 +2,13 @@
 //! them mirrors, and its notes that match no mirror. They then have the same facts and compute the same levels.
 
 use super::Shared;
+use super::admission::evidence_fits;
 use super::frames::{Answer, MAX_ASKED_TAGS, Question};
 use super::peer_status::Link;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
 use tercet_core::evidence::{self, Statement};
 use tercet_core::ids::{EpochId, Hash, Tag};
@@ -22,9 +24,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// A convicted cloud can go on sending its audits to one honest cloud alone. The other asks for those notes this often.
 const NOTES_PAUSE: Duration = Duration::from_secs(5);
-/// Maximum statements and notes accepted from one answer.
-const MAX_STATEMENTS: usize = 2 * MAX_ASKED_TAGS;
-const MAX_STRAYS: usize = 64;
 /// The maximum size of a [`Stored`] set. A full set is cleared.
 const MAX_STORED: usize = 16 * MAX_TESTIMONY;
 
@@ -54,6 +53,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
             }
             continue;
         }
+        if convictions != asked.0 {
+            check_evidence(&shared);
+        }
         if (convictions, &wanted) != (asked.0, &asked.1) {
             (due, pause) = (due.min(Instant::now() + PAUSE), PAUSE);
             asked = (convictions, wanted.clone());
@@ -77,20 +79,41 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-pub(super) async fn ask(shared: &Shared, link: &Link, tags: Vec<Tag>, stored: &mut Stored) {
+pub(super) async fn ask(shared: &Shared, link: &Link, mut tags: Vec<Tag>, stored: &mut Stored) {
     if stored.len() >= MAX_STORED {
         stored.clear();
     }
-    let (statements, strays) = answer(shared, link, tags).await;
-    for statement in statements.into_iter().take(MAX_STATEMENTS) {
-        let key = (statement.note.body.origin.epoch, statement.note.body.root, statement.index);
-        if !stored.contains(&key) && testify(shared, statement).await {
-            stored.insert(key);
+    loop {
+        let (statements, strays) = answer(shared, link, tags.clone()).await;
+        let last = statements.last().and_then(|statement| statement.leaf.tag());
+        for statement in statements {
+            let key = (statement.note.body.origin.epoch, statement.note.body.root, statement.index);
+            if !stored.contains(&key) && testify(shared, statement).await {
+                stored.insert(key);
+            }
+        }
+        for note in strays {
+            keep(shared, note).await;
+        }
+        // The answer may have been full.
+        match tags.iter().position(|tag| Some(*tag) == last) {
+            Some(at) if at + 1 < tags.len() => tags = tags.split_off(at + 1),
+            _ => return,
         }
     }
-    for note in strays.into_iter().take(MAX_STRAYS) {
-        keep(shared, note).await;
-    }
+}
+
+/// Raises an alert if a conviction rests only on evidence that no other cloud admits. Releases before 0.4.0 stored such
+/// evidence. The clouds then disagree on the votes that a cut may count.
+fn check_evidence(shared: &Shared) {
+    let all = shared.replica.read(|view| view.state.evidence(view.records)).unwrap_or_default();
+    let (fitting, long): (Vec<_>, Vec<_>) = all.iter().partition(|evidence| evidence_fits(evidence));
+    let message = long.iter().find(|it| fitting.iter().all(|other| other.epochs() != it.epochs())).map(|evidence| {
+let (me, liar) = (&shared.me, &evidence.cloud);
+format!("cloud {me} holds evidence against cloud {liar} that is too large to pass on, so cuts of the audit log may stop; \
+             replace {liar} (docs/replacing.md), and then renew {me} without a backup (docs/operating.md)")
+});
+    shared.replica.local_alerts().while_leading().set("evidence", "too-large", Severity::High, message);
 }
 
 /// Fetches the peers' notes that match no mirror, and returns them. Only those not in `seen` are proposed, so that a
@@ -98,7 +121,7 @@ pub(super) async fn ask(shared: &Shared, link: &Link, tags: Vec<Tag>, stored: &m
 async fn ask_for_notes(shared: &Shared, seen: &[SignedNote]) -> Vec<SignedNote> {
     let mut notes = Vec::new();
     for link in shared.peer_status.links() {
-        notes.extend(answer(shared, &link, Vec::new()).await.1.into_iter().take(MAX_STRAYS));
+        notes.extend(answer(shared, &link, Vec::new()).await.1);
     }
     for note in notes.iter().filter(|note| !seen.contains(note)) {
         keep(shared, note.clone()).await;
@@ -126,28 +149,18 @@ async fn testify(shared: &Shared, statement: Statement) -> bool {
 }
 
 /// Stores a signed note that matches no local mirror. Once its cloud is convicted, the note's audits of the other logs
-/// count.
-pub(super) async fn keep(shared: &Shared, note: SignedNote) {
-    let (cloud, epoch) = (note.body.origin.cloud.clone(), note.body.origin.epoch);
+/// count. A note that does match is audited. Returns whether it was committed.
+pub(super) async fn keep(shared: &Shared, note: SignedNote) -> bool {
     let known = shared.replica.read(|view| {
         let held = view.state.stray_notes().into_iter().any(|chunk| chunk.note.body == note.body);
         Ok((held, view.state.signers_of(&note).cloned()))
     });
-    let Ok((false, Some(opening))) = known else { return };
+    let Ok((false, Some(opening))) = known else { return false };
     if note.verify(&shared.fed, &opening).is_err() {
-        return;
+        return false;
     }
-    let chunk = LogChunk {
-        cloud,
-        epoch,
-        first_index: 0,
-        leaves: Vec::new(),
-        note,
-        consistency: Vec::new(),
-        bodies: Vec::new(),
-    };
-    let ingest = mirrors::Command::Ingest { chunks: vec![chunk], bodies: Vec::new() };
-    propose(shared, Command::Mirrors(ingest)).await;
+    let ingest = mirrors::Command::Ingest { chunks: vec![LogChunk::of_note(note)], bodies: Vec::new() };
+    propose(shared, Command::Mirrors(ingest)).await
 }
 
 /// Proposes a command once, and returns whether it was accepted. If not, a later round fetches the testimony again.

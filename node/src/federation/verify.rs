@@ -1,22 +1,22 @@
 //! Verifies note signatures and tenant signatures in another cloud's messages before they are proposed. `apply` trusts the leader for
 //! exactly these checks and recomputes Merkle roots itself. Long work yields between slices so that it blocks no other task.
 
-use super::Shared;
 use super::peer_status::Stats;
 use super::register::{knows_rules_of, knows_rules_of_motion};
 use super::versions::all_know;
+use super::{Shared, budgets};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::erasure;
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, Hash, TenantId};
-use tercet_core::mirrors::{LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES};
+use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::register;
 use tercet_core::register::motion::Motion;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::Tenant;
-use tercet_core::transparency::{Paths, SignedNote};
+use tercet_core::transparency::{Paths, SignedNote, verify_consistency};
 use tercet_core::wire::{Writer, sha256};
 
 /// Work between two yields, counted in bodies. Verifying one signature costs as much as reading and hashing several
@@ -27,10 +27,6 @@ const BODIES_PER_SIGNATURE: usize = 8;
 const MAX_SEEN: usize = 1024;
 /// How far the time of a link may lie ahead of this node's clock.
 const MAX_AHEAD_MS: u64 = 300_000;
-/// The longest consistency proof: a log has fewer than 2^63 leaves.
-const MAX_PROOF: usize = 64;
-/// Maximum audits and closings in one note. Clouds rarely change epochs.
-const MAX_NOTE_LINES: usize = 256;
 
 /// The result of verifying a chunk.
 pub(super) enum Checked {
@@ -47,6 +43,8 @@ pub(super) enum Checked {
 }
 
 pub(super) struct Verifier {
+    /// The cloud that sends the input, and is charged for it.
+    from: CloudId,
     /// The last verified note of each cloud. During a catch-up, many chunks carry the same note.
     notes: BTreeMap<CloudId, SignedNote>,
     seen: BTreeSet<Hash>,
@@ -57,22 +55,15 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    pub fn new() -> Self {
+    pub fn new(from: CloudId) -> Self {
         let (notes, seen, seen_order, latest, paths) = Default::default();
-        Self { notes, seen, seen_order, latest, paths }
+        Self { from, notes, seen, seen_order, latest, paths }
     }
 
     pub async fn chunk(&mut self, shared: &Shared, mut chunk: LogChunk) -> Result<Checked, Broken> {
         let origin = &chunk.note.body.origin;
         if origin.fed != shared.fed || origin.cloud != chunk.cloud || origin.epoch != chunk.epoch {
             return Ok(Checked::Bad("its checkpoint is of another log".into()));
-        }
-        let oversized = chunk.leaves.len() > MAX_CHUNK_LEAVES
-            || chunk.bodies.len() > MAX_BODIES
-            || chunk.consistency.len() > MAX_PROOF
-            || chunk.note.body.audits.len() + chunk.note.body.closings.len() > MAX_NOTE_LINES;
-        if oversized {
-            return Ok(Checked::Bad("it exceeds a chunk's limits".into()));
         }
         let (opening, signers, have, known) = shared.replica.read(|view| {
             let signers = view.state.signers_of(&chunk.note).cloned();
@@ -103,8 +94,24 @@ impl Verifier {
             }
             self.notes.insert(chunk.cloud.clone(), chunk.note.clone());
         }
-        if contradicts(shared, &chunk.note)? {
+        let is_tail = end <= have && have < chunk.note.body.size;
+        if contradicts(shared, &chunk.note)? || (is_tail && tail_differs(shared, &chunk, end)?) {
             return Ok(Checked::Contradiction(Box::new(chunk.note)));
+        }
+        let (budget, is_frozen) = shared.replica.read(|view| {
+            Ok((view.state.leaf_budget(&chunk.cloud, &chunk.epoch), view.state.is_frozen(&chunk.cloud)))
+        })?;
+        if is_tail && !is_frozen {
+            return Ok(Checked::Known);
+        }
+        if chunk.cloud == self.from && end > have && chunk.first_index.max(have) >= budget {
+            return Ok(match is_frozen {
+                // A convicted cloud's audits still count.
+                true => Checked::Good(Box::new(LogChunk::of_note(chunk.note))),
+                false => Checked::Bad(format!(
+                    "it has used up its budget of {budget} leaves with votes that no other cloud shares"
+                )),
+            });
         }
         chunk.bodies = self.bodies(shared, std::mem::take(&mut chunk.bodies)).await?;
         Ok(Checked::Good(Box::new(chunk)))
@@ -118,7 +125,9 @@ impl Verifier {
         }
         let mut tenants: BTreeMap<TenantId, Option<Tenant>> = BTreeMap::new();
         let mut admitted = Vec::with_capacity(bodies.len());
-        let (mut done, has_erased) = (0, shared.replica.read(|view| Ok(view.state.erasure().serial() > 0))?);
+        let (has_erased, is_frozen) =
+            shared.replica.read(|view| Ok((view.state.erasure().serial() > 0, view.state.is_frozen(&self.from))))?;
+        let mut done = 0;
         for mut packed in bodies {
             done += 1;
             let Ok((body, hash)) = packed.unpack_and_keep_hash() else {
@@ -138,6 +147,8 @@ impl Verifier {
                 && self.is_validly_signed(shared, tenant, &body, &hash, &mut done)
                 && has_admitted_key(shared, tenant, &body)?
                 && admits_reserved(shared, &body).await?
+                && (!(is_frozen || tenant.is_written_by_clouds())
+                    || budgets::admits(shared, &self.from, tenant, (&body, &hash), packed.size())?)
             {
                 admitted.push(packed);
             } else {
@@ -265,5 +276,15 @@ pub(super) fn contradicts(shared: &Shared, note: &SignedNote) -> Result<bool, Br
         }
         let root = if size == head.size { Some(head.root) } else { view.state.root_at(view.records, cloud, size)? };
         Ok(root.is_some_and(|root| root != note.body.root))
+    })
+}
+
+/// Whether a chunk's proof leads to its checkpoint from other leaves than the first `end` of the mirror.
+fn tail_differs(shared: &Shared, chunk: &LogChunk, end: u64) -> Result<bool, Broken> {
+    shared.replica.read(|view| {
+        let (note, is_current) =
+            (&chunk.note.body, view.state.head(&chunk.cloud).is_some_and(|head| head.epoch == chunk.epoch));
+        let root = view.state.root_at(view.records, &chunk.cloud, end)?.filter(|_| is_current);
+        Ok(root.is_some_and(|root| !verify_consistency(end, note.size, &root, &note.root, &chunk.consistency)))
     })
 }

@@ -199,7 +199,8 @@ impl Store {
 
     /// Replaces the in-memory state with the state that the storage engine now holds.
     pub fn reload(&self, stored: Stored) -> Result<(), Broken> {
-        let loaded = load(&self.genesis, &self.cloud, &self.region, &self.engine, &stored)?;
+        let mut loaded = load(&self.genesis, &self.cloud, &self.region, &self.engine, &stored)?;
+        loaded.state.set_limits(self.read().state.limits());
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
         let (due, agreed) = (loaded.state.register().due(), Agreed::of(&loaded.state));
         *self.write() = loaded;

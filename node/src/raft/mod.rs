@@ -279,7 +279,7 @@ impl Replica {
         }
         let (genesis, cloud, region, engine) = (config.genesis, config.cloud, config.region, config.engine);
         let (blocks, node) = (engine.blocks(), known.node.clone());
-        let sessions = Sessions::new(config.log_dir, env.entropy);
+        let (sessions, limits) = (Sessions::new(config.log_dir, env.entropy), env.network.limits());
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
             // A one-node cloud has no peer to repair its state from, so it keeps a second copy in a checkpoint file
             // (`checkpoint.rs`). A restore from that file is also tried after nodes were added, because they may not
@@ -292,6 +292,7 @@ impl Replica {
             let store = Store::open(genesis, cloud, region, engine.clone(), log, sessions);
             let store =
                 store.map_err(|broken| anyhow!("the applied state cannot be read: {}", engine.condemn(&broken.0)))?;
+            store.write().state.set_limits(limits);
             let plan = boot::plan(&store, &*store.log, alone)?;
             Ok((store, plan))
         };

@@ -34,7 +34,11 @@ fn draft_without(
                 // This cloud's copy of the vote log is shorter than the prefix that the last cut covers, or is another
                 // branch of a fork, so this cloud cannot propose a longer prefix.
                 Some(head) if !holds(ledger, records, head)? => 0,
-                _ => ledger.log_size(cloud, &epoch).unwrap_or(0),
+                _ if end.is_some() || cloud == ledger.me() || mutant!(TailDropped) => {
+                    ledger.log_size(cloud, &epoch).unwrap_or(0)
+                }
+                // The third cloud fetches only audited leaves, so it might never be able to check a longer prefix.
+                _ => audited_size(ledger, cloud, &epoch),
             };
             let size = held.min(end.unwrap_or(u64::MAX)).min(old.saturating_add(room)).max(old);
             if size > old
@@ -95,6 +99,12 @@ pub fn stale_clouds(before: &Cut, cut: &Cut, view: &Cut) -> Vec<CloudId> {
     let mut clouds: Vec<CloudId> = view.heads.iter().filter(is_stale).map(|head| head.cloud.clone()).collect();
     clouds.dedup();
     clouds
+}
+
+/// The number of a mirror's leaves that this cloud or the third has audited.
+fn audited_size(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId) -> u64 {
+    let audits = ledger.memory.logs.get(&(cloud.clone(), *epoch)).into_iter().flat_map(|log| log.audits.values());
+    audits.map(|(size, _)| *size).max().unwrap_or(0)
 }
 
 /// The known epochs of a cloud, the oldest first.

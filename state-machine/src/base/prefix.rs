@@ -25,6 +25,10 @@ pub enum Prefix {
     ShownVotes = b'w',
     /// The row that saves the event ledger's in-memory state, and the cached replies to the latest commands.
     InMemory = b'h',
+    /// The table of the checkpoints that cover the unaudited ends of mirrors.
+    Tails = 0x8a,
+    /// The row with each log's reserve in the list of missing bodies.
+    MissingReserves = 0x8b,
 
     // Register
     Objects = b'o',

@@ -31,7 +31,7 @@ impl Ledger {
     /// Whether work on events remains that earlier commands deferred. The node advances that work by proposing an empty
     /// [`Ingest`](crate::finality::mirrors::Command::Ingest).
     pub fn has_backlog(&self) -> bool {
-        self.memory.backlog != Backlog::default() || self.lists_more_missing()
+        self.memory.backlog != Backlog::default() || self.next_unlisted().is_some()
     }
 }
 

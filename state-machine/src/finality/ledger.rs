@@ -18,6 +18,7 @@ use crate::finality::epochs::Recovery;
 use crate::finality::events::{self, Counts, EventRecord, InFlight, Level, Marks, PerVote, Touched};
 use crate::finality::leaf_hashes::LeafHashes;
 use crate::finality::logs::{Log, keys};
+use crate::finality::mirrors::{PeerLimits, Reserves};
 use crate::finality::replacement::Replaced;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -52,6 +53,8 @@ pub struct Ledger {
     pub(crate) refused_sets: Vec<Opening>,
     pub(crate) roots: Roots,
     pub(crate) replaced: Replaced,
+    pub(crate) limits: PeerLimits,
+    pub(crate) reserves: Reserves,
     /// The latest regular events. Their stored records may be older.
     pub(crate) in_flight: InFlight,
     pub(super) leaf_hashes: LeafHashes,
@@ -229,6 +232,8 @@ impl Ledger {
             refused_sets,
             roots,
             replaced,
+            limits: PeerLimits::default(),
+            reserves: Reserves::default(),
             in_flight,
             leaf_hashes,
             recent,

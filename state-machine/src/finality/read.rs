@@ -160,6 +160,10 @@ impl Ledger {
         &self.memory.evidence
     }
 
+    pub fn find_evidence(&self, records: &dyn Records, id: &Hash) -> Result<Option<Evidence>, Broken> {
+        EVIDENCE.get(records, &id.0)
+    }
+
     /// All stored evidence against Byzantine clouds, oldest first.
     pub fn evidence(&self, records: &dyn Records) -> Result<Vec<Evidence>, Broken> {
         let mut held = Vec::new();

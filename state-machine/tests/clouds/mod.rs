@@ -357,7 +357,12 @@ impl Clouds {
         let epoch = note.body.origin.epoch;
         let have = serving.log_size(log, &epoch).unwrap_or(0);
         let chunk = from.1.log_chunk(&from.0.records, log, have.min(note.body.size), &note).unwrap()?;
-        self.ingest(to, chunk)
+        let tail = from
+            .1
+            .mirror_chunk(&from.0.records, log, &epoch, have)
+            .unwrap()
+            .filter(|it| it.note != note && !it.leaves.is_empty());
+        self.ingest(to, tail.unwrap_or(chunk))
     }
 
     pub fn ingest(&mut self, to: &str, mut chunk: mirrors::LogChunk) -> Option<ChunkOutcome> {
@@ -421,10 +426,12 @@ impl Clouds {
     pub fn investigate(&mut self, from: &str, to: &str) -> bool {
         let mut proofs = Vec::new();
         for log in NAMES.map(id) {
-            let [Some(a), Some(b)] = [from, to].map(|label| self.clouds[label].1.note(&log)) else { continue };
+            let longest = |label: &str| self.clouds[label].1.longest_note(&self.clouds[label].0.records, &log).unwrap();
+            let [Some(a), Some(b)] = &[from, to].map(longest) else { continue };
             // Equal roots mean equal leaves.
             let is_comparable = a.body.origin == b.body.origin && a.body.root != b.body.root;
-            let common = if is_comparable { a.body.size.min(b.body.size) } else { 0 };
+            let held = [from, to].map(|label| self.clouds[label].1.head(&log).unwrap().size);
+            let common = if is_comparable { held.into_iter().fold(a.body.size.min(b.body.size), u64::min) } else { 0 };
             let leaf = |label: &str, index| self.leaf(label, &log, index);
             let fork = (0..common).find(|index| leaf(from, *index) != leaf(to, *index));
             let statement = |label: &str, note: &SignedNote, index| {
@@ -451,16 +458,16 @@ impl Clouds {
         let mut news = false;
         for (log, epoch, _, _) in self.clouds[from].1.logs() {
             let (sender, state) = &self.clouds[from];
-            let Some(note) = state.note_in(&log, &epoch).cloned() else { continue };
+
             let Some(have) = self.clouds[to].1.log_size(&log, &epoch) else { continue };
             let receiver = &self.clouds[to].1;
             let current = receiver.opening(&log).map(|opening| opening.id(&self.fed));
             let lost = log == self.clouds[to].0.id && receiver.is_recovering();
             let past = log != self.clouds[to].0.id && current != Some(epoch);
-            if !(lost || past) || have > note.body.size {
+            if !(lost || past) {
                 continue;
             }
-            let chunk = state.log_chunk(&sender.records, &log, have, &note).unwrap().expect("it holds the log");
+            let Some(chunk) = state.mirror_chunk(&sender.records, &log, &epoch, have).unwrap() else { continue };
             news |= matches!(self.ingest(to, chunk), Some(ChunkOutcome::Extended { .. }));
         }
         news

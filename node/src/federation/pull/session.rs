@@ -3,9 +3,9 @@
 
 use super::Welcome;
 use super::waiters::{Waiter, Waiters};
+use crate::federation::admission::Admitted;
 use crate::federation::frames::{
-    ASK_VERSION, Answer, Extension, Frame, MAX_ASKED_EVIDENCE, MAX_TRUSTED_KEYS, Outbox, Question, Receiver, Reply,
-    Request, Sender,
+    ASK_VERSION, Answer, Extension, Frame, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender,
 };
 use crate::federation::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
 use crate::federation::missing::WantedBodies;
@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::epochs::Opening;
-use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, EpochId, Hash, NodeId};
 use tercet_core::mirrors::{ChunkOutcome, LogChunk};
 use tercet_core::transparency::SignedNote;
@@ -99,7 +98,7 @@ pub(super) async fn run(
         asked: Waiters::default(),
         wanted_evidence: VecDeque::new(),
         wanted_bodies: None,
-        verifier: Verifier::new(),
+        verifier: Verifier::new(cloud.clone()),
         complained: false,
         signer_sets: 0,
         unverified: (!is_verified).then(|| welcome.notes.clone()),
@@ -113,7 +112,7 @@ impl Session<'_> {
         self.sender.send(Request::Ack { cloud: self.cloud.clone(), serial: ASK_VERSION }).await?;
         self.ask(Question::Bodies(Vec::new()), Waiter::Version).await?;
         self.handle_news(&welcome.openings, &welcome.evidence).await?;
-        for note in welcome.notes.iter().take(CLOUDS) {
+        for note in &welcome.notes {
             self.examine(note).map_err(io::Error::other)?;
         }
         self.subscribe(self.cloud.clone()).await
@@ -161,9 +160,9 @@ impl Session<'_> {
         }
     }
 
-    async fn handle(&mut self, frame: Frame<Reply>) -> io::Result<Option<Piece>> {
+    async fn handle(&mut self, frame: Admitted<Frame<Reply>>) -> io::Result<Option<Piece>> {
         self.shared.peer_status.heard(&self.cloud);
-        let reply = match frame {
+        let reply = match frame.into_inner() {
             Frame::Message(reply) => reply,
             Frame::Extension(extension) => return self.handle_extension(extension).map(|()| None),
         };
@@ -323,11 +322,7 @@ impl Session<'_> {
             ChunkOutcome::Extended { .. } | ChunkOutcome::Known => self.fits(&cloud, serial).await,
             ChunkOutcome::Gap { .. } => self.subscribe(cloud).await,
             ChunkOutcome::Mismatch => {
-                if contradicts(self.shared, &note).map_err(io::Error::other)? {
-                    investigate::start(self.shared, *note, self.link.clone());
-                } else {
-                    investigate::start_with_latest(self.shared, cloud.clone(), self.link.clone());
-                }
+                investigate::start(self.shared, *note, self.link.clone());
                 self.dropped(&cloud, "its leaves do not lead to its checkpoint").await
             }
             ChunkOutcome::WrongEpoch => {
@@ -404,14 +399,13 @@ impl Session<'_> {
                 return Ok((!admitted.is_empty()).then_some(Piece::Bodies(admitted)));
             }
             (Some(Waiter::Evidence), Answer::Evidence(found)) => {
-                for evidence in found.into_iter().take(MAX_ASKED_EVIDENCE) {
+                for evidence in found {
                     investigate::accuse(self.shared, evidence).await;
                 }
                 self.fetch_evidence().await?;
             }
             (Some(Waiter::Openings), Answer::Openings(found)) => {
-                let (updates, keys): (Vec<_>, Vec<_>) =
-                    found.into_iter().take(MAX_TRUSTED_KEYS).partition(Opening::is_root_update);
+                let (updates, keys): (Vec<_>, Vec<_>) = found.into_iter().partition(Opening::is_root_update);
                 replacement::learn_updates(self.shared, updates.iter().filter_map(Opening::root_update).collect())
                     .await;
                 let (found, sets): (Vec<_>, Vec<_>) = keys.into_iter().partition(Opening::is_epoch);

@@ -25,7 +25,7 @@ async fn news(sim: &Sim) -> LogChunk {
 
 async fn check(sim: &Sim, chunk: LogChunk) -> Checked {
     let aws = sim.federation("aws").await;
-    Verifier::new().chunk(&aws.shared, chunk).await.unwrap()
+    Verifier::new(cloud("gcp")).chunk(&aws.shared, chunk).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,6 +97,6 @@ async fn the_votes_of_a_quorum_admit_neither_an_unsigned_body_nor_another_conten
     other.content.payload = b"2".to_vec();
     other.signature = Some(TenantSignature::sign(&shared.fed, &other.content.hash(), &SigningKey::from_seed(&[8; 32])));
     let forged = vec![PackedBody::of(&unsigned), PackedBody::of(&other)];
-    assert!(Verifier::new().bodies(shared, forged).await.unwrap().is_empty());
+    assert!(Verifier::new(cloud("gcp")).bodies(shared, forged).await.unwrap().is_empty());
     sim.stop().await;
 }

@@ -87,6 +87,48 @@ pub fn root_at(nodes: &dyn Nodes, size: u64) -> Result<Hash, Broken> {
 
 /// The proof that leaf `index` is in the tree of `size` leaves. Fails with `Broken` unless `index < size`.
 pub fn inclusion_proof(nodes: &dyn Nodes, index: u64, size: u64) -> Result<Vec<Hash>, Broken> {
+    PartialTree::whole(nodes, size).inclusion_proof(index)
+}
+
+/// A tree of `size` leaves, of which the first `held` are stored. With the consistency proof between those two sizes,
+/// it can prove each stored leaf and prefix.
+pub(crate) struct PartialTree<'a> {
+    pub nodes: &'a dyn Nodes,
+    pub held: u64,
+    pub size: u64,
+    pub consistency: &'a [Hash],
+}
+
+impl<'a> PartialTree<'a> {
+    fn whole(nodes: &'a dyn Nodes, size: u64) -> Self {
+        Self { nodes, held: size, size, consistency: &[] }
+    }
+
+    pub fn inclusion_proof(&self, index: u64) -> Result<Vec<Hash>, Broken> {
+        inclusion_path(index, self.size)?.into_iter().map(|range| self.root(range)).collect()
+    }
+
+    pub fn consistency_proof(&self, old: u64) -> Result<Vec<Hash>, Broken> {
+        consistency_path(old, self.size)?.into_iter().map(|range| self.root(range)).collect()
+    }
+
+    /// The root of a subtree. The recursion is at most as deep as the tree, 64 levels.
+    fn root(&self, (from, to): (u64, u64)) -> Result<Hash, Broken> {
+        if to <= self.held {
+            return range_root(self.nodes, from, to);
+        }
+        if from < self.held {
+            let middle = from + split(to - from);
+            return Ok(node_hash(&self.root((from, middle))?, &self.root((middle, to))?));
+        }
+        let mut proven = consistency_path(self.held, self.size)?.into_iter().zip(self.consistency);
+        let found = proven.find(|(range, _)| *range == (from, to));
+        found.map(|(_, hash)| *hash).ok_or_else(|| Broken(format!("leaves {from} to {to} are not stored")))
+    }
+}
+
+/// The ranges of leaves whose roots form an inclusion proof.
+fn inclusion_path(index: u64, size: u64) -> Result<Vec<(u64, u64)>, Broken> {
     if index >= size {
         return Err(Broken(format!("there is no leaf {index} in a log of {size} leaves")));
     }
@@ -95,10 +137,10 @@ pub fn inclusion_proof(nodes: &dyn Nodes, index: u64, size: u64) -> Result<Vec<H
     while to - from > 1 {
         let middle = from + split(to - from);
         if index < middle {
-            path.push(range_root(nodes, middle, to)?);
+            path.push((middle, to));
             to = middle;
         } else {
-            path.push(range_root(nodes, from, middle)?);
+            path.push((from, middle));
             from = middle;
         }
     }
@@ -169,6 +211,11 @@ fn climb(
 /// Proof that the tree of `old` leaves is a prefix of the tree of `new` leaves; empty if `old` is
 /// 0 or equals `new`.
 pub fn consistency_proof(nodes: &dyn Nodes, old: u64, new: u64) -> Result<Vec<Hash>, Broken> {
+    PartialTree::whole(nodes, new).consistency_proof(old)
+}
+
+/// The ranges of leaves whose roots form a consistency proof.
+fn consistency_path(old: u64, new: u64) -> Result<Vec<(u64, u64)>, Broken> {
     if old > new {
         return Err(Broken(format!("a log of {new} leaves has no prefix of {old}")));
     }
@@ -180,17 +227,17 @@ pub fn consistency_proof(nodes: &dyn Nodes, old: u64, new: u64) -> Result<Vec<Ha
     while to != old {
         let middle = from + split(to - from);
         if old <= middle {
-            path.push(range_root(nodes, middle, to)?);
+            path.push((middle, to));
             to = middle;
         } else {
-            path.push(range_root(nodes, from, middle)?);
+            path.push((from, middle));
             from = middle;
         }
     }
     // If the old Merkle tree is itself one complete subtree of the new one, that subtree's hash is the old root. The
     // verifier already has the old root, so the consistency proof omits it.
     if from > 0 {
-        path.push(range_root(nodes, from, to)?);
+        path.push((from, to));
     }
     path.reverse();
     Ok(path)

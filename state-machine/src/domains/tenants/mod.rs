@@ -52,7 +52,8 @@ pub struct Tenant {
 impl Tenant {
     /// Whether this is a reserved tenant whose events, such as the register's blocks, only the clouds write. The
     /// register decides when a cloud votes on each.
-    pub(crate) fn is_written_by_clouds(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_written_by_clouds(&self) -> bool {
         self.id.is_reserved() && self.unsigned
     }
 }

@@ -4,8 +4,10 @@
 use super::{BodyRef, Command, EventRecord, Level, MAX_SUBMIT, Marks, PackedBody, Receipt, RecordedVote, Submission};
 use crate::base::content::{Content, Envelope, MAX_LOGICAL_CLOCK, salted};
 use crate::base::ids::{EpochId, EventKey, Hash, Tag, TenantId};
+use crate::base::learnt::learnt;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
+use crate::base::rules::PEERS_SINCE;
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Leaf, Predecessor, Verdict, Vote};
 use crate::base::wire::sha256;
@@ -117,7 +119,7 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     }
     let content_hash = packed.kept_hash().unwrap_or_else(|| remote.content.hash());
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &remote.content.key);
-    let known = match tx.take_record(&tag)? {
+    let mut known = match tx.take_record(&tag)? {
         Some((record, changed)) if record.is_erased() => {
             tx.erased_copies.push(tag);
             tx.give_back(record, changed);
@@ -136,7 +138,9 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     if tenant.is_written_by_clouds() {
         let salted = tenant.secret.salted_content(&content_hash);
         let stands_for = |vote: &RecordedVote| vote.vote.content == salted;
-        if !known.as_ref().is_some_and(|record| record.votes.iter().any(stands_for)) {
+        let is_crowding = known.as_mut().is_some_and(|record| crowds_out(record, &tenant, salted))
+            && learnt(tx.records)? >= PEERS_SINCE;
+        if is_crowding || !known.as_ref().is_some_and(|record| record.votes.iter().any(stands_for)) {
             known.into_iter().for_each(|record| tx.put_record(record));
             return Ok(());
         }
@@ -147,6 +151,16 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     let hashes = (content_hash, remote.envelope.hash(&content_hash));
     accept(tx, &tenant, tag, known, hashes, body, tenant.confirm == Confirm::Auto)?;
     Ok(())
+}
+
+/// Whether storing this content could leave no room for another cloud's block of the same number. The last two
+/// places are kept for clouds that voted for only one content.
+fn crowds_out(record: &mut EventRecord, tenant: &Tenant, salted: Hash) -> bool {
+    let held = record.salted_contents(&tenant.secret).len();
+    let mut voters = record.votes.iter().filter(|vote| vote.vote.content == salted);
+    let has_another =
+        |voter: &RecordedVote| record.votes.iter().any(|it| it.cloud == voter.cloud && it.vote.content != salted);
+    held >= MAX_CONTENTS - 2 && voters.all(has_another)
 }
 
 /// Creates an event that this cloud authors itself, and votes for it at once. The vote takes the place of a tenant
@@ -266,7 +280,7 @@ fn accept(
         append_own(tx, &Leaf::Held { config: 0, tag })?;
     }
     if !tx.lacks_body(&mut record) {
-        tx.ledger.memory.missing.remove(&tag);
+        tx.ledger.forget_missing(&tag);
     }
     let level = record.level_of(&content_hash, &tenant.secret);
     tx.put_record(record);

@@ -28,7 +28,7 @@ pub(crate) fn erase(tx: &mut Tx<'_>, mut record: EventRecord) {
             *pending = pending.saturating_sub(1);
         }
     }
-    memory.missing.remove(&record.tag);
+    tx.ledger.forget_missing(&record.tag);
     (record.seq, record.contents, record.salted) = (ERASED_SEQ, Vec::new(), Vec::new());
     tx.put_record(record);
 }

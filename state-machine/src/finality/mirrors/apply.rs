@@ -1,13 +1,13 @@
 //! Extends a mirror: recomputes the root from the leaves, records their votes, checks for double votes, and advances
 //! the audits. A chunk that does not fit the mirror changes nothing.
 
-use super::{ChunkOutcome, Command, LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES, MAX_CHUNKS};
+use super::{ChunkOutcome, Command, LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES, MAX_CHUNKS, missing, tail};
 use crate::base::ids::{CloudId, EpochId, Hash, Tag};
 use crate::base::records::Broken;
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::transparency::{Frontier, Leaf, SignedNote, verify_consistency};
 use crate::finality::backlog::{self, PAGE};
-use crate::finality::events::{self, EventRecord, MAX_MISSING, RecordedVote};
+use crate::finality::events::{self, EventRecord, RecordedVote};
 use crate::finality::evidence::{self, Evidence, Lie, Statement};
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
@@ -38,7 +38,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Chu
     for body in bodies {
         events::receive(tx, body)?;
     }
-    list_missing(tx)?;
+    missing::list_more(tx)?;
     if chunks.is_empty() && bodies.is_empty() {
         backlog::process_page(tx)?;
     }
@@ -60,7 +60,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     let recovering = tx.ledger.memory.recovery.is_some();
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(ChunkOutcome::WrongEpoch) };
     let closed = log.closed && !mutant!(EpochIgnored);
-    let shut = closed && !crate::finality::epochs::admits(tx, &chunk.note.body)?;
+    let shut = closed && !crate::finality::epochs::admits(tx, &chunk.note.body)? && !is_adopted_tail(tx, log, chunk)?;
     if shut || (chunk.cloud == tx.ledger.me && !recovering) {
         return Ok(ChunkOutcome::WrongEpoch);
     }
@@ -79,14 +79,19 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     let skip = usize::try_from(have - chunk.first_index).unwrap_or(usize::MAX);
     let fresh = chunk.leaves.get(skip..).unwrap_or(&[]);
     let end = have + fresh.len() as u64;
-    if chunk.note.body.size < end || (fresh.is_empty() && chunk.note.body.size > have) {
+    // A checkpoint may end within the mirror's tail. The third cloud may have audited it, so this one must be able to.
+    let is_within = fresh.is_empty()
+        && (log.note.as_ref().map_or(0, |known| known.body.size)..have).contains(&chunk.note.body.size)
+        && tail::are_kept(tx.records)?
+        && log.fits(&StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 }, &chunk.note)?;
+    if (chunk.note.body.size < end && !is_within) || (fresh.is_empty() && chunk.note.body.size > have) {
         return Ok(if fresh.is_empty() { ChunkOutcome::Known } else { ChunkOutcome::Mismatch });
     }
     let run = Run::new(log.frontier.clone(), fresh, &mut tx.ledger.leaf_hashes);
     // Accept another cloud's leaves only if they hash to the root in its checkpoint, because an audit states that this
     // cloud recomputed that root (PROTOCOL.md section 9). Otherwise a cloud could send votes that its signed log does
     // not contain.
-    let fits = leads_to_note(run.frontier(), chunk) || mutant!(AuditSkipped);
+    let fits = is_within || leads_to_note(run.frontier(), chunk) || mutant!(AuditSkipped);
     if !fits || has_older_signers(tx.ledger, log, &chunk.note) {
         return Ok(ChunkOutcome::Mismatch);
     }
@@ -108,8 +113,10 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
         if matches!(fresh.first(), Some(Leaf::Open(_))) {
             drop_void_claims(tx, &at.0)?;
         }
-        if end == chunk.note.body.size {
+        if end >= chunk.note.body.size {
             take_note(tx, &at, &chunk.note)?;
+        } else {
+            tail::keep(tx, chunk, end)?;
         }
         check_claims(tx, &at)?;
         let log = &tx.ledger.memory.logs[&at];
@@ -120,6 +127,18 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
         events::receive(tx, body)?;
     }
     Ok(if news { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
+}
+
+/// Whether a chunk of a closed epoch adds only leaves that a later epoch has adopted, under a checkpoint beyond them.
+/// That is the only checkpoint there is, if the epoch was closed in the middle of a stream.
+fn is_adopted_tail(tx: &Tx<'_>, log: &Log, chunk: &LogChunk) -> Result<bool, Broken> {
+    let (end, note) = (chunk.first_index.saturating_add(chunk.leaves.len() as u64), &chunk.note.body);
+    let head = crate::finality::epochs::adopted(tx.ledger, tx.records, &chunk.cloud, &chunk.epoch)?;
+    let Some(head) = head.filter(|head| log.size() < end && end <= head.size && head.size < note.size) else {
+        return Ok(false);
+    };
+    Ok(tail::are_kept(tx.records)?
+        && (end < head.size || verify_consistency(end, note.size, &head.root, &note.root, &chunk.consistency)))
 }
 
 /// Whether a checkpoint goes beyond the mirror's latest checkpoint, but is signed by an older signer set than that one.
@@ -167,7 +186,7 @@ pub(crate) fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Lea
             _ if mutant!(CursorSkipsALeaf) && index == first && fresh.len() > 1 => {}
             Leaf::Held { tag, .. } => {
                 if tx.lacks_held(tag)? {
-                    tx.miss(*tag, at, index);
+                    tx.ledger.miss(*tag, at, index);
                 }
             }
             Leaf::Vote(vote) => {
@@ -217,7 +236,7 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let (at, index) = ((found.cloud.clone(), found.epoch), found.index);
     record.add_vote(found);
     if tx.lacks_body(&mut record) {
-        tx.miss(tag, &at, index);
+        tx.ledger.miss(tag, &at, index);
     }
     tx.put_record(record);
     tx.touched.push(tag);
@@ -336,58 +355,6 @@ fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first:
         evidence::touch_unsettled(tx, &at.0)?;
     }
     tx.touched.extend(&tx.ledger.memory.testimony);
-    Ok(())
-}
-
-impl Tx<'_> {
-    /// Records that this cloud lacks an event's body. If the list of such events is full, records instead the log
-    /// position from which to search again later.
-    pub(crate) fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
-        let memory = &mut self.ledger.memory;
-        if memory.missing.len() < MAX_MISSING {
-            memory.missing.insert(tag);
-        } else if !memory.missing.contains(&tag) {
-            memory.unlisted.entry(at.clone()).or_insert(index);
-        }
-    }
-}
-
-impl Ledger {
-    /// Whether this cloud's bounded list of event bodies to fetch has overflowed and now has room again, so that the
-    /// next [`Command::Ingest`] would add events that were left out.
-    pub(crate) fn lists_more_missing(&self) -> bool {
-        !self.memory.unlisted.is_empty() && self.memory.missing.len() + MAX_CHUNK_LEAVES <= MAX_MISSING
-    }
-}
-
-/// This cloud keeps a bounded list of the events whose bodies it still has to fetch. If that list overflowed earlier
-/// and has room again, this reads the next run of a log's leaves, and adds the events that were left out.
-fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
-    let next = tx.ledger.memory.unlisted.first_key_value().map(|(at, from)| (at.clone(), *from));
-    let Some((at, from)) = next.filter(|_| tx.ledger.lists_more_missing()) else { return Ok(()) };
-    let size = tx.ledger.log_size(&at.0, &at.1).unwrap_or(0);
-    let to = size.min(from + MAX_CHUNK_LEAVES as u64);
-    let leaves = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 }.leaves(from, to)?;
-    for (leaf, tag) in leaves.iter().filter_map(|leaf| Some((leaf, leaf.tag()?))) {
-        let has_body = match tx.take_record(&tag)? {
-            Some((mut record, changed)) => {
-                let lacks = tx.lacks_body(&mut record);
-                tx.give_back(record, changed);
-                !lacks
-            }
-            None => false,
-        };
-        if !has_body || (matches!(leaf, Leaf::Held { .. }) && tx.lacks_held(&tag)?) {
-            tx.ledger.memory.missing.insert(tag);
-            // The end of a recovery recomputed only the levels of those events that were listed then.
-            tx.touched.push(tag);
-        }
-    }
-    if to < size {
-        tx.ledger.memory.unlisted.insert(at, to);
-    } else {
-        tx.ledger.memory.unlisted.remove(&at);
-    }
     Ok(())
 }
 

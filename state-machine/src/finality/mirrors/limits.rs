@@ -1,7 +1,9 @@
 //! The sizes and budgets that apply between clouds. A simulation draws small ones, so that short runs reach them.
 
 use super::MAX_CHUNK_LEAVES;
+use crate::base::ids::{CloudId, EpochId};
 use crate::finality::events::MAX_MISSING;
+use crate::finality::ledger::Ledger;
 
 /// The most leaves by which another cloud's logs may exceed what the known events explain.
 pub const MAX_UNBACKED_LEAVES: u64 = 1 << 22;
@@ -16,7 +18,7 @@ pub struct PeerLimits {
     pub chunk_leaves: usize,
     /// The size in bytes at which this cloud stops adding items to an answer.
     pub answer_bytes: usize,
-    /// The length of the shared list of missing bodies, and of each cloud's reserve beyond it.
+    /// The length of the shared list of missing bodies, and of each log's reserve beyond it.
     pub missing_bodies: usize,
     /// See [`MAX_UNBACKED_LEAVES`].
     pub unbacked_leaves: u64,
@@ -33,5 +35,35 @@ impl Default for PeerLimits {
             unbacked_leaves: MAX_UNBACKED_LEAVES,
             unbacked_bytes: MAX_UNBACKED_BYTES,
         }
+    }
+}
+
+impl Ledger {
+    pub fn limits(&self) -> PeerLimits {
+        self.limits
+    }
+
+    /// The size up to which this cloud reads a log from the cloud that writes it. Leaves that the third cloud relays
+    /// have passed that cloud's budget instead.
+    ///
+    /// A correct cloud writes one or two leaves for each event that it holds, so its log is at most twice as long as
+    /// another cloud's, or as the list of events here. A convicted cloud has no budget beyond the others' audits.
+    pub fn leaf_budget(&self, cloud: &CloudId, epoch: &EpochId) -> u64 {
+        let at = (cloud.clone(), *epoch);
+        let audits =
+            self.memory.logs.get(&at).into_iter().flat_map(|log| log.claims.values().chain(log.audits.values()));
+        let audited = audits.map(|(size, _)| *size).max().unwrap_or(0);
+        if self.memory.frozen.contains(&at) {
+            return audited;
+        }
+        let leaves = |of| self.memory.logs.iter().filter(|(at, _)| &at.0 == of).map(|(_, log)| log.size()).sum::<u64>();
+        let events =
+            self.genesis.clouds().filter(|other| *other != cloud).map(leaves).fold(self.memory.next_seq, u64::max);
+        audited.max((2 * events).saturating_add(self.limits.unbacked_leaves))
+    }
+
+    /// Whether a cloud was proven to lie in its current epoch.
+    pub fn is_frozen(&self, cloud: &CloudId) -> bool {
+        self.memory.current.get(cloud).is_some_and(|epoch| self.memory.frozen.contains(&(cloud.clone(), *epoch)))
     }
 }

@@ -3,12 +3,15 @@
 
 mod apply;
 mod limits;
+mod missing;
 mod serve;
+mod tail;
 
 pub(crate) use apply::{
     apply, check_claims, drop_void_claims, keep_forked_note, take_forked_notes, take_leaves, touch,
 };
 pub use limits::{MAX_UNBACKED_BYTES, MAX_UNBACKED_LEAVES, PeerLimits};
+pub(crate) use missing::Reserves;
 pub use serve::Dispute;
 
 use crate::base::ids::{CloudId, EpochId, Hash};
@@ -46,6 +49,14 @@ pub struct LogChunk {
     /// The bodies of those events in `leaves` that were submitted to the cloud that owns this log.
     #[serde(deserialize_with = "crate::base::codec::list::<MAX_BODIES, _, _>")]
     pub bodies: Vec<PackedBody>,
+}
+
+impl LogChunk {
+    /// A chunk that only delivers a checkpoint.
+    pub fn of_note(note: SignedNote) -> Self {
+        let (cloud, epoch) = (note.body.origin.cloud.clone(), note.body.origin.epoch);
+        Self { cloud, epoch, first_index: 0, leaves: Vec::new(), note, consistency: Vec::new(), bodies: Vec::new() }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use super::{LogChunk, MAX_BODIES, MAX_CHUNK_BYTES, MAX_CHUNK_LEAVES};
 use crate::base::ids::{CloudId, EpochId, Hash, Tag};
 use crate::base::records::{Broken, Records};
-use crate::base::transparency::{Leaf, SignedNote, consistency_proof, inclusion_proof};
+use crate::base::transparency::{Leaf, SignedNote, inclusion_proof};
 use crate::finality::events::{MAX_CONTENTS, PackedBody, RecordedVote};
 use crate::finality::evidence::Statement;
 use crate::finality::ledger::Ledger;
@@ -26,7 +26,7 @@ pub struct Dispute {
 impl Ledger {
     /// Builds a chunk of a log's leaves for another cloud, starting at index `from`. `note` authenticates the chunk: it
     /// is this cloud's latest signed checkpoint for its own log, or the received checkpoint for a mirror. Returns
-    /// `None` if the stored log is shorter than the checkpoint, or `from` is beyond the checkpoint's size.
+    /// `None` if this cloud cannot prove the first `from` leaves under that checkpoint.
     pub fn log_chunk(
         &self,
         records: &dyn Records,
@@ -35,22 +35,36 @@ impl Ledger {
         note: &SignedNote,
     ) -> Result<Option<LogChunk>, Broken> {
         let (epoch, size) = (note.body.origin.epoch, note.body.size);
-        let log = self.memory.logs.get(&(cloud.clone(), epoch)).filter(|log| log.size() >= size && from <= size);
-        if note.body.origin.cloud != *cloud || log.is_none() {
-            return Ok(None);
-        }
         let nodes = StoredNodes { records, cloud, epoch: &epoch };
-        let mut run = nodes.leaves(from, size.min(from + MAX_CHUNK_LEAVES as u64))?.into_iter();
+        // The leaves that open a successor's log must arrive together.
+        let is_opening = from == 0 && self.replacements_before(&epoch) > 0;
+        let most = if is_opening { MAX_CHUNK_LEAVES } else { self.limits.chunk_leaves } as u64;
+        self.with_tree(&nodes, size, |tree, held| {
+            if note.body.origin.cloud != *cloud || from > held {
+                return Ok(None);
+            }
+            let (leaves, bodies) = self.leaves_and_bodies(&nodes, from, held.min(from + most))?;
+            let (cloud, consistency) = (cloud.clone(), tree.consistency_proof(from + leaves.len() as u64)?);
+            Ok(Some(LogChunk { cloud, epoch, first_index: from, leaves, note: note.clone(), consistency, bodies }))
+        })
+    }
+
+    /// As many of the leaves `from..to` as fit into a chunk, with their bodies.
+    fn leaves_and_bodies(
+        &self,
+        nodes: &StoredNodes<'_>,
+        from: u64,
+        to: u64,
+    ) -> Result<(Vec<Leaf>, Vec<PackedBody>), Broken> {
+        let StoredNodes { records, cloud, epoch } = *nodes;
+        let mut run = nodes.leaves(from, to)?.into_iter();
         let (mut leaves, mut bodies, mut bytes) = (Vec::with_capacity(run.len()), Vec::new(), 0);
-        while from + (leaves.len() as u64) < size
-            && leaves.len() < MAX_CHUNK_LEAVES
-            && bodies.len() + MAX_CONTENTS <= MAX_BODIES
-            && bytes < MAX_CHUNK_BYTES
+        while from + (leaves.len() as u64) < to && bodies.len() + MAX_CONTENTS <= MAX_BODIES && bytes < MAX_CHUNK_BYTES
         {
             let index = from + leaves.len() as u64;
             let leaf = run.next().ok_or_else(|| Broken(format!("log {cloud}/{epoch} lacks leaf {index}")))?;
             // Only an event's origin sends its body unasked.
-            if let Some(tag) = leaf.tag().filter(|_| !self.follows_a_vote((cloud, &epoch), index)) {
+            if let Some(tag) = leaf.tag().filter(|_| !self.follows_a_vote((cloud, epoch), index)) {
                 for body in self.held(records, &tag)? {
                     if body.origin()? == *cloud {
                         bytes += body.size();
@@ -61,10 +75,20 @@ impl Ledger {
             bytes += LEAF_BYTES;
             leaves.push(leaf);
         }
-        let end = from + leaves.len() as u64;
-        let consistency = consistency_proof(&nodes, end, size)?;
-        let cloud = cloud.clone();
-        Ok(Some(LogChunk { cloud, epoch, first_index: from, leaves, note: note.clone(), consistency, bodies }))
+        Ok((leaves, bodies))
+    }
+
+    /// The next chunk of a mirror from index `from` on, under the audited checkpoint or else under that of its tail.
+    pub fn mirror_chunk(
+        &self,
+        records: &dyn Records,
+        cloud: &CloudId,
+        epoch: &EpochId,
+        from: u64,
+    ) -> Result<Option<LogChunk>, Broken> {
+        let (audited, tail) = (self.note_in(cloud, epoch), self.tail_note(records, cloud, epoch)?);
+        let note = audited.filter(|note| from < note.body.size).or(tail.as_ref()).or(audited);
+        note.map_or(Ok(None), |note| self.log_chunk(records, cloud, from, note))
     }
 
     /// Lists every stored log as (cloud, epoch, size, whether the epoch is closed).
@@ -96,16 +120,7 @@ impl Ledger {
     pub fn stray_notes(&self) -> Vec<LogChunk> {
         let convicted =
             self.memory.logs.iter().filter(|(at, _)| self.memory.frozen.contains(at) || self.is_retired(&at.1));
-        let chunk = |(cloud, epoch): &(CloudId, EpochId), note: &SignedNote| LogChunk {
-            cloud: cloud.clone(),
-            epoch: *epoch,
-            first_index: 0,
-            leaves: Vec::new(),
-            note: note.clone(),
-            consistency: Vec::new(),
-            bodies: Vec::new(),
-        };
-        convicted.flat_map(|(at, log)| log.strays.iter().chain(&log.note).map(move |note| chunk(at, note))).collect()
+        convicted.flat_map(|(_, log)| log.strays.iter().chain(&log.note)).cloned().map(LogChunk::of_note).collect()
     }
 
     /// The tags of at most `limit` events for which this cloud should ask the others how a convicted cloud voted. Until
@@ -198,7 +213,7 @@ impl Ledger {
     }
 
     /// The Merkle inclusion proof of leaf `index` in the first `size` leaves of a cloud's current log. Returns `None`
-    /// unless `index` is below `size` and that many leaves are stored.
+    /// unless that leaf is stored and below `size`, which may exceed the mirror only as the size of its tail's checkpoint.
     pub fn proof(
         &self,
         records: &dyn Records,
@@ -206,9 +221,9 @@ impl Ledger {
         index: u64,
         size: u64,
     ) -> Result<Option<Vec<Hash>>, Broken> {
-        let fits = |log: &Log| index < size && size <= log.size();
-        let Some((epoch, _)) = self.current_log(cloud).filter(|(_, log)| fits(log)) else { return Ok(None) };
-        inclusion_proof(&StoredNodes { records, cloud, epoch: &epoch }, index, size).map(Some)
+        let Some((epoch, _)) = self.current_log(cloud) else { return Ok(None) };
+        let nodes = StoredNodes { records, cloud, epoch: &epoch };
+        self.with_tree(&nodes, size, |tree, held| (index < held).then(|| tree.inclusion_proof(index)).transpose())
     }
 
     /// Proves that a vote is in its cloud's log, against the mirror's latest checkpoint. Returns `None` if that

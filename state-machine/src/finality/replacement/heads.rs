@@ -163,7 +163,7 @@ fn take_branch_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), chunk: &RetiredC
             record.votes.push(RecordedVote { cloud, epoch: head.epoch, index, vote, branch });
         }
         if tx.lacks_body(&mut record) {
-            tx.miss(vote.tag, at, index);
+            tx.ledger.miss(vote.tag, at, index);
         }
         tx.touched.push(vote.tag);
         tx.put_record(record);

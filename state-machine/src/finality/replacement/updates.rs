@@ -86,7 +86,7 @@ fn forget_promises(tx: &mut Tx<'_>, cloud: &CloudId) {
 fn forget_abandoned(tx: &mut Tx<'_>) -> Result<(), Broken> {
     for tag in tx.ledger.memory.missing.clone() {
         if tx.record(&tag)?.is_some_and(|mut record| !tx.lacks_body(&mut record)) {
-            tx.ledger.memory.missing.remove(&tag);
+            tx.ledger.forget_missing(&tag);
         }
     }
     Ok(())

@@ -1,0 +1,53 @@
+//! Fetches the checkpoints that a cloud has shown only to the third one. Their audits make proposals FINAL and bring
+//! blocks into force there, and a checkpoint without new leaves starts no relaying. Nothing is sent while every cloud's
+//! audits keep up.
+
+use super::frames::{Answer, Question};
+use super::{Shared, testimony};
+use std::time::Duration;
+use tercet_core::ids::CloudId;
+use tercet_core::records::Broken;
+use tokio::time::sleep;
+
+/// How long an audit may be outstanding before the third cloud is asked, and the interval between such questions.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Fetches the checkpoints of `cloud` from `third`, until the replica stops.
+pub(super) async fn fetch(shared: &Shared, cloud: &CloudId, third: &CloudId) -> Result<(), Broken> {
+    // The size of each log, and how much of it the checkpoints of `cloud` cover here.
+    let coverage = || {
+        shared.replica.read(|view| {
+            let size = |log| view.state.head(log).map_or(0, |head| head.size);
+            let pairs = [(&shared.me, cloud), (third, cloud), (cloud, &shared.me)];
+            Ok(pairs.map(|(log, by)| (size(log), view.state.audited(log, by))))
+        })
+    };
+    let (mut applied, mut kept) = (shared.replica.applied(), None);
+    loop {
+        applied.mark_unchanged();
+        let before = coverage()?;
+        if before.iter().all(|(size, covered)| covered >= size) {
+            if applied.changed().await.is_err() {
+                return Ok(());
+            }
+            continue;
+        }
+        sleep(INTERVAL).await;
+        let lags = before.iter().zip(coverage()?).any(|((size, _), (_, covered))| covered < *size);
+        // The checkpoints of a convicted cloud come with the testimony.
+        let is_wanted =
+            lags && shared.replica.read(|view| Ok(view.state.may_vote() && !view.state.is_flagged(cloud)))?;
+        let Some(link) = shared.peer_status.link(third).filter(|_| is_wanted) else { continue };
+        let Some(Answer::Note(Some(note))) = link.ask(Question::Note(cloud.clone())).await else { continue };
+        let is_news = shared.replica.read(|view| {
+            let is_mirrored = view.state.log_size(cloud, &note.body.origin.epoch) >= Some(note.body.size);
+            let is_newer = view.state.note(cloud).is_none_or(|known| !known.body.grew_from(&note.body));
+            Ok((is_mirrored && is_newer).then_some(view.state.register().learnt_rules(view.records)?))
+        })?;
+        // Older rules ignore some checkpoints, so each is proposed once under each version.
+        let news = is_news.map(|rules| (rules, note.body.clone()));
+        if news.is_some() && news != kept && !shared.is_outdated()? && testimony::keep(shared, *note).await {
+            kept = news;
+        }
+    }
+}

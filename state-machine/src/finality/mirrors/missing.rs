@@ -1,0 +1,109 @@
+//! The bounded list of events whose bodies this cloud still has to fetch. All logs share one part of it. Once that is
+//! full, each log's leaves go into a reserve of its own, so that votes on invented events crowd out no other cloud's.
+//! Beyond that, only the log position is recorded from which to search again.
+
+use super::MAX_CHUNK_LEAVES;
+use crate::base::ids::{CloudId, EpochId, Tag};
+use crate::base::learnt::learnt;
+use crate::base::records::{Broken, Records, Row};
+use crate::base::rules::PEERS_SINCE;
+use crate::base::table::{Prefix, Record, Table};
+use crate::base::transparency::Leaf;
+use crate::finality::ledger::{Ledger, Tx};
+use crate::finality::logs::StoredNodes;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const RESERVES: Table<Reserves> = Table::new(Prefix::MissingReserves);
+
+/// The listed tags that are charged to each epoch's log. A log has no entry until it has overflowed the shared part.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Reserves(BTreeMap<EpochId, BTreeSet<Tag>>);
+
+impl Record for Reserves {}
+
+impl Reserves {
+    pub fn load(records: &dyn Records) -> Result<Self, Broken> {
+        Ok(RESERVES.get(records, &[])?.unwrap_or_default())
+    }
+
+    pub fn flushed_row(&self) -> Option<Row> {
+        (!self.0.is_empty()).then(|| RESERVES.row(&[], self))
+    }
+}
+
+impl Ledger {
+    /// Records that this cloud lacks the body of the event in a log's leaf.
+    pub(crate) fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
+        if self.shared_room() > 0 {
+            self.memory.missing.insert(tag);
+        } else if self.reserved_room(&at.1) > 0 {
+            if self.memory.missing.insert(tag) {
+                self.reserves.0.entry(at.1).or_default().insert(tag);
+            }
+        } else if !self.memory.missing.contains(&tag) {
+            self.memory.unlisted.entry(at.clone()).or_insert(index);
+        }
+    }
+
+    /// Takes an event off the list of missing bodies.
+    pub(crate) fn forget_missing(&mut self, tag: &Tag) {
+        if self.memory.missing.remove(tag) {
+            self.reserves.0.values_mut().for_each(|reserve| _ = reserve.remove(tag));
+        }
+    }
+
+    fn shared_room(&self) -> usize {
+        let reserved: usize = self.reserves.0.values().map(BTreeSet::len).sum();
+        (self.limits.missing_bodies + reserved).saturating_sub(self.memory.missing.len())
+    }
+
+    fn reserved_room(&self, epoch: &EpochId) -> usize {
+        self.reserves.0.get(epoch).map_or(0, |reserve| self.limits.missing_bodies.saturating_sub(reserve.len()))
+    }
+
+    /// The number of leaves that one command searches.
+    fn search_step(&self) -> usize {
+        MAX_CHUNK_LEAVES.min(self.limits.missing_bodies.div_ceil(4))
+    }
+
+    /// The first log whose events did not all fit and have room now, with the index from which to search it.
+    pub(crate) fn next_unlisted(&self) -> Option<(&(CloudId, EpochId), &u64)> {
+        let has_room = |epoch| self.shared_room() + self.reserved_room(epoch) >= self.search_step();
+        self.memory.unlisted.iter().find(|(at, _)| has_room(&at.1))
+    }
+}
+
+/// Lists the events that were left out among the next leaves of a log, if they have room now.
+pub(super) fn list_more(tx: &mut Tx<'_>) -> Result<(), Broken> {
+    if !tx.ledger.memory.unlisted.is_empty() && learnt(tx.records)? >= PEERS_SINCE && !mutant!(MissingListShared) {
+        for (_, epoch) in tx.ledger.memory.unlisted.keys() {
+            tx.ledger.reserves.0.entry(*epoch).or_default();
+        }
+    }
+    let Some((at, from)) = tx.ledger.next_unlisted().map(|(at, from)| (at.clone(), *from)) else { return Ok(()) };
+    let size = tx.ledger.log_size(&at.0, &at.1).unwrap_or(0);
+    let to = size.min(from + tx.ledger.search_step() as u64);
+    let leaves = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 }.leaves(from, to)?;
+    for (leaf, tag) in leaves.iter().filter_map(|leaf| Some((leaf, leaf.tag()?))) {
+        let has_body = match tx.take_record(&tag)? {
+            Some((mut record, changed)) => {
+                let lacks = tx.lacks_body(&mut record);
+                tx.give_back(record, changed);
+                !lacks
+            }
+            None => false,
+        };
+        if !has_body || (matches!(leaf, Leaf::Held { .. }) && tx.lacks_held(&tag)?) {
+            tx.ledger.miss(tag, &at, from);
+            // The end of a recovery recomputed only the levels of those events that were listed then.
+            tx.touched.push(tag);
+        }
+    }
+    if to < size {
+        tx.ledger.memory.unlisted.insert(at, to);
+    } else {
+        tx.ledger.memory.unlisted.remove(&at);
+    }
+    Ok(())
+}
