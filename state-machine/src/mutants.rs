@@ -153,6 +153,7 @@ planted! {
     QueueLateQuorumCounts, Core, "state-machine/src/queues/quorum.rs", "a quorum counts that comes after the message's time";
     QueueCopyIsQuorum, Core, "state-machine/src/queues/quorum.rs", "a new home takes the old one's word for a quorum";
     QueueOldMarksCount, Core, "state-machine/src/queues/copies.rs", "a renewed cloud sends no copies of pages whose numbers it used before";
+    CopiesRecurse, Simulation, "state-machine/src/queues/work.rs", "copies are not checked, and a chain of dead letters is released by recursion";
     QueueCopiesNotPassedOn, Core, "state-machine/src/queues/copies.rs", "a cloud keeps another one's copies to itself";
 
     // ---- Bugs planted for mutation testing in anchors ----

@@ -2,6 +2,7 @@
 //! that lies can spoil its own. Each cloud records only its own backups, so the leader asks the others. Nothing runs while there is no policy.
 
 use crate::federation::Shared;
+use crate::federation::admission::{Refused, require};
 use crate::federation::requests::CloudRequest;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use std::time::Duration;
 use tercet_api::unverified::is_quorum;
 use tercet_core::alerts::Severity;
 use tercet_core::backups::{self, BACKUP_POLICY, MAX_POLICIES, PolicySpec};
-use tercet_core::declared::ObjectId;
+use tercet_core::declared::{MAX_NAME_BYTES, ObjectId};
 use tercet_core::ids::CloudId;
 use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
@@ -51,6 +52,16 @@ impl CloudRequest for AskLatest {
     const TOPIC: &'static str = "backups/latest";
     type Answer = Option<Latest>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        let fits =
+            |latest: &Latest| latest.len() <= MAX_POLICIES && latest.keys().all(|name| name.len() <= MAX_NAME_BYTES);
+        require(answer.as_ref().is_none_or(fits), "a list of backups is too long")
+    }
+
     async fn answer(self, shared: &Shared, _: &CloudId) -> Option<Latest> {
         own_latest(shared)
     }
@@ -80,8 +91,7 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
             continue;
         }
         // A convicted cloud's word would hide the alert.
-        let mut others = shared.other_clouds();
-        others.retain(|cloud| shared.replica.read(|view| Ok(!view.state.is_flagged(cloud))).unwrap_or(false));
+        let others = shared.unconvicted_clouds();
         let answers = join_all(others.iter().map(|cloud| shared.request(cloud, AskLatest, ASK_TIMEOUT))).await;
         let now = shared.env.wall.now();
         let reports = others.iter().zip(answers).map(|(cloud, answer)| (cloud, answer.into_iter().flatten().next()));

@@ -86,7 +86,8 @@ pub(super) async fn respond(shared: &Shared, from: &CloudId, id: u64, topic: &st
 impl Link {
     async fn request<R: CloudRequest>(&self, request: R, limit: Duration) -> Option<R::Answer> {
         if self.rules().await? == UNANNOUNCED {
-            return R::older_answer(self.ask_within(request.for_older()?, limit).await?);
+            let mut answer = R::older_answer(self.ask_within(request.for_older()?, limit).await?)?;
+            return R::admit_answer(&mut answer).is_ok().then_some(answer);
         }
         let (body, (answer, answered)) = (codec::encode(&request).into(), oneshot::channel());
         drop(request);
@@ -114,6 +115,12 @@ impl Shared {
 
     pub(crate) fn other_clouds(&self) -> Vec<CloudId> {
         self.peer_status.clouds()
+    }
+
+    /// The other clouds whose word counts.
+    pub(crate) fn unconvicted_clouds(&self) -> Vec<CloudId> {
+        let counts = |cloud: &CloudId| self.replica.read(|view| Ok(!view.state.is_flagged(cloud))).unwrap_or(false);
+        self.other_clouds().into_iter().filter(counts).collect()
     }
 
     pub(crate) fn connected_clouds(&self) -> Vec<CloudId> {

@@ -111,7 +111,10 @@ fn tombstones(records: &dyn Records, queue: &QueueName, from: u64, room: &mut Ro
         let key = row[prefix.len()..].try_into().map(u128::from_be_bytes);
         let key = key.map_err(|_| Broken(format!("queue {queue} has a tombstone with a damaged key")))?;
         if room.messages == 0 {
-            return Ok((copies, Some((key >> u64::BITS) as u64)));
+            // Real keys are hashes, so only invented ones fill a parcel with one prefix. The scan would never get past them.
+            let next = (key >> u64::BITS) as u64;
+            let is_stuck = next == from && copies.len() == MAX_BATCH;
+            return Ok((copies, next.checked_add(is_stuck.into())));
         }
         room.messages -= 1;
         copies.push(Copied::Ended(Key(key), ended));

@@ -17,7 +17,7 @@ use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, ByHash, Records, RecordsMut};
 use crate::base::table::{Prefix, Record, Table};
-use crate::base::time::Millis;
+use crate::base::time::{DAY_MS, Millis};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -38,6 +38,8 @@ const PAGES: Table<Page> = Table::new(Prefix::JournalPages);
 const TRIMMED: Table<Mark> = Table::new(Prefix::JournalTrimmed);
 /// The most pages that one command deletes from the queues' replication journal.
 const MAX_TRIMMED: u64 = 1_024;
+/// The journal keeps a page for a cloud that does not read it for at least this long, and at most twice as long.
+pub const MAX_UNREAD_MS: u64 = 7 * DAY_MS;
 
 impl Record for Mark {}
 impl Record for Journal {}
@@ -120,6 +122,13 @@ pub(super) enum Copied {
 }
 
 impl Has {
+    /// Keeps only the position in one cloud's journal. A scan of all messages must start from that, because the third cloud
+    /// chooses the position that is stored for its own journal, and could make it look like one of the scan.
+    #[must_use]
+    pub fn only_of(self, cloud: usize) -> Self {
+        Self { read: std::array::from_fn(|at| if at == cloud { self.read[at] } else { Mark::default() }), ..self }
+    }
+
     fn covers(&self, mark: &Mark) -> bool {
         mark.session == self.session || self.read.iter().any(|it| it.session == mark.session && it.page >= mark.page)
     }
@@ -151,6 +160,21 @@ impl Journal {
     pub fn next_trim(&self, records: &dyn Records, upto: u64) -> Result<Option<Parcel>, Broken> {
         let last = PAGES.get(records, &upto.min(self.trimmed.page + MAX_TRIMMED).to_be_bytes())?;
         Ok(last.map(|last| Parcel { session: self.session, upto: last.mark, end: self.end, queues: Vec::new() }))
+    }
+
+    /// The last page that is too old to be kept for a cloud that has not read it. It advances only once in `MAX_UNREAD_MS`,
+    /// because each trim restarts the scan by which such a cloud catches up.
+    pub fn last_stale(&self, records: &dyn Records, now: Millis) -> Result<u64, Broken> {
+        let before = (now.0 / MAX_UNREAD_MS).saturating_sub(1) * MAX_UNREAD_MS;
+        let (mut stale, mut fresh) = (self.trimmed.page, self.end.page + 1);
+        while stale + 1 < fresh {
+            let middle = stale.midpoint(fresh);
+            match PAGES.get(records, &middle.to_be_bytes())?.is_some_and(|page| page.mark.at.0 < before) {
+                true => stale = middle,
+                false => fresh = middle,
+            }
+        }
+        Ok(stale)
     }
 
     /// Deletes the pages of the queues' replication journal up to and including `upto`.
@@ -239,7 +263,8 @@ impl Journal {
                 Some(held) if held.is_local(records, &page.queue)? => Ok((key, None)),
                 held => Ok((key, held)),
             };
-            let found = new.map(find).collect::<Result<Vec<_>, Broken>>()?;
+            let mut found = new.map(find).collect::<Result<Vec<_>, Broken>>()?;
+            fit_page(&mut found);
             let held = Vec::from_iter(found.iter().filter_map(|(_, held)| *held));
             let mut contents = page.queue.contents(records, recent, &held)?.into_iter();
             for (key, held) in found {
@@ -256,6 +281,20 @@ impl Journal {
         }
         let queues = queues.into_iter().map(|(queue, (_, copies))| Copies { queue, copies }).collect();
         Ok(upto.map(|upto| Parcel { session: has.session, upto, end: self.end, queues }))
+    }
+}
+
+/// Leaves out the newest messages of a page that has outgrown a parcel. That happens when messages replace its tombstones, and
+/// each such message is on a later page too.
+fn fit_page(found: &mut Vec<(Key, Option<&Held>)>) {
+    let mut sizes = Vec::from_iter(found.iter().filter_map(|(_, held)| held.map(|it| (it.seq, it.bytes))));
+    sizes.sort_unstable();
+    let mut bytes = 0;
+    for (seq, size) in sizes {
+        if bytes >= 2 * FULL_BYTES {
+            return found.retain(|(_, held)| held.is_none_or(|it| it.seq < seq));
+        }
+        bytes += size;
     }
 }
 
@@ -325,7 +364,7 @@ impl Work<'_, '_> {
         let Some(held) = self.line.find(key).filter(|it| is_copy && it.targets.is_empty() && it.turns == turns) else {
             return;
         };
-        let is_later = delay_ms > held.not_before.0.saturating_sub(self.now.0) + LOCAL_BACKOFF_MS;
+        let is_later = delay_ms > held.not_before.0.saturating_sub(self.now.0).saturating_add(LOCAL_BACKOFF_MS);
         if is_later && matches!(held.stage, Stage::Ready | Stage::Delayed) {
             let mut held = self.line.remove(held.seq);
             held.not_before = self.after(delay_ms);

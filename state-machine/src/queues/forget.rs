@@ -1,6 +1,6 @@
 //! Forgets the ids of ended messages in a queue that has a `queue-retention`. Publishing and acknowledging cost nothing for this: the
 //! leader sweeps the queue's tombstones a few times per period. One sweep stamps a tombstone with the time, and a later one deletes it,
-//! but only once both other clouds have read of the message's end.
+//! but only once both other clouds have read of the message's end, or one has not read for [a week](super::copies::MAX_UNREAD_MS).
 //!
 //! Clouds forget at different moments, so one may still remember an id that another has given to a new message. In such a queue,
 //! copies and tombstones therefore match only if their contents do.

@@ -7,6 +7,8 @@
 //! A message in a `global-quorum` queue is also an event, and waits until that event is FINAL (`quorum.rs`). Queues therefore depend
 //! on finality and on the register, and form a layer above both.
 
+#[doc(hidden)]
+pub mod admission;
 mod catch_up;
 mod clock;
 #[doc(hidden)]

@@ -225,6 +225,11 @@ impl Queues {
         self.journal.trimmed.page
     }
 
+    /// The last page of the replication journal that is too old to be kept for a cloud that has not read it.
+    pub fn stale_pages(&self, records: &dyn Records, now: Millis) -> Result<u64, Broken> {
+        self.journal.last_stale(records, now)
+    }
+
     /// The step that deletes the next batch of the replication journal's pages up to `upto`; `None` if they are all
     /// deleted. Every node of this cloud must know version 6 of the register rules, because an older node cannot send
     /// copies of messages from a journal that lacks pages.

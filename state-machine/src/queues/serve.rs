@@ -26,9 +26,9 @@ impl Work<'_, '_> {
     pub fn serve(&mut self, declared: &Declaration, at: WallMillis, request: &Request) -> Answer<Done> {
         let spec = &declared.spec;
         self.pass_time(MAX_BATCH)?;
+        request.expect_one_batch()?;
         match request {
             Request::Publish { messages, timeout_ms, .. } | Request::PublishSalted { messages, timeout_ms, .. } => {
-                within("messages in a request", messages.len() as u64, MAX_BATCH as u64)?;
                 let timeout_ms = timeout_ms.unwrap_or_else(|| self.line.timeout_ms(spec));
                 within("milliseconds for a quorum", timeout_ms, QueueSpec::MAX_TIMEOUT_MS)?;
                 let hashes: Vec<Hash> = messages.iter().map(Content::hash).collect();
@@ -53,11 +53,10 @@ impl Work<'_, '_> {
                 self.receive(declared, *max, lease_within_limits(lease_ms.unwrap_or(spec.lease_ms))?)
             }
             Request::Settle { receipts, settlement } => {
-                within("receipts in a request", receipts.len() as u64, MAX_BATCH as u64)?;
                 let each = receipts.iter().map(|receipt| reply(self.settle(declared, receipt, *settlement)));
                 Ok(Done::Settled(each.collect::<Result<_, _>>()?))
             }
-            Request::Redrive { keys } => self.redrive(keys.as_deref()),
+            Request::Redrive { keys } => Ok(self.redrive(keys.as_deref())),
             Request::Purge { dead: true } => Ok(self.purge_dead()),
             Request::Purge { dead: false } => Ok(self.purge()?),
         }
@@ -249,10 +248,9 @@ impl Work<'_, '_> {
         self.place(held);
     }
 
-    fn redrive(&mut self, keys: Option<&[Key]>) -> Answer<Done> {
+    fn redrive(&mut self, keys: Option<&[Key]>) -> Done {
         let oldest = self.line.at(Stage::Dead).iter().take(MAX_BATCH).map(|seq| self.line.held[seq].key);
         let keys = keys.map_or_else(|| oldest.collect(), <[Key]>::to_vec);
-        within("ids in a request", keys.len() as u64, MAX_BATCH as u64)?;
         let mut count = 0;
         for key in keys {
             let Some(dead) = self.line.find(key).filter(|held| held.stage == Stage::Dead) else { continue };
@@ -263,14 +261,29 @@ impl Work<'_, '_> {
             self.place(held);
             count += 1;
         }
-        Ok(Done::Moved { count, left: self.line.at(Stage::Dead).len() as u64 })
+        Done::Moved { count, left: self.line.at(Stage::Dead).len() as u64 }
     }
 }
 
-fn within(what: &str, count: u64, most: u64) -> Answer {
+impl Request {
+    /// Refuses a request with more than [`MAX_BATCH`] items.
+    pub fn expect_one_batch(&self) -> Result<(), Rejection> {
+        let (what, count) = match self {
+            Self::Publish { messages, .. } | Self::PublishSalted { messages, .. } => {
+                ("messages in a request", messages.len())
+            }
+            Self::Settle { receipts, .. } => ("receipts in a request", receipts.len()),
+            Self::Redrive { keys } => ("ids in a request", keys.as_ref().map_or(0, Vec::len)),
+            Self::Receive { .. } | Self::Purge { .. } => return Ok(()),
+        };
+        within(what, count as u64, MAX_BATCH as u64)
+    }
+}
+
+fn within(what: &str, count: u64, most: u64) -> Result<(), Rejection> {
     if count <= most {
         Ok(())
     } else {
-        Err(Rejection::InvalidContent(format!("the limit is {most} {what}, but the request has {count}")).into())
+        Err(Rejection::InvalidContent(format!("the limit is {most} {what}, but the request has {count}")))
     }
 }

@@ -1,5 +1,6 @@
 //! All queues of one cloud. Dispatches commands, event levels and register changes to the queue that they concern.
 
+use super::admission::COPIES_FACTOR;
 use super::clock::{CLOCK, Clock, MAX_POSTPONED, Readings};
 use super::copies::{JOURNAL, Journal, Mark, Parcel};
 use super::declared::{Declaration, HOME, QUEUE};
@@ -13,14 +14,15 @@ use super::tables::{CONTENTS, HELD, LINES};
 use super::work::Work;
 use super::{Command, Fact, MAX_BATCH, MAX_HELD, MAX_QUEUES, Step, refusal};
 use crate::base::declared::ObjectId;
-use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, Tag};
+use crate::base::learnt::learnt;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
+use crate::base::rules::PEERS_SINCE;
 use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Facts;
 use crate::finality::ledger::{self, Tx};
-use crate::register::objects;
+use crate::register::{object, objects};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of queues whose timers one `Tick` command processes.
@@ -42,6 +44,8 @@ pub struct Queues {
     forgetting: BTreeSet<QueueName>,
     /// The held messages whose event is erased, each with the event's tag.
     pub(super) erased: BTreeMap<(QueueName, Key), Tag>,
+    /// The queues in `lines` that the register has never had. Versions before 0.4.0 stored copies under any name.
+    undeclared: BTreeSet<QueueName>,
     /// The number of messages held in all queues.
     held: usize,
 }
@@ -66,7 +70,8 @@ impl Queues {
                 line.insert(Box::new(held));
             }
             queues.held += line.held.len();
-            queues.lines.insert(name, line);
+            queues.lines.insert(name.clone(), line);
+            queues.note_undeclared(records, &name)?;
         }
         Ok(queues)
     }
@@ -78,7 +83,8 @@ impl Queues {
             && let Ok(name) = id.name.parse()
         {
             let declaration = Declaration::read(records, &name)?;
-            crate::base::declared::set(&mut self.declared, name, declaration);
+            crate::base::declared::set(&mut self.declared, name.clone(), declaration);
+            self.note_undeclared(records, &name)?;
         }
         if id.kind == QUEUE_RETENTION
             && let Ok(name) = id.name.parse()
@@ -90,6 +96,31 @@ impl Queues {
             };
         }
         Ok(())
+    }
+
+    /// Whether the queue is declared, or was until it was deleted.
+    pub(super) fn was_declared(&self, records: &dyn Records, name: &QueueName) -> Result<bool, Broken> {
+        Ok(self.declared.contains_key(name) || object(records, &ObjectId::new(QUEUE, name.to_string()))?.is_some())
+    }
+
+    fn note_undeclared(&mut self, records: &dyn Records, name: &QueueName) -> Result<(), Broken> {
+        match self.lines.contains_key(name) && !self.was_declared(records, name)? {
+            true => self.undeclared.insert(name.clone()),
+            false => self.undeclared.remove(name),
+        };
+        Ok(())
+    }
+
+    /// The numbers of queues and messages to compare with the cluster's limits. Queues that another cloud invented must not
+    /// use those up, because no user can purge them.
+    pub(super) fn counted(&self, records: &dyn Records) -> Result<(usize, usize), Broken> {
+        if self.undeclared.is_empty() || learnt(records)? < PEERS_SINCE {
+            return Ok((self.lines.len(), self.held));
+        }
+        // Below the lowest limit, the sum would change no comparison.
+        let invented = self.undeclared.iter().take_while(|_| self.held >= MAX_HELD as usize);
+        let messages: usize = invented.map(|name| self.lines[name].held.len()).sum();
+        Ok((self.lines.len() - self.undeclared.len(), self.held - messages))
     }
 
     /// Applies a command, and returns one result for each client request in it.
@@ -224,35 +255,39 @@ impl Queues {
             return refuse(Code::HomeUnreachable, format!("queue {name} has just moved to {goal}; try again"));
         }
         if request.messages().is_some() || !self.lines.contains_key(name) {
-            self.expect_room(name, 1)?;
+            self.expect_room(self.counted(tx.records)?, name, 1)?;
         }
         self.work((tx, facts), name, None, |work| work.serve(work.declared.expect("it has a goal"), at, request))
     }
 
     fn unpack(&mut self, (tx, facts): Applying<'_, '_>, from: &CloudId, parcel: &Parcel) -> Answer {
         let Some(from) = tx.ledger.genesis.position(from) else { return Ok(()) };
-        // Copies from another cloud may exceed the cluster's limits on messages and queues several times over, because
-        // partitioned clouds may each have accepted the full limit plus one request.
-        parcel.queues.iter().try_for_each(|of| self.expect_room(&of.queue, CLOUDS + 1))?;
+        let counted = self.counted(tx.records)?;
+        parcel.queues.iter().try_for_each(|of| self.expect_room(counted, &of.queue, COPIES_FACTOR))?;
         for of in &parcel.queues {
             self.work((tx, facts), &of.queue, Some(parcel.end), |work| {
                 of.copies.iter().try_for_each(|it| work.merge(it))
             })?;
+            self.note_undeclared(tx.records, &of.queue)?;
         }
         self.journal.read[from] = parcel.upto;
         JOURNAL.put(tx.records, &[], &self.journal);
         Ok(())
     }
 
-    fn expect_room(&self, name: &QueueName, times: usize) -> Result<(), Rejection> {
-        let has_line = self.lines.len() < times * MAX_QUEUES || self.lines.contains_key(name);
-        if has_line && self.held < times * MAX_HELD as usize {
+    fn expect_room(&self, (queues, held): (usize, usize), name: &QueueName, times: usize) -> Result<(), Rejection> {
+        let has_line = queues < times * MAX_QUEUES || self.lines.contains_key(name);
+        if has_line && held < times * MAX_HELD as usize {
             return Ok(());
         }
+        let advice = match queues == self.lines.len() && !self.undeclared.is_empty() {
+            true => "copies of undeclared queues count until the upgrade to rules 11 is finished; see `tercet status`",
+            false => "consume or purge messages",
+        };
         Err(refusal(
             Code::QueueFull,
             format!(
-                "queue {name} cannot take more: the cluster is at its limit of {MAX_HELD} messages or {MAX_QUEUES} queues; consume or purge messages"
+                "queue {name} cannot take more: the cluster is at its limit of {MAX_HELD} messages or {MAX_QUEUES} queues; {advice}"
             ),
         ))
     }
@@ -271,8 +306,21 @@ impl Queues {
         self.held -= line.held.len();
         // What another cloud has sent is rarely passed on.
         let (news, tombstones) = (Vec::new(), (known_by.is_none() && !forgets_ids).then(Vec::new));
-        let mut work =
-            Work { tx, facts, name, declared, line, recent, now, is_upgraded, forgets_ids, me, news, tombstones };
+        let mut work = Work {
+            tx,
+            facts,
+            name,
+            declared,
+            line,
+            recent,
+            now,
+            is_upgraded,
+            forgets_ids,
+            me,
+            news,
+            tombstones,
+            unblocking: None,
+        };
         let done = job(&mut work);
         let Work { news, tombstones, .. } = work;
         self.held += line.held.len();

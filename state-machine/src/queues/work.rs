@@ -41,6 +41,8 @@ pub(super) struct Work<'a, 't> {
     pub news: Vec<Key>,
     /// The new tombstones, if they are to be kept in memory (`recent.rs`).
     pub tombstones: Option<Vec<(Key, Ended)>>,
+    /// While dependents are being released: the causes that are done, each with a message that still waits for it.
+    pub unblocking: Option<Vec<(Key, u64)>>,
 }
 
 impl Work<'_, '_> {
@@ -149,12 +151,20 @@ impl Work<'_, '_> {
         self.unblock_dependents(key);
     }
 
+    /// Releases the messages that wait for `cause`. A released message may be done at once and release others, in a chain as
+    /// long as the queue. So a nested call only adds to the work list, which the outermost call processes depth first.
     fn unblock_dependents(&mut self, cause: Key) {
-        for seq in self.line.effects_of(cause) {
+        let effects = self.line.effects_of(cause).into_iter().rev().map(|seq| (cause, seq));
+        if let Some(list) = self.unblocking.as_mut().filter(|_| !mutant!(CopiesRecurse)) {
+            return list.extend(effects);
+        }
+        let outer = self.unblocking.replace(effects.collect());
+        while let Some((cause, seq)) = self.unblocking.as_mut().and_then(Vec::pop) {
             let mut held = self.line.remove(seq);
             held.after.retain(|key| *key != cause);
             if held.stage == Stage::Waiting && held.after.is_empty() { self.place(held) } else { self.keep(held) }
         }
+        self.unblocking = outer;
     }
 
     /// Requeues a message whose delivery was not acknowledged, or makes it a dead letter after `max_deliveries`.

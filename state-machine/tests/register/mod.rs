@@ -7,6 +7,7 @@ mod challenges;
 mod cluster;
 mod credentials;
 mod erasure;
+mod faulty_copies;
 mod followed;
 mod forks;
 mod grants;

@@ -14,8 +14,8 @@ use tercet_core::state::State;
 use tercet_core::time::Millis;
 
 #[derive(Default)]
-struct Script {
-    register: Register,
+pub(super) struct Script {
+    pub(super) register: Register,
     /// By `ID/DELIVERY@CLOUD`.
     receipts: BTreeMap<String, Receipt>,
     spec: serde_json::Map<String, Value>,
@@ -26,16 +26,16 @@ struct Script {
     skew_ms: BTreeMap<String, i64>,
     backup: Option<crate::clouds::Backup>,
     /// The rules that a declaration switches to, if not the latest.
-    rules: Option<u32>,
+    pub(super) rules: Option<u32>,
 }
 
-fn jobs() -> QueueName {
+pub(super) fn jobs() -> QueueName {
     "post/jobs".parse().unwrap()
 }
 
 impl Script {
     /// A new leadership begins with each epoch of a cloud, and after each stop.
-    fn session(&self, at: &str) -> u64 {
+    pub(super) fn session(&self, at: &str) -> u64 {
         self.register.clouds.openings.iter().rposition(|it| it.cloud == id(at)).unwrap() as u64 + 1 + 100 * self.stops
     }
 
@@ -48,7 +48,7 @@ impl Script {
         self.step(at, Step::Clocks { asked, readings });
     }
 
-    fn retarget(&mut self, at: &str) {
+    pub(super) fn retarget(&mut self, at: &str) {
         let (genesis, queues) = (&self.register.clouds.genesis, self.register.clouds.clouds[at].1.queues());
         let found = queues.with_removed_targets(genesis).pop();
         if let Some((step, _)) = found.and_then(|(name, last)| queues.retarget(genesis, &name, 0..=last)) {
@@ -57,7 +57,7 @@ impl Script {
     }
 
     /// A replica that was restarted just before does the same.
-    fn step(&mut self, at: &str, step: Step) -> Reply {
+    pub(super) fn step(&mut self, at: &str, step: Step) -> Reply {
         let command = Command::Queues(Box::new(queues::Command { session: self.session(at), step }));
         let clouds = &mut self.register.clouds;
         let (mut cloud, state) = clouds.clouds[at].clone();
@@ -82,7 +82,7 @@ impl Script {
         replies[0].clone()
     }
 
-    fn ask(&mut self, at: &str, request: Request) -> String {
+    pub(super) fn ask(&mut self, at: &str, request: Request) -> String {
         let Reply::Queued(mut answers) =
             self.step(at, Step::Requests { at: WallMillis(1), requests: vec![(jobs(), request)] })
         else {
@@ -106,7 +106,7 @@ impl Script {
         said.unwrap_or_else(|refused| format!("{}: {refused}", refused.code()))
     }
 
-    fn find(&self, at: &str, key: Key) -> Option<Shown> {
+    pub(super) fn find(&self, at: &str, key: Key) -> Option<Shown> {
         let (cloud, state) = &self.register.clouds.clouds[at];
         state.queues().message(&cloud.records, &jobs(), key).unwrap()
     }
@@ -147,7 +147,7 @@ impl Script {
         }
     }
 
-    fn trim(&mut self, at: &str) {
+    pub(super) fn trim(&mut self, at: &str) {
         loop {
             let (cloud, state) = &self.register.clouds.clouds[at];
             let Some(step) = state.queues().trim(&cloud.records, &id(at), state.queues().pages()).unwrap() else {
@@ -157,7 +157,7 @@ impl Script {
         }
     }
 
-    fn declare(&mut self, clouds: &[&str], fields: serde_json::Map<String, Value>) {
+    pub(super) fn declare(&mut self, clouds: &[&str], fields: serde_json::Map<String, Value>) {
         self.spec.extend(fields);
         let (register, secret) = (&mut self.register, secret_content(&[9; 32]));
         let tenant =

@@ -41,6 +41,7 @@ pub const GUIDE: &[&str] = &[
     "audit.stalled",
     "backup.overdue",
     "CLOUD.blocking",
+    "CLOUD.copies-refused",
     "CLOUD.cut-off",
     "CLOUD.log-rejected",
     "CLOUD.stalled",

@@ -3,13 +3,17 @@
 
 use super::{Round, derive, on};
 use crate::federation::Shared;
+use crate::federation::admission::{Refused, require};
 use crate::federation::requests::CloudRequest;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::audit::{self, Cut, Derivation, Page, Unlisted};
 use tercet_core::command::Command;
 use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
+use tercet_core::transparency::MAX_PATH;
 use tokio::time::Instant;
 
 /// How long another cloud may take to send a page.
@@ -28,6 +32,16 @@ impl CloudRequest for FetchPage {
     const TOPIC: &'static str = "audit-page";
     type Answer = Option<Page>;
 
+    /// A position outside the cut gets no page.
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        let fits = |page: &Page| page.entries.len() <= audit::MAX_PAGE && page.proof.len() <= 2 * MAX_PATH;
+        require(answer.as_ref().is_none_or(fits), "a page of the audit log is too long")
+    }
+
     async fn answer(self, shared: &Shared, _: &CloudId) -> Option<Page> {
         shared.replica.read(|view| Page::stored(view.records, self.cut, self.first)).ok().flatten()
     }
@@ -39,8 +53,6 @@ pub(super) struct Lister {
     derived: Option<Derivation>,
     /// A cut for which this cloud derived a different root, and the time of that attempt.
     differs: Option<(Cut, Instant)>,
-    /// The cloud that sent the last page. It is asked first, so that one that hangs does not delay every page.
-    source: Option<CloudId>,
 }
 
 impl Lister {
@@ -57,7 +69,7 @@ impl Lister {
         }
         let page = match &self.derived {
             Some(derived) => on(shared, &before, |_, records| derived.page(records, first))?,
-            None => self.fetch(shared, cut.number, first).await?,
+            None => fetch(shared, cut.number, first).await?,
         };
         let waiting = |why: String| Round::Waiting(format!("this cloud cannot list cut {}: {why}", cut.number));
         let Some(page) = page else {
@@ -75,18 +87,18 @@ impl Lister {
             Err(failed) => waiting(failed.to_string()),
         })
     }
+}
 
-    async fn fetch(&mut self, shared: &Shared, cut: u64, first: u64) -> Result<Option<Page>, Broken> {
-        let mut clouds = shared.connected_clouds();
-        clouds.sort_by_key(|cloud| Some(cloud) != self.source.as_ref());
-        for cloud in clouds {
-            if let Some(page) = shared.request(&cloud, FetchPage { cut, first }, FETCH_TIMEOUT).await.flatten()
-                && shared.replica.read(|view| page.fits(view.records))?
-            {
-                self.source = Some(cloud);
-                return Ok(Some(page));
-            }
+/// Asks the other clouds at once, so that a slow one does not delay every page.
+async fn fetch(shared: &Shared, cut: u64, first: u64) -> Result<Option<Page>, Broken> {
+    let ask = |cloud: CloudId| async move { shared.request(&cloud, FetchPage { cut, first }, FETCH_TIMEOUT).await };
+    let mut answers: FuturesUnordered<_> = shared.connected_clouds().into_iter().map(ask).collect();
+    while let Some(answer) = answers.next().await {
+        if let Some(page) = answer.flatten()
+            && shared.replica.read(|view| page.fits(view.records))?
+        {
+            return Ok(Some(page));
         }
-        Ok(None)
     }
+    Ok(None)
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod retention;
 
+use crate::federation::admission::Refused;
 use crate::federation::requests::CloudRequest;
 use crate::federation::{Shared, all_know};
 use crate::raft::View;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
-use tercet_core::codec::list;
+use tercet_core::codec::{encode, list};
 use tercet_core::command::Command;
 use tercet_core::erasure::{self, ExpiredEvents, Holding, MAX_PAGE};
 use tercet_core::ids::{CloudId, Tag, TenantId};
@@ -40,6 +41,8 @@ const EXPIRY_PAUSE: Duration = Duration::from_secs(3);
 const AT_ONCE: usize = 4;
 /// How often a queue's ids are swept within the time for which it remembers them.
 const SWEEPS: u64 = 4;
+/// The largest marker that is adopted. A page of them fits into one answer.
+const MAX_MARKER_BYTES: usize = (11 << 20) / MAX_PAGE;
 /// How long proposals may fail before that raises an alert.
 const BLOCKED_AFTER: Duration = Duration::from_secs(30);
 
@@ -53,6 +56,18 @@ pub(crate) struct Holdings(#[serde(deserialize_with = "list::<MAX_PAGE, _, _>")]
 impl CloudRequest for AskHoldings {
     const TOPIC: &'static str = "erasure/holdings";
     type Answer = Option<Holdings>;
+
+    /// Decoding has bounded the list.
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// An oversized marker counts as a body, so that no marker is adopted for its event.
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        let holdings = answer.iter_mut().flat_map(|holdings| &mut holdings.0);
+        holdings.filter(|it| encode(&**it).len() > MAX_MARKER_BYTES).for_each(|it| *it = Holding::Body);
+        Ok(())
+    }
 
     async fn answer(self, shared: &Shared, _: &CloudId) -> Option<Holdings> {
         let read = |view: View<'_>| self.0.iter().map(|tag| erasure::holding(view.state, view.records, tag)).collect();
@@ -190,11 +205,7 @@ async fn adopt_markers(shared: &Shared, expire_from: &watch::Sender<Instant>) ->
 
 /// Adopts the markers on which the other clouds agree, and returns whether any was stored. `None` unless each cloud answered.
 async fn adopt(shared: &Shared, tags: &[Tag]) -> Result<Option<bool>, Broken> {
-    let mut others = shared.other_clouds();
-    shared.replica.read(|view| {
-        others.retain(|cloud| !view.state.is_flagged(cloud));
-        Ok(())
-    })?;
+    let others = shared.unconvicted_clouds();
     let asked = others.iter().map(|cloud| shared.request(cloud, AskHoldings(tags.to_vec()), ASK_TIMEOUT));
     let complete = |answer: Option<Option<Holdings>>| answer.flatten().filter(|it| it.0.len() == tags.len());
     let Some(answers) = join_all(asked).await.into_iter().map(complete).collect::<Option<Vec<_>>>() else {

@@ -1,7 +1,8 @@
 //! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, one at a time, and
 //! receives them.
 
-use super::{Failed, QueueLeader, expect_honest, upkeep};
+use super::{Failed, QueueLeader, admission, expect_honest, intake, upkeep};
+use crate::federation::admission::Refused;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::CloudRequest;
 use crate::federation::{Shared, all_know};
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::CloudId;
-use tercet_core::queues::Step;
 use tercet_core::queues::copies::{Has, Mark, Parcel};
 use tercet_core::records::Broken;
 use tercet_core::rules::QUEUES_SINCE;
@@ -55,9 +55,10 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
     let (mut applied, mut urgent, mut connections) =
         (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
     let third = (0..CLOUDS).find(|cloud| ![me, there].contains(cloud)).expect("there are three clouds");
-    let (mut parcel, mut pause, mut progress) = (None, PAUSE, Progress::default());
+    let (mut parcel, mut pause, mut progress) = (None::<Box<Parcel>>, PAUSE, Progress::default());
     loop {
         if !shared.connected_clouds().contains(&to) {
+            intake::clear_alert(shared, &to);
             let _ = connections.changed().await;
             continue;
         }
@@ -66,6 +67,7 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             sleep(PAUSE).await;
             continue;
         }
+        let sent = parcel.as_ref().map(|parcel| parcel.upto);
         let has = match shared.request(&to, Copies(parcel.take()), TIMEOUT).await {
             Some(Ok(has)) => has,
             refused => {
@@ -75,9 +77,19 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             }
         };
         pause = PAUSE;
+        // Otherwise a cloud that ignores parcels would have the same one packed again and again, at full speed.
+        if sent.is_some_and(|upto| upto != has.read[me]) {
+            sleep(PAUSE).await;
+        }
         let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
         leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
-        let pack = || shared.replica.read(|view| view.state.queues().parcel(view.records, pages, &has, view.now));
+        let pack = || {
+            shared.replica.read(|view| {
+                let queues = view.state.queues();
+                let has = if pages < queues.trimmed_pages() { has.only_of(me) } else { has };
+                queues.parcel(view.records, pages, &has, view.now)
+            })
+        };
         let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
         let may_wait = progress.observe(has.read[third]) && !has_news() && *urgent.borrow() <= pages;
         let due = |now: Millis| if may_wait { Millis(now.0.saturating_sub(CATCH_UP_MS)) } else { now };
@@ -105,6 +117,17 @@ impl CloudRequest for Copies {
     const TOPIC: &'static str = "queues/copies";
     type Answer = Result<Has, Failed>;
 
+    /// An oversized parcel is ignored, and the answer shows that it was not read.
+    fn admit(&mut self) -> Result<(), Refused> {
+        self.0.take_if(|parcel| !parcel.admit());
+        Ok(())
+    }
+
+    /// A position counts only if it names a page of this cloud's journal.
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        admission::answer(answer, |_| Ok(()))
+    }
+
     async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
         let leader = super::leading(shared)?;
@@ -113,7 +136,7 @@ impl CloudRequest for Copies {
             if !all_know(shared, QUEUES_SINCE).await {
                 return Err(ProposeError::NoLeader.into());
             }
-            leader.propose(shared, Step::Copy { from: from.clone(), parcel: *parcel }).await?;
+            intake::store(shared, &leader, from, *parcel).await?;
         }
         Ok(shared.replica.read(|view| Ok(view.state.queues().has(leader.session)))?)
     }

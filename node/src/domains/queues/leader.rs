@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::genesis::CLOUDS;
+use tercet_core::ids::CloudId;
 use tercet_core::queues::{self, Done, MAX_BATCH, QueueName, Request, Step, message};
 use tercet_core::records::Broken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -59,6 +60,8 @@ pub(super) struct QueueLeader {
     pub urgent: watch::Sender<u64>,
     /// A lock for each queue, so that only one of its long-polling consumers watches for messages at a time.
     pub lookouts: Mutex<BTreeMap<QueueName, Arc<tokio::sync::Mutex<()>>>>,
+    /// A lock for each cloud, so that only one of its parcels or purges is processed at a time.
+    turns: [tokio::sync::Mutex<()>; CLOUDS],
     requests: mpsc::Sender<Pending>,
     room: Semaphore,
 }
@@ -74,8 +77,9 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
     shared.env.entropy.fill(&mut session);
     let (requests, pending) = mpsc::channel(MAX_WAITING);
     let (session, room) = (u64::from_be_bytes(session), Semaphore::new(MAX_WAITING_BYTES));
-    let (copied, urgent, lookouts) = Default::default();
-    let leader = Arc::new(QueueLeader { session, since: Instant::now(), copied, urgent, lookouts, requests, room });
+    let (copied, urgent, lookouts, turns) = Default::default();
+    let leader =
+        Arc::new(QueueLeader { session, since: Instant::now(), copied, urgent, lookouts, turns, requests, room });
     *lock(&shared.domains().queues.0) = Some(leader.clone());
     let _leading = Leading(&shared.domains().queues);
     let mut agreed = shared.replica.agreed();
@@ -97,6 +101,10 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
 }
 
 impl QueueLeader {
+    pub(super) fn turn_of(&self, shared: &Shared, cloud: &CloudId) -> &tokio::sync::Mutex<()> {
+        &self.turns[shared.directory.genesis.position(cloud).expect("a cloud of the genesis")]
+    }
+
     pub(super) async fn request(&self, queue: &QueueName, request: Request) -> Result<Done, Failed> {
         const LEAST: usize = FULL_BYTES / MAX_BATCH;
         let bytes = match &request {

@@ -2,8 +2,10 @@
 //! the cloud that serves it (`serve.rs`). Leaders also batch Raft proposals (`leader.rs`), replicate messages (`copies.rs`), and compare
 //! clocks (`upkeep.rs`).
 
+mod admission;
 mod copies;
 pub(crate) mod homes;
+mod intake;
 mod leader;
 pub(crate) mod older;
 mod purge;
@@ -18,6 +20,7 @@ pub(crate) use leader::{WhileLeading, lead};
 pub(crate) use purge::PurgeRedriven;
 pub(crate) use upkeep::{ReadClock, ask_others};
 
+use crate::federation::admission::Refused;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::queues::{Failed, ForwardedRequest, Found, MAX_POLL, Published, Served, Task, Waiting};
 use crate::federation::requests::CloudRequest;
@@ -122,8 +125,19 @@ impl CloudRequest for ForwardedRequest {
     const TOPIC: &'static str = "queues/request";
     type Answer = Result<Served, Failed>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        admission::request(self)
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        admission::answer(answer, admission::served)
+    }
+
     async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
+        if self.task.request().and_then(Request::messages).is_some() {
+            intake::expect_free_disk(shared)?;
+        }
         run(shared, self).await.map_err(|failed| match failed {
             // The client of another cloud cannot use this cloud's leader, so report the cloud as unreachable.
             Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped) => {
@@ -168,6 +182,7 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
         return Ok(Served { path: request.route.path, found });
     }
+    admission::expect_forwardable(&request.task)?;
     let connected = honest_clouds(shared);
     let next = request.route.leave(&goal, &connected).inspect_err(|refused| {
         Stats::add(if refused.code() == Code::NoHopsLeft {

@@ -1,11 +1,12 @@
 //! Queue requests from nodes of version 0.2.0 or earlier, which send them as variants of [`Question`].
 
-use super::{Copies, ForwardedRequest, Found, ReadClock, Served, Task};
+use super::{Copies, Failed, ForwardedRequest, Found, ReadClock, Served, Task, refusal};
 use crate::federation::Shared;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::CloudRequest;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::route::Route;
+use tercet_core::rejection::Code;
 
 /// The request by which version 0.2.0 asks for a clock. It names a queue that cannot exist, so still older nodes refuse
 /// it.
@@ -22,8 +23,16 @@ pub(crate) async fn answer(shared: &Shared, from: &CloudId, question: Question) 
                 read.map(|(wall, height)| Served { path: Vec::new(), found: Found::Probed { wall, height } }),
             )
         }
-        Question::Errand(request) => Answer::Errand((*request).answer(shared, from).await),
-        Question::Copies(parcel) => Answer::Copies(Copies(parcel).answer(shared, from).await),
+        Question::Errand(request) => Answer::Errand(admit_and_answer(*request, shared, from).await),
+        Question::Copies(parcel) => Answer::Copies(admit_and_answer(Copies(parcel), shared, from).await),
         _ => return None,
     })
+}
+
+async fn admit_and_answer<T, R>(mut request: R, shared: &Shared, from: &CloudId) -> Result<T, Failed>
+where
+    R: CloudRequest<Answer = Result<T, Failed>>,
+{
+    request.admit().map_err(|refused| refusal(Code::InvalidRequest, refused.to_string()))?;
+    request.answer(shared, from).await
 }

@@ -1,15 +1,16 @@
 //! Serves a purge or a redrive, and makes it take effect in the other clouds.
 
 use super::serve::await_copies;
-use super::{Failed, QueueLeader, expect_honest, honest_clouds, leading, refusal};
+use super::{Failed, QueueLeader, admission, expect_honest, honest_clouds, leading, refusal};
 use crate::federation::Shared;
+use crate::federation::admission::Refused;
 use crate::federation::requests::CloudRequest;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::command::Reply;
 use tercet_core::ids::CloudId;
-use tercet_core::queues::{Done, MAX_HELD, QueueName, Request};
+use tercet_core::queues::{Done, QueueName, Request};
 use tercet_core::rejection::Code;
 
 /// How long a purge waits for the answers to [`PurgeRedriven`]. With the wait for copies, it stays below a request's timeout.
@@ -43,7 +44,7 @@ pub(super) async fn purge_or_redrive(
     }
     let targets = honest_clouds(shared).into_iter().filter(|cloud| spec.is_target(cloud));
     let ask = |cloud| async move { shared.request(&cloud, PurgeRedriven(name.clone()), TIMEOUT).await?.ok() };
-    let redriven = join_all(targets.map(ask)).await.into_iter().flatten().filter(|it| *it <= MAX_HELD).max();
+    let redriven = join_all(targets.map(ask)).await.into_iter().flatten().max();
     // The clouds may have purged the same messages, so a sum could count one twice.
     Ok(Done::Moved { count: redriven.filter(|_| count == 0).unwrap_or(count), left: 0 })
 }
@@ -56,9 +57,18 @@ impl CloudRequest for PurgeRedriven {
     const TOPIC: &'static str = "queues/purge-redriven";
     type Answer = Result<u64, Failed>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        admission::answer(answer, admission::count)
+    }
+
     async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
         let (leader, mut purged) = (leading(shared)?, 0);
+        let _turn = leader.turn_of(shared, from).lock().await;
         for step in shared.replica.read(|view| view.state.queues().purge_redriven(view.records, &self.0))? {
             if let Reply::Queued(answers) = leader.propose(shared, step).await?
                 && let [Ok(Done::Moved { count, .. })] = answers[..]

@@ -113,10 +113,11 @@ pub(super) async fn await_copies(
 ) -> CloudSet {
     let genesis = &shared.directory.genesis;
     let me = genesis.set([&shared.me]);
-    let connected = shared.connected_clouds();
+    // A convicted cloud's copy never returns, because its parcels are refused.
+    let (connected, trusted) = (super::honest_clouds(shared), genesis.set(&shared.unconvicted_clouds()));
     let targets =
         genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud) && shared.stall_of(cloud).is_none()));
-    let holders = |copied: &[u64; CLOUDS]| me.union((0..CLOUDS).filter(|cloud| copied[*cloud] >= page).collect());
+    let holders = |copied: &[u64; CLOUDS]| me.union(trusted.iter().filter(|cloud| copied[*cloud] >= page).collect());
     let is_enough =
         |copied: &[u64; CLOUDS]| holders(copied).holds_all(targets) && (!needs_copy || holders(copied) != me);
     if !is_enough(&leader.copied.borrow()) {

@@ -42,6 +42,7 @@ pub struct Node {
     pub log: MemoryLog,
     /// Holds back the syncs of `log`.
     pub disk: LateLog,
+    pub engine: Arc<MemoryEngine>,
     _server: PeerServer,
     _controllers: AbortOnDropHandle<()>,
 }
@@ -193,6 +194,7 @@ impl Clouds {
         }
         let peers = PeerClient::new(env.clone());
         let members: Vec<NodeId> = entry.nodes.iter().map(|entry| entry.node.clone()).collect();
+        let engine = Arc::new(MemoryEngine::default());
         let config = ReplicaConfig {
             genesis: self.directory.genesis.clone(),
             cloud: entry.cloud.clone(),
@@ -200,7 +202,7 @@ impl Clouds {
             node: node.clone(),
             members: members.clone(),
             log_dir: None,
-            engine: Arc::new(MemoryEngine::default()),
+            engine: engine.clone(),
             heartbeat: Duration::from_millis(300),
             election_min: Duration::from_millis(1_500),
             election_max: Duration::from_millis(3_000),
@@ -221,7 +223,7 @@ impl Clouds {
             AbortOnDropHandle::new(tokio::spawn(controllers.run(domains::controllers(Default::default()))));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
-        Node { router: router(api.clone()), api, wall, log, disk, _server: server, _controllers }
+        Node { router: router(api.clone()), api, wall, log, disk, engine, _server: server, _controllers }
     }
 
     async fn until_ready(&self, node: &str) {

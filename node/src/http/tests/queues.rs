@@ -468,3 +468,44 @@ async fn a_salted_batch_reaches_its_home_and_leaves_signatures_that_expose_no_me
         assert!(stored == expected && !stored.exposes_content(), "{shown}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_an_unknown_queue_are_dropped_once_their_sender_is_known_not_to_be_ahead() {
+    use crate::domains::queues::Copies;
+    use crate::federation::requests::CloudRequest;
+    use tercet_core::codec::{decode, encode};
+    use tercet_core::queues::{Stage, message::Key};
+    let clouds = declared("at-least-once").await;
+    let (aws, gcp) = (&clouds.nodes["aws-1"].api.federation.shared, "gcp".parse().unwrap());
+    let names: [QueueName; 2] = ["post/invented", "post/jobs"].map(|name| name.parse().unwrap());
+    let session = Copies(None).answer(aws, &gcp).await.unwrap().session;
+    let copies = |id: &str| {
+        let tombstone = (1_u32, Key::of(id), Stage::Purged, Hash([0; 32]), [0_u8; 3]);
+        let queues = Vec::from_iter(names.iter().map(|name| (name, vec![tombstone])));
+        Copies(Some(decode(&encode(&(session, [0_u64; 6], queues))).unwrap()))
+    };
+    let purged = |name: &QueueName| {
+        aws.replica.read(|view| Ok(view.state.queues().stats(name, view.now).totals.purged)).unwrap()
+    };
+    copies("a").answer(aws, &gcp).await.unwrap();
+    assert_eq!(names.each_ref().map(purged), [0, 1]);
+    clouds.network.crash(&"gcp-1".parse().unwrap());
+    copies("b").answer(aws, &gcp).await.unwrap_err();
+    assert_eq!(names.each_ref().map(purged), [0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_wait_while_the_disk_is_nearly_full_and_an_alert_says_so() {
+    let clouds = declared("broadcast").await;
+    let aws = &clouds.nodes["aws-1"];
+    let is_raised = || aws.api.replica.local_alerts().list().iter().any(|it| it.name == "gcp.copies-refused");
+    aws.engine.set_disk(crate::storage::Disk { free: 1 << 29, total: 1 << 40 });
+    let told = clouds.messages("gcp-1", "", json!({ "id": "a" })).await.expect(200).json();
+    assert_eq!(told["missing"], json!(["aws"]));
+    sleep(Duration::from_secs(31)).await;
+    assert!(is_raised());
+    aws.engine.set_disk(crate::storage::Disk { free: 1 << 39, total: 1 << 40 });
+    assert_eq!(clouds.consume("aws-1").await, json!(["a"]));
+    sleep(Duration::from_secs(2)).await;
+    assert!(!is_raised());
+}

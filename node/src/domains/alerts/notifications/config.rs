@@ -15,7 +15,7 @@ use toml::{Table, Value};
 pub const FILE: &str = "notifications.toml";
 pub const MAX_RECEIVERS: usize = 16;
 const MAX_FILE_BYTES: usize = 64 << 10;
-const MAX_NAME_BYTES: usize = 32;
+pub const MAX_NAME_BYTES: usize = 32;
 /// How long a receiver has to answer. Standard Webhooks recommends 15 to 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Where the Debian package installs the guide.

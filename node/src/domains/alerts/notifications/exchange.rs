@@ -1,9 +1,10 @@
 //! The leaders' exchange about webhooks: what each has delivered, and which of them can deliver now. A convicted cloud is ignored.
 
-use super::config::MAX_RECEIVERS;
+use super::config::{MAX_NAME_BYTES, MAX_RECEIVERS};
 use super::ledger::Entries;
 use super::{Contact, TICK};
 use crate::federation::Shared;
+use crate::federation::admission::{Refused, require};
 use crate::federation::requests::CloudRequest;
 use crate::mutex::lock;
 use futures::future::join_all;
@@ -16,6 +17,8 @@ use tokio::time::{Instant, sleep};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an answer, or a current view, counts.
 const FRESH: Duration = Duration::from_secs(3);
+/// The most senders in a report: every webhook of every cloud.
+const MAX_SENDERS: usize = 3 * MAX_RECEIVERS;
 
 /// Both lists are by webhook.
 #[derive(Serialize, Deserialize)]
@@ -49,6 +52,18 @@ impl CloudRequest for Exchange {
     const TOPIC: &'static str = "notifications";
     type Answer = Report;
 
+    /// `Ledger::merge` checks the entries, because that needs the time.
+    fn admit(&mut self) -> Result<(), Refused> {
+        admit_webhooks(&self.delivered).and(admit_webhooks(&self.digests))
+    }
+
+    /// Bad senders are only removed, because an older cloud relays them.
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        answer.senders.retain(|(_, webhook)| webhook.len() <= MAX_NAME_BYTES);
+        answer.senders.truncate(MAX_SENDERS);
+        admit_webhooks(&answer.ledgers)
+    }
+
     async fn answer(self, shared: &Shared, from: &CloudId) -> Report {
         let state = &shared.domains().notifications;
         for (webhook, _) in
@@ -59,18 +74,25 @@ impl CloudRequest for Exchange {
         merge(shared, from, self.delivered);
         let (mut senders, is_current) = {
             let peers = lock(&state.peers);
-            let own = peers.fresh().flat_map(|(cloud, report)| report.senders.iter().filter(move |it| it.0 == *cloud));
+            let own = peers
+                .fresh()
+                .flat_map(|(cloud, report)| report.senders.iter().filter(move |it| it.0 == *cloud).take(MAX_RECEIVERS));
             (own.cloned().collect::<Vec<_>>(), peers.is_current())
         };
         let mut known = lock(&state.ledgers);
         senders.extend(known.keys().filter(|_| is_current).map(|webhook| (shared.me.clone(), webhook.clone())));
-        let digests: BTreeMap<String, Hash> = self.digests.into_iter().take(MAX_RECEIVERS).collect();
+        let digests: BTreeMap<String, Hash> = self.digests.into_iter().collect();
         let ledgers = digests.into_iter().filter_map(|(webhook, digest)| {
             let ledger = known.get_mut(&webhook)?;
             (ledger.digest() != digest).then(|| (webhook, ledger.entries()))
         });
         Report { height: height(shared), senders, ledgers: ledgers.collect() }
     }
+}
+
+fn admit_webhooks<T>(list: &[(String, T)]) -> Result<(), Refused> {
+    let fits = list.len() <= MAX_RECEIVERS && list.iter().all(|(webhook, _)| webhook.len() <= MAX_NAME_BYTES);
+    require(fits, "a list of webhooks is too long")
 }
 
 /// Asks one cloud for as long as it is polled.
@@ -81,7 +103,6 @@ pub async fn run(shared: &Shared, cloud: CloudId) {
         let report = shared.request(&cloud, Exchange { delivered: Vec::new(), digests }, TIMEOUT).await;
         if let Some(mut report) = report.filter(|_| !is_convicted(shared, &cloud)) {
             merge(shared, &cloud, std::mem::take(&mut report.ledgers));
-            report.senders.truncate(3 * MAX_RECEIVERS);
             lock(&state.peers).reports.insert(cloud.clone(), (Instant::now(), report));
         }
         sleep(TICK).await;
@@ -134,7 +155,7 @@ fn merge(shared: &Shared, from: &CloudId, ledgers: Vec<(String, Entries)>) {
         return;
     }
     let mut known = lock(&shared.domains().notifications.ledgers);
-    for (webhook, entries) in ledgers.into_iter().take(MAX_RECEIVERS) {
+    for (webhook, entries) in ledgers {
         if let Some(ledger) = known.get_mut(&webhook) {
             ledger.merge(entries, shared.env.wall.now());
         }

@@ -3,6 +3,7 @@
 
 use crate::domains::traffic::Committed;
 use crate::federation::Shared;
+use crate::federation::admission::Refused;
 use crate::federation::requests::CloudRequest;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -26,15 +27,24 @@ impl CloudRequest for AskSerial {
     const TOPIC: &'static str = "dns.serial";
     type Answer = Option<u64>;
 
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// The serial is only compared with this cloud's.
+    fn admit_answer(_: &mut Self::Answer) -> Result<(), Refused> {
+        Ok(())
+    }
+
     async fn answer(self, shared: &Shared, _: &CloudId) -> Option<u64> {
         shared.domains().zones.get().map(|committed| committed.borrow().height)
     }
 }
 
-/// Whether a quorum, this cloud included, has this serial now.
+/// Whether a quorum, this cloud included, has this serial now. A convicted cloud does not count.
 pub(crate) async fn is_confirmed(shared: &Shared, serial: u64) -> bool {
     let ask = |cloud: CloudId| async move { (shared.request(&cloud, AskSerial, TIMEOUT).await.flatten(), cloud) };
-    let mut answers: FuturesUnordered<_> = shared.other_clouds().into_iter().map(ask).collect();
+    let mut answers: FuturesUnordered<_> = shared.unconvicted_clouds().into_iter().map(ask).collect();
     let genesis = &shared.directory.genesis;
     let mut weight = genesis.weight(&shared.me);
     while let Some((theirs, cloud)) = answers.next().await {
