@@ -2,6 +2,7 @@
 
 use super::sim::{Sim, cloud};
 use crate::domains::queues::ReadClock;
+use crate::federation::admission::Refused;
 use crate::federation::frames::Extension;
 use crate::federation::requests::CloudRequest;
 use crate::federation::switch;
@@ -54,6 +55,14 @@ struct FromTheFuture;
 impl CloudRequest for FromTheFuture {
     const TOPIC: &'static str = "future/request";
     type Answer = ();
+
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn admit_answer((): &mut ()) -> Result<(), Refused> {
+        Ok(())
+    }
 
     async fn answer(self, _: &Shared, _: &CloudId) {}
 }
