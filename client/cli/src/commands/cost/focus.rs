@@ -40,6 +40,8 @@ pub struct Bills {
     /// The bills, by the name of their object.
     pub bills: BTreeMap<String, Bill>,
     pub failed: u64,
+    /// How each file's first ambiguous cost was read, unless `--decimal` decided it.
+    pub assumed: Vec<String>,
     /// The first bill for which a file repeats many rows of an earlier file or changes the currency, and the name of that file.
     pub overlap: Option<(String, String)>,
 }
@@ -77,6 +79,8 @@ struct Layout {
     identity: Vec<usize>,
     mark: Option<Mark>,
     order: Option<Order>,
+    /// The line and text of the first cost with two meanings.
+    ambiguous: Option<(u64, String)>,
 }
 
 impl Bills {
@@ -93,6 +97,15 @@ impl Bills {
         let is_read = |name: &str| read.iter().chain(&PROVIDER).any(|it| fold(it) == fold(name));
         let open = || Sheet::open_for(input, spelling, (&[COST], &is_read), missing, position.clone());
         let layout = Layout::of(open()?, spelling).map_err(|why| input.wrong(&why))?;
+        if let (Some((line, text)), None) = (&layout.ambiguous, spelling.decimal) {
+            let (other, flag) =
+                if layout.mark == Some(Mark::Comma) { (Mark::Point, "point") } else { (Mark::Comma, "comma") };
+            let [read, other] = [layout.mark, Some(other)].map(|mark| numbers::value(text, mark).unwrap_or_default());
+            let (file, text) = (input.name(), shown(text));
+            self.assumed.push(format!(
+                "{file}: line {line}: {COST} {text} is read as {read}; pass --decimal {flag} if it means {other}"
+            ));
+        }
         let mut sheet = open()?;
         while let Some(row) = sheet.next(layout.period).map_err(|error| input.unreadable(&error))? {
             let added = row.and_then(|row| self.add(&layout, &row).map_err(|why| BadLine { line: row.line, why }));
@@ -299,7 +312,19 @@ impl Layout {
         let mark = spelling.decimal.or(conforms.then_some(Mark::Point));
         let mark = mark.map_or_else(|| numbers::mark(COST, &marks, []), |known| Ok(Some(known)))?;
         let order = spelling.date_order.map_or_else(|| times::order(PERIOD, &orders[0], &orders), |it| Ok(Some(it)))?;
-        Ok(Self { cost, period, currency, provider, account, service, class, identity, mark, order })
+        Ok(Self {
+            cost,
+            period,
+            currency,
+            provider,
+            account,
+            service,
+            class,
+            identity,
+            mark,
+            order,
+            ambiguous: marks.ambiguous,
+        })
     }
 }
 
@@ -313,6 +338,17 @@ mod tests {
         let input = Input::of("f.csv".as_ref(), text.as_bytes());
         bills.read(&input, &Spelling::default(), &None, |it| bad.borrow_mut().push(it.line)).unwrap();
         (bills.bills.iter().map(|(name, bill)| (name.clone(), bill.total().to_string())).collect(), bad.into_inner())
+    }
+
+    #[test]
+    fn an_ambiguous_cost_is_named_unless_a_flag_decides() {
+        let text = b"BilledCost;BillingCurrency;BillingPeriodStart;ProviderName\n1.234;EUR;2024-03-01;AWS";
+        for (decimal, total) in [(None, "1.234"), (Some(Mark::Point), "1.234"), (Some(Mark::Comma), "1234")] {
+            let (mut bills, spelling) = (Bills::default(), Spelling { decimal, ..Spelling::default() });
+            bills.read(&Input::of("f.csv".as_ref(), text), &spelling, &None, |_| ()).unwrap();
+            assert_eq!(bills.bills.values().next().unwrap().total().to_string(), total);
+            assert_eq!(bills.assumed.concat().contains("pass --decimal comma if it means 1234"), decimal.is_none());
+        }
     }
 
     #[test]

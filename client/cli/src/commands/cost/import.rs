@@ -44,7 +44,8 @@ pub struct Import {
 
 pub async fn run(globals: &Globals, command: &Import) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let Bills { bills, failed, overlap } = read(command)?;
+    let Bills { bills, failed, overlap, assumed } = read(command)?;
+    assumed.iter().for_each(|note| tercet::tell!("note: {note}"));
     if bills.is_empty() && failed > 0 {
         return Err(Failure::new(REFUSED, "no row could be imported"));
     } else if failed > 0 && command.replace {
