@@ -48,7 +48,8 @@ pub struct Apply {
 
 pub async fn run(globals: &Globals, command: &Apply) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let plan = cluster.compare_files(&command.files, &command.change.account).await?;
+    let mut plan = cluster.compare_files(&command.files, &command.change.account).await?;
+    super::pricing::stop::keep(&cluster, &mut plan).await?;
     cluster.check_credentials(&plan, command.restore_keys).await?;
     for warning in super::secret::warn_about_env(&plan.steps) {
         tercet::tell!("warning: {warning}");

@@ -101,6 +101,15 @@ impl AccountArgs {
 }
 
 impl ChangeArgs {
+    /// Appends `end` to the reason, and shortens one that has no room for it.
+    pub fn ending_with(&self, end: &str) -> Result<Self, Failure> {
+        let mut why = self.why()?;
+        while why.len() + end.len() >= Asked::MAX_BYTES {
+            why.pop();
+        }
+        Ok(Self { why: Some(format!("{why} {end}").trim_start().into()), ..self.clone() })
+    }
+
     pub fn why(&self) -> Result<String, Failure> {
         let asked = Asked { why: self.why.clone(), ..Asked::default() };
         asked.check().map_err(Failure::usage)?;

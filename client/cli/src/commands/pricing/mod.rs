@@ -4,7 +4,7 @@ mod decide;
 mod history;
 mod proposals;
 mod rollback;
-mod stop;
+pub mod stop;
 mod traffic;
 
 use crate::exit::Failure;
@@ -26,6 +26,8 @@ pub enum Command {
     Rollback(rollback::Rollback),
     /// Stop automatic pricing
     Stop(stop::Stop),
+    /// Start automatic pricing, also after a stop
+    Start(stop::Start),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -35,6 +37,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Reject(command) => decide::reject(globals, &command).await,
         Command::History(command) => history::run(globals, &command).await,
         Command::Rollback(command) => rollback::run(globals, &command).await,
+        Command::Start(command) => stop::start(globals, &command).await,
         Command::Stop(command) => stop::run(globals, &command).await,
     }
 }
