@@ -15,6 +15,7 @@ use tercet_api::metering::{ErasedUsage, UsageEvent, UsageEvents, UsagePositions}
 use tercet_api::schemas::Name;
 use tercet_core::audit::{self, Found};
 use tercet_core::billing::{self, Day, MAX_METERS, METER, MeterSpec, NOW};
+use tercet_core::cloudevents::{SUPERSEDES_ID, SUPERSEDES_SOURCE};
 use tercet_core::ids::TenantId;
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
@@ -91,6 +92,9 @@ pub struct Part {
     from: u64,
     /// The position after the last one.
     to: u64,
+    /// List only the events that supersede another, with the attributes `supersedesid` and `supersedessource`.
+    #[serde(default)]
+    superseding: bool,
 }
 
 /// Lists the events that a tenant's meters read in a part of the audit log.
@@ -101,7 +105,7 @@ pub struct Part {
 pub async fn events(
     State(context): State<Arc<Context>>,
     Params(tenant): Params<TenantId>,
-    Search(Part { from, to }): Search<Part>,
+    Search(Part { from, to, superseding }): Search<Part>,
 ) -> Result<Json<UsageEvents>, Problem> {
     let (replica, mut page) = (&context.api.replica, UsageEvents::default());
     let meters = replica.read(|view| billing::specs_at::<MeterSpec>(view.records, METER, None, MAX_METERS, NOW))?;
@@ -113,7 +117,7 @@ pub async fn events(
         && page.events.iter().map(|event| event.data.len()).sum::<usize>() < PAGE_BYTES
         && page.erased_usage.iter().map(|usage| usage.readings.len()).sum::<usize>() < PAGE_READINGS
     {
-        let read = || replica.read(|view| read_run(&view, (&tenant, &all_meters), end, &mut page));
+        let read = || replica.read(|view| read_run(&view, (&tenant, &all_meters), end, superseding, &mut page));
         if !context.walks.take_turn(replica, read).await? {
             let detail = format!("this cloud does not hold the event at position {} yet; try again", page.next);
             return Err(Problem::new(Code::NotFinal, detail));
@@ -130,6 +134,7 @@ fn read_run(
     view: &View<'_>,
     (tenant, meters): (&TenantId, &[(String, MeterSpec, u64)]),
     end: u64,
+    superseding: bool,
     page: &mut UsageEvents,
 ) -> Result<bool, Broken> {
     let stop = end.min(page.next.saturating_add(READ_RUN));
@@ -137,7 +142,7 @@ fn read_run(
         match audit::body_if(view.state, view.records, &entry, |of| of == tenant)? {
             Found::Unwanted => {}
             Found::Missing => match tercet_core::erasure::marker(view.records, &entry.tag)? {
-                Some(marker) if marker.tenant == *tenant => {
+                Some(marker) if marker.tenant == *tenant && !superseding => {
                     let numbered = |(name, usage)| Some((meters.iter().position(|it| it.0 == name)?, usage));
                     let read = billing::erased_usage(&marker)?.into_iter().filter_map(numbered).collect();
                     let declared = meters.partition_point(|(_, _, height)| *height <= marker.order.height);
@@ -151,7 +156,15 @@ fn read_run(
                 let (content, mut event) = (body.content, UsageEvent::default());
                 (event.source, event.id) = (content.key.source().into(), content.key.id().into());
                 event.attributes = content.attributes.into_iter().collect();
-                if page.meters.iter().any(|meter| event.attributes.get("type") == Some(&meter.event_type)) {
+                if let Some(key) = content.supersedes.filter(|_| superseding) {
+                    let named = [(SUPERSEDES_ID, key.id()), (SUPERSEDES_SOURCE, key.source())];
+                    event.attributes.extend(named.map(|(name, value)| (name.into(), value.into())));
+                }
+                // Users also write the plain form's `supersedes` into a CloudEvent.
+                let is_wanted =
+                    !superseding || [SUPERSEDES_ID, "supersedes"].iter().any(|it| event.attributes.contains_key(*it));
+                if is_wanted && page.meters.iter().any(|meter| event.attributes.get("type") == Some(&meter.event_type))
+                {
                     event.data = String::from_utf8_lossy(&content.payload).into_owned();
                     page.events.push(event);
                 }
