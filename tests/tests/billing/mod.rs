@@ -7,6 +7,7 @@ mod races;
 mod restated;
 mod totals;
 mod usage_files;
+mod warnings;
 
 use std::path::PathBuf;
 use tercet_tests::Cluster;

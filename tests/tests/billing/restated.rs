@@ -17,7 +17,7 @@ fn start_with_models() -> Cluster {
     start_with(&METERS.replace("quantity = 'n'", "quantity = 'n', by = ['model']"))
 }
 
-fn start_with(meters: &str) -> Cluster {
+pub(super) fn start_with(meters: &str) -> Cluster {
     let cluster = Cluster::small();
     cluster.cli().run(&["apply", "-f", &write(&cluster, "meters.toml", meters)]).ok();
     cluster
@@ -33,6 +33,10 @@ pub(super) fn import(cluster: &Cluster, lines: &str, flags: &str) -> Output {
 
 pub(super) fn refusal(cluster: &Cluster, lines: &str, flags: &str) -> String {
     import(cluster, lines, flags).expect(3).stderr
+}
+
+fn warnings(cluster: &Cluster, lines: &str, flags: &str) -> String {
+    import(cluster, lines, flags).ok().json()["warnings"].to_string()
 }
 
 pub(super) fn used(cluster: &Cluster, customer: &str, month: &str) -> u64 {
@@ -87,10 +91,10 @@ fn another_zone_stops_the_import_and_replacing_moves_the_usage_to_its_month() {
     let grown = file.replace("01:00,5", "01:00,8");
     assert!(refusal(&cluster, &grown, "--zone Europe/Berlin").contains("1 of the rows overlap"));
 
-    let in_local_time = "customer,time,n c,2024-03-05T15:31,1 c,2024-03-05T15:32,2";
-    assert!(refusal(&cluster, in_local_time, "").contains("2 of the rows overlap"));
-    let like_midnight = refusal(&cluster, "customer,time,n b,2024-03-01T09:00,5", "--replace");
-    assert!(like_midnight.contains("look like counted usage"), "{like_midnight}");
+    for (rows, new) in [("c,2024-03-05T15:31,1 c,2024-03-05T15:32,2", 2), ("b,2024-03-01T09:00,5", 1)] {
+        let report = import(&cluster, &format!("customer,time,n {rows}"), "--replace --dry-run").ok().json();
+        assert_eq!([&report["new"], &report["replaced"]], [new, 0], "equal quantities at other times are other usage");
+    }
     let next_hour = "customer,time,n a,2024-03-31T13:00,9";
     assert_eq!(import(&cluster, next_hour, "--zone Europe/Berlin --dry-run").ok().json()["new"], 1);
 }
@@ -127,7 +131,7 @@ fn adjacent_files_of_an_earlier_release_move_only_once_their_zone_is_named() {
     cluster.cli().run(&["usage", "import", &write(&cluster, "old.json", events.to_string())]).ok();
     for hour in [10, 12] {
         let file = format!("customer,time,n a,2024-03-01T{hour}:00,5 a,2024-03-01T{}:00,5", hour + 1);
-        assert!(refusal(&cluster, &file, "--zone=-01:00 --replace").contains("--was-zone"));
+        assert!(warnings(&cluster, &file, "--zone=-01:00 --replace --dry-run").contains("--was-zone"));
         for (flag, rows) in [("--was-zone UTC", 2), ("", 0)] {
             let report = import(&cluster, &file, &format!("--zone=-01:00 --replace {flag}")).ok().json();
             assert_eq!([&report["new"], &report["replaced"]], [rows; 2]);
@@ -202,12 +206,12 @@ fn erased_rows_and_counted_events_are_not_replaced() {
 }
 
 #[test]
-fn a_changed_dimension_stops_the_import_and_only_the_named_rows_are_replaced() {
+fn a_changed_dimension_is_added_with_a_warning_and_only_the_named_rows_are_replaced() {
     let cluster = start_with_models();
     let file = "customer,date,n a,2024-03-09,80 a,2024-03-10,40";
     import(&cluster, file, "--set model=old").ok();
     let other = "customer,date,n a,2024-03-09,1 a,2024-03-10,2";
-    assert!(refusal(&cluster, other, "--set model=other").contains("--was 'model=old' to"));
+    assert!(warnings(&cluster, other, "--set model=other").contains("--was 'model=old' takes"));
     for (file, flags) in
         [(other, "--set model=other --count-again"), (other, "--set model=other"), (file, "--set model=old")]
     {
@@ -215,12 +219,8 @@ fn a_changed_dimension_stops_the_import_and_only_the_named_rows_are_replaced() {
     }
     let grown = file.replace(",40", ",100");
     for flags in ["", "--replace", "--skip-counted", "--replace --was model=typo"] {
-        let said = refusal(&cluster, &grown, &format!("--set model=new {flags}"));
-        assert!(
-            said.contains("n=40 on 2024-03-10, with model=old")
-                && said.contains("--was 'model=old' --was 'model=other' to"),
-            "{said}"
-        );
+        let said = warnings(&cluster, &grown, &format!("--set model=new --dry-run {flags}"));
+        assert!(said.contains("--was 'model=old' --was 'model=other' takes"), "{said}");
     }
     assert_eq!(import(&cluster, &grown, "--set model=new --count-again --dry-run").ok().json()["new"], 2);
     for replaced in [2, 0] {
@@ -235,14 +235,14 @@ fn a_changed_dimension_stops_the_import_and_only_the_named_rows_are_replaced() {
     import(&cluster, &file("b,2024-03-09,x,5 b,2024-03-10,all,10"), "").ok();
     let (split, regrouped) = ("b,2024-03-10,x,6 b,2024-03-10,y,4", "b,2024-03-09,x,5 b,2024-03-10,x,30");
     for rows in [split, regrouped] {
-        assert!(refusal(&cluster, &file(rows), "").contains("--was 'model=all'"));
+        assert!(warnings(&cluster, &file(rows), "--dry-run").contains("--was 'model=all'"));
     }
     import(&cluster, &file("b,2024-03-10,all,-10 b,2024-03-10,x,10"), "").ok();
     assert_eq!(used(&cluster, "b", "2024-03"), 15, "a correction needs no flag");
 }
 
 #[test]
-fn a_changed_source_stops_the_import_with_and_without_ids() {
+fn a_changed_source_stops_the_import_only_if_rows_repeat_with_and_without_ids() {
     let cluster = start();
     for (customer, first, ids, was) in [("a", "", "--ignore id", "source="), ("b", "--source /old", "", "source=/old")]
     {
@@ -252,14 +252,14 @@ fn a_changed_source_stops_the_import_with_and_without_ids() {
         assert!(said.contains(&format!("--replace --was '{was}'")), "{said}");
         import(&cluster, &file(100), &format!("{ids} --source /new --replace --was {was}")).ok();
         let (other, second) = (file(1).replace(",80", ",2"), format!("{ids} --source /second-{customer}"));
-        assert!(refusal(&cluster, &other, &second).contains("--was 'source=/new'"));
+        assert!(warnings(&cluster, &other, &second).contains("--was 'source=/new'"));
         import(&cluster, &other, &format!("{second} --count-again")).ok();
         assert_eq!(used(&cluster, customer, "2024-03"), 183);
     }
     for (n, source) in [(7, "/second-a"), (10, "/new")] {
         import(&cluster, &format!("customer,date,n a,2024-03-20,{n}"), &format!("--source {source}")).ok();
     }
-    assert_eq!(used(&cluster, "a", "2024-03"), 200, "two sources need the flag only once");
+    assert_eq!(used(&cluster, "a", "2024-03"), 200, "two sources need no flag");
     for (row, code) in [("21,0", 0), ("22,1", 3)] {
         let file = format!("customer,date,n a,2024-03-{row}");
         import(&cluster, &file, "--source /new").ok();
@@ -268,7 +268,7 @@ fn a_changed_source_stops_the_import_with_and_without_ids() {
 }
 
 #[test]
-fn rows_that_changed_in_time_and_quantity_stop_the_import_and_other_usage_does_not() {
+fn a_later_version_that_lacks_rows_stops_the_import_and_other_usage_does_not() {
     let cluster = start_with(&METERS.replace(
         "quantity = 'n' }",
         "quantity = 'n', optional = true }, { name = 'm', type = 'u', quantity = 'm', optional = true }",
@@ -286,15 +286,17 @@ fn rows_that_changed_in_time_and_quantity_stop_the_import_and_other_usage_does_n
         assert_eq!(import(&cluster, file, "--dry-run").ok().json()["new"], 2, "{file}");
     }
     let moved = "customer,time,n a,2024-03-10T09:10,30 a,2024-03-10T12:10,40";
-    for (file, flags) in [(moved, ""), (moved, "--replace"), (&first.replace("12:00,5", "23:00,9"), "")] {
-        assert!(refusal(&cluster, file, flags).contains("--replace --drop-missing to"));
+    for flags in ["", "--replace"] {
+        assert!(refusal(&cluster, &first.replace("12:00,5", "23:00,9"), flags).contains("--replace --drop-missing to"));
+        let report = import(&cluster, moved, &format!("{flags} --dry-run")).ok().json();
+        assert_eq!([&report["new"], &report["replaced"]], [2, 0], "a file that repeats no row is other usage");
     }
     import(&cluster, moved, "--replace --drop-missing").ok();
     assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [70, 5]);
 }
 
 #[test]
-fn steady_usage_that_an_earlier_release_read_in_another_zone_stops_the_import() {
+fn steady_usage_that_an_earlier_release_read_in_another_zone_moves_once_that_is_named() {
     let cluster = start();
     let file = |customer: &str, day: u8, n: u8| {
         let rows = (0..24).map(|hour| format!(" {customer},2024-03-{day:02}T{hour:02}:00,{n}"));
@@ -311,10 +313,8 @@ fn steady_usage_that_an_earlier_release_read_in_another_zone_stops_the_import() 
     for (day, new) in [(9, 0), (10, 24)] {
         assert_eq!(import(&cluster, &file("a", day, 5), "--zone +02:00 --dry-run").ok().json()["new"], new);
     }
+    assert!(refusal(&cluster, &file("b", 9, 6), "").contains("22 of the rows overlap"));
     for (customer, n, total) in [("a", 5, 240), ("b", 6, 264)] {
-        for flags in ["", "--replace"] {
-            assert!(refusal(&cluster, &file(customer, 9, n), flags).contains("--was-zone ZONE"));
-        }
         for flags in ["--replace --was-zone +02:00", ""] {
             import(&cluster, &file(customer, 9, n), flags).ok();
         }
@@ -323,7 +323,7 @@ fn steady_usage_that_an_earlier_release_read_in_another_zone_stops_the_import() 
 }
 
 #[test]
-fn rows_that_an_earlier_release_read_in_another_zone_stop_the_import() {
+fn rows_that_an_earlier_release_read_in_another_zone_move_once_that_is_named() {
     let cluster = start();
     let rows = [("a", 9), ("b", 8), ("b", 9)].into_iter().chain((0..24).map(|hour| ("c", hour)));
     let events = rows.map(|(customer, hour)| {
@@ -335,9 +335,7 @@ fn rows_that_an_earlier_release_read_in_another_zone_stop_the_import() {
         .run(&["usage", "import", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
         .ok();
     let file = "customer,time,n a,2024-03-09T04:00,5 b,2024-03-09T03:00,5 b,2024-03-09T04:00,8";
-    for flags in ["", "--replace"] {
-        assert!(refusal(&cluster, file, flags).contains("--was-zone -05:00"));
-    }
+    assert_eq!(import(&cluster, file, "--replace --dry-run").ok().json()["replaced"], 0, "no zone is inferred");
     import(&cluster, file, "--replace --was-zone America/New_York").ok();
     assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [5, 13]);
     let next_day = String::from_iter((1..24).map(|hour| format!(" c,2024-03-10T{hour:02}:00,5")));
@@ -387,7 +385,7 @@ fn an_equal_row_beside_a_file_with_a_wrong_zone_needs_a_flag() {
 }
 
 #[test]
-fn times_that_were_corrected_in_the_file_do_not_merge_with_the_next_file() {
+fn times_that_were_corrected_in_the_file_replace_only_the_rows_that_they_collide_with() {
     let cluster = start();
     let file = |first: u8, quantities: &[u8]| {
         let rows = (first..).zip(quantities).map(|(hour, n)| format!(" a,2024-03-01T{hour}:00,{n}"));
@@ -395,11 +393,27 @@ fn times_that_were_corrected_in_the_file_do_not_merge_with_the_next_file() {
     };
     let (one, next) = ([1, 2, 5, 5], [5, 3, 4]);
     import(&cluster, &file(10, &[&one[..], &next].concat()), "").ok();
-    assert!(refusal(&cluster, &file(11, &one), "--replace").contains("line 5: another import has a row"));
-    for file in [file(15, &next), file(11, &one)] {
-        import(&cluster, &file, "--replace").ok();
-        assert_eq!(used(&cluster, "a", "2024-03"), 25);
+    assert!(refusal(&cluster, &file(11, &one), "").contains("2 of the rows overlap"));
+    assert_eq!(import(&cluster, &file(11, &one), "--replace --dry-run").ok().json()["replaced"], 2);
+    // A row of 0 takes back the hour that is now empty.
+    import(&cluster, &file(10, &[&[0][..], &one, &next].concat()), "--replace").ok();
+    assert_eq!(used(&cluster, "a", "2024-03"), 25);
+}
+
+#[test]
+fn servers_that_are_counted_side_by_side_need_no_flag_on_later_days() {
+    let cluster = start();
+    for (row, flags) in [
+        ("01,x,1", ""),
+        ("01,y,2", "--count-again"),
+        ("08,x,4", ""),
+        ("08,y,4", ""),
+        ("20,x,8", ""),
+        ("20,y,9", "--replace"),
+    ] {
+        import(&cluster, &format!("customer,date,server,n a,2024-03-{row}"), flags).ok();
     }
+    assert_eq!(used(&cluster, "a", "2024-03"), 28);
 }
 
 #[test]

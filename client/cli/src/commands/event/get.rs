@@ -94,6 +94,11 @@ fn draw(view: &EventView) -> String {
         rows.push(("created", envelope.get("createdAt").map_or_else(|| "-".into(), output::moment)));
         rows.push(("hash", text("hash")));
         rows.push(("signed", envelope.get("signature").is_some_and(|value| !value.is_null()).to_string()));
+        if let Some(key) = envelope.get("supersedes").filter(|key| key.is_object()) {
+            let source = key["source"].as_str().filter(|source| *source != view.source);
+            let source = source.map(|source| format!(" from {}", tercet_core::quote::shown(source)));
+            rows.push(("supersedes", output::text(&key["id"]) + &source.unwrap_or_default()));
+        }
         let other = envelope.get("payloadBase64").map(|base64| format!("base64 {}", output::text(base64)));
         rows.push(("payload", shortened(&other.unwrap_or_else(|| text("payload")))));
     }

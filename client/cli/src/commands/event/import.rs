@@ -1,6 +1,7 @@
 //! `tercet event import`.
 
 use super::WaitArg;
+use crate::commands::usage::corrections::warn_at_submission;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, USAGE};
 use crate::output::{self, grouped};
 use crate::session::{Globals, SignArgs};
@@ -9,7 +10,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::import::{BadLine, DEFAULT_BATCH, Ended, Options, Progress, Summary, import_naming_clouds};
@@ -63,10 +64,35 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let bar = bar(length);
     let report = reporter(&bar);
     let drawing = tokio::spawn(draw(progress.clone(), bar.clone(), begun));
-    let (ended, clouds) = import_naming_clouds(client, signer, input, options, progress, Box::new(report)).await;
+    let supersedes = Arc::new(AtomicBool::new(false));
+    let input = Box::new(Watched { input, tail: Vec::new(), supersedes: supersedes.clone() });
+    let (ended, clouds) =
+        import_naming_clouds(client.clone(), signer, input, options, progress, Box::new(report)).await;
     drawing.abort();
     bar.finish_and_clear();
+    if supersedes.load(Relaxed) {
+        warn_at_submission(globals, &client, &command.sign.tenant.tenant(&context)?).await;
+    }
     finish(globals, &command, ended, &output::listed(clouds, ", "), begun.elapsed())
+}
+
+/// Notices whether the input names a superseded event, without parsing it a second time.
+struct Watched {
+    input: Box<dyn Read + Send>,
+    /// The end of the previous read, where the name may begin.
+    tail: Vec<u8>,
+    supersedes: Arc<AtomicBool>,
+}
+
+impl Read for Watched {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        const NAME: &[u8] = b"\"supersedes";
+        let count = self.input.read(buffer)?;
+        self.tail.extend_from_slice(&buffer[..count]);
+        self.supersedes.fetch_or(memchr::memmem::find(&self.tail, NAME).is_some(), Relaxed);
+        self.tail.drain(..self.tail.len().saturating_sub(NAME.len()));
+        Ok(count)
+    }
 }
 
 /// Prints the first bad lines above the bar.

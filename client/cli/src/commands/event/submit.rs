@@ -1,6 +1,7 @@
 //! `tercet event submit`.
 
 use super::WaitArg;
+use crate::commands::usage::corrections::warn_at_submission;
 use crate::exit::Failure;
 use crate::output;
 use crate::session::{DEFAULT_WAIT, Globals, SignArgs, read_file};
@@ -47,7 +48,7 @@ pub struct Submit {
     /// Submit only to this cloud, without failover
     #[arg(long, value_name = "CLOUD")]
     at: Option<CloudId>,
-    /// The ID of an earlier event that this one supersedes
+    /// The ID of an earlier event that this one supersedes. That event stays, and so does any usage that it reported
     #[arg(long, value_name = "ID")]
     supersedes: Option<String>,
     /// The source of the superseded event [default: the same source]
@@ -65,6 +66,9 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     let route = command.at.clone().map_or(Route::Any, Route::Only);
     let sent = client.one_cloud(&route).submit(&signer, &draft).await;
     let receipt = sent.map_err(|error| Failure::from(error).with_key(&draft.key))?;
+    if draft.supersedes.is_some() {
+        warn_at_submission(globals, &client, &command.sign.tenant.tenant(&context)?).await;
+    }
     let Some(wait) = command.wait.map(Wait::from) else {
         return globals.show(receipt, draw);
     };

@@ -3,6 +3,7 @@
 mod export;
 pub mod lines;
 mod list;
+pub mod open;
 mod reissue;
 mod release;
 mod revisions;

@@ -1,13 +1,14 @@
 //! `tercet invoice show`.
 
 use super::lines::{self, money, status};
-use super::revisions;
+use super::{open, revisions};
+use crate::commands::usage::corrections::{self, Listed};
 use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use tercet::OneCloud;
-use tercet_api::billing::InvoiceStatus;
+use tercet_api::billing::{InvoiceStatus, InvoiceView};
 use tercet_core::billing::{Day, Money, Month};
 use tercet_core::quote::escape;
 
@@ -28,14 +29,29 @@ pub struct Show {
     number: Option<String>,
 }
 
+#[derive(serde::Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    found: InvoiceView,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    superseding: Vec<Listed>,
+}
+
 pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
     let (customer, month) = (&command.customer, command.month);
     let read = |cloud: OneCloud| async move { cloud.invoice(customer, month).await };
     let found = client.quorum_unless_only(&globals.reading(), &format!("the invoice of {customer}"), read).await?;
     let found = revisions::numbered(&client, found, command.number.as_deref()).await?;
+    if month.is_none() {
+        open::name_other(globals, found.invoice.month);
+    }
+    let superseding = match found.status == InvoiceStatus::Draft && globals.cloud.is_none() {
+        true => corrections::of_draft(globals, &client, &found.invoice).await,
+        false => Vec::new(),
+    };
     if globals.is_json() {
-        return output::json(&found);
+        return output::json(&Shown { found, superseding });
     }
     let (invoice, currency) = (&found.invoice, &found.invoice.currency);
     let closing = match invoice.closed_at.map(Day::of) {
@@ -57,5 +73,6 @@ pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     sums.extend(invoice.due.filter(|_| is_owed).map(|day| format!("due on {day}")));
     parts.push(sums.join("\n"));
     parts.extend(lines::unpriced("Unpriced, and left for a later invoice:", &invoice.unpriced));
+    parts.extend(corrections::superseding_text(&superseding));
     output::print(&parts.join("\n\n"))
 }

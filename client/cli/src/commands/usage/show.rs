@@ -28,6 +28,9 @@ pub struct Show {
 
 pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let ((_, client), route) = (globals.asking()?, globals.reading());
+    if command.month.is_none() {
+        crate::commands::invoice::open::name_other(globals, Month::of(tercet::clock::now()));
+    }
     if let Some(customer) = &command.customer {
         let read = |cloud: OneCloud| async move { cloud.usage_report(customer, command.month).await };
         let report = client.quorum_unless_only(&route, "the usage", read).await?;

@@ -47,7 +47,7 @@ pub struct Export {
     /// Export a month for all customers: one table, or a folder of pages or bundles, with any cancelled invoices and credit notes
     #[arg(long, conflicts_with = "customer")]
     all: bool,
-    /// The invoice's month, such as 2026-11 [default: the open month]
+    /// The invoice's month, such as 2026-11 [default: the earliest open month]
     #[arg(long, value_name = "MONTH")]
     month: Option<Month>,
     /// The number of a cancelled invoice or a credit note of that month [default: the invoice in force]
@@ -111,6 +111,9 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
         progress.inc(1);
     }
     progress.finish_and_clear();
+    if let (None, Some(view)) = (command.month, views.iter().flatten().next()) {
+        super::open::name_other(globals, view.invoice.month);
+    }
     let trust = match format {
         Format::Bundle => Some(current_trust(&cluster, cluster.context.trust_bundle()?).await),
         _ => None,
@@ -140,8 +143,7 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
 }
 
 async fn open_month(cluster: &Cluster<'_>) -> Result<Month, Failure> {
-    let read = |cloud: OneCloud| async move { Ok(cloud.metering().await?.map(|it| it.open_month)) };
-    let open = cluster.client.quorum("the open month", read).await?.into_inner();
+    let open = super::open::earliest(cluster).await?;
     open.ok_or_else(|| Failure::new(REFUSED, "there is no invoice yet; invoicing starts with the first meter"))
 }
 

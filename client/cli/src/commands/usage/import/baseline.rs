@@ -1,12 +1,11 @@
 //! Remembers which usage was counted when an import began. A file in the state folder keeps that until the second comparison has ended, so
 //! that the repeat of an interrupted import still finds a race.
 
-use super::overlap::Overlap;
+use super::history::History;
 use std::collections::HashSet;
 use std::path::PathBuf;
 use tercet::context::Context;
 use tercet::files::{self, Readers};
-use tercet_core::ids::TenantId;
 
 pub(super) struct Baseline {
     /// The hashes of the keys of the events around the file's rows.
@@ -18,13 +17,13 @@ pub(super) struct Baseline {
 
 impl Baseline {
     /// An import also runs without a writable state folder. Its repeat can then only warn of an overlap.
-    pub fn begin(context: &Context, tenant: &TenantId, overlap: &Overlap) -> Self {
-        let name = format!("import-{tenant}-{:016x}.json", overlap.file);
+    pub fn begin(context: &Context, history: &History<'_>) -> Self {
+        let name = format!("import-{}-{:016x}.json", history.tenant, history.survey.file);
         let path = context.state_folder().ok().map(|folder| folder.join(name));
         if let Some(counted) = path.as_ref().and_then(|path| serde_json::from_slice(&std::fs::read(path).ok()?).ok()) {
             return Self { counted, is_resumed: true, path };
         }
-        let counted = overlap.compared.keys().copied().collect();
+        let counted = history.events.iter().map(|event| event.key).collect();
         let bytes = serde_json::to_vec(&counted).expect("it has only numbers");
         let path = path.filter(|path| files::replace(path, &bytes, Readers::Owner).is_ok());
         Self { counted, is_resumed: false, path }

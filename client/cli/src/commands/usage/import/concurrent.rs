@@ -4,39 +4,36 @@
 //! The rows of such a race are marked. Later imports compare them as if they were new, until a flag has decided about them.
 
 use super::baseline::Baseline;
-use super::events::Source;
+use super::entry::Entry;
+use super::history::History;
 use super::marks::{self, Mark, marked};
-use super::overlap::{Compared, Comparison, DAY, MAX_EXAMPLES, Overlap, hash};
-use super::series::MAX_ZONE_SHIFT;
-use super::{Import, Report, decision, history};
+use super::overlap::{Comparison, DAY, MAX_EXAMPLES, MAX_ZONE_SHIFT, Overlap, hash};
+use super::{Report, decision};
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use tercet::sign::Signer;
-use tercet_core::ids::TenantId;
-
-/// What an import has done.
-pub(super) struct Sent<'a> {
-    pub baseline: &'a Baseline,
-    pub report: &'a Report,
-    pub signer: &'a Signer,
-}
 
 /// Fails if usage that was counted during the import would have stopped it, or changed what it sent.
 pub(super) async fn check(
     cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    command: &Import,
-    open: impl Fn() -> Result<Source, Failure>,
-    Sent { baseline, report, signer }: Sent<'_>,
+    history: &mut History<'_>,
+    baseline: &Baseline,
+    report: &Report,
+    signer: &Signer,
 ) -> Result<(), Failure> {
+    let (command, tenant) = (history.command, history.tenant);
     if command.count_again && !command.replace && !command.skip_counted {
         return Ok(());
     }
     let before = &baseline.counted;
     let has_other_version = !baseline.is_resumed && report.existing > 0 && report.new > 0;
-    let how = Comparison { replaces: false, before: Some(before), has_other_version, ..Comparison::of(command) };
-    let now = history::compare(cluster, tenant, how, open).await.map_err(|mut failure| {
+    let how = Comparison { replaces: false, before: Some(before), has_other_version };
+    let now = async {
+        history.read(cluster, history.margin).await?;
+        history.compare(cluster, how).await
+    };
+    let now = now.await.map_err(|mut failure| {
         failure.message += "\nthe rows are counted, but were not compared with imports that ran at the same time; \
                             run the command again";
         failure
@@ -60,7 +57,7 @@ pub(super) async fn check(
     };
     let when = if baseline.is_resumed { "since an unfinished import of this file began" } else { "at the same time" };
     let mut why = format!("the rows overlap usage that was imported {when}, and both are counted{examples}\n{advice}");
-    match marks::write(cluster, tenant, signer, raced(&now, others)).await {
+    match marks::write(cluster, tenant, signer, raced(history, &now, &others)).await {
         Ok(()) => baseline.finish(),
         Err(failure) => why += &format!("\nother imports will not report this overlap: {}", failure.message),
     }
@@ -68,28 +65,24 @@ pub(super) async fn check(
 }
 
 /// The marks for the `others` that the file overlaps, and for its own rows around their days.
-fn raced<'a>(now: &'a Overlap, others: HashSet<&u64>) -> Vec<Mark<'a>> {
-    let others = Vec::from_iter(others.into_iter().filter_map(|key| now.compared.get(key)));
-    let days = |row: &Compared| row.time.saturating_sub(MAX_ZONE_SHIFT) / DAY..=(row.time + MAX_ZONE_SHIFT) / DAY;
+fn raced<'a>(history: &'a History<'_>, now: &Overlap, others: &HashSet<&u64>) -> Vec<Mark<'a>> {
+    let others = Vec::from_iter(history.events.iter().filter(|it| others.contains(&it.key)).map(|it| &it.entry));
+    let days = |row: &Entry| row.time.saturating_sub(MAX_ZONE_SHIFT) / DAY..=(row.time + MAX_ZONE_SHIFT) / DAY;
     let near: HashSet<_> = others.iter().flat_map(|&row| days(row).map(move |day| (&row.customer, day))).collect();
     let customers: HashSet<_> = others.iter().map(|&row| row.customer.as_str()).collect();
-    let own =
-        now.sent.iter().map(|key| &now.compared[key]).filter(|row| near.contains(&(&row.customer, row.time / DAY)));
+    let own = history.events.iter().filter(|it| now.sent.contains(&it.key)).map(|it| &it.entry);
+    let own = own.filter(|row| near.contains(&(&row.customer, row.time / DAY)));
     let rows = own.chain(others.iter().copied()).map(|row| Mark::Raced(&row.key));
     customers.into_iter().map(Mark::RacedCustomer).chain(rows).collect()
 }
 
-/// Returns the hashes of the keys of the `rows` that were in a race, and about which no flag has decided.
-pub(super) async fn unsettled(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    rows: &HashMap<u64, Compared>,
-) -> Result<HashSet<u64>, Failure> {
-    let customers: HashSet<_> = rows.values().map(|row| row.customer.as_str()).collect();
+/// Returns the hashes of the keys of the rows that were in a race, and about which no flag has decided.
+pub(super) async fn unsettled(cluster: &Cluster<'_>, history: &History<'_>) -> Result<HashSet<u64>, Failure> {
+    let (tenant, rows) = (history.tenant, history.events.iter().map(|event| &event.entry));
+    let customers: HashSet<_> = rows.clone().map(|row| row.customer.as_str()).collect();
     let customers = marked(cluster, tenant, Vec::from_iter(customers), Mark::RacedCustomer).await?;
     let customers: HashSet<_> = customers.into_iter().collect();
-    let keys =
-        Vec::from_iter(rows.values().filter(|row| customers.contains(row.customer.as_str())).map(|row| &row.key));
+    let keys = Vec::from_iter(rows.filter(|row| customers.contains(row.customer.as_str())).map(|row| &row.key));
     let raced = marked(cluster, tenant, keys, Mark::Raced).await?;
     let settled: HashSet<_> = marked(cluster, tenant, raced.clone(), Mark::Settled).await?.into_iter().collect();
     Ok(raced.into_iter().filter(|key| !settled.contains(key)).map(hash).collect())

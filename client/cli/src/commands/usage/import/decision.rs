@@ -1,5 +1,6 @@
 //! Applies `--replace`, `--skip-counted` and `--count-again` to the rows that overlap counted usage. If no flag decides, the import stops.
 
+use super::history::History;
 use super::marks::Mark;
 use super::overlap::{MAX_EXAMPLES, Overlap};
 use super::{Import, MAX_NAMED};
@@ -8,8 +9,6 @@ use crate::output::grouped;
 use std::collections::{BTreeSet, HashSet};
 
 const BY_HAND: &str = "leave those rows out of the file, and import any difference with --count-again";
-const WAS_ZONE: &str =
-    "an earlier release imported some of them; --was-zone takes the --zone that it had, or UTC for none";
 pub(super) const BY_CORRECTION: &str =
     "take back any repeated usage by events with negative quantities, and then pass --count-again";
 
@@ -21,21 +20,14 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
         let advice = format!("pass --count-again if they are other usage; otherwise {BY_HAND}");
         return Err(refusal(lines.len(), "may overlap erased usage, which cannot be replaced", &examples, &advice));
     }
-    if let lines @ [_, ..] = &overlap.colliding[..] {
+    if let lines @ [_, ..] = &overlap.undecided[..] {
         let examples = examples(lines, "an earlier row has its quantities, and the same time in UTC");
         let advice = "check this file's --zone; if it is right, pass --skip-counted if they are that usage, \
                       or --count-again if that was another file with a wrong zone";
         return Err(refusal(lines.len(), "equal rows that were imported in another zone", &examples, advice));
     }
-    if command.replace
-        && let lines @ [_, ..] = &overlap.merging[..]
-    {
-        let examples = examples(lines, "another import has a row with its new time and its quantities");
-        let advice = "replace that import first, or join both in one file";
-        return Err(refusal(lines.len(), "have moved onto equal rows, and would be lost", &examples, advice));
-    }
     if !missing.keys.is_empty() && !command.count_again {
-        let what = "of earlier imports overlap this file and are not in it, so usage may count twice";
+        let what = "of earlier imports are missing from this version of their file, so usage may count twice";
         let mut advice = format!(
             "add {} to take back the earlier rows, or --count-again if these are other usage",
             replacing(&missing.flags)
@@ -43,18 +35,10 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
         if missing.flags.len() > 1 || !restated.keys.is_empty() {
             advice += "\nwith both, --count-again keeps the rows that the other flags do not take back";
         }
-        if !missing.kept.is_empty() {
-            let kept = grouped(missing.kept.len() as u64);
-            advice += &format!("\nthe flags may take back {kept} more in the file's period; check with --dry-run");
-        }
-        if missing.lacks_zone {
-            advice += &format!("\n{WAS_ZONE}");
+        if !overlap.kept.keys.is_empty() {
+            advice += "\nthe flags may take back more in the file's period; check with --dry-run";
         }
         return Err(refusal(missing.keys.len(), what, &missing.examples, &advice));
-    }
-    if command.replace && restated.assumes_utc {
-        let what = "of earlier imports may belong to this file or to an adjacent one";
-        return Err(refusal(restated.count as usize, what, &restated.examples, WAS_ZONE));
     }
     let lasting = restated.count as usize - restated.reversals.len();
     if command.replace && lasting > 0 {
@@ -72,7 +56,7 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
     let undecided = changed.len() + if command.skip_counted { 0 } else { moved.len() };
     if undecided > 0 && !command.count_again {
         let (count, total) = (grouped(restated.count), &restated.total);
-        let skip = if changed.is_empty() { "--skip-counted to keep the earlier times, " } else { "" };
+        let skip = if changed.is_empty() { "--skip-counted to keep them instead, " } else { "" };
         let advice = format!(
             "pass --replace to take back {count} of the earlier rows ({total}), {skip}or --count-again if these are other usage"
         );
@@ -96,26 +80,23 @@ pub(super) fn left_out(command: &Import, overlap: &Overlap) -> Result<HashSet<u6
 }
 
 /// The decisions of the flags that later imports must know.
-pub(super) fn marks<'a>(command: &'a Import, overlap: &'a Overlap) -> Vec<Mark<'a>> {
-    let Overlap { missing, restated, sent, doubled, pairs, compared, .. } = overlap;
-    let mut marks = Vec::from_iter(missing.sources.iter().map(|other| Mark::SeparateSources(command.source(), other)));
-    if (command.replace || command.count_again) && !sent.is_empty() {
-        let equal = doubled.iter().filter_map(|row| pairs.get(row));
-        let keys: HashSet<_> = sent.iter().chain(equal).chain(&restated.keys).chain(&missing.keys).collect();
-        let rows = keys.into_iter().filter_map(|key| compared.get(key));
-        marks.extend(rows.filter(|row| row.is_raced).map(|row| Mark::Settled(&row.key)));
-    }
-    marks
+pub(super) fn marks<'a>(history: &'a History<'_>, overlap: &Overlap) -> Vec<Mark<'a>> {
+    let Overlap { missing, restated, sent, doubled, pairs, .. } = overlap;
+    let decides = (history.command.replace || history.command.count_again) && !sent.is_empty();
+    let equal = doubled.iter().filter_map(|row| pairs.get(row));
+    let keys: HashSet<_> = sent.iter().chain(equal).chain(&restated.keys).chain(&missing.keys).collect();
+    let rows = history.events.iter().filter(|it| decides && it.is_raced && keys.contains(&it.key));
+    rows.map(|it| Mark::Settled(&it.entry.key)).collect()
 }
 
 /// Describes the earlier rows that stay counted beside the file's.
 pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
-    let (Overlap { restated, missing, certain, .. }, mut warnings) = (overlap, Vec::new());
-    if !missing.kept.is_empty() && (command.replace || !command.count_again && !certain.is_empty()) {
-        let (kept, flags) =
-            (grouped(missing.kept.len() as u64), replacing(&missing.kept.values().flatten().cloned().collect()));
+    let (Overlap { restated, kept, .. }, mut warnings) = (overlap, Vec::new());
+    if !kept.keys.is_empty() && (command.replace || !command.count_again) {
+        let (count, flags) = (grouped(kept.keys.len() as u64), replacing(&kept.flags));
         warnings.push(format!(
-            "the file lacks {kept} of the earlier rows in its period, which stay counted; {flags} takes them back"
+            "the file lacks {count} of the earlier rows in its period. They stay counted, which is right for other usage, \
+             and wrong if they were renamed or removed; {flags} takes them back"
         ));
     }
     let skipped = if command.skip_counted { restated.keys.len() as u64 } else { 0 };

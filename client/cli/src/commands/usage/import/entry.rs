@@ -1,158 +1,158 @@
-//! What `restated.rs` and `missing.rs` compare of a row.
+//! The values by which a row of the file and a counted event are compared.
 
 use super::missing::SOURCE;
-use super::overlap::{MINUTE, attribute, hash, millis, nanos, source};
-use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
-use super::series::{Point, differ_by_zone};
-use crate::sheet::{numbers, times};
+use super::overlap::{DAY, MAX_ZONE_SHIFT, MINUTE, ZONE_STEP, hash, millis, nanos, source};
+use super::rows::{WRITTEN_TIME, is_derived};
+use crate::commands::usage::counted::attribute;
 use std::collections::BTreeSet;
-use tercet_core::billing::{MeterSpec, Quantity};
+use tercet_core::billing::{MeterSpec, Quantity, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::content::Content;
+use tercet_core::ids::EventKey;
 use tercet_core::quote::escape;
 
 /// The hashes of a field's name and value.
 pub(super) type Field = (u64, u64);
 
-/// A row of the file or of an earlier import.
 #[derive(Clone)]
 pub(super) struct Entry {
-    pub key: u64,
+    pub key: EventKey,
     pub has_id: bool,
-    /// It is an earlier row whose ID is not in the file.
-    pub has_other_id: bool,
-    /// It is an earlier row whose ID is in the file, and does not just number the rows.
-    pub shares_unique_id: bool,
-    pub is_raced: bool,
-    /// An earlier release imported it, and may have applied a `--zone`.
-    pub lacks_zone: bool,
+    pub customer: String,
     /// The hash of its customer and type.
-    pub origin: u64,
-    /// Its source, and then its dimensions.
-    pub dimensions: Vec<Field>,
-    /// The `dimensions` that `--was` names. They do not tell it apart from the file.
-    pub former: Vec<Field>,
-    /// Its fields that are neither numbers nor times.
-    pub labels: Vec<Field>,
-    /// The quantity for each meter. It is 0 for a meter that counts events.
-    pub quantities: Vec<i128>,
-    /// A meter counts it as one event.
-    is_counted: bool,
-    pub point: Point,
+    pub kind: u64,
+    /// In nanoseconds since 1970.
+    pub time: u128,
+    /// The time of day as its file had it, if that named no zone.
+    pub written: Option<u128>,
+    pub is_date: bool,
+    /// Its import recorded how the time was written. Rows with IDs, and those from before 0.3.0, lack that.
+    pub is_recorded: bool,
+    /// Its source, and then its dimensions. This and the following are empty until [`Entry::read`].
+    pub dimensions: Vec<(String, String)>,
+    pub quantities: Vec<Option<i128>>,
+    /// For each meter, the hash of its quantity and dimensions.
+    pub readings: Vec<Option<u64>>,
+    pub fields: Vec<Field>,
 }
 
 impl Entry {
-    /// `None` if no meter reads the event.
-    pub fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
-        Self::with_names(content, meters).map(|(entry, _)| entry)
+    /// `None` for an event without a customer or a time, which no meter counts.
+    pub fn of(content: &Content) -> Option<Self> {
+        let (customer, written) =
+            (customer_name(attribute(content, "subject")?).ok()?, attribute(content, WRITTEN_TIME));
+        Some(Self {
+            key: content.key.clone(),
+            has_id: !is_derived(content.key.id()),
+            kind: hash(&(&customer, attribute(content, "type"))),
+            customer,
+            time: nanos(attribute(content, "time")?)?,
+            written: written
+                .filter(|it| it.contains(':') && !it.ends_with('Z'))
+                .and_then(|it| nanos(&format!("{it}Z"))),
+            is_date: written.is_some_and(|it| !it.contains(':')),
+            is_recorded: written.is_some(),
+            dimensions: Vec::new(),
+            quantities: Vec::new(),
+            readings: Vec::new(),
+            fields: Vec::new(),
+        })
     }
 
-    /// Also returns the text of its `dimensions`.
-    pub fn with_names(content: &Content, meters: &[MeterSpec]) -> Option<(Self, Vec<(String, String)>)> {
-        let read = Vec::from_iter(meters.iter().map(|meter| meter.read(content).ok().flatten()));
-        let customer = &read.iter().flatten().next()?.customer;
-        let dimensions = BTreeSet::from_iter(read.iter().flatten().flat_map(|it| it.dimensions.clone()));
-        let names = Vec::from_iter([(SOURCE.to_owned(), source(content).to_owned())].into_iter().chain(dimensions));
-        // A dimension may be called like the source.
-        let field = |(at, (name, value)): (usize, &(String, String))| (hash(&(at == 0, name)), hash(value));
-        let summed = read.iter().zip(meters).map(|(usage, meter)| meter.quantity.as_ref().and(usage.as_ref()));
-        let quantities = Vec::from_iter(summed.map(|usage| usage.map_or(0, |it| it.quantity.0)));
-        let mut labels = Vec::new();
-        if let Ok(Json::Object(members)) = canonical::parse(&content.payload) {
-            for (name, value) in &members {
-                if let Json::String(text) = value
-                    && numbers::read(text).is_none()
-                    && times::read(text).is_err()
-                {
-                    labels.push((hash(name), hash(&text.to_lowercase())));
-                }
-            }
+    /// Adds the event's data. This is the costly part, which most counted events never need.
+    pub fn read(&self, content: &Content, meters: &[MeterSpec]) -> Self {
+        let (mut entry, mut dimensions) = (Self { fields: fields(content, |_| true), ..self.clone() }, BTreeSet::new());
+        for meter in meters {
+            let usage = meter.read(content).ok().flatten();
+            entry.quantities.push(usage.as_ref().map(|it| it.quantity.0));
+            entry.readings.push(usage.as_ref().map(|it| hash(&(it.quantity.0, &it.dimensions))));
+            let Some(mut usage) = usage else { continue };
+            let names = meter.by.iter().map(|name| name.to_ascii_lowercase());
+            dimensions.extend(names.map(|name| usage.dimensions.remove_entry(&name).unwrap_or((name, String::new()))));
         }
-        let time = nanos(attribute(content, "time")?)?;
-        let has_id = !is_derived(content.key.id());
-        let entry = Self {
-            key: hash(&content.key),
-            has_id,
-            has_other_id: false,
-            shares_unique_id: false,
-            is_raced: false,
-            lacks_zone: !has_id && attribute(content, WRITTEN_TIME).is_none(),
-            origin: hash(&(customer, attribute(content, "type"))),
-            dimensions: names.iter().enumerate().map(field).collect(),
-            former: Vec::new(),
-            is_counted: read.iter().zip(meters).any(|(usage, meter)| usage.is_some() && meter.quantity.is_none()),
-            labels,
-            point: Point {
-                time,
-                written: attribute(content, WRITTEN_TIME).and_then(|it| nanos(&format!("{it}Z"))).unwrap_or(time),
-                is_date: has_only_date(content),
-                is_negative: quantities.iter().any(|quantity| *quantity < 0),
-                is_zero: read.iter().flatten().all(|usage| usage.quantity.0 == 0),
-                values: hash(&quantities),
-            },
-            quantities,
-        };
-        Some((entry, names))
+        entry.dimensions = [(SOURCE.into(), source(content).into())].into_iter().chain(dimensions).collect();
+        entry
     }
 
-    /// The dimensions that tell this earlier row apart from a row of the file. One that only one of the two has does not.
-    pub fn differences(&self, row: &[Field]) -> impl Iterator<Item = Field> {
-        let differs = |own: &Field| row.iter().any(|other| other.0 == own.0 && other.1 != own.1);
-        self.dimensions.iter().copied().filter(differs).filter(|own| !self.former.contains(own))
+    /// The hash of its source, customer, type and dimensions.
+    pub fn series(&self) -> u64 {
+        hash(&(self.kind, &self.dimensions))
     }
 
-    pub fn has_source_of(&self, row: &Self) -> bool {
-        self.differences(&row.dimensions[..1]).next().is_none()
+    pub fn id(&self) -> u64 {
+        hash(&(self.kind, self.key.id()))
+    }
+
+    pub fn version(&self, content: &Content) -> u64 {
+        hash(&(&self.key, self.time, &content.payload))
+    }
+
+    pub fn local(&self) -> u128 {
+        self.written.unwrap_or(self.time)
+    }
+
+    /// A row and an event share a slot if they have the same time, in UTC or as written, or if one is the other's date.
+    pub fn slots(&self, is_row: bool) -> impl Iterator<Item = u64> + use<> {
+        let (kind, day) = (self.kind, self.local() / DAY);
+        let days = [Some((u8::from(is_row), day)), self.is_date.then_some((u8::from(!is_row), day))];
+        let times = [Some((2, self.time)), self.written.map(|written| (3, written))];
+        times.into_iter().chain(days).flatten().map(move |slot| hash(&(kind, slot)))
+    }
+
+    /// The meters to which it adds something.
+    pub fn meters(&self) -> impl Iterator<Item = usize> {
+        (0..self.quantities.len()).filter(|at| self.quantities[*at].is_some_and(|it| it != 0))
+    }
+
+    pub fn is_zero(&self) -> bool {
+        self.meters().next().is_none()
+    }
+
+    pub fn is_negative(&self) -> bool {
+        self.quantities.iter().flatten().any(|quantity| *quantity < 0)
+    }
+
+    /// Whether `--replace` may take this row for the earlier row that it was matched with.
+    pub fn is_version_of(&self, earlier: &Self) -> bool {
+        let has_time = self.time.abs_diff(earlier.time) < MINUTE || self.local() == earlier.local();
+        self.kind == earlier.kind && (self.key == earlier.key || has_time || self.is_date || earlier.is_date)
+    }
+
+    /// Whether this row is a changed version of the earlier row that it was matched with. IDs may only number a file's rows, so an ID
+    /// moves only with its values, and as far as a zone could move it.
+    pub fn revises(&self, earlier: &Self) -> bool {
+        let is_changed = self.dimensions != earlier.dimensions
+            || self.meters().chain(earlier.meters()).any(|at| self.quantities[at] != earlier.quantities[at]);
+        match self.time.abs_diff(earlier.time) {
+            shift @ 1.. if self.key == earlier.key => {
+                !is_changed && shift <= MAX_ZONE_SHIFT && shift.is_multiple_of(ZONE_STEP) && shift != DAY
+            }
+            _ => is_changed,
+        }
     }
 
     pub fn text(&self, meters: &[MeterSpec]) -> String {
-        let time = millis(self.point.time).to_rfc3339();
-        let time = if self.point.is_date { format!("on {}", &time[..10]) } else { format!("at {time}") };
-        let quantities = if self.point.is_zero { "0".into() } else { describe(&self.quantities, meters) };
-        format!("{quantities} {time}")
-    }
-
-    /// Whether `--replace` may take this row for the earlier row that it was matched with. A row at midnight also matches equal rows at
-    /// any time of its day, and the user decides about those.
-    pub fn is_version_of(&self, earlier: &Self) -> bool {
-        let (own, other) = (self.point, earlier.point);
-        let has_time = own.time.abs_diff(other.time) < MINUTE || own.written == other.written;
-        self.origin == earlier.origin
-            && earlier.has_source_of(self)
-            && (self.key == earlier.key || has_time || own.is_date || other.is_date)
-    }
-
-    /// Whether this row is a changed version of the earlier row that it was matched with. IDs may only number a file's rows, so the
-    /// same ID is not enough.
-    pub fn revises(&self, earlier: &Self) -> bool {
-        let is_changed = (&self.quantities, &self.dimensions) != (&earlier.quantities, &earlier.dimensions);
-        match self.key == earlier.key && self.point.time != earlier.point.time {
-            true => !is_changed && differ_by_zone(self.point.time, earlier.point.time),
-            false => is_changed,
-        }
-    }
-
-    /// The meters that get a quantity from it. `None` stands for those that count events.
-    pub fn readers(&self) -> impl Iterator<Item = Option<usize>> {
-        self.meters().map(Some).chain(self.is_counted.then_some(None))
-    }
-
-    pub fn meters(&self) -> impl Iterator<Item = usize> {
-        (0..self.quantities.len()).filter(|at| self.quantities[*at] != 0)
+        let time = millis(self.time).to_rfc3339();
+        let time = if self.is_date { format!("on {}", &time[..10]) } else { format!("at {time}") };
+        format!("{} {time}", if self.is_zero() { "0".into() } else { total(&[self], meters) })
     }
 }
 
-pub(super) fn sum<'a>(entries: impl Iterator<Item = &'a Entry>, meters: &[MeterSpec]) -> Vec<i128> {
-    let mut sums = vec![0_i128; meters.len()];
-    for entry in entries {
-        sums.iter_mut().zip(&entry.quantities).for_each(|(sum, quantity)| *sum = sum.saturating_add(*quantity));
-    }
-    sums
+/// The fields of an event's data whose value is wanted.
+pub(super) fn fields(content: &Content, is_wanted: fn(&str) -> bool) -> Vec<Field> {
+    let Ok(Json::Object(members)) = canonical::parse(&content.payload) else { return Vec::new() };
+    let wanted = members.iter().filter_map(|(name, value)| match value {
+        Json::Number(text) | Json::String(text) if is_wanted(text) => Some((name.to_lowercase(), text.to_lowercase())),
+        _ => None,
+    });
+    wanted.map(|(name, text)| (hash(&name), hash(&text))).collect()
 }
 
-pub(super) fn describe(quantities: &[i128], meters: &[MeterSpec]) -> String {
-    let used = meters.iter().zip(quantities).filter(|(_, quantity)| **quantity != 0);
-    let named = used.filter_map(|(meter, it)| Some(format!("{}={}", escape(meter.quantity.as_ref()?), Quantity(*it))));
+/// The sum of the entries' quantities, in words.
+pub(super) fn total(entries: &[&Entry], meters: &[MeterSpec]) -> String {
+    let sum = |at: usize| entries.iter().filter_map(|it| it.quantities[at]).fold(0, i128::saturating_add);
+    let used = meters.iter().enumerate().filter(|(at, _)| sum(*at) != 0);
+    let named = used.filter_map(|(at, it)| Some(format!("{}={}", escape(it.quantity.as_ref()?), Quantity(sum(at)))));
     let named = Vec::from_iter(BTreeSet::from_iter(named));
     if named.is_empty() { "no quantity".into() } else { named.join(" ") }
 }

@@ -3,7 +3,6 @@
 use super::events::Source;
 use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
 use super::rows::Rows;
-use super::series::zone_name;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::sheet::names;
@@ -16,13 +15,14 @@ use tercet_core::ids::{EventKey, Tag, TenantId};
 /// The index of each meter that reads an event, in ascending order, with the hash of what it reads.
 type Readings = Vec<(usize, u64)>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Erased {
     /// Every meter that the tenant ever had, oldest first.
     meters: Vec<MeterSpec>,
     events: BTreeMap<Tag, Event>,
 }
 
+#[derive(Clone)]
 struct Event {
     /// How many of the meters were declared before its erasure.
     meters: usize,
@@ -84,7 +84,7 @@ impl Erased {
         }
         let erased: HashSet<_> = self.events.values().flat_map(|event| &event.counted).map(|it| it.0).collect();
         let (mut candidates, mut matches) = (Vec::new(), BTreeMap::new());
-        each_row(open()?, tenant, |number, line, row| {
+        each_row(open()?, tenant, |number, line, row, _| {
             let is_counted = overlap.certain.contains(&number) || overlap.likely.contains(&number);
             matches.insert(number, if is_counted { Match::Key } else { Match::None });
             if !is_counted && self.usage(row).any(|(at, it)| erased.contains(&counter(at, &it.customer, it.day))) {
@@ -141,7 +141,7 @@ impl Erased {
         for (counter, quantity) in self.events.values().flat_map(|event| &event.counted) {
             *sums.entry(*counter).or_default() += quantity;
         }
-        each_row(source, tenant, |number, line, row| {
+        each_row(source, tenant, |number, line, row, _| {
             for (at, usage) in self.usage(row) {
                 let counter = counter(at, &usage.customer, usage.day);
                 match sums.get_mut(&counter) {
@@ -223,7 +223,8 @@ pub(super) async fn check_other_zones(
     let erased: HashSet<_> = keys.iter().zip(taken).filter_map(|(key, (_, tag))| tag.map(|_| *key)).collect();
     let is_erased = |keys: &[EventKey]| !keys.is_empty() && keys.iter().all(|key| erased.contains(key));
     let Some((east, _)) = zones.iter().find(|(_, keys)| is_erased(keys)) else { return Ok(()) };
-    let (zone, advice) = (zone_name(*east), "pass that zone, or --count-again if this is other usage");
+    let zone = format!("{}{:02}:{:02}", if *east < 0 { '-' } else { '+' }, east.abs() / 3600, east.abs() / 60 % 60);
+    let advice = "pass that zone, or --count-again if this is other usage";
     let why = format!("with --zone {zone} these rows repeat erased usage, so they would count twice; {advice}");
     Err(Failure::new(REFUSED, why))
 }

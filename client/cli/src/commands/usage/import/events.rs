@@ -3,6 +3,7 @@
 
 use super::reversal::Reversed;
 use super::rows::Rows;
+use crate::commands::usage::corrections::superseded;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, BufRead};
@@ -66,6 +67,9 @@ pub struct Totals {
     /// The rows that were left out because they are counted already.
     #[serde(skip)]
     pub left_out: u64,
+    /// Some usage supersedes another event.
+    #[serde(skip)]
+    pub supersedes: bool,
     #[serde(skip)]
     pub customers: BTreeSet<String>,
     /// The first day with a positive quantity, by meter and dimensions. Prices never end, so later days have one if this day does.
@@ -104,6 +108,7 @@ impl Events {
         }
         let mut totals = tercet::lock(&self.totals);
         totals.unmetered += u64::from(usages.is_empty());
+        totals.supersedes |= superseded(&content).is_some() && usages.iter().all(|(_, it)| it.quantity.0 >= 0);
         for (name, usage) in usages {
             let sum = totals.quantities.entry(name.clone()).or_default();
             *sum = Quantity(sum.0.saturating_add(usage.quantity.0));

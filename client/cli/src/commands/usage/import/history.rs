@@ -1,240 +1,237 @@
-//! Reads the counted usage around a file's rows from the audit log, and runs each comparison on it.
+//! Reads the counted usage around a file's rows from the audit log, each event once, and runs the comparisons on it.
 
+use super::entry::Entry;
 use super::erased::Erased;
 use super::events::Source;
-use super::marks::{Mark, marked};
+use super::labels::SideBySide;
 use super::missing::SOURCE;
-use super::overlap::{Compared, Comparison, Counted, Overlap, Survey, Usage, each_row, hash, source};
-use super::restated::{Earlier, Place};
+use super::overlap::{Comparison, Counted, DAY, MAX_ZONE_SHIFT, Overlap, SECOND, Survey, each_row, hash, source};
+use super::restated::Earlier;
 use super::reversal::Reversed;
-use super::rezoned::{self, Collisions, TimedRow};
-use super::rows::is_derived;
+use super::rezoned::{self, Rezoned};
 use super::{Import, concurrent};
+use crate::commands::usage::counted::{self, Parts};
 use crate::declared::Cluster;
 use crate::exit::Failure;
-use futures::stream::{StreamExt, TryStreamExt, iter};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use tercet::{Error, OneCloud};
-use tercet_api::metering::{UsageEvent, UsageEvents, UsagePositions};
-use tercet_core::billing::Day;
-use tercet_core::cloudevents;
+use std::collections::HashSet;
+use tercet::Error;
+use tercet_core::billing::MeterSpec;
 use tercet_core::content::Content;
-use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::ids::TenantId;
 
-/// How many customers' usage is requested concurrently.
-const AT_ONCE: usize = 16;
-/// The most customers and audit log entries that are searched for a warning about customers that a file lacks.
-const MAX_ABSENT_CUSTOMERS: usize = 1_000;
-const MAX_ABSENT_ENTRIES: u64 = 100_000;
+/// How far from a file's rows two values of a text column are looked for side by side.
+const MAX_LABEL_DISTANCE: u128 = 32 * DAY;
+/// Adjacent days with more entries of the audit log than this are read only for a reason.
+const FEW_ENTRIES: u64 = 4_096;
+/// How many of a file's sample rows are looked up in other zones.
+const PROBED_ROWS: usize = 4;
 
-/// The counted usage around a file's rows.
-struct History<'a> {
-    compared: HashMap<u64, Compared>,
-    /// The hashes of the keys that an earlier race has marked.
-    raced: HashSet<u64>,
-    counted: Counted,
-    earlier: Earlier<'a>,
+pub(super) struct History<'a> {
+    pub command: &'a Import,
+    pub tenant: &'a TenantId,
+    pub open: &'a dyn Fn() -> Result<Source, Failure>,
+    pub survey: Survey,
+    pub meters: Vec<MeterSpec>,
+    /// The events, without reversals.
+    pub events: Vec<Event>,
+    pub reversed: Reversed,
+    pub side_by_side: SideBySide,
+    /// How far around the file's rows the usage is read, and the parts of the audit log that held it.
+    pub margin: u128,
+    parts: Parts,
     erased: Erased,
     has_erased: bool,
-    reversed: Reversed,
-    /// The earlier rows of the file's source.
-    timed: Vec<TimedRow>,
 }
 
-pub(super) async fn compare(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    how: Comparison<'_>,
-    open: impl Fn() -> Result<Source, Failure>,
-) -> Result<Overlap, Failure> {
-    let survey = Survey::of(open()?, tenant)?;
-    let parts = match positions(cluster, tenant, &survey).await {
-        Err(Error::Refused(problem)) if problem.code == "not_found" && !how.replaces => {
-            return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
-        }
-        parts => parts?,
-    };
-    let mut history = History::new(how, Reversed::default(), HashSet::new());
-    history.read(cluster, tenant, &survey, &parts).await?;
-    let mut reversed = history.reversed.clone();
-    let Collisions { others, undecided: colliding } =
-        rezoned::collisions(how.command, &history.timed, &reversed, &open, tenant, &history.counted.meters)?;
-    let is_reread = !others.is_empty();
-    others.into_iter().for_each(|key| reversed.reserve(key));
-    let open = || open().map(|source| source.after(&reversed));
-    let raced = match how.before {
-        Some(_) => HashSet::new(),
-        None => concurrent::unsettled(cluster, tenant, &history.compared).await?,
-    };
-    // A reversal comes after its row in the log and changes the file's IDs, so both are read again. So are the rows of a race.
-    if !reversed.is_empty() || !raced.is_empty() {
-        history = History::new(how, reversed.clone(), raced);
-        history.read(cluster, tenant, &Survey::of(open()?, tenant)?, &parts).await?;
-    }
-    let History { counted, mut earlier, erased, has_erased, compared, .. } = history;
-    if how.before.is_some() && compared.iter().all(|(key, it)| !it.is_raced || earlier.sent.contains(key)) {
-        return Ok(Overlap::default());
-    }
-    earlier.how.is_reread |= is_reread;
-    let own = how.command.source();
-    let sources = Vec::from_iter(earlier.sources().into_iter().filter(|source| *source != own));
-    let sources = marked(cluster, tenant, sources, |other| Mark::SeparateSources(own, other)).await?;
-    earlier.separate_sources = sources.into_iter().map(str::to_owned).collect();
-    let (meters, is_empty) = (counted.meters.clone(), counted.is_empty());
-    let mut overlap = if is_empty { Overlap::default() } else { counted.compare(open()?, tenant)? };
-    erased.compare(cluster, tenant, open, how.replaces, &mut overlap).await?;
-    earlier.compare(open, tenant, &meters, &mut overlap)?;
-    let sent = earlier.sent;
-    if !sent.is_empty() {
-        let moved = overlap.moved.iter().filter(|_| !how.replaces);
-        let repeating: HashSet<_> = overlap
-            .certain
-            .iter()
-            .chain(&overlap.likely)
-            .chain(moved)
-            .filter(|row| !overlap.zeros.contains(row))
-            .copied()
-            .collect();
-        each_row(open()?, tenant, |number, _, row| {
-            overlap.doubled.extend((repeating.contains(&number) && sent.contains(&hash(&row.key))).then_some(number));
-        })?;
-    }
-    Ok(Overlap {
-        is_incomplete: has_erased,
-        is_compared: true,
-        reversed,
-        compared,
-        sent,
-        colliding,
-        file: survey.file,
-        ..overlap
-    })
+pub(super) struct Event {
+    /// The hash of its key.
+    pub key: u64,
+    pub entry: Entry,
+    pub content: Content,
+    /// It was counted while two imports ran, and no flag has decided about it.
+    pub is_raced: bool,
 }
 
-/// Returns the customers that have imported usage of the command's source on their `days`. `None` if that cannot be read quickly.
-pub(super) async fn customers_with_rows(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    command: &Import,
-    event_type: &str,
-    days: BTreeMap<String, (Day, Day)>,
-) -> Option<BTreeSet<String>> {
-    let mut survey = Survey::default();
-    survey.near_days = Some(days).filter(|days| days.len() <= MAX_ABSENT_CUSTOMERS)?;
-    let parts = positions(cluster, tenant, &survey).await.ok()?;
-    if parts.iter().any(|part| part.to.saturating_sub(parts[0].from) > MAX_ABSENT_ENTRIES) {
-        return None;
+impl Event {
+    pub fn read(&self, meters: &[MeterSpec]) -> Entry {
+        self.entry.read(&self.content, meters)
     }
-    let mut history =
-        History::new(Comparison { replaces: false, ..Comparison::of(command) }, Reversed::default(), HashSet::new());
-    history.read(cluster, tenant, &survey, &parts).await.ok()?;
-    let History { earlier, compared, reversed, .. } = history;
-    let own =
-        earlier.events.iter().filter(|it| !it.point.is_zero && earlier.names[&it.dimensions[0]].1 == command.source());
-    let customers = own.filter_map(|event| {
-        let Compared { key, customer, .. } = &compared[&event.key];
-        let has_type = event.origin == hash(&(customer, Some(event_type)));
-        (has_type && !reversed.contains(key.source(), key.id())).then(|| customer.clone())
-    });
-    Some(customers.collect())
-}
-
-/// The parts of the audit log that hold usage of the survey's days, sorted.
-async fn positions(cluster: &Cluster<'_>, tenant: &TenantId, survey: &Survey) -> Result<Vec<UsagePositions>, Error> {
-    let asked = iter(&survey.near_days).map(|(customer, days)| {
-        let read = move |cloud: OneCloud| async move { cloud.usage_positions(tenant, customer, *days).await };
-        cluster.client.quorum("the usage that is counted", read)
-    });
-    let mut parts: Vec<_> = asked.buffered(AT_ONCE).map_ok(|part| *part).try_collect().await?;
-    parts.retain(|part| part.from < part.to);
-    parts.sort_unstable();
-    Ok(parts)
 }
 
 impl<'a> History<'a> {
-    fn new(how: Comparison<'a>, reversed: Reversed, raced: HashSet<u64>) -> Self {
-        Self {
-            raced,
-            earlier: Earlier::new(how),
+    pub fn new(
+        command: &'a Import,
+        tenant: &'a TenantId,
+        open: &'a dyn Fn() -> Result<Source, Failure>,
+    ) -> Result<Self, Failure> {
+        let (meters, events, reversed, side_by_side, margin, parts, erased, has_erased) = Default::default();
+        let survey = Survey::of(open()?, tenant)?;
+        Ok(Self {
+            command,
+            tenant,
+            open,
+            survey,
+            meters,
+            events,
             reversed,
-            compared: HashMap::new(),
-            counted: Counted::default(),
-            erased: Erased::default(),
-            has_erased: false,
-            timed: Vec::new(),
-        }
+            side_by_side,
+            margin,
+            parts,
+            erased,
+            has_erased,
+        })
     }
 
-    /// Reads the sorted `parts` of the audit log, without the reversals and the rows that are known to be reversed.
-    async fn read(
-        &mut self,
-        cluster: &Cluster<'_>,
-        tenant: &TenantId,
-        survey: &Survey,
-        parts: &[UsagePositions],
-    ) -> Result<(), Failure> {
-        let mut from = 0;
-        for &UsagePositions { from: start, to, .. } in parts {
-            from = start.max(from);
-            if from >= to {
-                continue;
+    /// Compares the file before it is sent.
+    pub async fn first_comparison(&mut self, cluster: &Cluster<'_>, file: &Source) -> Result<Overlap, Failure> {
+        match self.read(cluster, 0).await {
+            Err(Error::Refused(problem)) if problem.code == "not_found" && !self.command.replace => {
+                return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
             }
-            let fetch = |cloud: OneCloud, from: Option<u64>| async move {
-                cloud.usage_events(tenant, from.unwrap_or(0), to).await
-            };
-            let next = |page: &UsageEvents| (page.next < to).then_some(page.next);
-            let mut pages = cluster.client.agreed_pages("the usage that is counted", Some(from), fetch, next);
-            while let Some(page) = pages.try_next().await? {
-                let page = page.into_inner();
-                self.erased.add(&survey.days, &page);
-                if self.counted.meters.is_empty() {
-                    self.counted.meters = page.meters;
-                }
-                for event in page.events.into_iter().filter_map(|it| content(tenant, it)) {
-                    if !self.reversed.add(&event.key) && !self.reversed.contains(event.key.source(), event.key.id()) {
-                        self.add(survey, event);
-                    }
-                }
-                self.has_erased |= page.erased > 0;
-                from = page.next;
-            }
+            read => read?,
         }
+        if self.needs_adjacent_days(cluster, file).await? {
+            self.read(cluster, MAX_ZONE_SHIFT).await?;
+        }
+        self.compare(cluster, Comparison { replaces: self.command.replace, before: None, has_other_version: true })
+            .await
+    }
+
+    /// Another `--zone` may have put rows on an adjacent day. Those on the file's own days suffice to stop an import, so a large
+    /// adjacent day is read only if a flag needs every row, or if the IDs of the file's first rows exist in another zone.
+    async fn needs_adjacent_days(&self, cluster: &Cluster<'_>, file: &Source) -> Result<bool, Failure> {
+        let (Source::Csv(rows), Import { replace, skip_counted, .. }) = (file, self.command) else { return Ok(false) };
+        let may_have_moved = rows.has_local_times || rows.layout.id_column.is_some();
+        if !may_have_moved || *replace || *skip_counted {
+            return Ok(may_have_moved);
+        }
+        let near = Parts::of(&cluster.client, self.tenant, &self.survey.days(MAX_ZONE_SHIFT)).await?;
+        if near.without(&self.parts).entries() <= FEW_ENTRIES {
+            return Ok(true);
+        }
+        let zones = rows.keys_in_other_zones();
+        let keys = Vec::from_iter(zones.iter().flat_map(|(_, keys)| keys.iter().take(PROBED_ROWS)));
+        let taken = cluster.client.taken_keys(self.tenant, &keys).await?;
+        Ok(!keys.is_empty() && taken.chunks(keys.len().div_ceil(zones.len())).any(|zone| !zone.contains(&false)))
+    }
+
+    /// Reads the usage up to `margin` from the file's rows, as far as it has not been read.
+    pub async fn read(&mut self, cluster: &Cluster<'_>, margin: u128) -> Result<(), Error> {
+        let (tenant, days) = (self.tenant, self.survey.days(0));
+        let parts = Parts::of(&cluster.client, tenant, &self.survey.days(margin)).await?.without(&self.parts);
+        let read = parts.read(&cluster.client, tenant, false, |page| {
+            self.erased.add(&days, &page);
+            self.has_erased |= page.erased > 0;
+            self.meters = page.meters;
+            counted::contents(tenant, page.events).for_each(|event| self.add(event));
+        });
+        read.await?;
+        self.parts.add(parts);
+        self.margin = self.margin.max(margin);
         Ok(())
     }
 
-    fn add(&mut self, survey: &Survey, event: Content) {
-        let Some(usage) = Usage::of(&event, &[]).filter(|it| survey.is_near(&it.customer, it.time)) else {
-            return self.counted.add(survey, &event);
-        };
-        let (key, has_key, has_id) = (hash(&event.key), survey.has_key(&event.key), survey.marks.contains(&usage.id()));
-        let is_raced = self.earlier.how.before.map_or(self.raced.contains(&key), |it| !it.contains(&key));
-        let is_in_file = has_key && (is_derived(event.key.id()) || survey.marks.contains(&usage.version(&event)));
-        self.compared.insert(key, Compared { key: usage.key, customer: usage.customer, time: usage.time, is_raced });
-        let command = self.earlier.how.command;
-        if source(&event) == command.source()
-            || event.key.source() == command.source()
-            || command.was.names(SOURCE, source(&event))
+    pub fn add(&mut self, content: Content) {
+        let Some(mut entry) = Entry::of(&content).filter(|_| !self.reversed.add(&content.key)) else { return };
+        let (key, Self { survey, command, .. }) = (hash(&content.key), &*self);
+        let (time, seconds) = (entry.time, (entry.time / SECOND) as i64);
+        let shifted = |east: i32| time.saturating_add_signed(i128::from(east) * SECOND as i128);
+        if let Some(zone) = command.was.zone.filter(|_| !entry.is_recorded && !entry.has_id) {
+            entry.written = Some(shifted(zone.frozen().east_at(seconds)));
+        }
+        // A row that was read under the outdated rules of the file's zone is compared at its true time.
+        if let Some((zone, east)) = command.spelling.zone.map(|zone| (zone, zone.frozen().east_at(seconds)))
+            && let Some(now) =
+                zone.offsets_of_local(seconds + i64::from(east)).into_iter().min_by_key(|it| (it - east).abs())
+            && (entry.written == Some(shifted(east)) || survey.marks.contains(&hash(&(key, shifted(east - now)))))
         {
-            self.timed.extend(TimedRow::of(&event, &self.counted.meters, command.was.zone));
+            entry.time = shifted(east - now);
         }
-        if is_raced && is_in_file {
-            self.earlier.sent.insert(key);
-            return;
+        if survey.is_near(&entry, MAX_LABEL_DISTANCE) || survey.has_id(&entry) {
+            self.events.push(Event { key, entry, content, is_raced: false });
         }
-        if !self.reversed.is_reserved(event.key.source(), event.key.id()) {
-            self.counted.add(survey, &event);
-        }
-        self.earlier.add(Place { has_key, has_id, is_raced }, &self.counted.meters, event);
     }
-}
 
-fn content(tenant: &TenantId, event: UsageEvent) -> Option<Content> {
-    Some(Content {
-        tenant: tenant.clone(),
-        key: EventKey::new(event.source, event.id).ok()?,
-        attributes: event.attributes.into_iter().collect(),
-        content_type: cloudevents::JSON_TYPE.into(),
-        payload: event.data.into_bytes(),
-        supersedes: None,
-    })
+    pub fn counted(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter().filter(|event| !self.reversed.has(&event.entry.key))
+    }
+
+    pub async fn compare(&mut self, cluster: &Cluster<'_>, how: Comparison<'_>) -> Result<Overlap, Failure> {
+        let mut margins = [MAX_ZONE_SHIFT, MAX_LABEL_DISTANCE].into_iter();
+        let raced = match how.before {
+            Some(before) => self.counted().map(|event| event.key).filter(|key| !before.contains(key)).collect(),
+            None => concurrent::unsettled(cluster, self).await?,
+        };
+        self.events.iter_mut().for_each(|event| event.is_raced = raced.contains(&event.key));
+        if how.before.is_some() && self.counted().all(|it| !it.is_raced || self.survey.has_row(it)) {
+            return Ok(Overlap::default());
+        }
+        loop {
+            let mut overlap = self.repeated_rows()?;
+            let reversed = overlap.reversed.clone();
+            let open = || Ok((self.open)()?.after(&reversed));
+            self.erased.clone().compare(cluster, self.tenant, open, how.replaces, &mut overlap).await?;
+            self.find_collisions(how, &mut overlap)?;
+            let Some(margin) = margins.next().filter(|_| overlap.has_other_labels) else { return Ok(overlap) };
+            self.read(cluster, margin).await?;
+            let settled = self.counted().filter(|it| !it.is_raced);
+            self.side_by_side = SideBySide::of(settled.map(|it| (it.read(&self.meters), &it.content)));
+        }
+    }
+
+    pub fn repeated_rows(&mut self) -> Result<Overlap, Failure> {
+        let (Rezoned { is_reread, others, undecided }, mut reversed) = (rezoned::compare(self)?, self.reversed.clone());
+        others.iter().for_each(|key| reversed.reserve(key));
+        let open = self.open;
+        if !reversed.is_empty() {
+            self.survey = Survey { file: self.survey.file, ..Survey::of(open()?.after(&reversed), self.tenant)? };
+        }
+        let (mut counted, mut sent) = (Counted::default(), HashSet::new());
+        (counted.meters, counted.side_by_side) = (self.meters.clone(), self.side_by_side.clone());
+        for event in self.counted().filter(|it| self.survey.may_repeat(it)) {
+            if event.is_raced && self.survey.has_row(event) {
+                sent.insert(event.key);
+            } else if !reversed.is_reserved(event.entry.key.source(), event.entry.key.id()) {
+                counted.add(&self.survey, event.read(&self.meters));
+            }
+        }
+        let found = if counted.is_empty() {
+            Overlap::default()
+        } else {
+            counted.compare(open()?.after(&reversed), self.tenant)?
+        };
+        Ok(Overlap { is_incomplete: self.has_erased, is_compared: true, is_reread, reversed, sent, undecided, ..found })
+    }
+
+    pub fn find_collisions(&self, how: Comparison<'_>, overlap: &mut Overlap) -> Result<(), Failure> {
+        let Self { survey, command, .. } = self;
+        // Only a later version of an export is compared with the rows between its own.
+        let is_version =
+            how.replaces || overlap.is_reread || overlap.certain.len() + overlap.pairs.len() + overlap.sent.len() > 0;
+        let is_compared = |Event { key, entry, content, .. }: &&Event| {
+            let is_own = |source: &str| {
+                source.is_empty()
+                    || command.was.names(SOURCE, source)
+                    || command.was.drop_missing && command.has_source(content)
+            };
+            (is_version || survey.has_slot(entry))
+                && (!entry.has_id || survey.has_id(entry) || is_own(source(content)))
+                && (!survey.marks.contains(key) || entry.has_id && how.replaces && !overlap.sent.contains(key))
+                && survey.is_near(entry, MAX_ZONE_SHIFT)
+        };
+        let events = Vec::from_iter(self.counted().filter(is_compared).map(|it| (it.read(&self.meters), it)));
+        if !events.is_empty() {
+            Earlier { history: self, how, is_reread: overlap.is_reread, events }.compare(overlap)?;
+        }
+        if overlap.sent.is_empty() {
+            return Ok(());
+        }
+        let Overlap { certain, likely, moved, zeros, sent, doubled, reversed, .. } = overlap;
+        let repeating: HashSet<_> =
+            certain.iter().chain(&*likely).chain(moved.iter().filter(|_| !how.replaces)).collect();
+        each_row((self.open)()?.after(reversed), self.tenant, |number, _, row, _| {
+            let is_doubled = repeating.contains(&number) && !zeros.contains(&number) && sent.contains(&hash(&row.key));
+            doubled.extend(is_doubled.then_some(number));
+        })
+    }
 }

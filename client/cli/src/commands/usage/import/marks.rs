@@ -14,8 +14,6 @@ const TYPE: &str = "usage-import.mark";
 
 #[derive(Clone, Copy)]
 pub(super) enum Mark<'a> {
-    /// `--count-again` has declared that these two sources report different usage.
-    SeparateSources(&'a str, &'a str),
     /// Some rows of this customer are marked as `Raced`. The rows of other customers need no lookup.
     RacedCustomer(&'a str),
     /// This row was counted while two imports overlapped.
@@ -27,7 +25,6 @@ pub(super) enum Mark<'a> {
 impl Mark<'_> {
     fn key(self) -> EventKey {
         let (kind, about) = match self {
-            Self::SeparateSources(one, other) => ("separate-sources", json!([one.min(other), one.max(other)])),
             Self::RacedCustomer(customer) => ("raced-customer", json!(customer)),
             Self::Raced(row) => ("raced", json!([row.source(), row.id()])),
             Self::Settled(row) => ("settled", json!([row.source(), row.id()])),

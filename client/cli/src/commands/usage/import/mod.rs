@@ -1,6 +1,6 @@
 //! `tercet usage import`. `columns.rs` and `rows.rs` turn CSV into CloudEvents, and `events.rs` checks events against the meters.
-//! `history.rs` reads the counted usage. `overlap.rs` and `erased.rs` find the rows that repeat it, `restated.rs` those that change it, and
-//! `missing.rs` any other overlap. `decision.rs` applies the flags. This file sends the events, waits until they are counted, has
+//! `history.rs` reads the counted usage. `overlap.rs` and `erased.rs` find the rows that repeat it, `restated.rs` those that collide with it, and
+//! `missing.rs` the counted rows that the file lacks. `decision.rs` applies the flags. This file sends the events, waits until they are counted, has
 //! `concurrent.rs` check them, and reports.
 
 mod baseline;
@@ -11,6 +11,7 @@ mod entry;
 mod erased;
 mod events;
 mod history;
+mod labels;
 mod marks;
 mod missing;
 mod overlap;
@@ -18,14 +19,15 @@ mod restated;
 mod reversal;
 mod rezoned;
 mod rows;
-mod series;
 #[cfg(test)]
 mod tests;
 mod warnings;
 
 pub use columns::parse_pair;
+pub use rows::WRITTEN_TIME;
 
 use crate::commands::event::import::{bar, draw, reporter, with_resume_advice};
+use crate::commands::invoice::open::Late;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, grouped};
@@ -35,7 +37,8 @@ use baseline::Baseline;
 use clap::Args;
 use columns::Mapping;
 use events::{Events, Source, Totals};
-use overlap::{Comparison, Overlap};
+use history::History;
+use overlap::Overlap;
 use rows::{Layout, Rows};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -52,6 +55,7 @@ use tercet::import::{
 };
 use tercet::sign::Signer;
 use tercet_core::billing::{METER, MeterSpec};
+use tercet_core::content::Content;
 use tercet_core::events::Level;
 use tercet_core::ids::TenantId;
 
@@ -74,8 +78,8 @@ const ID_ERASED: &str = "its ID was imported before with other values, and those
   tercet usage import events.ndjson
 
 The command returns once the rows are counted. Running it again is safe: rows that were imported before count once, also if the file
-was sorted, extended or saved in another spelling. If rows only look like counted usage, or overlap an earlier import in customer and time,
-nothing is imported until a flag decides. Two identical rows in one file count twice, unless they have the same ID.
+was sorted, extended or saved in another spelling. If rows only look like counted usage, or have the source, customer, dimensions and time of
+an earlier row, nothing is imported until a flag decides. Two identical rows in one file count twice, unless they have the same ID.
 Rejected rows are reported with their line, the others are imported, and the exit code is 3.")]
 pub struct Import {
     /// CSV with a header, or CloudEvents in JSON (one per line, or an array); - means stdin
@@ -84,14 +88,13 @@ pub struct Import {
     /// Show how the file is read and which rows are new, and import nothing
     #[arg(long)]
     dry_run: bool,
-    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them.
-    /// Two sources need this once, and again only for equal rows that add usage
+    /// Rows that look like counted usage, or overlap an earlier import, are other usage: add them
     #[arg(long)]
     count_again: bool,
     /// Rows with the quantities of counted usage are that usage: import only the others, even with --count-again
     #[arg(long)]
     skip_counted: bool,
-    /// The CSV file is a later version of an earlier import: take back the earlier rows that it overlaps, and count its own.
+    /// The CSV file is a later version of an earlier import: take back the earlier rows that it collides with, and count its own.
     /// --count-again and --skip-counted then apply to the remaining rows
     #[arg(long)]
     replace: bool,
@@ -106,9 +109,10 @@ pub struct Import {
 }
 
 impl Import {
-    /// The rows' source, or nothing for the default.
-    fn source(&self) -> &str {
-        self.mapping.source.as_deref().unwrap_or_default()
+    /// Whether an event has the rows' source, or one that `--was` names.
+    fn has_source(&self, event: &Content) -> bool {
+        let (own, source) = (self.mapping.source.as_deref().unwrap_or_default(), overlap::source(event));
+        own == source || own == event.key.source() || self.was.names(missing::SOURCE, source)
     }
 }
 
@@ -127,6 +131,8 @@ struct Report {
     #[serde(flatten)]
     totals: Totals,
     csv: Option<Layout>,
+    /// What the import changes in closed months.
+    late: Option<Late>,
     warnings: Vec<String>,
 }
 
@@ -142,6 +148,8 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     if let Source::Csv(rows) = &source {
         command.was.check(&rows.columns)?;
     }
+    let reopen = || open(&Arc::default());
+    let mut history = History::new(&command, &tenant, &reopen)?;
     let mut overlap = match meters.as_ref().is_some_and(Vec::is_empty) {
         true if command.replace => {
             return Err(Failure::new(
@@ -150,7 +158,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
             ));
         }
         true => Overlap { is_incomplete: true, ..Overlap::default() },
-        false => overlap(&cluster, &tenant, &command, || open(&Arc::default())).await?,
+        false => overlap(&cluster, &mut history, &source).await?,
     };
     if let (Source::Csv(rows), true) = (&source, overlap.is_incomplete && !command.count_again) {
         erased::check_added_fields(&cluster, &tenant, rows).await?;
@@ -168,15 +176,19 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     };
     let signer = (!command.dry_run).then(|| command.sign.signer(&cluster.context)).transpose()?;
     let replaced = overlap.restated.reversals.len() as u64;
+    overlap.restated.reversals.iter().for_each(|(reversal, _)| _ = overlap.reversed.add(&reversal.key));
+    let late = match overlap.is_compared {
+        true => warnings::late(&cluster, &history, meters.clone(), &overlap, &counted).await?,
+        false => None,
+    };
     if replaced > 0 {
-        let rows = events(open(&Arc::default())?, counted.clone(), Arc::default());
+        let rows = events(reopen()?.after(&overlap.reversed), counted.clone(), Arc::default());
         take_back(&cluster, signer.as_ref(), rows, reuse, &mut overlap).await?;
     }
     if let Some(signer) = &signer {
-        marks::write(&cluster, &tenant, signer, decision::marks(&command, &overlap)).await?;
+        marks::write(&cluster, &tenant, signer, decision::marks(&history, &overlap)).await?;
     }
-    let baseline =
-        (overlap.is_compared && !command.dry_run).then(|| Baseline::begin(&cluster.context, &tenant, &overlap));
+    let baseline = (overlap.is_compared && !command.dry_run).then(|| Baseline::begin(&cluster.context, &history));
     let events = events(source.after(&overlap.reversed), counted, totals.clone());
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
@@ -211,12 +223,12 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         warnings,
         totals,
         csv,
+        late,
     };
     if globals.is_json() { output::json(&report) } else { show(&report) }?;
     if let (cut, Some(signer), Some(baseline)) = (cut?, &signer, &baseline) {
         if cut.is_some() && (summary.total > summary.failed || baseline.is_resumed) {
-            let sent = concurrent::Sent { baseline, report: &report, signer };
-            concurrent::check(&cluster, &tenant, &command, || open(&Arc::default()), sent).await?;
+            concurrent::check(&cluster, &mut history, baseline, &report, signer).await?;
         }
         baseline.finish();
     }
@@ -281,16 +293,11 @@ fn open(
 }
 
 /// Finds the rows that are counted already. Recently submitted usage is counted first, so that it is found too.
-async fn overlap(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    command: &Import,
-    open: impl Fn() -> Result<Source, Failure>,
-) -> Result<Overlap, Failure> {
+async fn overlap(cluster: &Cluster<'_>, history: &mut History<'_>, file: &Source) -> Result<Overlap, Failure> {
     let bar = bar(None).with_message("comparing the rows with the usage that is counted");
     bar.enable_steady_tick(REDRAW);
     let found = match cluster.client.count_usage().await {
-        Ok(_) => history::compare(cluster, tenant, Comparison::of(command), open).await,
+        Ok(_) => history.first_comparison(cluster, file).await,
         Err(error) => Err(error.into()),
     };
     bar.finish_and_clear();
@@ -305,15 +312,11 @@ async fn overlap(
 async fn take_back(
     cluster: &Cluster<'_>,
     signer: Option<&Signer>,
-    mut rows: Events,
+    rows: Events,
     reuse: Reuse,
     overlap: &mut Overlap,
 ) -> Result<(), Failure> {
-    let reversals = std::mem::take(&mut overlap.restated.reversals);
-    for reversal in &reversals {
-        overlap.reversed.add(&reversal.key);
-    }
-    rows.source = rows.source.after(&overlap.reversed);
+    let reversals = overlap.restated.reversals.drain(..).map(|(prepared, _)| prepared).collect();
     let (progress, bar) = (Progress::default(), indicatif::ProgressBar::hidden());
     rehearse(cluster, rows, reuse, &progress, reporter(&bar)).await?;
     if let failed @ 1.. = progress.failed.load(Relaxed) {
@@ -448,6 +451,7 @@ fn show(report: &Report) -> Result<(), Failure> {
     rows.extend((report.replaced > 0).then(|| ("replaced", grouped(report.replaced))));
     rows.push(("counted", report.cut.map(|cut| format!("up to cut {cut}")).unwrap_or_default()));
     output::print(&output::fields(&rows))?;
+    report.late.iter().for_each(|late| tercet::tell!("warning: {}", late.text()));
     report.warnings.iter().for_each(|warning| tercet::tell!("warning: {warning}"));
     if report.dry_run {
         tercet::tell!("This was a dry run; nothing was imported.");

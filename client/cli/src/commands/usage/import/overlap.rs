@@ -1,21 +1,21 @@
 //! Finds the rows of a file that are counted already, whichever way they came in and whatever other columns they had. A row is compared
 //! with the counted events by its customer, type and time, and by what the meters read from it.
 
-use super::Import;
+use super::entry::Entry;
 use super::events::Source;
+use super::history::Event;
+use super::labels::SideBySide;
 use super::missing::Missing;
 use super::restated::Restated;
 use super::reversal::Reversed;
-use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
-use super::series::MAX_ZONE_SHIFT;
+use crate::commands::usage::counted::{Days, attribute};
 use crate::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use tercet_core::billing::{Day, MeterSpec, customer_name};
-use tercet_core::canonical::{self, Json};
+use tercet_core::billing::{Day, MeterSpec};
 use tercet_core::cloudevents;
 use tercet_core::content::Content;
-use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::ids::TenantId;
 use tercet_core::quote::shown;
 use tercet_core::time::WallMillis;
 
@@ -23,6 +23,9 @@ const MILLISECOND: u128 = 1_000_000;
 pub(super) const SECOND: u128 = 1_000 * MILLISECOND;
 pub(super) const MINUTE: u128 = 60 * SECOND;
 pub(super) const DAY: u128 = 1_440 * MINUTE;
+/// Time zones differ by a multiple of `ZONE_STEP`, and by at most `MAX_ZONE_SHIFT`.
+pub(super) const ZONE_STEP: u128 = 15 * MINUTE;
+pub(super) const MAX_ZONE_SHIFT: u128 = 26 * 60 * MINUTE;
 /// The precisions in which exports write times, in nanoseconds.
 const PRECISIONS: [u128; 5] = [1, MILLISECOND, SECOND, MINUTE, DAY];
 /// This many consecutive matching rows are not a coincidence. Exports overlap at their ends, so fewer suffice there.
@@ -45,37 +48,29 @@ pub struct Overlap {
     pub is_incomplete: bool,
     /// The hash of the key of the event that a row matches, unless both have the same key and values.
     pub pairs: HashMap<u64, u64>,
-    /// The rows that repeat an earlier import in another time zone.
+    /// The new rows that collide with an earlier row which has their quantities, as under another `--zone`.
     pub moved: Vec<u64>,
-    /// The rows that overlap an earlier import, with other quantities.
+    /// The other new rows that collide with one.
     pub changed: Vec<u64>,
     /// The lines that may restate erased usage.
     pub on_erased_days: Vec<u64>,
     pub restated: Restated,
+    /// The earlier rows that the file lacks: those that stop the import, and the others.
     pub missing: Missing,
+    pub kept: Missing,
     pub reversed: Reversed,
     /// The lines that equal an earlier row with another written time, and may or may not be that row.
-    pub colliding: Vec<u64>,
-    /// The lines whose changed time makes them equal to a row of another import.
-    pub merging: Vec<u64>,
-    /// The hash of the file's keys, in any order.
-    pub file: u64,
+    pub undecided: Vec<u64>,
+    /// An earlier import read the file's times in another zone.
+    pub is_reread: bool,
+    /// Some of the overlap differs in a text column, and so may be another export.
+    pub has_other_labels: bool,
     /// The counted usage could be read.
     pub is_compared: bool,
-    /// The counted events around the file's rows, by the hashes of their keys.
-    pub compared: HashMap<u64, Compared>,
     /// The hashes of the keys of the file's rows that were counted in a race. They are compared as if they were new.
     pub sent: HashSet<u64>,
     /// Those rows, if they also repeat another counted event.
     pub doubled: Vec<u64>,
-}
-
-pub struct Compared {
-    pub key: EventKey,
-    pub customer: String,
-    pub time: u128,
-    /// It was counted while two imports ran, and no flag has decided about it.
-    pub is_raced: bool,
 }
 
 impl Overlap {
@@ -88,40 +83,11 @@ impl Overlap {
 /// How a file is compared with the counted usage.
 #[derive(Clone, Copy)]
 pub struct Comparison<'a> {
-    pub command: &'a Import,
     pub replaces: bool,
     /// After the rows were sent, the hashes of the keys that were counted before. The other events were counted in a race.
     pub before: Option<&'a HashSet<u64>>,
     /// The other rows of a race may come from a version of this file.
     pub has_other_version: bool,
-    /// An earlier import is known to have read the same times in another zone.
-    pub is_reread: bool,
-}
-
-impl<'a> Comparison<'a> {
-    pub fn of(command: &'a Import) -> Self {
-        Self {
-            command,
-            replaces: command.replace,
-            before: None,
-            has_other_version: true,
-            is_reread: command.was.zone.is_some(),
-        }
-    }
-}
-
-/// The values by which a row and a counted event are compared.
-pub(super) struct Usage {
-    pub key: EventKey,
-    pub customer: String,
-    /// The hash of the usage's customer and event type.
-    pub kind: u64,
-    /// The usage's time, in nanoseconds since 1970.
-    pub time: u128,
-    /// For each meter, the hash of the values that it reads from the event.
-    pub readings: Vec<Option<u64>>,
-    /// The hashes of the name and value of each field in the event's data.
-    fields: Vec<(u64, u64)>,
 }
 
 /// How a row matches a counted event: by key, by values, or not at all.
@@ -135,16 +101,17 @@ pub(super) enum Match {
 /// The summary that a first pass over the file collects.
 #[derive(Default)]
 pub(super) struct Survey {
-    pub days: BTreeMap<String, (Day, Day)>,
-    /// Each customer's days, with those to which another time zone could have moved a row.
-    pub near_days: BTreeMap<String, (Day, Day)>,
-    /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, the
-    /// same with its ID, its key, and its version if it has an ID.
+    /// Each customer's first and last time, in UTC or as written.
+    pub periods: BTreeMap<String, (u128, u128)>,
+    pub is_csv: bool,
+    pub has_dates: bool,
+    /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, its slots, its ID,
+    /// its key, and if it has an ID, its version and its key with its time.
     pub marks: HashSet<u64>,
     /// The hash of the file's keys, in any order.
     pub file: u64,
     /// The finest precision of the file's times, as an index of [`PRECISIONS`].
-    precision: Option<usize>,
+    pub precision: Option<usize>,
 }
 
 /// The counted events that a row of the file could repeat.
@@ -155,28 +122,32 @@ pub(super) struct Counted {
     same_key: HashMap<u64, u64>,
     /// The counted events whose key is not in the file. Each is removed when a row matches it, so that it matches only
     /// one row.
-    events: Vec<Option<Usage>>,
+    events: Vec<Option<Entry>>,
     by_id: HashMap<u64, usize>,
     by_values: HashMap<u64, Vec<usize>>,
-    /// The kind and time of the imported rows that are known to have had a time of day.
-    timed: BTreeSet<(u64, u128)>,
+    /// How many events each series has at each midnight.
+    at_midnight: HashMap<(u64, u128), u64>,
+    pub side_by_side: SideBySide,
     /// The sets of meters by which the events are compared.
     compared: BTreeSet<Vec<usize>>,
 }
 
-/// Calls `visit` with the number, the line and the event of each good row.
+/// Calls `visit` with the number, the line, the event and the entry of each good row.
 pub(super) fn each_row(
     mut source: Source,
     tenant: &TenantId,
-    mut visit: impl FnMut(u64, u64, &Content),
+    mut visit: impl FnMut(u64, u64, &Content, Entry),
 ) -> Result<(), Failure> {
     for number in 0.. {
         let next = source.next().map_err(|error| Failure::usage(format!("cannot read the file: {error}")))?;
         let Some(next) = next else { break };
         if let Ok((line, text)) = next
             && let Ok(content) = cloudevents::from_structured(tenant, text.as_bytes())
+            && let Some(mut row) = Entry::of(&content)
         {
-            visit(number, line, &content);
+            // The event of a row with an ID does not record that it had only a date.
+            row.is_date |= matches!(&source, Source::Csv(rows) if rows.is_date);
+            visit(number, line, &content, row);
         }
     }
     Ok(())
@@ -184,31 +155,56 @@ pub(super) fn each_row(
 
 impl Survey {
     pub(super) fn of(source: Source, tenant: &TenantId) -> Result<Self, Failure> {
-        let mut survey = Self::default();
-        let shift = if matches!(source, Source::Csv(_)) { MAX_ZONE_SHIFT } else { 0 };
-        each_row(source, tenant, |_, _, content| {
-            let Some(row) = Usage::of(content, &[]) else { return };
-            survey.file = survey.file.wrapping_add(hash(&row.key));
+        let mut survey = Self { is_csv: matches!(source, Source::Csv(_)), ..Self::default() };
+        each_row(source, tenant, |_, _, content, row| {
+            let key = hash(&row.key);
+            survey.file = survey.file.wrapping_add(key);
+            survey.has_dates |= row.is_date;
             survey.marks.extend(row.coarsened(MINUTE).map(|time| row.minute(time)));
-            survey.marks.extend([row.minute(row.time / DAY * DAY), row.id(), hash(&row.key)]);
-            survey.marks.extend((!is_derived(row.key.id())).then(|| row.version(content)));
-            let precision = PRECISIONS.iter().rposition(|step| row.time.is_multiple_of(*step));
-            survey.precision = survey.precision.into_iter().chain(precision).min();
-            for (days, shift) in [(&mut survey.days, 0), (&mut survey.near_days, shift)] {
-                let [first, last] = [row.time.saturating_sub(shift), row.time + shift].map(|it| Day::of(millis(it)));
-                let days = days.entry(row.customer.clone()).or_insert((first, last));
-                *days = (days.0.min(first), days.1.max(last));
+            survey.marks.extend([row.minute(row.time / DAY * DAY), key].into_iter().chain(row.slots(true)));
+            if row.has_id {
+                survey.marks.extend([row.id(), row.version(content), hash(&(key, row.time))]);
             }
+            let precision =
+                PRECISIONS.iter().rposition(|step| row.time.is_multiple_of(*step) && (*step < DAY || row.is_date));
+            survey.precision = survey.precision.into_iter().chain(precision).min();
+            let (first, last) = survey.periods.entry(row.customer.clone()).or_insert((row.time, row.time));
+            (*first, *last) = (row.time.min(row.local()).min(*first), row.time.max(row.local()).max(*last));
         })?;
         Ok(survey)
     }
 
-    pub fn has_key(&self, key: &EventKey) -> bool {
-        self.marks.contains(&hash(key))
+    pub fn days(&self, margin: u128) -> Days {
+        let days =
+            |&(first, last): &(u128, u128)| [first.saturating_sub(margin), last + margin].map(|it| Day::of(millis(it)));
+        self.periods.iter().map(|(customer, period)| (customer.clone(), days(period).into())).collect()
     }
 
-    pub fn is_near(&self, customer: &str, time: u128) -> bool {
-        self.near_days.get(customer).is_some_and(|(first, last)| (*first..=*last).contains(&Day::of(millis(time))))
+    pub fn is_near(&self, event: &Entry, margin: u128) -> bool {
+        let days = |&(first, last): &(u128, u128)| first.saturating_sub(margin) / DAY..=(last + margin) / DAY;
+        self.periods.get(&event.customer).is_some_and(|period| days(period).contains(&(event.time / DAY)))
+    }
+
+    pub fn has_id(&self, event: &Entry) -> bool {
+        event.has_id && (self.marks.contains(&event.id()) || self.marks.contains(&hash(&event.key)))
+    }
+
+    pub fn has_row(&self, Event { key, entry, content, .. }: &Event) -> bool {
+        self.marks.contains(key) && (!entry.has_id || self.marks.contains(&entry.version(content)))
+    }
+
+    pub fn has_slot(&self, event: &Entry) -> bool {
+        event.slots(false).any(|slot| self.marks.contains(&slot))
+    }
+
+    pub fn may_repeat(&self, Event { key, entry, .. }: &Event) -> bool {
+        let has_minute = |time: &u128| self.marks.contains(&entry.minute(*time));
+        self.marks.contains(key) || self.has_id(entry) || self.times(entry).iter().any(has_minute)
+    }
+
+    /// The times that an event would have in this file.
+    fn times(&self, event: &Entry) -> [u128; 2] {
+        event.coarsened(PRECISIONS[self.precision.unwrap_or(0)])
     }
 }
 
@@ -217,24 +213,21 @@ impl Counted {
         self.same_key.is_empty() && self.events.is_empty()
     }
 
-    pub(super) fn add(&mut self, survey: &Survey, content: &Content) {
-        let Some(event) = Usage::of(content, &self.meters) else { return };
-        if attribute(content, WRITTEN_TIME).is_some() && !has_only_date(content) {
-            self.timed.insert((event.kind, event.time));
+    pub(super) fn add(&mut self, survey: &Survey, event: Entry) {
+        if event.time.is_multiple_of(DAY) {
+            *self.at_midnight.entry((event.series(), event.time)).or_default() += 1;
         }
-        if survey.has_key(&event.key) {
+        if survey.marks.contains(&hash(&event.key)) {
             self.same_key.insert(hash(&event.key), hash(&(event.kind, event.time, &event.readings)));
             return;
         }
-        let times = BTreeSet::from(event.coarsened(PRECISIONS[survey.precision.unwrap_or(0)]));
-        let has_id = !is_derived(event.key.id()) && survey.marks.contains(&event.id());
         let read = (0..self.meters.len()).filter(|at| event.readings[*at].is_some());
         let meters = compared_meters(&self.meters, read);
-        if meters.is_empty() || !(has_id || times.iter().any(|time| survey.marks.contains(&event.minute(*time)))) {
+        if meters.is_empty() {
             return;
         }
-        let at = self.events.len();
-        self.by_id.extend(has_id.then(|| (event.id(), at)));
+        let (at, times) = (self.events.len(), BTreeSet::from(survey.times(&event)));
+        self.by_id.extend(event.has_id.then(|| (event.id(), at)));
         times.into_iter().for_each(|time| self.by_values.entry(event.values(time, &meters)).or_default().push(at));
         self.compared.insert(meters);
         self.events.push(Some(event));
@@ -245,8 +238,8 @@ impl Counted {
     pub(super) fn compare(mut self, source: Source, tenant: &TenantId) -> Result<Overlap, Failure> {
         let (mut overlap, mut doubtful, mut matches) = (Overlap::default(), Overlap::default(), Vec::new());
         let mut first_rows = HashMap::new();
-        each_row(source, tenant, |number, line, content| {
-            let Some(row) = Usage::of(content, &self.meters) else { return };
+        each_row(source, tenant, |number, line, content, row| {
+            let row = row.read(content, &self.meters);
             let values = hash(&(row.kind, row.time, &row.readings));
             if let Some(counted) = self.same_key.get(&hash(&row.key)) {
                 matches.push(Match::Key);
@@ -266,9 +259,9 @@ impl Counted {
             matches.push(if event.is_some() { Match::Values } else { Match::None });
             let Some(event) = event else { return };
             first_rows.insert(hash(&row.key), number);
-            let is_zero = is_zero(content, &self.meters);
+            let is_zero = row.is_zero();
             overlap.zeros.extend(is_zero.then_some(number));
-            let has_ids = !is_derived(row.key.id()) && !is_derived(event.key.id());
+            let has_ids = row.has_id && event.has_id;
             let has_same_id = has_ids && row.key.id() == event.key.id();
             let fields: HashMap<_, _> = event.fields.iter().copied().collect();
             let is_other = |(name, value): &(u64, u64)| fields.get(name).is_some_and(|other| other != value);
@@ -296,24 +289,25 @@ impl Counted {
         Ok(overlap)
     }
 
-    fn take_match(&mut self, row: &Usage) -> Option<Usage> {
-        let shares_values = |event: &mut Usage| {
+    fn take_match(&mut self, row: &Entry) -> Option<Entry> {
+        let shares_values = |event: &mut Entry| {
             let mut both = row.readings.iter().zip(&event.readings).filter(|(one, other)| one.and(**other).is_some());
             both.all(|(one, other)| one == other)
         };
         if let Some(event) = self.by_id.get(&row.id()).and_then(|at| self.events[*at].take_if(shares_values)) {
             return Some(event);
         }
-        // A row at midnight may be a date, and stand for its whole day. It does not if later rows follow it before this one.
-        let midnight = (row.kind, row.time / DAY * DAY);
-        let mut before = self.timed.range(midnight..(row.kind, row.time));
-        let is_timed = before.next() == Some(&midnight) && before.next().is_some();
-        for time in PRECISIONS.into_iter().filter(|step| *step < DAY || !is_timed).flat_map(|step| row.coarsened(step))
-        {
+        // Where the spelling is not recorded, midnight may have been a date. A single row with another ID is an hour's usage.
+        let is_hour = |it: &Entry| it.has_id && row.has_id && self.at_midnight.get(&(it.series(), it.time)) == Some(&1);
+        for (step, time) in PRECISIONS.into_iter().flat_map(|step| row.coarsened(step).map(|time| (step, time))) {
+            let fits = |event: &Entry| {
+                (step < DAY || event.is_date || !event.is_recorded && !is_hour(event))
+                    && !(self.same_key.is_empty() && self.side_by_side.separates(row, event))
+            };
             for meters in &self.compared {
                 let Some(candidates) = self.by_values.get_mut(&row.values(time, meters)) else { continue };
-                while let Some(at) = candidates.pop() {
-                    if let Some(event) = self.events[at].take() {
+                while let Some(at) = candidates.iter().rposition(|at| self.events[*at].as_ref().is_none_or(fits)) {
+                    if let Some(event) = self.events[candidates.remove(at)].take() {
                         return Some(event);
                     }
                 }
@@ -339,31 +333,7 @@ pub(super) fn is_beyond_chance(rows: &[Match]) -> bool {
     runs.iter().enumerate().any(is_long) || count(Match::Values) >= count(Match::None)
 }
 
-impl Usage {
-    /// Extracts the values to compare. Returns `None` for an event without a customer or a time, which no meter counts.
-    pub fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
-        let customer = customer_name(attribute(content, "subject")?).ok()?;
-        let reading = |meter: &MeterSpec| meter.read(content).ok()?.map(|it| hash(&(it.quantity.0, it.dimensions)));
-        let mut fields = Vec::new();
-        if !meters.is_empty()
-            && let Ok(Json::Object(members)) = canonical::parse(&content.payload)
-        {
-            for (name, value) in &members {
-                if let Json::Number(text) | Json::String(text) = value {
-                    fields.push((hash(&name.to_lowercase()), hash(&text.to_lowercase())));
-                }
-            }
-        }
-        Some(Self {
-            key: content.key.clone(),
-            kind: hash(&(&customer, attribute(content, "type"))),
-            customer,
-            time: nanos(attribute(content, "time")?)?,
-            readings: meters.iter().map(reading).collect(),
-            fields,
-        })
-    }
-
+impl Entry {
     /// Returns this time truncated and rounded to `step`, since a spreadsheet may do either. A date is only ever
     /// truncated.
     fn coarsened(&self, step: u128) -> [u128; 2] {
@@ -374,26 +344,9 @@ impl Usage {
         hash(&(self.kind, time / MINUTE))
     }
 
-    pub fn id(&self) -> u64 {
-        hash(&(self.kind, self.key.id()))
-    }
-
-    pub fn version(&self, content: &Content) -> u64 {
-        hash(&(&self.key, self.time, &content.payload))
-    }
-
     fn values(&self, time: u128, meters: &[usize]) -> u64 {
         hash(&(self.kind, time, Vec::from_iter(meters.iter().map(|at| (at, self.readings[*at])))))
     }
-}
-
-/// Whether an event adds nothing to any meter.
-pub(super) fn is_zero(event: &Content, meters: &[MeterSpec]) -> bool {
-    meters.iter().filter_map(|it| it.read(event).ok()?).all(|it| it.quantity.0 == 0)
-}
-
-pub(super) fn attribute<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
-    content.attributes.iter().find(|it| it.0 == name).map(|it| it.1.as_str())
 }
 
 /// The event's source, or nothing if that is the importer's default, which differs by customer.

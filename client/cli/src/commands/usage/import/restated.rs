@@ -1,362 +1,264 @@
-//! Finds the rows of earlier CSV imports that a file restates: it has their customer and time, with other quantities or in another zone.
-//! This file sorts both into series and sets aside the usage that can be told apart. `series.rs` compares the times.
+//! Finds the rows of earlier CSV imports that collide with a file: they have the source, customer, type, dimensions and time of one of
+//! its rows. Here an *event* is such an earlier row. `missing.rs` handles the events that the file neither repeats nor collides with.
 
-use super::entry::{Entry, Field, describe, sum};
-use super::events::Source;
-use super::missing::{Balances, Overlapped, SOURCE, Search};
-use super::overlap::{Comparison, MAX_EXAMPLES, Overlap, attribute, each_row, hash, source};
+use super::entry::{Entry, total};
+use super::history::{Event, History};
+use super::labels::labels;
+use super::missing;
+use super::overlap::{Comparison, DAY, MAX_EXAMPLES, MINUTE, Overlap, each_row, hash};
 use super::reversal::reversal;
-use super::rezoned::local;
-use super::rows::{WRITTEN_TIME, is_derived};
-use super::series::{self, Row};
 use crate::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use tercet::import::Prepared;
-use tercet_core::billing::MeterSpec;
 use tercet_core::content::Content;
-use tercet_core::ids::TenantId;
-use tercet_core::quote::escape;
 
-/// The rows of earlier imports that a file restates.
+/// The events that `--replace` takes back.
 #[derive(Default)]
 pub struct Restated {
     pub count: u64,
-    /// The hashes of the keys of those that a new row overlaps.
+    /// The hashes of the keys of those that a new row collides with.
     pub keys: Vec<u64>,
     /// Their total quantities, in words.
     pub total: String,
     pub examples: Vec<String>,
-    /// With `--replace`, the events that take them back. A row that cannot be taken back has none.
-    pub reversals: Vec<Prepared>,
-    /// Some overlap the file only if an earlier release imported them without `--zone`.
-    pub assumes_utc: bool,
+    /// With `--replace`, their reversals. An event that cannot be taken back has none.
+    pub reversals: Vec<(Prepared, Content)>,
 }
 
-/// The rows of earlier imports around the file's times.
 pub(super) struct Earlier<'a> {
+    pub history: &'a History<'a>,
     pub how: Comparison<'a>,
-    pub events: Vec<Entry>,
-    /// The text of the dimensions of the `events`.
-    pub names: HashMap<Field, (String, String)>,
-    /// The keys of the file's rows that are counted, and are compared as if they were new.
-    pub sent: HashSet<u64>,
-    /// The sources that are known to report other usage than the file's.
-    pub separate_sources: HashSet<String>,
-    /// The file repeats a row whose zone is recorded.
-    pub has_known_zone: bool,
-    /// With `--replace`, the content of each of the `events`.
-    contents: Vec<Content>,
+    pub is_reread: bool,
+    pub events: Vec<(Entry, &'a Event)>,
 }
 
-/// How a counted event relates to the file.
-pub(super) struct Place {
-    /// The file has its source and ID.
-    pub has_key: bool,
-    /// The file has its ID.
-    pub has_id: bool,
-    /// It was counted while two imports ran.
-    pub is_raced: bool,
-}
-
-#[derive(Default)]
-pub(super) struct Series {
-    rows: Vec<Row>,
-    /// The meters for which some row has a quantity.
-    meters: BTreeSet<usize>,
-    /// The new rows with negative quantities.
-    corrections: Vec<Entry>,
-    /// The indexes of the earlier rows that the file does not repeat.
-    events: Vec<usize>,
-    /// With `--replace`, the rows that were matched with an earlier version of themselves.
-    pairs: Vec<Pair>,
-}
-
-struct Pair {
-    number: u64,
-    line: u64,
-    event: usize,
-    is_revised: bool,
-}
-
+/// The summary of a file's rows.
 #[derive(Default)]
 pub(super) struct File {
-    /// The series by origin and dimensions.
-    pub series: HashMap<u64, BTreeMap<Vec<Field>, Series>>,
-    /// The earlier rows that a row of the file stands for.
-    repeated: HashSet<usize>,
-    /// The origin of each row, with each of its [`Entry::readers`].
-    readers: HashSet<(u64, Option<usize>)>,
-    /// The sources of the earlier rows that it repeats, unless those add no usage.
-    pub repeated_sources: HashSet<Field>,
-    pub balances: Balances,
-    /// The labels of earlier rows that the file does not have.
-    foreign: HashSet<Field>,
-    /// Its IDs do not identify usage: it has none, or repeats earlier rows under other IDs.
-    lacks_ids: bool,
+    /// The dimensions of each series, by kind.
+    pub series: HashMap<u64, BTreeSet<Vec<(String, String)>>>,
+    /// The first and last time of each kind, in UTC and as written.
+    pub periods: HashMap<u64, [(u128, u128); 2]>,
+    /// The time of each series' last row that is counted already.
+    pub repeated_until: HashMap<u64, u128>,
+    /// The sources of the events that it repeats.
+    pub repeated_sources: HashSet<String>,
+    /// Whether it has a new row, and the series in which one is negative.
+    pub adds: bool,
+    pub corrects: HashSet<u64>,
+    /// Some row is not a correction.
+    pub has_usage: bool,
+    /// The series and days of the rows that were counted in a race.
+    pub raced: HashSet<(u64, u128)>,
+    /// The values of each text column.
+    pub labels: HashMap<u64, HashSet<u64>>,
+    /// Its IDs do not identify usage: it has none, or repeats events under other IDs.
+    pub lacks_ids: bool,
+    /// The meters that it has quantities for, by kind.
+    meters: HashSet<(u64, usize)>,
+    /// The net quantities of the events that it lacks and of its corrections, by series, meter, and time or day.
+    balances: HashMap<(u64, usize, u128, u128), i128>,
 }
 
-impl File {
-    /// Each row with its origin.
-    pub fn rows(&self) -> impl Iterator<Item = (u64, &Row)> {
-        self.series.iter().flat_map(|(origin, all)| all.values().flat_map(|it| &it.rows).map(move |row| (*origin, row)))
-    }
+/// Events by index, each with whether a new row collides with it, and that row's line and description.
+pub(super) type Found = BTreeMap<usize, (bool, Option<(u64, String)>)>;
 
-    pub fn shares_meter(&self, event: &Entry) -> bool {
-        event.readers().any(|reader| self.readers.contains(&(event.origin, reader)))
-    }
-
-    /// Whether IDs tell an earlier row apart from the file.
-    pub fn has_other_ids(&self, event: &Entry) -> bool {
-        event.has_other_id && !self.lacks_ids
-    }
-}
-
-impl<'a> Earlier<'a> {
-    pub fn new(how: Comparison<'a>) -> Self {
-        Self {
-            how,
-            events: Vec::new(),
-            names: HashMap::new(),
-            sent: HashSet::new(),
-            separate_sources: HashSet::new(),
-            has_known_zone: false,
-            contents: Vec::new(),
+impl Earlier<'_> {
+    pub fn compare(&self, overlap: &mut Overlap) -> Result<(), Failure> {
+        let Self { history: History { meters, .. }, events, .. } = self;
+        let (mut left, mut found) = (BTreeSet::from_iter(0..events.len()), Found::new());
+        let mut file = self.summarise(&mut left, &mut found, overlap)?;
+        left.iter().for_each(|at| file.add_to_balances(&events[*at].0));
+        left.retain(|at| {
+            let event = &events[*at].0;
+            event.meters().any(|it| file.meters.contains(&(event.kind, it))) && !self.is_cancelled(&file, event, 1)
+        });
+        self.find_collisions(&file, &left, &mut found, overlap)?;
+        // A correction is part of the row that it corrects.
+        let place = |at: &usize| (events[*at].0.series(), events[*at].0.time);
+        let places: HashSet<_> = found.keys().filter(|at| left.remove(at)).map(place).collect();
+        for at in left.iter().filter(|at| events[**at].0.is_negative() && places.contains(&place(at))) {
+            found.extend((!self.is_other_export(&file, &events[*at].0)).then_some((*at, (false, None))));
         }
-    }
-
-    pub fn sources(&self) -> BTreeSet<&str> {
-        self.events.iter().map(|event| self.names[&event.dimensions[0]].1.as_str()).collect()
-    }
-
-    pub fn add(&mut self, place: Place, meters: &[MeterSpec], content: Content) {
-        let (was, source, has_id) = (&self.how.command.was, source(&content), !is_derived(content.key.id()));
-        let is_own = source.is_empty() || was.drop_missing && source == self.how.command.source();
-        let is_imported = !has_id || is_own || place.has_id || was.names(SOURCE, source);
-        self.has_known_zone |= place.has_key && attribute(&content, WRITTEN_TIME).is_some();
-        if !is_imported || place.has_key && !(has_id && self.how.replaces) {
-            return;
-        }
-        let Some((mut event, names)) = Entry::with_names(&content, meters) else { return };
-        for (field, (name, value)) in event.dimensions.iter().zip(names) {
-            if was.names(&name, &value) {
-                event.former.push(*field);
-                event.labels.retain(|label| label.0 != hash(&name.to_lowercase()));
-            }
-            self.names.insert(*field, (name, value));
-        }
-        if let Some(zone) = was.zone.filter(|_| event.lacks_zone) {
-            (event.point.written, event.lacks_zone) = (local(event.point.time, zone), false);
-        }
-        event.has_other_id = has_id && !place.has_id;
-        event.shares_unique_id = has_id && place.has_id && content.key.id().parse::<u32>().is_err();
-        event.is_raced = place.is_raced;
-        self.events.push(event);
-        self.contents.extend(self.how.replaces.then_some(content));
-    }
-
-    pub fn compare(
-        &self,
-        open: impl Fn() -> Result<Source, Failure>,
-        tenant: &TenantId,
-        meters: &[MeterSpec],
-        overlap: &mut Overlap,
-    ) -> Result<(), Failure> {
-        if self.events.is_empty() {
-            return Ok(());
-        }
-        let source = open()?;
-        let is_csv = matches!(source, Source::Csv(_));
-        let file = self.read(source, tenant, meters, overlap)?;
-        let (mut restated, mut between, mut is_reread) = (Overlapped::new(), HashSet::new(), false);
-        let (mut apart, mut assumes_utc) = (HashSet::new(), false);
-        let mut left = BTreeSet::from_iter((0..self.events.len()).filter(|at| is_csv && !file.repeated.contains(at)));
-        for series in file.series.values().flat_map(BTreeMap::values) {
-            let others = self.labels_of_other_exports(&file, series);
-            let is_own = |at: &usize| !self.events[*at].labels.iter().any(|label| others.contains(label));
-            apart.extend(series.events.iter().copied().filter(|at| !is_own(at)));
-            for pair in series.pairs.iter().filter(|pair| is_own(&pair.event)) {
-                let was_likely = overlap.likely.remove(&pair.number);
-                if pair.is_revised {
-                    overlap.certain.remove(&pair.number);
-                    restated.insert(pair.event, (pair.line, true));
-                } else if was_likely {
-                    overlap.certain.insert(pair.number);
-                }
-            }
-            let events = Vec::from_iter(self.candidates(&file, series, meters).into_iter().filter(is_own));
-            if events.is_empty() {
-                continue;
-            }
-            let points = Vec::from_iter(events.iter().map(|at| self.events[*at].point));
-            let found = series::compare(&series.rows, &points, self.how);
-            restated.extend(found.events.iter().map(|(at, row)| (events[*at], (row.line, row.is_new))));
-            let mut old = found.events.iter().filter(|(at, _)| self.events[events[*at]].lacks_zone);
-            assumes_utc |=
-                old.any(|(at, row)| points[*at].time == row.point.written && points[*at].time != row.point.time);
-            let period = series::period(&series.rows);
-            between.extend(events.into_iter().filter(|at| period.contains(&self.events[*at].point.time)));
-            is_reread |= found.is_reread;
-            overlap.merging.extend(found.merging);
-            overlap.moved.extend(found.moved);
-            overlap.changed.extend(found.changed);
-        }
-        left.retain(|at| !restated.contains_key(at));
-        let corrections =
-            Vec::from_iter(left.iter().copied().filter(|at| self.events[*at].point.is_negative && !apart.contains(at)));
-        // A correction adds to the earlier corrections of its own series.
-        apart.extend(corrections.iter().copied().filter(|at| between.contains(at)));
-        let (mut missing, found) = Search { earlier: self, file: &file, is_reread, apart }.run(left, &mut restated);
-        if !found.is_empty() {
-            missing.examples = self.examples(&found, open()?, tenant, meters)?;
-        }
-        // A correction is taken back with the row that it corrects.
-        let place = |at: usize| (self.events[at].origin, &self.events[at].dimensions, self.events[at].point.time);
-        let dropped = restated.iter().filter(|(at, _)| !file.repeated.contains(at));
-        let lines: HashMap<_, _> = dropped.map(|(at, (line, _))| (place(*at), *line)).collect();
-        let corrections = corrections.into_iter().filter(|at| !file.has_other_ids(&self.events[*at]));
-        let corrections = corrections.filter(|at| file.shares_meter(&self.events[*at]) || between.contains(at));
-        restated.extend(corrections.filter_map(|at| Some((at, (*lines.get(&place(at))?, false)))));
-        missing.kept.retain(|at, _| !restated.contains_key(at));
-        overlap.missing = missing;
-        if !restated.is_empty() {
-            let reverse = |(at, (line, _)): (&usize, &(u64, bool))| reversal(self.contents.get(*at)?, *line, meters);
-            overlap.restated = Restated {
-                count: restated.len() as u64,
-                keys: restated.iter().filter(|(_, (_, is_new))| *is_new).map(|(at, _)| self.events[*at].key).collect(),
-                total: describe(&sum(restated.keys().map(|at| &self.events[*at]), meters), meters),
-                examples: self.examples(&restated, open()?, tenant, meters)?,
-                reversals: restated.iter().filter_map(reverse).collect(),
-                assumes_utc,
-            };
-        }
+        left.retain(|at| !found.contains_key(at) && !self.is_cancelled(&file, &events[*at].0, DAY));
+        missing::search(self, &file, &left, &mut found, overlap);
+        let reverse = |at: &usize| reversal(&events[*at].1.content, found[at].1.as_ref().map_or(0, |it| it.0), meters);
+        overlap.restated = Restated {
+            count: found.len() as u64,
+            keys: found.keys().filter(|at| found[at].0).map(|at| events[*at].1.key).collect(),
+            total: total(&Vec::from_iter(found.keys().map(|at| &events[*at].0)), meters),
+            examples: self.examples(&file, &found),
+            reversals: found.keys().filter(|_| self.how.replaces).filter_map(reverse).collect(),
+        };
         Ok(())
     }
 
-    /// Sorts the rows of the file, and the earlier rows that it does not repeat, into series.
-    fn read(
-        &self,
-        source: Source,
-        tenant: &TenantId,
-        meters: &[MeterSpec],
-        overlap: &Overlap,
-    ) -> Result<File, Failure> {
-        let by_key: HashMap<_, _> = self.events.iter().enumerate().map(|(at, event)| (event.key, at)).collect();
-        let foreign = self.events.iter().flat_map(|event| &event.labels).copied().collect();
-        let (mut file, mut names) = (File { foreign, ..File::default() }, HashSet::new());
-        let mut columns = HashSet::new();
-        each_row(source, tenant, |number, line, content| {
-            let Some(row) = Entry::of(content, meters) else { return };
-            let (paired, is_new) = (overlap.pairs.get(&number), overlap.is_new(number));
-            let earlier = by_key.get(paired.unwrap_or(&row.key)).map(|at| (*at, &self.events[*at]));
-            let series = file.series.entry(row.origin).or_default().entry(row.dimensions.clone()).or_default();
-            let is_sent = self.sent.contains(&row.key);
-            if let Some((at, event)) = earlier {
+    /// Also removes the events that the file repeats from `left`. With `--replace`, those that it changes go to `found`.
+    fn summarise(&self, left: &mut BTreeSet<usize>, found: &mut Found, overlap: &mut Overlap) -> Result<File, Failure> {
+        let Self { history: History { meters, tenant, survey, open, .. }, events, how, .. } = self;
+        let by_key: HashMap<_, _> = events.iter().enumerate().map(|(at, (_, event))| (event.key, at)).collect();
+        let (mut file, mut columns) = (File::default(), HashSet::new());
+        each_row(open()?.after(&overlap.reversed), tenant, |number, line, content, row| {
+            let (row, key) = (row.read(content, meters), hash(&content.key));
+            let (is_new, is_sent, labels) = (overlap.is_new(number), overlap.sent.contains(&key), labels(content));
+            if let Some(&at) = by_key.get(overlap.pairs.get(&number).unwrap_or(&key)) {
+                let event = &events[at].0;
+                let has_source = self.fits(&event.dimensions[..1], &row.dimensions[..1]);
+                file.repeated_sources.extend((!event.is_zero()).then(|| event.dimensions[0].1.clone()));
+                file.lacks_ids |= event.has_id && !survey.marks.contains(&event.id());
+                overlap.has_other_labels |= event.key != row.key && labels.iter().any(|it| !event.fields.contains(it));
                 // If both are counted, one must be taken back even if they are equal. That of another source must be named.
-                let is_own = !is_sent || event.has_source_of(&row);
-                file.repeated.extend(is_own.then_some(at));
-                file.repeated_sources.extend((!event.point.is_zero).then_some(event.dimensions[0]));
-                file.lacks_ids |= event.has_other_id;
-                if self.how.replaces && is_own && (is_sent || row.is_version_of(event)) {
-                    series.pairs.push(Pair { number, line, event: at, is_revised: is_sent || row.revises(event) });
+                if has_source || !is_sent {
+                    left.remove(&at);
+                }
+                if how.replaces && has_source && (is_sent || row.is_version_of(event)) {
+                    overlap.certain.extend(overlap.likely.take(&number));
+                    if is_sent || row.revises(event) {
+                        overlap.certain.remove(&number);
+                        found.insert(at, (true, Some((line, row.text(meters)))));
+                    }
                 }
             }
+            let periods = file.periods.entry(row.kind).or_insert([(u128::MAX, 0); 2]);
+            for ((first, last), time) in periods.iter_mut().zip([row.time, row.local()]) {
+                (*first, *last) = (time.min(*first), (time + if row.is_date { DAY - 1 } else { 0 }).max(*last));
+            }
+            if !is_new {
+                file.repeated_until.entry(row.series()).and_modify(|it| *it = row.time.max(*it)).or_insert(row.time);
+            }
+            if row.is_negative() && !how.replaces {
+                file.add_to_balances(&row);
+            }
+            file.adds |= is_new;
+            file.has_usage |= !row.is_negative();
             file.lacks_ids |= !row.has_id;
-            names.extend(row.labels.iter().map(|(name, _)| *name));
-            for label in &row.labels {
-                file.foreign.remove(label);
-            }
-            series.rows.push(Row { number, line, is_new, is_sent, point: row.point });
-            file.readers.extend(row.readers().map(|reader| (row.origin, reader)));
-            if self.how.replaces {
-                let read = (0..meters.len()).filter(|at| matches!(meters[*at].read(content), Ok(Some(_))));
-                columns.extend(read.map(|at| (row.origin, Some(at))));
-            }
-            if row.point.is_negative {
-                file.balances.add(&row);
-            }
-            series.meters.extend(row.meters());
-            series.corrections.extend((is_new && row.point.is_negative && !self.how.replaces).then_some(row));
+            file.corrects.extend((is_new && row.is_negative()).then(|| row.series()));
+            file.raced.extend((is_sent && how.has_other_version).then(|| (row.series(), row.time / DAY)));
+            labels.into_iter().for_each(|(name, value)| _ = file.labels.entry(name).or_default().insert(value));
+            file.meters.extend(row.meters().map(|meter| (row.kind, meter)));
+            columns.extend((0..meters.len()).filter(|at| row.quantities[*at].is_some()).map(|at| (row.kind, at)));
+            file.series.entry(row.kind).or_default().insert(row.dimensions);
         })?;
         // Zeros restate usage, unless they only fill a column that this export does not use.
-        let (origins, used): (HashSet<_>, HashSet<_>) = file.readers.iter().copied().unzip();
-        columns.retain(|(origin, meter)| used.contains(meter) || !origins.contains(origin));
-        file.readers.extend(columns);
-        file.foreign.retain(|(name, _)| names.contains(name));
-        for (at, event) in self.events.iter().enumerate().filter(|(at, _)| !file.repeated.contains(at)) {
-            file.balances.add(event);
-            let Some(all) = file.series.get_mut(&event.origin) else { continue };
-            if let Some(series) = all.get_mut(&event.dimensions).filter(|_| event.former.is_empty()) {
-                series.events.push(at);
-                continue;
-            }
-            let alike = all.iter_mut().filter(|(own, _)| event.differences(own).next().is_none());
-            alike.for_each(|(_, series)| series.events.push(at));
-        }
+        let (kinds, used): (HashSet<_>, HashSet<_>) = file.meters.iter().copied().unzip();
+        file.meters.extend(columns.into_iter().filter(|(kind, meter)| used.contains(meter) || !kinds.contains(kind)));
         Ok(file)
     }
 
-    /// A label such as `server=b` names another export if it was counted beside the file's own rows. A label such as `status=partial`
-    /// occurs only where the file has changed.
-    fn labels_of_other_exports(&self, file: &File, series: &Series) -> HashSet<Field> {
-        let events = || series.events.iter().map(|at| &self.events[*at]);
-        let times = |is_new| series.rows.iter().filter(move |row| row.is_new == is_new).map(|row| row.point.time);
-        let (repeated_until, changed) = (times(false).max(), times(true).collect::<HashSet<_>>());
-        let is_foreign = |label: &Field| file.foreign.contains(label);
-        let own = events().filter(|it| !it.labels.is_empty() && !it.labels.iter().any(is_foreign));
-        let own: HashSet<_> = own.map(|it| it.point.time).collect();
-        let is_beside = |time| own.contains(&time) || Some(time) <= repeated_until && !changed.contains(&time);
-        events()
-            .filter(|it| !it.is_raced && is_beside(it.point.time))
-            .flat_map(|it| &it.labels)
-            .copied()
-            .filter(is_foreign)
-            .collect()
-    }
-
-    /// The earlier rows of a series that still count, and that neither IDs nor meters tell apart from the file.
-    fn candidates(&self, file: &File, series: &Series, meters: &[MeterSpec]) -> Vec<usize> {
-        let events = || series.events.iter().map(|at| &self.events[*at]);
-        let mut by_time = HashMap::<u128, Vec<&Entry>>::new();
-        events().chain(&series.corrections).for_each(|it| by_time.entry(it.point.time).or_default().push(it));
-        let counts_events = meters.iter().any(|meter| meter.quantity.is_none());
-        by_time.retain(|_, entries| {
-            sum(entries.iter().copied(), meters).iter().any(|sum| *sum != 0)
-                || counts_events && entries.iter().all(|it| !it.point.is_negative)
-        });
-        let is_candidate = |event: &Entry| {
-            let own = BTreeSet::from_iter(event.meters());
-            by_time.contains_key(&event.point.time)
-                && !file.has_other_ids(event)
-                && (own.is_empty() || series.meters.is_empty() || !own.is_disjoint(&series.meters))
-        };
-        series.events.iter().copied().filter(|at| is_candidate(&self.events[*at])).collect()
-    }
-
-    /// Describes some earlier rows, each beside the line that overlaps it.
-    fn examples(
+    fn find_collisions(
         &self,
-        restated: &Overlapped,
-        source: Source,
-        tenant: &TenantId,
-        meters: &[MeterSpec],
-    ) -> Result<Vec<String>, Failure> {
-        let mut shown = Vec::from_iter(restated.iter().map(|(at, (line, is_new))| (!is_new, *line, *at)));
-        shown.sort_unstable();
-        shown.truncate(MAX_EXAMPLES);
-        let mut examples = Vec::new();
-        each_row(source, tenant, |_, line, content| {
-            for (.., at) in shown.iter().filter(|it| it.1 == line) {
-                let Some(row) = Entry::of(content, meters) else { continue };
-                let (customer, event) = (attribute(content, "subject").unwrap_or_default(), &self.events[*at]);
-                let others = event.dimensions.iter().filter(|field| !row.dimensions.contains(field));
-                let others = String::from_iter(others.map(|field| match &self.names[field] {
-                    (name, value) if name == SOURCE && value.is_empty() => ", without --source".to_owned(),
-                    (name, value) => format!(", with {}={}", escape(name), escape(value)),
-                }));
-                let (row, earlier) = (row.text(meters), event.text(meters) + &others);
-                examples.push(format!("line {line}: {customer} has {row}; imported before: {earlier}"));
+        file: &File,
+        left: &BTreeSet<usize>,
+        found: &mut Found,
+        overlap: &mut Overlap,
+    ) -> Result<(), Failure> {
+        let Self { history: History { meters, tenant, open, .. }, events, .. } = self;
+        // Each slot of a series has the events that no row has collided with yet, and the others.
+        let mut slots = HashMap::<_, [Vec<usize>; 2]>::new();
+        for (at, event) in left.iter().map(|at| (*at, &events[*at].0)).filter(|it| !self.has_other_id(file, it.1)) {
+            for own in file.series[&event.kind].iter().filter(|own| self.fits(&event.dimensions, own)) {
+                event.slots(false).for_each(|slot| slots.entry((hash(own), slot)).or_default()[0].push(at));
             }
-        })?;
-        Ok(examples)
+        }
+        if slots.is_empty() {
+            return Ok(());
+        }
+        let mut unmatched = HashMap::<_, u64>::new();
+        each_row(open()?.after(&overlap.reversed), tenant, |number, line, content, row| {
+            let (row, is_new, mut has_collided) = (row.read(content, meters), overlap.is_new(number), false);
+            let collides = |at: &usize| self.collides(&row, is_new, &events[*at].0);
+            for slot in row.slots(true) {
+                let Some([open, hit]) = slots.get_mut(&(hash(&row.dimensions), slot)) else { continue };
+                let (again, first) = (hit.iter().copied().find(collides), hit.len());
+                hit.extend(open.extract_if(.., |at| collides(at)));
+                for at in hit[first..].iter().copied().chain(again) {
+                    let (event, before) = (&events[at].0, found.get(&at).map(|it| it.0));
+                    *unmatched.entry((event.local(), hash(&(event.kind, &event.readings)))).or_default() +=
+                        u64::from(before.is_none());
+                    found.extend((before < Some(is_new)).then(|| (at, (is_new, Some((line, row.text(meters)))))));
+                    overlap.has_other_labels |=
+                        event.fields.iter().any(|it| file.labels.contains_key(&it.0) && !row.fields.contains(it));
+                    has_collided = true;
+                }
+            }
+            match unmatched.get_mut(&(row.local(), hash(&(row.kind, &row.readings)))) {
+                _ if !(is_new && has_collided) => {}
+                Some(count @ 1..) => {
+                    *count -= 1;
+                    overlap.moved.push(number);
+                }
+                _ => overlap.changed.push(number),
+            }
+        })
+    }
+
+    /// Whether a row collides with an event that has its series and one of its slots.
+    fn collides(&self, row: &Entry, is_new: bool, event: &Entry) -> bool {
+        let is_date = row.is_date || event.is_date;
+        let has_time = match row.written.zip(event.written) {
+            _ if is_date => row.local() / DAY == event.local() / DAY,
+            Some((one, other)) if self.is_reread => one == other,
+            _ => is_new || (row.time, row.local()) == (event.time, event.local()),
+        };
+        let is_equal = row.quantities == event.quantities;
+        let is_same_usage = match row.is_negative() || event.is_negative() {
+            // Corrections add up, unless another zone has moved the very same one.
+            true => is_equal && !is_date && row.time != event.time,
+            false if row.has_id && event.has_id => row.id() == event.id(),
+            // Two requests can share a second.
+            false => is_equal || is_date || row.time.is_multiple_of(MINUTE),
+        };
+        let has_meter = event.meters().any(|at| row.quantities[at].is_some());
+        has_time && is_same_usage && has_meter && !self.history.side_by_side.separates(row, event)
+    }
+
+    /// Whether an event's dimensions are those of a row, or named by `--was`. One that only another meter reads does not count.
+    pub fn fits(&self, event: &[(String, String)], row: &[(String, String)]) -> bool {
+        let differs = |own: &&(String, String)| !row.contains(own) && row.iter().any(|other| other.0 == own.0);
+        event.iter().filter(differs).all(|(name, value)| self.history.command.was.names(name, value))
+    }
+
+    pub fn has_other_id(&self, file: &File, event: &Entry) -> bool {
+        event.has_id && !file.lacks_ids && !self.history.survey.marks.contains(&event.id())
+    }
+
+    pub fn is_other_export(&self, file: &File, event: &Entry) -> bool {
+        self.has_other_id(file, event)
+            || file.lacked_labels(event).any(|it| self.history.side_by_side.labels.contains(it))
+    }
+
+    /// Whether corrections have brought the event's time or day to zero.
+    fn is_cancelled(&self, file: &File, event: &Entry, step: u128) -> bool {
+        let mut summed = event.meters().filter(|at| self.history.meters[*at].quantity.is_some()).peekable();
+        summed.peek().is_some() && summed.all(|at| file.balances[&(event.series(), at, step, event.time / step)] == 0)
+    }
+
+    pub fn examples(&self, file: &File, found: &Found) -> Vec<String> {
+        let mut shown = Vec::from_iter(found.iter().map(|(at, (is_new, row))| (!is_new, row, *at)));
+        shown.sort_unstable();
+        let examples = shown.into_iter().take(MAX_EXAMPLES).map(|(_, row, at)| {
+            let (event, customer) = (&self.events[at].0, &self.events[at].0.customer);
+            let series = file.series.get(&event.kind).into_iter().flatten();
+            let others = event.dimensions.iter().filter(|it| !series.clone().all(|own| own.contains(it)));
+            let others = String::from_iter(others.map(|(name, value)| format!(", with {name}={value}")));
+            let earlier = event.text(&self.history.meters) + &tercet_core::quote::escape(&others);
+            let row = row.as_ref().map(|(line, row)| format!("line {line}: {customer} has {row}"));
+            format!("{}; imported before: {earlier}", row.unwrap_or_else(|| format!("{customer} lacks a row")))
+        });
+        examples.collect()
+    }
+}
+
+impl File {
+    /// The event's values of the file's text columns that no row has.
+    pub fn lacked_labels<'a>(&'a self, event: &'a Entry) -> impl Iterator<Item = &'a (u64, u64)> {
+        event.fields.iter().filter(|(name, value)| self.labels.get(name).is_some_and(|own| !own.contains(value)))
+    }
+
+    fn add_to_balances(&mut self, entry: &Entry) {
+        for (at, step) in entry.meters().flat_map(|at| [(at, 1), (at, DAY)]) {
+            let sum = self.balances.entry((entry.series(), at, step, entry.time / step)).or_default();
+            *sum = sum.saturating_add(entry.quantities[at].unwrap_or(0));
+        }
     }
 }

@@ -45,7 +45,11 @@ impl Reversed {
         self.reserved.contains(&hash(&(source, id)))
     }
 
-    pub fn contains(&self, source: &str, id: &str) -> bool {
+    pub fn has(&self, key: &EventKey) -> bool {
+        self.contains(key.source(), key.id())
+    }
+
+    fn contains(&self, source: &str, id: &str) -> bool {
         !self.is_empty() && self.reversals.contains(&hash(&(source, reversal_id(id))))
     }
 
@@ -58,7 +62,7 @@ impl Reversed {
     }
 }
 
-pub fn successor(id: &str) -> String {
+fn successor(id: &str) -> String {
     let next = derived_id(fingerprint(&json!(["replacement", id])), 1);
     if is_derived(id) { next } else { format!("replacement-{next}") }
 }
@@ -68,7 +72,7 @@ fn reversal_id(id: &str) -> String {
 }
 
 /// The event that takes back `row`, which `line` of the file replaces. `None` if some meter would not return to zero.
-pub fn reversal(row: &Content, line: u64, meters: &[MeterSpec]) -> Option<Prepared> {
+pub fn reversal(row: &Content, line: u64, meters: &[MeterSpec]) -> Option<(Prepared, Content)> {
     let mut event: Value = serde_json::from_slice(&cloudevents::to_structured(row)?).ok()?;
     let meters = Vec::from_iter(meters.iter().filter(|meter| event["type"] == meter.event_type));
     (event["id"], event["reverses"]) = (reversal_id(row.key.id()).into(), row.key.id().into());
@@ -84,7 +88,10 @@ pub fn reversal(row: &Content, line: u64, meters: &[MeterSpec]) -> Option<Prepar
         let read = |event, sign: i128| meter.read(event).ok()?.map(|it| (it.dimensions, sign * it.quantity.0));
         read(row, -1) == read(&content, 1)
     };
-    Prepared::new(&row.tenant, line, &text).ok().filter(|_| meters.iter().all(cancels))
+    Prepared::new(&row.tenant, line, &text)
+        .ok()
+        .filter(|_| meters.iter().all(cancels))
+        .map(|prepared| (prepared, content))
 }
 
 fn negate(value: &mut Value) {

@@ -1,127 +1,80 @@
 //! Another `--zone` can give a row the time, the values and therefore the ID of a different row, such as the first of the next file.
-//! This file tells the two apart by their written times, so that both count. Where those do not decide, a flag must.
+//! This file tells the two apart by their recorded times, so that both count. Where those do not decide, a flag must.
 
-use super::Import;
-use super::events::Source;
-use super::overlap::{SECOND, Usage, attribute, each_row, hash, is_zero, nanos};
-use super::reversal::{Reversed, successor};
-use super::rows::{WRITTEN_TIME, has_only_date, is_derived};
+use super::entry::Entry;
+use super::history::History;
+use super::overlap::{MINUTE, each_row, hash};
 use crate::exit::Failure;
-use crate::sheet::times::Zone;
 use std::collections::{HashMap, HashSet};
-use tercet_core::billing::MeterSpec;
-use tercet_core::content::Content;
-use tercet_core::ids::{EventKey, TenantId};
-
-/// Two files do not share this many different quantities by chance.
-const MIN_DISTINCT: usize = 3;
+use tercet_core::ids::EventKey;
 
 #[derive(Default)]
-pub(super) struct Collisions<'a> {
+pub(super) struct Rezoned {
+    /// An earlier import read the file's times in another zone, so only the written times are comparable.
+    pub is_reread: bool,
     /// The keys of the earlier rows that no row of the file repeats, even if it is equal.
-    pub others: Vec<&'a EventKey>,
+    pub others: Vec<EventKey>,
     /// The lines that may or may not be the earlier row which they equal.
     pub undecided: Vec<u64>,
 }
 
-/// A row that has a time of day and no ID.
-pub(super) struct TimedRow {
-    key: EventKey,
-    /// The hash of its customer and type.
-    origin: u64,
-    time: u128,
-    written: Option<u128>,
-    /// The hash of what the meters read.
-    values: u64,
-}
-
-impl TimedRow {
-    pub fn of(content: &Content, meters: &[MeterSpec], was: Option<Zone>) -> Option<Self> {
-        if !is_derived(content.key.id()) || has_only_date(content) {
-            return None;
+pub(super) fn compare(history: &History<'_>) -> Result<Rezoned, Failure> {
+    let History { command, meters, survey, .. } = history;
+    // Reversed rows are included, so that an interrupted import can continue.
+    let earlier = history.events.iter().filter(|it| !it.entry.has_id && survey.has_slot(&it.entry));
+    let earlier = Vec::from_iter(earlier.filter(|it| command.has_source(&it.content)).map(|it| it.read(meters)));
+    if earlier.iter().all(|it| it.written.is_none()) {
+        return Ok(Rezoned::default());
+    }
+    let series =
+        |it: &Entry| if command.was.values.is_empty() { hash(&(it.kind, &it.dimensions[1..])) } else { it.kind };
+    let place = |it: &Entry| (series(it), it.time, it.local());
+    let values = |it: &Entry, time: u128| hash(&(series(it), time, &it.quantities));
+    let counted = || earlier.iter().filter(|it| !history.reversed.has(&it.key));
+    let zoned = || counted().filter(|it| it.written.is_some());
+    let unmoved: HashSet<_> = zoned().map(place).collect();
+    let in_utc: HashMap<_, _> = zoned().map(|it| (values(it, it.time), it)).collect();
+    let mut as_written = HashMap::<_, HashMap<_, _>>::new();
+    for it in earlier.iter().filter(|it| it.written.is_some()) {
+        as_written
+            .entry((series(it), it.local()))
+            .or_default()
+            .entry(it.time)
+            .or_insert_with(HashSet::new)
+            .insert(values(it, 0));
+    }
+    let (mut places, mut settled, mut repeated) = (HashSet::new(), HashSet::new(), HashSet::new());
+    let (mut moved_from, mut equal, mut has_unequal) = (HashSet::new(), Vec::new(), false);
+    let (mut is_unchanged, mut is_repeated) = (true, true);
+    each_row((history.open)()?, history.tenant, |_, line, content, row| {
+        let Some(row) = row.written.map(|_| row.read(content, meters)) else { return };
+        places.insert(place(&row));
+        if unmoved.contains(&place(&row)) {
+            return settled.extend([values(&row, row.time)]);
         }
-        let Usage { key, kind, time, readings, .. } = Usage::of(content, meters)?;
-        let written = attribute(content, WRITTEN_TIME).and_then(|it| nanos(&format!("{it}Z")));
-        let written = written.or(was.map(|zone| local(time, zone)));
-        Some(Self { key, origin: kind, time, written, values: hash(&readings) })
-    }
-
-    fn place(&self) -> (u64, u128, Option<u128>) {
-        (self.origin, self.time, self.written)
-    }
-}
-
-/// The time that the clocks of `zone` show.
-pub(super) fn local(time: u128, zone: Zone) -> u128 {
-    time.saturating_add_signed(i128::from(zone.east_at((time / SECOND) as i64)) * SECOND as i128)
-}
-
-/// `earlier` includes the reversed rows, so that an interrupted import can continue.
-pub(super) fn collisions<'a>(
-    command: &Import,
-    earlier: &'a [TimedRow],
-    reversed: &Reversed,
-    open: impl Fn() -> Result<Source, Failure>,
-    tenant: &TenantId,
-    meters: &[MeterSpec],
-) -> Result<Collisions<'a>, Failure> {
-    let Some(source @ Source::Csv(_)) = (!earlier.is_empty()).then(open).transpose()? else {
-        return Ok(Collisions::default());
-    };
-    let counted = Vec::from_iter(earlier.iter().filter(|it| !reversed.contains(it.key.source(), it.key.id())));
-    let zoned = || counted.iter().filter(|it| it.written.is_some());
-    let unmoved: HashSet<_> = zoned().map(|it| it.place()).collect();
-    let in_utc: HashSet<_> = zoned().map(|it| (it.origin, it.time, it.values)).collect();
-    let as_written: HashSet<_> = zoned().map(|it| (it.origin, it.written, it.values)).collect();
-    let written: HashSet<_> = earlier.iter().map(|it| (it.origin, it.written)).collect();
-    let (mut places, mut equal_as_written, mut known_times) = (HashSet::new(), 0, 0);
-    let (mut equal, mut unequal, mut lines) = (Vec::new(), Vec::new(), Vec::new());
-    each_row(source, tenant, |_, line, content| {
-        let Some(row) = TimedRow::of(content, meters, None) else { return };
-        places.insert(row.place());
-        if !unmoved.contains(&row.place()) {
-            equal_as_written += usize::from(as_written.contains(&(row.origin, row.written, row.values)));
-            known_times += usize::from(written.contains(&(row.origin, row.written)));
-            if in_utc.contains(&(row.origin, row.time, row.values)) {
-                lines.extend((!is_zero(content, meters)).then_some(line));
-                equal.push(row);
-            } else {
-                unequal.push(row.time);
-            }
+        let twin = in_utc.get(&values(&row, row.time));
+        has_unequal |= twin.is_none();
+        repeated.extend(twin.map(|it| place(it)));
+        equal.extend(twin.filter(|_| !row.is_zero()).map(|it| (line, row.time, it.local().abs_diff(row.local()))));
+        let before = as_written.get(&(series(&row), row.local())).into_iter().flatten().filter(|it| *it.0 != row.time);
+        if before.clone().next().is_some() {
+            is_repeated &= twin.is_some();
+            is_unchanged &= before.clone().any(|(_, all)| all.contains(&values(&row, 0)));
+            moved_from.extend(before.map(|(time, _)| (series(&row), *time, row.local())));
         }
     })?;
-    // A file that was saved with the times of another zone fits better in UTC. A written time with other values is half a match.
-    let is_reread = equal.len() + equal_as_written > 0 && equal_as_written + known_times >= 2 * equal.len();
-    let is_open = !(is_reread || lines.is_empty() || command.skip_counted || is_same_usage(&equal, &unequal));
+    // A file that was saved with the times of another zone shares written times too, but its rows repeat the counted ones in UTC.
+    let is_reread = !moved_from.is_empty() && (is_unchanged || !is_repeated && !moved_from.is_subset(&repeated));
+    // A wrong zone makes two adjacent files overlap by less than its error.
+    let times = || equal.iter().map(|(_, time, _)| *time);
+    let span = times().max().unwrap_or(0) - times().min().unwrap_or(0);
+    let may_be_adjacent = equal.iter().all(|(_, time, error)| span < *error && time.is_multiple_of(MINUTE));
+    let is_open = !equal.is_empty() && may_be_adjacent && (has_unequal || span == 0) && !command.skip_counted;
     let is_reread = is_reread || is_open && command.count_again;
-    let by_key: HashMap<_, _> = counted.iter().map(|it| (hash(&(it.key.source(), it.key.id())), *it)).collect();
-    let next = |row: &&TimedRow| {
-        let source = row.key.source();
-        by_key.get(&hash(&(source, reversed.current_id(source, successor(row.key.id()))))).copied()
-    };
-    let is_in_file = |row: &TimedRow| places.contains(&row.place());
-    // If a row of the file has a later ID, an earlier import has already told the two apart.
-    let is_other = |row: &'a TimedRow| {
-        is_reread && row.written.is_some() || std::iter::successors(Some(row), next).any(is_in_file)
-    };
-    Ok(Collisions {
-        others: counted.iter().copied().filter(|row| !is_in_file(row) && is_other(row)).map(|row| &row.key).collect(),
-        undecided: if is_open && !is_reread { lines } else { Vec::new() },
-    })
-}
-
-/// Whether the `equal` rows are the earlier ones, saved with the times of another zone. Steady usage also equals that of an adjacent file,
-/// so a customer's quantities must vary. `unequal` has the times of the rows that equal none.
-fn is_same_usage(equal: &[TimedRow], unequal: &[u128]) -> bool {
-    let mut by_origin = HashMap::<u64, HashMap<u128, u64>>::new();
-    for row in equal {
-        let values = by_origin.entry(row.origin).or_default().entry(row.time).or_default();
-        *values = values.wrapping_add(row.values);
-    }
-    let wanted = MIN_DISTINCT - usize::from(unequal.is_empty());
-    let varies = by_origin.values().any(|by_time| by_time.values().collect::<HashSet<_>>().len() >= wanted);
-    let times = || equal.iter().map(|row| row.time);
-    let period = times().min()..=times().max();
-    let differing = unequal.iter().filter(|time| period.contains(&Some(**time))).count();
-    varies && differing < equal.len() || times().any(|time| !time.is_multiple_of(SECOND))
+    // If the file's own row is counted beside an equal one, an earlier import has already told the two apart.
+    let is_other = |it: &&Entry| is_reread && it.written.is_some() || settled.contains(&values(it, it.time));
+    let others =
+        Vec::from_iter(counted().filter(|it| !places.contains(&place(it))).filter(is_other).map(|it| it.key.clone()));
+    let undecided = equal.iter().filter(|_| is_open && !is_reread).map(|(line, ..)| *line).collect();
+    Ok(Rezoned { is_reread: is_reread || !others.is_empty(), others, undecided })
 }

@@ -5,9 +5,7 @@
 //! The fingerprint must never change, or files that were imported before would count again.
 
 use super::columns::{Columns, Field, Mapping, Origin, Role};
-use super::overlap::attribute;
 use super::reversal::Reversed;
-use super::series::zone_offsets;
 use crate::exit::Failure;
 use crate::sheet::numbers::{self, Mark};
 use crate::sheet::times::{self, Order, Zone};
@@ -18,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use tercet::import::BadLine;
 use tercet_core::billing::{MeterSpec, customer_name};
-use tercet_core::content::Content;
 use tercet_core::ids::EventKey;
 use tercet_core::quote::{shown, word};
 use tercet_core::wire::sha256;
@@ -30,8 +27,8 @@ const EXACT_DIGITS: usize = 15;
 /// The search for added fields hashes a row once for each field that it tries. This bounds the product of the two, so of a row with
 /// more than 256 fields only the last ones are tried.
 const MAX_HASHED_FIELDS: usize = 1 << 16;
-/// The attribute of a row without an ID that holds its date if it has no time, or else its time before `--zone` applied. Rows of
-/// earlier releases lack it, so their zone is unknown.
+/// The attribute of a row without an ID that holds its date if it has no time, or else its time before `--zone` applied. A time that
+/// named its own zone is in UTC, and ends in `Z`. Rows from before 0.3.0 lack the attribute, so their zone is unknown.
 pub const WRITTEN_TIME: &str = "writtentime";
 
 type Fingerprint = [u8; 16];
@@ -50,6 +47,10 @@ pub struct Rows {
     sample: Vec<Row>,
     pub layout: Layout,
     pub reversed: Reversed,
+    /// Some times name no zone.
+    pub has_local_times: bool,
+    /// The latest row had a date and no time.
+    pub is_date: bool,
 }
 
 /// How the file is read, for the summary.
@@ -131,6 +132,8 @@ impl Rows {
             sample: Vec::new(),
             layout,
             reversed: Reversed::default(),
+            has_local_times: false,
+            is_date: false,
         };
         rows.survey().map_err(|why| input.wrong(&why))?;
         rows.layout.skipped = std::mem::replace(&mut rows.sheet, open(second_pass)?).skipped;
@@ -149,6 +152,7 @@ impl Rows {
             let time = self.time_of(&row);
             if let Ok(written) = times::read(&time) {
                 orders.add(row.line, &time, &written.date);
+                self.has_local_times |= written.zone.is_none();
                 self.layout.assumes_utc |= written.zone.or(self.spelling.zone).is_none();
             }
             for (field, survey) in self.columns.fields.iter().zip(&mut surveys) {
@@ -208,27 +212,33 @@ impl Rows {
             }
         }
         let id = self.id_of(row, &identity.source, identity.fingerprint(&[]))?;
-        let Identity { source, event_type, customer, time, .. } = identity;
+        let Identity { source, event_type, customer, .. } = identity;
         let id = self.reversed.current_id(&source, id);
-        let (written, time) = match self.whole_day(row) {
-            Some(midnight) => (Some(midnight[..10].to_owned()), midnight),
-            None => {
-                let local = self.spelling.zone.and_then(|_| times::value(&self.time_of(row), self.order, None).ok());
-                (local.or_else(|| Some(time.clone())), time)
-            }
+        // No zone moves a date to another day, although the row's ID comes from midnight in that zone.
+        let cell = self.time_of(row);
+        self.is_date = times::is_date(&cell);
+        let time = times::value(&cell, self.order, self.spelling.zone.filter(|_| !self.is_date))?;
+        let written = match times::read(&cell)?.zone {
+            _ if self.is_date => time[..10].to_owned(),
+            Some(_) => time.clone(),
+            None if self.spelling.zone.is_none() => time.replace('Z', ""),
+            None => times::value(&cell, self.order, None)?.replace('Z', ""),
         };
         let mut event = json!({
             "specversion": "1.0", "id": id, "source": source, "type": event_type, "subject": customer, "time": time, "data": data,
         });
         // A row with an ID must stay the event that earlier releases made of it, or it would be rejected as changed.
-        if let Some(written) = written.filter(|_| self.columns.id.is_none()) {
-            event[WRITTEN_TIME] = written.trim_end_matches('Z').into();
+        if self.columns.id.is_none() {
+            event[WRITTEN_TIME] = written.into();
         }
         Ok(event.to_string())
     }
 
     fn identity(&self, row: &Row, zone: Option<Zone>) -> Result<Identity, String> {
-        let time = times::value(&self.time_of(row), self.order, zone)
+        let written = self.time_of(row);
+        // A time that the frozen rules reject must not get the ID of a neighbour.
+        let time = times::frozen_value(&written, self.order, zone)
+            .or_else(|_| times::value(&written, self.order, zone).map(|time| time + "*"))
             .map_err(|why| format!("{} {why}", self.layout.time_columns[0]))?;
         let (customer, event_type) = (self.customer_of(row)?, self.columns.event_type.clone());
         let source = self.mapping.source.clone().unwrap_or_else(|| tercet::import_source(&event_type, &customer));
@@ -264,14 +274,8 @@ impl Rows {
             Vec::from_iter(sample.filter_map(|it| EventKey::new(&it.source, derived_id(it.fingerprint(&[]), 1)).ok()))
         };
         let own = keys(self.spelling.zone);
-        zone_offsets().map(|east| (east, keys(Some(Zone::Fixed(east))))).filter(|(_, keys)| *keys != own).collect()
-    }
-
-    /// Returns midnight UTC for a date without a time, so that no time zone moves it to another day. The row's ID still
-    /// comes from the instant in that zone.
-    fn whole_day(&self, row: &Row) -> Option<String> {
-        let written = Some(self.time_of(row)).filter(|it| times::is_date(it))?;
-        times::value(&written, self.order, None).ok()
+        let offsets = (-12 * 3600..=14 * 3600).step_by(15 * 60);
+        offsets.map(|east| (east, keys(Some(Zone::Fixed(east))))).filter(|(_, keys)| *keys != own).collect()
     }
 
     fn time_of(&self, row: &Row) -> String {
@@ -324,7 +328,7 @@ impl Rows {
 
     /// The spelling of a cell that goes into the fingerprint. Zero counts as empty, because exports write either.
     fn normal(style: Style, cell: &str, zone: Option<Zone>) -> Option<String> {
-        let normal = numbers::value(cell, style.mark).or_else(|_| times::value(cell, style.order, zone));
+        let normal = numbers::value(cell, style.mark).or_else(|_| times::frozen_value(cell, style.order, zone));
         Some(normal.unwrap_or_else(|_| boolean(cell).unwrap_or(cell).to_owned()))
             .filter(|it| !it.is_empty() && it != "0")
     }
@@ -390,11 +394,6 @@ fn cell<'a>(field: &'a Field, row: &'a Row) -> &'a str {
 /// Normalizes a boolean to lower case, because spreadsheets save `true` as `TRUE`.
 fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"].into_iter().find(|word| cell.eq_ignore_ascii_case(word))
-}
-
-/// Whether the event comes from a row without an ID that had a date and no time.
-pub fn has_only_date(event: &Content) -> bool {
-    attribute(event, WRITTEN_TIME).is_some_and(|written| !written.contains(':'))
 }
 
 pub fn derived_id(fingerprint: Fingerprint, number: u64) -> String {

@@ -1,3 +1,5 @@
+mod sequences;
+
 use super::*;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -109,8 +111,8 @@ fn overlap_of(first: &[Value], second: &str) -> overlap::Overlap {
     let (survey, mut counted) = (overlap::Survey::of(open(), &tenant).unwrap(), overlap::Counted::default());
     counted.meters = meters.iter().map(|(_, meter)| meter.clone()).collect();
     for event in first {
-        counted
-            .add(&survey, &tercet_core::cloudevents::from_structured(&tenant, event.to_string().as_bytes()).unwrap());
+        let event = tercet_core::cloudevents::from_structured(&tenant, event.to_string().as_bytes()).unwrap();
+        counted.add(&survey, entry::Entry::of(&event).unwrap().read(&event, &counted.meters));
     }
     counted.compare(open(), &tenant).unwrap()
 }

@@ -1,18 +1,28 @@
-//! Warns of usage that an import leaves without a meter or a price, and of the customers that `--drop-missing` does not change.
+//! Warns of usage that an import leaves without a meter or a price or charges late, and of the customers that `--drop-missing` does not change.
 
 use super::events::Totals;
+use super::history::History;
 use super::missing::BY_ZEROS;
-use super::{Import, MAX_NAMED, history};
+use super::overlap::{Overlap, each_row, hash};
+use super::{Import, MAX_NAMED};
 use crate::commands::invoice::lines::item;
+use crate::commands::invoice::open::{self, Late};
+use crate::commands::usage::corrections::SUPERSEDES_NOTHING;
+use crate::commands::usage::counted::{self, Days, Parts};
 use crate::declared::Cluster;
+use crate::exit::Failure;
 use crate::output::grouped;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tercet_core::billing::rating::PriceBook;
-use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, PRICE, PriceSpec};
+use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, MeterSpec, PRICE, PriceSpec};
 use tercet_core::ids::TenantId;
 
+/// The most customers and audit log entries that are searched for a warning about customers that a file lacks.
+const MAX_ABSENT_CUSTOMERS: usize = 1_000;
+const MAX_ABSENT_ENTRIES: u64 = 100_000;
+
 pub(super) async fn about(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, total: u64) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(totals.supersedes.then(|| SUPERSEDES_NOTHING.to_owned()));
     if total == 0 {
         warnings.push("the file has no rows".into());
     } else if !knows_meters {
@@ -52,12 +62,58 @@ pub(super) async fn absent_customers(
     let days = totals.first_day.zip(totals.last_day)?;
     let declared = cluster.specs::<CustomerSpec>(CUSTOMER).await.unwrap_or_default();
     let absent = declared.keys().filter(|name| !totals.customers.contains(*name));
-    let absent = absent.map(|name| (name.clone(), days)).collect();
-    let names = match history::customers_with_rows(cluster, tenant, command, event_type, absent).await {
-        Some(names) if !declared.is_empty() => format!(": {}", listed(names)?),
+    let absent = Days::from_iter(absent.map(|name| (name.clone(), days)));
+    let mut sums = BTreeMap::<_, i128>::new();
+    let search = async {
+        let parts = Parts::of(&cluster.client, tenant, Some(&absent).filter(|it| it.len() <= MAX_ABSENT_CUSTOMERS)?);
+        let parts = parts.await.ok().filter(|it| it.entries() <= MAX_ABSENT_ENTRIES && !declared.is_empty())?;
+        let read = parts.read(&cluster.client, tenant, false, |page| {
+            for event in counted::contents(tenant, page.events).filter(|it| command.has_source(it)) {
+                let read = page
+                    .meters
+                    .iter()
+                    .filter(|it| it.event_type == event_type)
+                    .filter_map(|it| it.read(&event).ok()?);
+                for it in read.filter(|it| absent.contains_key(&it.customer) && (days.0..=days.1).contains(&it.day)) {
+                    *sums.entry(it.customer).or_default() += it.quantity.0;
+                }
+            }
+        });
+        read.await.ok()
+    };
+    let names = match search.await {
+        Some(()) => format!(": {}", listed(sums.into_iter().filter(|it| it.1 != 0).map(|it| it.0))?),
         _ => String::new(),
     };
     Some(format!("customers that are not in the file keep their usage{names}; {BY_ZEROS}"))
+}
+
+/// What the import changes in closed months. An account that may not read the `meters` knows them by their quantities.
+pub(super) async fn late(
+    cluster: &Cluster<'_>,
+    history: &History<'_>,
+    meters: Option<Vec<(String, MeterSpec)>>,
+    overlap: &Overlap,
+    left_out: &HashSet<u64>,
+) -> Result<Option<Late>, Failure> {
+    let is_later = |open: &_| history.survey.days(0).values().any(|(first, _)| first.month() < *open);
+    let Some(mut late) = open::earliest(cluster).await?.filter(is_later).map(Late::new) else { return Ok(None) };
+    let meters = match meters {
+        Some(meters) => meters,
+        None => counted::unnamed_meters(&cluster.client, history.tenant).await?,
+    };
+    let mut keys: HashSet<_> = history.events.iter().map(|event| event.key).collect();
+    each_row((history.open)()?.after(&overlap.reversed), history.tenant, |number, _, row, _| {
+        if !left_out.contains(&number) && keys.insert(hash(&row.key)) {
+            late.add(row, &meters);
+        }
+    })?;
+    overlap.restated.reversals.iter().for_each(|(_, reversal)| late.add(reversal, &meters));
+    if late.quantities.is_empty() {
+        return Ok(None);
+    }
+    late.estimate(cluster).await;
+    Ok(Some(late))
 }
 
 /// Lists the file's usage that has no price, unless every customer in the file has an overage price for it.

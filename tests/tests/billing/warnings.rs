@@ -1,0 +1,73 @@
+//! Commands say so when an amount is not what their user may expect.
+
+use super::restated::{import, start, start_with, used};
+use super::write;
+use serde_json::json;
+use tercet_tests::Cluster;
+
+#[test]
+fn rows_that_were_taken_back_are_listed_and_their_file_restores_them() {
+    let cluster = start();
+    let file = "customer,date,n a,2024-03-01,1 a,2024-03-02,20 a,2024-03-03,3";
+    import(&cluster, file, "").ok();
+    import(&cluster, &file.replace("a,2024-03-02,20", ""), "--replace --drop-missing").ok();
+    for (has_replacement, total) in [(false, 4), (true, 24)] {
+        let listed = cluster.cli().json(&["usage", "corrections", "--month", "2024-03"]);
+        let rows =
+            listed["takenBack"].as_array().unwrap().iter().map(|it| [&it["quantities"]["n"], &it["hasReplacement"]]);
+        assert_eq!(json!(Vec::from_iter(rows)), json!([["20", has_replacement]]));
+        assert_eq!(used(&cluster, "a", "2024-03"), total);
+        import(&cluster, file, "").ok();
+    }
+}
+
+#[test]
+fn superseding_usage_gets_a_warning_and_is_listed_on_the_draft() {
+    let cluster = start();
+    let cli = cluster.cli();
+    import(&cluster, "customer,id,date,n a,wrong,2024-03-01,100", "").ok();
+    let event = json!({ "specversion": "1.0", "id": "right", "supersedesid": "wrong", "source": "/usage/u/a", "type": "u",
+                        "subject": "a", "time": "2024-03-01T00:00:00Z", "data": { "n": 10 } });
+    let file = write(&cluster, "right.json", event.to_string());
+    let plain = ["event", "submit", "--id", "plain", "--supersedes", "wrong", "--payload", "10"];
+    for command in [&["usage", "import", &file][..], &["event", "import", &file], &plain] {
+        assert!(cli.run(command).ok().stderr.contains("does not take it back"), "{command:?}");
+    }
+    assert!(cli.run(&["event", "get", "right", "--source", "/usage/u/a"]).ok().text().contains("wrong"));
+    let draft = cli.json(&["invoice", "show", "a"]);
+    assert_eq!([&draft["total"], &draft["superseding"][0]["supersedes"]], ["110", "wrong"]);
+}
+
+#[test]
+fn an_import_of_closed_months_says_what_it_adds_to_which_invoice() {
+    let cluster = start_with(
+        "meter = [{ name = 'n', type = 'u', quantity = 'n' }]
+         price = [{ name = 'n', meter = 'n', price = 2, from = '2024-01-01' }]
+         customer = [{ name = 'a', tier = 'silver', included = { n = 10 } }]",
+    );
+    for (n, added, total) in [(30, ["30", "100"], "100"), (34, ["4", "20"], "120")] {
+        let file = format!("customer,date,n a,2024-03-01,{n}");
+        let [planned, done, repeated] = ["--replace --dry-run", "--replace", ""]
+            .map(|flags| import(&cluster, &file, flags).ok().json()["late"].take());
+        assert!(planned == done && repeated.is_null(), "{planned} {done} {repeated}");
+        assert_eq!([&done["quantities"]["n"], &done["amounts"]["a"]], added);
+        let month = done["invoiceMonth"].as_str().unwrap();
+        assert_eq!(cluster.cli().json(&["invoice", "show", "a", "--month", month])["total"], total);
+    }
+}
+
+#[test]
+fn no_file_undoes_a_stop_of_automatic_pricing() {
+    let cluster = Cluster::small();
+    let cli = cluster.cli();
+    let is_on_after = |fields: &str| {
+        cli.run(&["apply", "-f", &write(&cluster, "policy.toml", format!("pricing = {{ {fields} }}"))]).ok();
+        cli.json(&["get", "pricing"]).to_string().contains(r#""autoPricing":true"#)
+    };
+    let (on, off, edited) = ("auto_pricing = true", "auto_pricing = false", "auto_pricing = true, days_apart = 9");
+    assert_eq!([on, off, on].map(is_on_after), [true, false, true]);
+    cli.run(&["pricing", "stop", "--why", &"x".repeat(256)]).ok();
+    assert_eq!([on, edited, edited].map(is_on_after), [false; 3]);
+    cli.run(&["pricing", "start"]).ok();
+    assert_eq!([on, off, on].map(is_on_after), [true, false, true]);
+}
