@@ -29,14 +29,10 @@ pub(crate) trait CloudRequest: Serialize + DeserializeOwned + Send + 'static {
     type Answer: Serialize + DeserializeOwned + Send;
 
     /// Refuses a request that no correct cloud sends, or removes such parts. It runs before [`Self::answer`].
-    fn admit(&mut self) -> Result<(), Refused> {
-        Ok(())
-    }
+    fn admit(&mut self) -> Result<(), Refused>;
 
     /// Does the same for an answer, before the caller gets it.
-    fn admit_answer(_: &mut Self::Answer) -> Result<(), Refused> {
-        Ok(())
-    }
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused>;
 
     /// Runs on the other cloud's leader, concurrently with other requests. TLS has authenticated `from`, which may be convicted.
     fn answer(self, shared: &Shared, from: &CloudId) -> impl Future<Output = Self::Answer> + Send;

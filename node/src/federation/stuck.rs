@@ -5,6 +5,7 @@
 //! No timer runs while nothing is committed, and nothing is sent before a change has waited for `ASK_EVERY`.
 
 use super::Shared;
+use super::admission::Refused;
 use super::requests::CloudRequest;
 use super::stalls::exchanges_logs;
 use super::versions::has_learnt;
@@ -182,6 +183,15 @@ pub(crate) struct AskPosition;
 impl CloudRequest for AskPosition {
     const TOPIC: &'static str = "register/position";
     type Answer = Option<Position>;
+
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// A position has a fixed size, and its numbers are only compared and shown.
+    fn admit_answer(_: &mut Self::Answer) -> Result<(), Refused> {
+        Ok(())
+    }
 
     async fn answer(self, shared: &Shared, _: &CloudId) -> Self::Answer {
         own_position(shared).ok().flatten()

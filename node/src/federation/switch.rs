@@ -4,6 +4,7 @@
 //! an administrator's, or if both other clouds hold one, because one of them is honest. The latter serves a cloud that has lost its
 //! state, which therefore takes no leaves before it has asked. If only one cloud shows a switch, it replays until it knows that key.
 
+use super::admission::Refused;
 use super::peer_status::Link;
 use super::requests::CloudRequest;
 use super::versions::{self, all_know, has_learnt};
@@ -209,6 +210,15 @@ pub(crate) struct Exchange(pub Option<Switch>);
 impl CloudRequest for Exchange {
     const TOPIC: &'static str = "rules/switch";
     type Answer = Option<Switch>;
+
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// A switch has a fixed size, and `note` verifies it.
+    fn admit_answer(_: &mut Self::Answer) -> Result<(), Refused> {
+        Ok(())
+    }
 
     async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         if self.0.is_some() {
