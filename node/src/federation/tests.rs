@@ -1,6 +1,7 @@
 //! Three clouds in one paused runtime: real replicas and federation, the network and the disk in
 //! memory. Each test is a behaviour that a user of the federation relies on.
 
+mod admitting;
 mod elsewhere;
 mod lost;
 mod removed_keys;

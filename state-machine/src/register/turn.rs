@@ -2,12 +2,13 @@
 //! staggered delays, so two rarely write at the same time. This affects only progress, with one exception: a
 //! renewed cloud writes nothing until it has its history back. While a change is overdue, a leader writes instead (`pace.rs`).
 
-use super::apply::{Register, Waiting, has_peer_rules, has_secrets};
+use super::apply::{Register, Waiting, has_peer_rules, has_secrets, own};
 use super::link::{Link, Place, Results};
 use super::objects::{LINKS, key_of_link};
 use super::order::{Known, passed_over, tip};
 use super::pace::{OVERDUE_MS, age, position};
 use super::vote::lacks_administrators;
+use super::{CHANGES, SYSTEM, change};
 use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, link_at, rules, values};
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
@@ -60,6 +61,25 @@ fn drop_far_votes(above: &mut Vec<&Known>, base: u64, me: usize) {
         let limit = lower_peer.max(highest(me)).max(base) + u64::from(MAX_IN_A_ROW);
         above.retain(|link| link.place.number <= limit);
     }
+}
+
+/// Leaves out the changes for which no peer's vote can be passed on. The follower admits such a change only once it has
+/// executed the block that created its account, and it may need the leader's next block for that.
+fn held_by_a_peer(tx: &Tx<'_>, changes: Vec<Hash>) -> Result<Vec<Hash>, Broken> {
+    let ledger = &*tx.ledger;
+    let is_passed_on = |vote: &events::RecordedVote| {
+        vote.cloud != ledger.me
+            && (!ledger.audited_by(vote).is_empty() || ledger.memory.current.get(&vote.cloud) != Some(&vote.epoch))
+    };
+    let mut held = Vec::new();
+    for id in changes {
+        let record = ledger.tag(&own(SYSTEM), &change::key(CHANGES, &id)).map(|tag| tx.record(&tag)).transpose()?;
+        // A proposal has no body under that key, and waits only once it is FINAL.
+        if record.flatten().is_none_or(|it| it.contents.is_empty() || it.votes.iter().any(is_passed_on)) {
+            held.push(id);
+        }
+    }
+    Ok(held)
 }
 
 impl Register {
@@ -154,6 +174,7 @@ impl Register {
         if self.is_urgent(tx)? {
             // The third cloud may keep showing the newest changes to this cloud first.
             changes.retain(|change| self.waiting.get(change).is_some_and(|it| age(tx, it.since) >= OVERDUE_MS));
+            changes = held_by_a_peer(tx, changes)?;
         } else if !changes.is_empty() && lacks_administrators(tx, sealed, self.sealed)? {
             // The follower may not have sealed this height, so the reserved number stays free for another attempt.
             (sealed, reserved) = (accounts::administrators(tx.records)?.height, RESERVED_NUMBERS);

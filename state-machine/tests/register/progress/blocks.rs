@@ -196,3 +196,17 @@ fn a_block_or_change_with_a_number_beyond_canonical_json_is_unreadable() {
     content.key = register::change::key(register::CHANGES, &tercet_core::wire::sha256(&content.payload));
     assert!(Change::read(&content).unwrap_err().contains("2^53"));
 }
+
+#[test]
+fn a_change_that_only_the_leader_has_admitted_holds_up_no_other() {
+    let mut register = under_rules(register::RULES);
+    let (mut liar, (mut number, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
+    let key = register::change::key(register::CHANGES, &register.add_account("aws"));
+    register.clouds.withheld = register.at("aws").tag(&TenantId::new(register::SYSTEM).unwrap(), &key);
+    let change = register.add_account("aws");
+    register.time_to_execute(&PAIR, &change, |register| {
+        number += 1;
+        liar.vote(register, Link { height: 0, ..block.clone() }.content(number));
+        liar.publish(register);
+    });
+}

@@ -22,7 +22,7 @@ use tercet_core::wire::sha256;
 use tercetd::raft::View;
 
 /// The lengths of a series of invented events, and of one of leaves without a body.
-const EVENT_SERIES: [u64; 5] = [1, 1, 4, 6, 12];
+const EVENT_SERIES: [u64; 5] = [1, 4, 6, 12, 12];
 const LEAF_SERIES: [usize; 6] = [1, 9, 40, 40, 140, 2_000];
 /// The liar invents nothing beyond these sizes, which exceed the budgets of every seed.
 const MAX_LEAVES: u64 = 4_000;

@@ -38,7 +38,9 @@ pub const MAX_CHUNK_LEAVES: u64 = 32;
 /// The ids of invented questions begin here, far above the node's.
 const INVENTED_IDS: u64 = 1 << 40;
 const CHUNKS_PER_TICK: usize = 8;
-const FLOOD_MESSAGES: usize = 16;
+const FLOOD_MESSAGES: usize = 48;
+/// The most changed checkpoints among which the longest valid one goes into evidence.
+const MAX_VERSIONS: usize = 64;
 const MAX_DELAY: Duration = Duration::from_secs(2);
 
 pub struct Mutator {
@@ -321,8 +323,12 @@ impl Mutator {
     fn evidence(&mut self, to: usize) -> Option<Evidence> {
         let note = self.logs[to % self.logs.len()].note.clone();
         let other = NoteBody { root: sha256(&note.body.root.0), ..note.body.clone() };
-        let other = self.forger.change("Answer Evidence", &other, self.receivers[to])?;
-        Some(Evidence::fork_at_size(note, self.forger.hands.sign(other)))
+        let versions = (0..self.forger.hands.random.below(MAX_VERSIONS) + 1)
+            .filter_map(|_| self.forger.change("Answer Evidence", &other, self.receivers[to]));
+        let (versions, hands) = (Vec::from_iter(versions), &self.forger.hands);
+        let valid =
+            versions.into_iter().map(|it| hands.sign(it)).filter(|it| it.verify(&hands.fed, hands.opening()).is_ok());
+        Some(Evidence::fork_at_size(note, valid.max_by_key(|it| it.text().len())?))
     }
 
     /// The frames that are sent in place of one; `None` if it stays as it is.
