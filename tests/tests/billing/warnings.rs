@@ -61,7 +61,9 @@ fn no_file_undoes_a_stop_of_automatic_pricing() {
     let cluster = Cluster::small();
     let cli = cluster.cli();
     let is_on_after = |fields: &str| {
-        cli.run(&["apply", "-f", &write(&cluster, "policy.toml", format!("pricing = {{ {fields} }}"))]).ok();
+        let file = write(&cluster, "policy.toml", format!("pricing = {{ {fields} }}"));
+        cli.run(&["apply", "-f", &file]).ok();
+        cli.run(&["diff", "-f", &file]).ok();
         cli.json(&["get", "pricing"]).to_string().contains(r#""autoPricing":true"#)
     };
     let (on, off, edited) = ("auto_pricing = true", "auto_pricing = false", "auto_pricing = true, days_apart = 9");

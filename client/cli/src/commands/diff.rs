@@ -23,7 +23,10 @@ pub struct Diff {
 }
 
 pub async fn run(globals: &Globals, command: &Diff) -> Result<(), Failure> {
-    let Plan { steps, unchanged, .. } = Cluster::of(globals)?.compare_files(&command.files, &command.account).await?;
+    let cluster = Cluster::of(globals)?;
+    let mut plan = cluster.compare_files(&command.files, &command.account).await?;
+    super::pricing::stop::keep(&cluster, &mut plan).await?;
+    let Plan { steps, unchanged, .. } = plan;
     if globals.is_json() {
         let objects: Vec<_> = steps.iter().map(Step::shown).collect();
         output::json(&json!({ "objects": objects, "unchanged": unchanged }))?;

@@ -19,7 +19,8 @@ use tercet_core::ids::TenantId;
 use tercet_core::quote::{Command, escape};
 
 pub const SUPERSEDES_NOTHING: &str = "an event that supersedes counted usage does not take it back; \
-                                      to do so, give `tercet usage import` the earlier event with a new ID and a negative quantity";
+                                      to do so, give `tercet usage import` the earlier event with a new ID and a negative quantity. \
+                                      The right amount counts only as a usage event, so check it with `tercet usage show`";
 /// How many of the latest entries of the audit log are searched when a draft is shown.
 const MAX_DRAFT_ENTRIES: u64 = 100_000;
 /// How long a read may take that only adds a warning.
