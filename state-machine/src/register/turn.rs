@@ -8,7 +8,7 @@ use super::objects::{LINKS, key_of_link};
 use super::order::{Known, passed_over, tip};
 use super::pace::{OVERDUE_MS, age, position};
 use super::vote::lacks_administrators;
-use super::{CHANGES, SYSTEM, change};
+use super::{CHANGES, SYSTEM, change, restore};
 use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, link_at, rules, values};
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
@@ -351,6 +351,9 @@ impl Register {
             let mut executed = self.recent.iter().map(|head| head.results);
             results = executed.find(|it| it.height == lowest).unwrap_or_default();
         }
+        // An empty block needs no time of its own. A cloud whose clock is far ahead can then still seal the register.
+        let keeps_time =
+            turn.changes.is_empty() && height > 0 && has_peer_rules(tx.records)? && !restore::follows(tx, turn.tip)?;
         Ok(Link {
             changes: turn.changes.clone(),
             height: height + 1,
@@ -358,7 +361,7 @@ impl Register {
             results: if turn.leader_sealed.is_some() { Results::default() } else { results },
             rules,
             sealed: turn.leader_sealed.unwrap_or(sealed),
-            time: at.max(time),
+            time: if keeps_time { time } else { at.max(time) },
         })
     }
 
