@@ -2,6 +2,7 @@
 //! a network partition, and no node has to be restarted.
 
 use super::{HistoryArgs, Judged, new_run};
+use crate::commands::status::confirm_convictions;
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
@@ -93,7 +94,8 @@ struct Lookout {
 pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> {
     let (CloudLoss { lost, duration, .. }, (context, client)) = (command, globals.asking()?);
     client.cloud(lost)?;
-    let (status, folder, (id, started_at)) = (client.cluster_status().await, command.history.folder()?, new_run()?);
+    let (mut status, folder, (id, started_at)) = (client.cluster_status().await, command.history.folder()?, new_run()?);
+    confirm_convictions(&client, &context, &mut status).await;
     let unwell = status.clouds.iter().find(|it| !it.ready || it.flagged || it.is_cut_off(&status.clouds));
     let (None, Some(stays)) = (unwell, status.clouds.iter().find(|it| it.cloud != *lost)) else {
         let unwell = unwell.map_or(lost, |it| &it.cloud);
