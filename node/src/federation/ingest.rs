@@ -132,7 +132,13 @@ fn gather(first: Piece, held: &mut Option<Piece>, queue: &mut mpsc::Receiver<Pie
         }
         batch.bytes += bytes;
         match found {
-            Piece::Chunk { chunk, serial } => batch.chunks.push((*chunk, serial)),
+            Piece::Chunk { mut chunk, serial } => {
+                // The state machine may skip a chunk without leaves.
+                if chunk.leaves.is_empty() {
+                    batch.bodies.append(&mut chunk.bodies);
+                }
+                batch.chunks.push((*chunk, serial));
+            }
             Piece::Bodies(bodies) => batch.bodies.extend(bodies),
         }
         if batch.chunks.len() < MAX_CHUNKS && batch.bodies.len() < MAX_BODIES / 2 {

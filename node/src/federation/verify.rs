@@ -104,14 +104,13 @@ impl Verifier {
         if is_tail && !is_frozen {
             return Ok(Checked::Known);
         }
-        if chunk.cloud == self.from && end > have && chunk.first_index.max(have) >= budget {
-            return Ok(match is_frozen {
-                // A convicted cloud's audits still count.
-                true => Checked::Good(Box::new(LogChunk::of_note(chunk.note))),
-                false => Checked::Bad(format!(
-                    "it has used up its budget of {budget} leaves with votes that no other cloud shares"
-                )),
-            });
+        let is_charged = chunk.cloud == self.from && end > have;
+        if is_charged && is_frozen && end > budget {
+            // A convicted cloud's audits still count, and so do the signatures of its clients.
+            chunk = LogChunk { bodies: chunk.bodies, ..LogChunk::of_note(chunk.note) };
+        } else if is_charged && chunk.first_index.max(have) >= budget {
+            let why = format!("it has used up its budget of {budget} leaves with votes that no other cloud shares");
+            return Ok(Checked::Bad(why));
         }
         chunk.bodies = self.bodies(shared, std::mem::take(&mut chunk.bodies)).await?;
         Ok(Checked::Good(Box::new(chunk)))
@@ -147,7 +146,7 @@ impl Verifier {
                 && self.is_validly_signed(shared, tenant, &body, &hash, &mut done)
                 && has_admitted_key(shared, tenant, &body)?
                 && admits_reserved(shared, &body).await?
-                && (!(is_frozen || tenant.is_written_by_clouds())
+                && (!(tenant.is_written_by_clouds() || (is_frozen && body.signature.is_none()))
                     || budgets::admits(shared, &self.from, tenant, (&body, &hash), packed.size())?)
             {
                 admitted.push(packed);

@@ -53,6 +53,7 @@ pub const GUIDE: &[&str] = &[
     "dns.ZONE-at-SERVER.unpublished",
     "erasure.blocked",
     "events.missing-bodies",
+    "evidence.too-large",
     "geo.databases.unreadable",
     "membership.stalled",
     "metering.paused",
