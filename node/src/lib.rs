@@ -5,41 +5,22 @@
 //! users. The hidden ones are public for the `tercetd` program and for fault injection.
 
 #[doc(hidden)]
-pub mod admin;
-mod batcher;
-pub mod config;
-mod controllers;
-mod domains;
-#[doc(hidden)]
-pub mod env;
-#[doc(hidden)]
-pub mod federation;
-#[doc(hidden)]
-pub mod http;
-pub mod keys;
-#[cfg(test)]
-mod layers;
-#[doc(hidden)]
-pub mod local_alerts;
-#[doc(hidden)]
 pub mod log_fields;
 #[doc(hidden)]
 pub mod log_file;
-#[doc(hidden)]
-pub mod members;
-mod mutex;
 pub mod node;
-#[doc(hidden)]
-pub mod peer;
-mod quotas;
-#[doc(hidden)]
-pub mod raft;
-#[doc(hidden)]
-pub mod storage;
-mod supervisor;
 mod systemd;
+
+#[doc(inline)]
+pub use tercetd_host::{config, keys};
+
 #[doc(hidden)]
-pub mod topics;
+pub use {
+    tercetd_admin as admin,
+    tercetd_federation::{federation, topics},
+    tercetd_host::{env, local_alerts, members, peer},
+    tercetd_http as http, tercetd_raft as raft, tercetd_storage as storage,
+};
 
 // The paths of earlier releases.
 #[doc(hidden)]

@@ -1,12 +1,12 @@
 //! A node's log file. It is rotated at a size limit, and can be reopened after an external tool has moved it. The
 //! process's stdout and stderr, including panics, are redirected to it.
 
-use crate::mutex::lock;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use tercetd_host::mutex::lock;
 
 /// The most bytes of one file.
 pub const MAX_BYTES: u64 = 16 << 20;

@@ -1,26 +1,6 @@
 //! One running node. It opens its files in a fixed order, starts Raft, federation and the API, and stops them in reverse order.
 //! [`Core`] is the part without sockets and files, which the simulation runs unchanged.
 
-use crate::config::{
-    Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, RESTORE_DIR, STATE_DIR, latest_opening, read_lists,
-};
-use crate::controllers::Controllers;
-use crate::domains::alerts::notifications;
-use crate::domains::audit::anchors;
-use crate::domains::traffic::dns::Published;
-use crate::domains::{self, Domains};
-use crate::env::{Env, Os};
-use crate::federation::Federation;
-use crate::http::{self, Api};
-use crate::keys::{self, AdminTokens, Certificates, Credentials, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
-use crate::local_alerts::LocalAlerts;
-use crate::members::{self, Members};
-use crate::peer::tls::TlsNetwork;
-use crate::peer::{PeerClient, PeerServer};
-use crate::raft::{Replica, ReplicaConfig, Retention, open_log};
-use crate::storage;
-use crate::storage::wal::Log;
-use crate::supervisor::supervise;
 use crate::systemd;
 use anyhow::{Context, Result, anyhow, bail};
 use futures::future::{BoxFuture, FutureExt, join};
@@ -33,6 +13,29 @@ use tercet_core::alerts::Severity;
 use tercet_core::ids::{Hash, NodeId};
 use tercet_core::quote::Command;
 use tercet_core::signature::SigningKey;
+use tercetd_federation::controllers::Controllers;
+use tercetd_federation::domains::alerts::notifications;
+use tercetd_federation::domains::audit::anchors;
+use tercetd_federation::domains::traffic::dns::Published;
+use tercetd_federation::domains::{self, Domains};
+use tercetd_federation::federation::Federation;
+use tercetd_federation::members;
+use tercetd_federation::supervisor::supervise;
+use tercetd_host::config::{
+    Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, RESTORE_DIR, STATE_DIR, latest_opening, read_lists,
+};
+use tercetd_host::env::{Env, Os};
+use tercetd_host::keys::{
+    self, AdminTokens, Certificates, Credentials, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys,
+};
+use tercetd_host::local_alerts::LocalAlerts;
+use tercetd_host::members::Members;
+use tercetd_host::peer::tls::TlsNetwork;
+use tercetd_host::peer::{PeerClient, PeerServer};
+use tercetd_http::{self as http, Api};
+use tercetd_raft::{Replica, ReplicaConfig, Retention, open_log};
+use tercetd_storage as storage;
+use tercetd_storage::wal::Log;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
@@ -133,21 +136,6 @@ impl Core {
     }
 }
 
-impl Federation {
-    /// Starts federation with all domains, and with a key that is kept in memory only.
-    pub fn start(
-        directory: Arc<Directory>,
-        node: NodeId,
-        key: SigningKey,
-        replica: Replica,
-        env: Env,
-        peers: PeerClient,
-    ) -> Arc<Self> {
-        let (keys, hooks) = (SigningKeys::in_memory(key), Box::<Domains>::default());
-        Self::start_with_keys(directory, node, keys, replica, env, peers, hooks)
-    }
-}
-
 /// Runs a node until `stop` resolves, or until it cannot go on.
 pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>) -> Result<()> {
     let stopping = CancellationToken::new();
@@ -187,7 +175,7 @@ async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()
         // An error means that the sender is gone, and that is a reason to stop as well.
         let _ = http_stops.wait_for(|stop| *stop).await;
     };
-    let mut serving = tokio::spawn(http::serve_with(config.api, client_listener, api_tls, serving, http_stop));
+    let mut serving = tokio::spawn(http::serve_with(config.api, client_listener, api_tls, serving, http_stop.boxed()));
     let members = open_members(&config, directory.clone())?;
     let network =
         TlsNetwork::start_among(directory.clone(), Some(members.clone()), certificates.clone(), peer_listener);

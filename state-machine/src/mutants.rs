@@ -61,32 +61,32 @@ macro_rules! planted {
 
 planted! {
     // ---- Bugs planted for mutation testing in one cloud's Raft, log and applied state ----
-    AcknowledgeBeforeSync, Simulation, "node/src/raft/log_store.rs", "entries count as durable before they are synced";
-    ReceivedVotesNotSynced, Simulation, "node/src/raft/log_store.rs", "what other clouds sent counts as durable before it is synced";
-    VotesNotSynced, Node, "node/src/raft/log_store.rs", "a Raft vote is given before it is synced";
-    CommitPointerAhead, Node, "node/src/raft/log_store.rs", "the committed pointer names the end of the log, whether or not that is committed";
-    LeaderRestoreOn, Simulation, "node/src/raft/boot.rs", "a restarted leader goes on leading without an election";
-    WipedNodeVotesAtOnce, Node, "node/src/raft/boot.rs", "a node that lost its log votes before it has caught up";
-    ReadWithoutReadIndex, Node, "node/src/raft/mod.rs", "a read trusts the local state without asking whether this node still leads";
-    WallClockForAt, Simulation, "node/src/raft/propose.rs", "the logged time is the leader's wall clock";
-    FlushedWithoutLastApplied, Node, "node/src/raft/flush.rs", "a flush writes the state and forgets how far it goes";
-    PurgedBeforeDurable, Node, "node/src/raft/snapshot.rs", "the log is purged up to what is applied, whether or not that is on disk";
+    AcknowledgeBeforeSync, Simulation, "node/raft/src/log_store.rs", "entries count as durable before they are synced";
+    ReceivedVotesNotSynced, Simulation, "node/raft/src/log_store.rs", "what other clouds sent counts as durable before it is synced";
+    VotesNotSynced, Node, "node/raft/src/log_store.rs", "a Raft vote is given before it is synced";
+    CommitPointerAhead, Node, "node/raft/src/log_store.rs", "the committed pointer names the end of the log, whether or not that is committed";
+    LeaderRestoreOn, Simulation, "node/raft/src/boot.rs", "a restarted leader goes on leading without an election";
+    WipedNodeVotesAtOnce, Node, "node/raft/src/boot.rs", "a node that lost its log votes before it has caught up";
+    ReadWithoutReadIndex, Node, "node/raft/src/lib.rs", "a read trusts the local state without asking whether this node still leads";
+    WallClockForAt, Simulation, "node/raft/src/propose.rs", "the logged time is the leader's wall clock";
+    FlushedWithoutLastApplied, Node, "node/raft/src/flush.rs", "a flush writes the state and forgets how far it goes";
+    PurgedBeforeDurable, Node, "node/raft/src/snapshot.rs", "the log is purged up to what is applied, whether or not that is on disk";
     DedupOff, Core, "state-machine/src/finality/events/apply.rs", "a repeated submission is taken as a new event";
     VotesTwice, Core, "state-machine/src/finality/events/apply.rs", "an operator's second decision is a second vote";
 
     // ---- Bugs planted for mutation testing in signing, sending and verifying between clouds ----
-    SignBeforeCommit, Node, "node/src/federation/sign.rs", "nodes sign what is in their log, committed or not";
-    LongerHeadIgnored, Node, "node/src/federation/peer_status.rs", "signing goes on although a peer holds more of the own log";
-    SignatureCheckSkipped, Node, "node/src/federation/verify.rs", "the signatures of received notes are not verified";
-    VoteWithoutTenantSignature, Node, "node/src/federation/verify.rs", "received contents are voted on without their tenant's signature";
-    EvidenceNotSentOn, Node, "node/src/federation/serve.rs", "evidence is not announced to other clouds";
+    SignBeforeCommit, Node, "node/federation/src/federation/sign.rs", "nodes sign what is in their log, committed or not";
+    LongerHeadIgnored, Node, "node/federation/src/federation/peer_status.rs", "signing goes on although a peer holds more of the own log";
+    SignatureCheckSkipped, Node, "node/federation/src/federation/verify.rs", "the signatures of received notes are not verified";
+    VoteWithoutTenantSignature, Node, "node/federation/src/federation/verify.rs", "received contents are voted on without their tenant's signature";
+    EvidenceNotSentOn, Node, "node/federation/src/federation/serve.rs", "evidence is not announced to other clouds";
     ThresholdOneLess, Core, "state-machine/src/base/transparency/note.rs", "a note with one signature too few is valid";
     DomainIgnored, Core, "state-machine/src/base/wire.rs", "hashed and signed bytes do not begin with their domain";
 
     // ---- Bugs planted for mutation testing in mirrors and audits ----
     TailDropped, Simulation, "state-machine/src/finality/mirrors/tail.rs", "the votes of an unfinished chunk count, and its checkpoint is dropped";
     MissingListShared, Simulation, "state-machine/src/finality/mirrors/missing.rs", "one cloud's votes can fill the whole list of missing bodies";
-    LongNotesAdmitted, Simulation, "node/src/federation/admission.rs", "only a chunk's checkpoint has a limit on its size";
+    LongNotesAdmitted, Simulation, "node/federation/src/federation/admission.rs", "only a chunk's checkpoint has a limit on its size";
     AuditSkipped, Core, "state-machine/src/finality/mirrors/apply.rs", "the root is not recomputed from the leaves before it is audited";
     DoubleVoteNotLookedFor, Core, "state-machine/src/finality/mirrors/apply.rs", "a second, different vote of a cloud raises no suspicion";
     FlaggedStillAudited, Core, "state-machine/src/finality/mirrors/apply.rs", "a convicted cloud is audited on";
@@ -117,7 +117,7 @@ planted! {
     ReportsReplayed, Core, "state-machine/src/domains/agents/apply.rs", "an agent's old report is taken again";
     AgentRequestNamesNoCloud, Core, "state-machine/src/domains/agents/signed.rs", "an agent's signed request is valid at every cloud";
     SignedReportsShareCounters, Node, "state-machine/src/domains/agents/apply.rs", "a forged report with a high boot locks signed reports out";
-    HmacOutlivesKey, Node, "node/src/http/signed.rs", "an agent that signs can still be impersonated with its HMAC secret";
+    HmacOutlivesKey, Node, "node/http/src/signed.rs", "an agent that signs can still be impersonated with its HMAC secret";
     StaleAgentsLead, Core, "state-machine/src/domains/agents/mod.rs", "an agent that has not reported for long is still elected";
     LeaseHeldTooLong, Core, "state-machine/src/domains/leases/campaign.rs", "a holder acts on after its time is over";
 
@@ -135,11 +135,11 @@ planted! {
     DeadCloudsStay, Core, "state-machine/src/domains/traffic/answers.rs", "the endpoints of a cloud that is down stay in the answers";
     ReturnsAtOnce, Core, "state-machine/src/domains/traffic/outage.rs", "a place that failed gets people as soon as it answers";
     TokenNotBound, Core, "state-machine/src/register/tokens.rs", "a token's bound value is signed without its cloud's name";
-    BoundValueNotVerified, Node, "node/src/http/tokens.rs", "a bound value is accepted by its public key, whatever its signature";
-    DeclaredKeysReplaced, Node, "node/src/http/resources/tenants.rs", "a token alone replaces the keys of a declared tenant at one cloud";
+    BoundValueNotVerified, Node, "node/http/src/tokens.rs", "a bound value is accepted by its public key, whatever its signature";
+    DeclaredKeysReplaced, Node, "node/http/src/resources/tenants.rs", "a token alone replaces the keys of a declared tenant at one cloud";
     PassNotBound, Core, "state-machine/src/register/roots.rs", "a root pass is signed without its cloud's name";
-    MinorityAnswersForItself, Simulation, "node/src/http/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
-    OverwritesZoneAlone, Node, "node/src/domains/traffic/dns/confirm.rs", "a cloud overwrites a higher serial although no other cloud confirms its zones";
+    MinorityAnswersForItself, Simulation, "node/http/src/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
+    OverwritesZoneAlone, Node, "node/federation/src/domains/traffic/dns/confirm.rs", "a cloud overwrites a higher serial although no other cloud confirms its zones";
 
     // ---- Bugs planted for mutation testing in queues ----
     QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";
@@ -163,7 +163,7 @@ planted! {
     MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";
     LastWriterWins, Core, "state-machine/src/register/execute.rs", "a change is made although its object has another version by now";
-    StaleValueRead, Simulation, "node/src/domains/values.rs", "a node answers a read of values without a read barrier, even after a renewal";
+    StaleValueRead, Simulation, "node/federation/src/domains/values.rs", "a node answers a read of values without a read barrier, even after a renewal";
     RightsNotChecked, Core, "state-machine/src/register/rights.rs", "an account changes what its rights do not cover";
     PassedOverCounts, Model, "state-machine/src/register/order.rs", "a link is in force through clouds that passed it over";
     LatestVoteAlone, Core, "state-machine/src/register/order.rs", "only a cloud's latest vote says what it passed over";
@@ -198,10 +198,10 @@ planted! {
     VolumesMove, Node, "state-machine/src/domains/services/volumes.rs", "a replica with a volume moves like any other";
     DeviceBelievesOneCloud, Core, "state-machine/src/domains/services/agreement.rs", "a device acts on one cloud's assignment";
     DeviceForgetsHeight, Core, "state-machine/src/domains/services/agreement.rs", "a liar and a lagging cloud can roll a device back";
-    RolloutIsIgnored, Node, "node/src/domains/services/assignments.rs", "devices get a new version as soon as it is declared";
-    SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
+    RolloutIsIgnored, Node, "node/federation/src/domains/services/assignments.rs", "devices get a new version as soon as it is declared";
+    SnapshotOmitsDeletions, Node, "node/raft/src/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
     // ---- Bugs planted for mutation testing in secrets ----
-    ShareOpenedForMac, Node, "node/src/http/resources/secrets.rs", "a cloud opens its share for a MAC, which another cloud can forge";
+    ShareOpenedForMac, Node, "node/http/src/resources/secrets.rs", "a cloud opens its share for a MAC, which another cloud can forge";
     // ---- Bugs planted for mutation testing in pricing ----
     PricingSwitchIgnored, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change prices although automatic pricing is off";
     ContractOverridden, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change the price of a customer with a contract";
@@ -230,15 +230,15 @@ planted! {
     SuccessorIgnoresABranch, Core, "state-machine/src/finality/replacement/heads.rs", "a successor votes on a tag that its predecessor voted on in another branch";
     OldKeysAccuseSuccessor, Core, "state-machine/src/finality/replacement/votes.rs", "any vote by a predecessor's keys counts against its successor";
     OldSignerSetsDropped, Simulation, "state-machine/src/finality/epochs/signers.rs", "the trust bundle has only the latest signer sets";
-    SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
-    NextKeyNotStored, Node, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
-    NewerSignersIgnored, Node, "node/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
+    SignerSetsNotSentOn, Simulation, "node/federation/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
+    NextKeyNotStored, Node, "node/host/src/keys/signing.rs", "a node switches to its next signing key in memory only";
+    NewerSignersIgnored, Node, "node/federation/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
     // ---- Bugs planted for mutation testing in limits of accounts ----
     ExpiredChangeBlocksLink, Core, "state-machine/src/register/expiry.rs", "a cloud at which a change has expired stops before the link that names it";
     ForeignTierUsable, Core, "state-machine/src/register/tiers.rs", "a tenant puts a service on another customer's tier, and reads its price";
-    ChangeStoredUnjudged, Node, "node/src/http/resources/objects/admit.rs", "a change is stored before its author's rights are checked";
-    LaggingCloudRefuses, Node, "node/src/http/resources/objects/admit.rs", "a cloud that has not heard of a grant refuses a change for good";
-    ClaimedAddressVerified, Node, "node/src/domains/services/device_addresses.rs", "the address that a device claims counts as an administrator's";
+    ChangeStoredUnjudged, Node, "node/http/src/resources/objects/admit.rs", "a change is stored before its author's rights are checked";
+    LaggingCloudRefuses, Node, "node/http/src/resources/objects/admit.rs", "a cloud that has not heard of a grant refuses a change for good";
+    ClaimedAddressVerified, Node, "node/federation/src/domains/services/device_addresses.rs", "the address that a device claims counts as an administrator's";
     // ---- Bugs planted for mutation testing in erasure ----
     ErasedEventsReturn, Core, "state-machine/src/finality/events/erased.rs", "an erased event takes a resubmission or a late copy";
     ErasesBeforeSealed, Core, "state-machine/src/erasure/waiting.rs", "an event is erased while the order can still be rolled back";
@@ -246,18 +246,18 @@ planted! {
     OneCloudErasesAnother, Core, "state-machine/src/erasure/peers.rs", "one cloud's word marks an event as erased although another cloud holds it";
     ErasedUsageLost, Core, "state-machine/src/erasure/apply.rs", "a cloud that counts after an erasure misses that usage";
     QueueForgetsUnread, Core, "state-machine/src/queues/forget.rs", "a queue forgets an id before the other clouds have read of its end";
-    ScrubSkipsLog, Simulation, "node/src/raft/scrub.rs", "a node counts as clean while its Raft log has the payload";
+    ScrubSkipsLog, Simulation, "node/raft/src/scrub.rs", "a node counts as clean while its Raft log has the payload";
     // ---- Bugs planted for mutation testing in backups ----
     BackupIsNoClosing, Core, "state-machine/src/finality/epochs/restore.rs", "a restored cloud continues from what its peers hold of its log, and ignores its backup";
     DiscardedVotesRestored, Core, "state-machine/src/finality/epochs/restore.rs", "a backup is restored although a later renewal discarded some of its votes";
     RestoreKeepsRoleVotes, Core, "state-machine/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
     QueueRestoreDecidesAgain, Core, "state-machine/src/queues/store.rs", "a restored home delivers a message whose timeout it had reported after the backup";
     LinkWrittenWithoutHistory, Core, "state-machine/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
-    LongStopIgnored, Node, "node/src/federation/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
+    LongStopIgnored, Node, "node/federation/src/federation/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
     // ---- Bugs planted for mutation testing in changes of a cloud's members ----
-    RaftIdByPosition, Simulation, "node/src/raft/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
-    VotersNotReconciled, Simulation, "node/src/members/change.rs", "the Raft voters do not follow a committed signer set";
-    ListsStayInCloud, Simulation, "node/src/members/gossip.rs", "member lists are not sent to the other clouds";
+    RaftIdByPosition, Simulation, "node/raft/src/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
+    VotersNotReconciled, Simulation, "node/federation/src/members/change.rs", "the Raft voters do not follow a committed signer set";
+    ListsStayInCloud, Simulation, "node/federation/src/members/gossip.rs", "member lists are not sent to the other clouds";
 }
 /// The value of `ON`, which selects the active planted bug, until the `TERCET_MUTANT` environment variable has been
 /// read.

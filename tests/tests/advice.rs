@@ -277,7 +277,9 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
 fn every_command_that_a_message_names_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut files = Vec::new();
-    for part in ["node/src", "client/src", "client/cli/src", "client/ui/src", "state-machine/src"] {
+    for part in
+        crate::SERVER_SOURCES.into_iter().chain(["client/src", "client/cli/src", "client/ui/src", "state-machine/src"])
+    {
         sources(&root.join(part), &mut files);
     }
     let mut commands = BTreeSet::new();

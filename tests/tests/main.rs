@@ -41,3 +41,14 @@ mod tools;
 mod traffic;
 mod ui;
 mod up;
+
+/// The folders of the server's code, for the tests that read it.
+const SERVER_SOURCES: [&str; 7] = [
+    "node/src",
+    "node/admin/src",
+    "node/federation/src",
+    "node/host/src",
+    "node/http/src",
+    "node/raft/src",
+    "node/storage/src",
+];

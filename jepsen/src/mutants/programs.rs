@@ -22,6 +22,16 @@ const OF_PEERS: [&str; 5] =
 /// Its seeds are short, so it runs this many for each seed of the usual campaign.
 const PEER_SEEDS_PER_SEED: u64 = 10;
 
+const SERVER: [&str; 7] = [
+    "tercetd",
+    "tercetd-admin",
+    "tercetd-federation",
+    "tercetd-host",
+    "tercetd-http",
+    "tercetd-raft",
+    "tercetd-storage",
+];
+
 /// Built once, run many times.
 pub struct Programs {
     jepsen: PathBuf,
@@ -50,11 +60,11 @@ impl Programs {
         let jepsen = std::env::current_exe().context("finding this program")?;
         let folder = jepsen.parent().and_then(Path::file_name).and_then(OsStr::to_str).unwrap_or_default();
         let profile = if folder == "debug" { "dev" } else { folder };
-        let tests = |layer, package: &'static str| async move {
-            if layers.contains(&layer) { build_tests(package, profile).await } else { Ok(Vec::new()) }
+        let tests = |layer, packages: &'static [&'static str]| async move {
+            if layers.contains(&layer) { build_tests(packages, profile).await } else { Ok(Vec::new()) }
         };
-        let core = tests(Layer::Core, "tercet-core").await?;
-        let node = tests(Layer::Node, "tercetd").await?;
+        let core = tests(Layer::Core, &["tercet-core"]).await?;
+        let node = tests(Layer::Node, &SERVER).await?;
         if layers.contains(&Layer::Real) {
             build_nodes(profile).await?;
         }
@@ -251,13 +261,12 @@ async fn build_nodes(profile: &str) -> Result<()> {
 }
 
 /// The test programs of a package.
-async fn build_tests(package: &'static str, profile: &str) -> Result<Vec<TestProgram>> {
+async fn build_tests(packages: &[&str], profile: &str) -> Result<Vec<TestProgram>> {
+    let package = packages[0];
     eprintln!("building the tests of {package} (profile {profile})");
     let mut command = cargo();
-    command.args(["test", "-p", package, "--lib", "--features", "mutants", "--profile", profile, "--no-run"]);
-    if package == "tercet-core" {
-        command.args(["--test", "*"]);
-    }
+    command.args(["test", "--lib", "--test", "*", "--features", "mutants", "--profile", profile, "--no-run"]);
+    command.args(packages.iter().flat_map(|package| ["-p", package]));
     command.args(["--message-format", "json"]).stderr(Stdio::inherit());
     let output = command.output().await.context("running cargo; the gate builds the product's tests with it")?;
     if !output.status.success() {

@@ -2,6 +2,7 @@
 //! its paths. A proof is a `.ots` file with one path, which ends in the Merkle root of a Bitcoin block.
 
 use crate::take;
+use tercet_core::codec::{put_number, take_number};
 use tercet_core::ids::Hash;
 use tercet_core::wire::sha256;
 
@@ -118,7 +119,7 @@ fn read_tree(bytes: &mut &[u8], above: &mut Vec<Operation>, paths: &mut Vec<Path
             let (kind, mut payload) = (take(bytes, 8)?, read_sized(bytes)?);
             let attestation = match kind {
                 PENDING => Some(Attestation::Pending(str::from_utf8(read_sized(&mut payload)?).ok()?.into())),
-                BITCOIN => Some(Attestation::Bitcoin(read_varint(&mut payload)?)),
+                BITCOIN => Some(Attestation::Bitcoin(take_number(&mut payload)?)),
                 _ => None,
             };
             paths.extend(attestation.map(|attestation| Path { operations: above.clone(), attestation }));
@@ -144,30 +145,14 @@ fn read_tree(bytes: &mut &[u8], above: &mut Vec<Operation>, paths: &mut Vec<Path
     }
 }
 
-fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..63).step_by(7) {
-        let byte = take(bytes, 1)?[0];
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
-}
-
 fn read_sized<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let size = read_varint(bytes)?.try_into().ok()?;
+    let size = take_number(bytes)?.try_into().ok()?;
     take(bytes, size)
 }
 
-fn varint(mut value: u64) -> Vec<u8> {
+fn varint(value: u64) -> Vec<u8> {
     let mut out = Vec::new();
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
+    put_number(&mut out, value);
     out
 }
 

@@ -17,6 +17,18 @@ pub const UNLESS_CUT_OFF_HEADER: &str = "tercet-unless-cut-off";
 /// Begins the `waitsFor` of a node that serves requests, but cannot sign for its cloud.
 pub const NO_SIGNING_KEY: &str = "this node lacks its key of the current signer set, so it cannot sign";
 
+/// The name of the check that says whether the cloud may sign. A node stays healthy when it fails.
+#[doc(hidden)]
+pub const SIGNING: &str = "signing";
+/// The prefix of the signing check's detail while other clouds hold more of this cloud's log than it does.
+#[doc(hidden)]
+pub const REFUSING: &str = "refusing to sign";
+
+/// The reason given for a node that is ready but `degraded`, because its cloud cannot reach a quorum.
+#[doc(hidden)]
+pub const CUT_OFF: &str = "this cloud cannot reach a quorum of clouds, so it finalizes nothing and its reads may be stale; check that \
+                           the other clouds run and that their `peer_addr` is reachable, also for large packets";
+
 /// The only remedy for a conviction.
 pub fn replace_advice(cloud: &CloudId) -> String {
     let renew = Command::new("tercetd renew").option("--cloud", cloud).words("--replace");

@@ -2,7 +2,8 @@
 //! big-endian integers. docs/PROTOCOL.md specifies each object in these terms. This encoding must never change.
 
 use crate::base::ids::{EventKey, Hash, InvalidId};
-use ring::{digest, hmac};
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::{Digest, Sha256};
 use std::cell::Cell;
 use std::str::FromStr;
 
@@ -247,31 +248,43 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn to_hash(digest: impl AsRef<[u8]>) -> Hash {
-    Hash(digest.as_ref().try_into().expect("SHA-256 gives 32 bytes"))
-}
-
 pub fn sha256(bytes: &[u8]) -> Hash {
-    to_hash(digest::digest(&digest::SHA256, bytes))
+    sha256_of(&[bytes])
 }
 
 /// The SHA-256 of the concatenation of these pieces.
 pub fn sha256_of(pieces: &[&[u8]]) -> Hash {
-    let mut hasher = digest::Context::new(&digest::SHA256);
+    #[cfg(target_arch = "x86_64")]
+    if !is_x86_feature_detected!("sha") {
+        return with_ring(pieces);
+    }
+    with_sha2(pieces)
+}
+
+fn with_sha2(pieces: &[&[u8]]) -> Hash {
+    let mut hasher = Sha256::new();
     pieces.iter().for_each(|piece| hasher.update(piece));
-    to_hash(hasher.finish())
+    Hash(hasher.finalize().into())
+}
+
+/// Without SHA extensions, ring's vector code takes 58 % of the time of sha2.
+#[cfg(any(test, target_arch = "x86_64"))]
+fn with_ring(pieces: &[&[u8]]) -> Hash {
+    let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
+    pieces.iter().for_each(|piece| hasher.update(piece));
+    Hash(hasher.finish().as_ref().try_into().expect("SHA-256 gives 32 bytes"))
 }
 
 /// A prepared key of HMAC-SHA-256. Preparing it takes as long as authenticating a short message.
-pub(crate) struct HmacKey(hmac::Key);
+pub(crate) struct HmacKey(Hmac<Sha256>);
 
 impl HmacKey {
     pub fn new(key: &[u8]) -> Self {
-        Self(hmac::Key::new(hmac::HMAC_SHA256, key))
+        Self(Hmac::new_from_slice(key).expect("HMAC takes a key of any length"))
     }
 
     pub fn sign(&self, bytes: &[u8]) -> Hash {
-        to_hash(hmac::sign(&self.0, bytes))
+        Hash(self.0.clone().chain_update(bytes).finalize().into_bytes().into())
     }
 }
 
@@ -281,24 +294,23 @@ pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Hash {
 
 /// Whether `expected` is the HMAC of the bytes. The comparison takes constant time.
 pub fn hmac_sha256_verifies(key: &[u8], bytes: &[u8], expected: &Hash) -> bool {
-    hmac::verify(&HmacKey::new(key).0, bytes, &expected.0).is_ok()
+    HmacKey::new(key).0.chain_update(bytes).verify_slice(&expected.0).is_ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Hash, hmac_sha256, hmac_sha256_verifies, sha256, sha256_of};
-    use hmac::{Hmac, KeyInit, Mac};
-    use sha2::{Digest, Sha256};
+    use super::{hmac_sha256, hmac_sha256_verifies, sha256, sha256_of, with_ring, with_sha2};
+    use ring::hmac;
 
     #[test]
     fn hashes_of_every_short_length_are_those_of_another_implementation() {
         for length in 0..=255 {
             let bytes = Vec::from_iter(0..length);
             let (key, message) = bytes.split_at(bytes.len() / 3);
-            assert_eq!([sha256(&bytes), sha256_of(&[key, message])], [Hash(Sha256::digest(&bytes).into()); 2]);
-            let mac = Hmac::<Sha256>::new_from_slice(key).unwrap().chain_update(message);
-            let mac = Hash(mac.finalize().into_bytes().into());
-            assert_eq!(hmac_sha256(key, message), mac);
+            let pieces = [key, message];
+            assert_eq!([sha256(&bytes), sha256_of(&pieces), with_ring(&pieces)], [with_sha2(&[&bytes]); 3]);
+            let mac = hmac_sha256(key, message);
+            assert_eq!(mac.0, hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message).as_ref());
             assert!(hmac_sha256_verifies(key, message, &mac) && !hmac_sha256_verifies(b"other", message, &mac));
         }
     }

@@ -1,4 +1,4 @@
-//! The applied state on a simulated disk: the main store and the history store, under the node's own `storage/split.rs`.
+//! The applied state on a simulated disk: the main store and the history store, under the node's own `storage/src/split.rs`.
 
 use super::{Commits, Disk, Inner, Mount};
 use crate::workload::erasure::PAYLOAD_PREFIX;

@@ -1,0 +1,199 @@
+//! The command `tercetd renew`. Before `renew.rs` writes anything, it asks all nodes whether the cloud is really lost, and shows a plan.
+
+use super::pending;
+use super::renew::{Renewal, section_of};
+use super::reports::{OUTDATED, Report, Reports};
+use super::restore::Backup;
+use super::root_update::{self, NewNode, Request};
+use anyhow::{Result, bail, ensure};
+use futures::future::BoxFuture;
+use std::path::PathBuf;
+use std::time::Duration;
+use tercet_core::ids::CloudId;
+use tercetd_host::config::{CloudSection, ClusterFile};
+use tercetd_host::env::Entropy;
+use tokio::time::{Instant, sleep};
+
+/// The other clouds notice within this time that a connection is dead.
+const CONNECTION_ENDS: Duration = Duration::from_secs(8);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The arguments of `tercetd renew`.
+#[derive(Debug, clap::Args)]
+pub struct Renew {
+    /// The cluster configuration file
+    #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
+    config: PathBuf,
+    /// The cloud that lost its state, or that is to be replaced
+    #[arg(long, value_name = "NAME")]
+    cloud: CloudId,
+    /// Start from this backup of the cloud, which `tercet backup create` wrote, or - for stdin
+    #[arg(long, value_name = "FILE")]
+    from_backup: Option<PathBuf>,
+    /// The file with the passphrase of an encrypted backup
+    #[arg(long, value_name = "FILE", requires = "from_backup")]
+    passphrase_file: Option<PathBuf>,
+    /// Show the plan, or why the renewal is refused, and create no epoch
+    #[arg(long, visible_alias = "dry-run")]
+    plan: bool,
+    /// Shut a convicted or distrusted cloud out, and prepare a successor with a new root key and new nodes
+    #[arg(long, conflicts_with = "from_backup")]
+    replace: bool,
+    /// A node of the successor (repeatable); add ,IP to listen on another local address [default: new names at the old addresses]
+    #[arg(long, value_name = "NAME=PEER_ADDR,CLIENT_ADDR", requires = "replace")]
+    node: Vec<NewNode>,
+    /// With --replace, if only this cloud is intact: go on from its history alone. It needs all three root keys
+    #[arg(long, value_name = "NAME", requires = "replace", conflicts_with_all = ["signed", "cancel"])]
+    adopt: Option<CloudId>,
+    /// With --replace: another cloud's root key that is not in roots/ (repeatable)
+    #[arg(long, value_name = "FILE", requires = "replace")]
+    root_key: Vec<PathBuf>,
+    /// With --replace: root-update.json, after the holders of the root keys have signed it
+    #[arg(long, value_name = "FILE", requires = "replace")]
+    signed: Option<PathBuf>,
+    /// With --replace: do not ask for confirmation
+    #[arg(long, requires = "replace")]
+    yes: bool,
+    /// Undo a renewal whose nodes have not started, or abandon a replacement that lacks signatures
+    #[arg(long, conflicts_with_all = ["from_backup", "plan", "signed"])]
+    cancel: bool,
+    /// Go on although the nodes' answers speak against it. With --replace, if a proven conviction leaves only one cloud intact, it stands for --adopt
+    #[arg(long)]
+    force: bool,
+}
+
+impl Renew {
+    /// Runs the command, and returns the message for the operator.
+    pub fn run<'a>(&'a self, entropy: &'a dyn Entropy) -> BoxFuture<'a, Result<String>> {
+        Box::pin(self.renew(entropy))
+    }
+
+    async fn renew(&self, entropy: &dyn Entropy) -> Result<String> {
+        let file = ClusterFile::read_current(&self.config)?;
+        section_of(&self.config, &file, &self.cloud)?;
+        if self.cancel && (self.replace || root_update::has_replacement(file.root(), &self.cloud)?) {
+            return root_update::cancel(&self.config, &self.cloud).await;
+        }
+        if self.replace {
+            let Self { config, cloud, node: nodes, root_key: root_keys, plan, yes, force, .. } = self;
+            let (signed, plan, yes, force) = (self.signed.as_deref(), *plan, *yes, *force);
+            let adopt = self.adopt.as_ref();
+            return Request { config, cloud, replace: true, adopt, nodes, root_keys, signed, plan, yes, force }
+                .run(entropy)
+                .await;
+        }
+        let backup =
+            self.from_backup.as_ref().map(|path| Backup::verify_in(path, self.passphrase_file.as_deref(), file.root()));
+        let backup = backup.transpose()?;
+        let mut reports = Reports::refresh(&self.config).await?;
+        let file = ClusterFile::read_current(&self.config)?;
+        if self.cancel {
+            return self.cancel(&file, &reports);
+        }
+        // This comes first, because the later refusals advise moving away state that an investigation needs.
+        ensure!(
+            self.force || !self.others(&file).all(|by| reports.convicts(by, &self.cloud)),
+            "{cloud} is convicted, and a renewal does not end a conviction; see `tercet evidence list`, and replace it with `{}`. \
+             Nothing was changed; --force overrides this",
+            super::renewing(&self.cloud).words("--replace"),
+            cloud = self.cloud
+        );
+        let renewal = Renewal::prepare(&self.config, &file, &self.cloud, backup.as_ref(), entropy)?;
+        let begun = Instant::now();
+        while !self.force
+            && self.running(&reports).is_empty()
+            && self.is_seen(&file, &reports)
+            && begun.elapsed() < CONNECTION_ENDS
+        {
+            sleep(PAUSE).await;
+            reports = Reports::ask(&file).await?;
+        }
+        let plan = format!("{}\n{}", renewal.describe(), self.observations(&file, &reports));
+        if let Some(why) = self.objection(&file, &reports).filter(|_| !self.force) {
+            bail!("{why}. Nothing was changed; --force overrides this.\n\n{plan}");
+        }
+        if self.plan {
+            return Ok(format!("{plan}\n\nNothing was changed."));
+        }
+        let done = match &backup {
+            Some(backup) => renewal.restore(backup).await?,
+            None => renewal.start_empty()?,
+        };
+        Ok(format!("{plan}\n\n{done}"))
+    }
+
+    fn others<'a>(&'a self, file: &'a ClusterFile) -> impl Iterator<Item = &'a CloudId> {
+        file.clouds.iter().map(|cloud| &cloud.name).filter(|name| **name != self.cloud)
+    }
+
+    fn running(&self, reports: &Reports) -> String {
+        let running = reports.of(&self.cloud).filter(|(_, report)| !matches!(report, Report::Silent));
+        Vec::from_iter(running.map(|(node, _)| node.as_str())).join(", ")
+    }
+
+    fn is_seen(&self, file: &ClusterFile, reports: &Reports) -> bool {
+        self.others(file).any(|by| reports.sees(by, &self.cloud) == Some(true))
+    }
+
+    fn observations(&self, file: &ClusterFile, reports: &Reports) -> String {
+        let (cloud, running) = (&self.cloud, self.running(reports));
+        let own = format!("- {cloud}: {} answers", if running.is_empty() { "no node" } else { &running });
+        let others = self.others(file).map(|by| match reports.sees(by, cloud) {
+            Some(true) => format!("- {by}: is connected to {cloud}"),
+            Some(false) => format!("- {by}: has no connection to {cloud}"),
+            None => format!("- {by}: no leader answers"),
+        });
+        let is_accused = |other: &&CloudId| self.others(file).any(|by| reports.convicts(by, other));
+        let accused = self.others(file).filter(is_accused).map(|other| {
+            format!(
+                "- {other}: is reported as convicted, and {cloud} cannot vote while it is stopped. If `tercet status` confirms that, \
+                 start {cloud}, and then run `{}`",
+                super::renewing(other).words("--replace")
+            )
+        });
+        Vec::from_iter([own].into_iter().chain(others).chain(accused)).join("\n")
+    }
+
+    fn objection(&self, file: &ClusterFile, reports: &Reports) -> Option<String> {
+        let (cloud, running) = (&self.cloud, self.running(reports));
+        if reports.is_folder_outdated() {
+            Some(OUTDATED.into())
+        } else if !running.is_empty() {
+            Some(format!(
+                "{cloud} is running ({running}). Check --cloud; if it has really lost its state, stop its nodes first"
+            ))
+        } else {
+            self.is_seen(file, reports)
+                .then(|| format!("{cloud} is running, because another cloud is connected to it. Check --cloud"))
+        }
+    }
+
+    fn cancel(&self, file: &ClusterFile, reports: &Reports) -> Result<String> {
+        let (cloud, section): (_, &CloudSection) = (&self.cloud, section_of(&self.config, file, &self.cloud)?);
+        let Some(last) = pending::epochs(file.root(), cloud)?.pop() else {
+            bail!(
+                "{cloud} has no renewal to cancel; one whose nodes have started cannot be undone, and neither can a replacement"
+            );
+        };
+        let is_empty = |report: &Report| matches!(report, Report::Running { status, .. } if status.applied == 0);
+        if let Some((node, _)) = reports.of(cloud).find(|(_, report)| is_empty(report) && !self.force) {
+            bail!(
+                "{node} is running without state, so it may have the renewal's files. Nothing was changed; start the other nodes of \
+                 {cloud} from theirs, or stop {node} and delete its directory first"
+            );
+        }
+        let answers = |cloud| reports.of(cloud).any(|(_, report)| report.is_running());
+        ensure!(
+            self.force || self.others(file).any(answers),
+            "no other cloud answers, so it is not known whether epoch {} of {cloud} has started. Nothing was changed; if you know that \
+             it has not, pass --force",
+            last.number
+        );
+        pending::cancel(file, section)?;
+        Ok(format!(
+            "Cancelled epoch {} of {cloud}; its nodes keep their keys. If you have copied the renewal's files to a machine, do not start \
+             that node from them.",
+            last.number
+        ))
+    }
+}

@@ -1,0 +1,120 @@
+//! Decides which signatures of the old root key a root update keeps valid. That key may have leaked, so a signature alone is no reason.
+//!
+//! A replacement keeps all that either other cloud has accepted, because the successor must account for every old log, and asks the
+//! replaced cloud nothing. An update of the key alone keeps what the cloud itself, or both others, report. Neither keeps a
+//! signer set without its epoch, whose number would be lost to the cloud or its successor.
+
+use super::Request;
+use crate::pending;
+use crate::renew::former_openings;
+use crate::reports::Reports;
+use anyhow::Result;
+use std::collections::BTreeSet;
+use tercet_api::roots::RootStatus;
+use tercet_api::unverified::Unverified;
+use tercet_core::epochs::Opening;
+use tercet_core::ids::CloudId;
+use tercet_core::members::MemberList;
+use tercet_core::roots::{RootUpdate, Roots};
+use tercet_core::signature::Signature;
+use tercet_core::wire::sha256;
+use tercetd_host::config::{ClusterFile, read_json};
+
+pub(super) struct Kept<'a> {
+    roots: &'a Roots,
+    cloud: &'a CloudId,
+    /// The epoch certificates and signer sets to keep.
+    pub keys: Vec<Opening>,
+    /// Those that are known, and are not kept.
+    pub doubted: Vec<Opening>,
+    pub lists: Vec<MemberList>,
+}
+
+impl<'a> Kept<'a> {
+    pub fn find(
+        file: &ClusterFile,
+        roots: &'a Roots,
+        &Request { cloud, replace, .. }: &Request<'a>,
+        answers: &[Unverified<RootStatus>],
+        reports: &Reports,
+    ) -> Result<Self> {
+        let (fed, root) = (roots.fed_id(), file.root());
+        let own = [epochs(file)?, pending::epochs(root, cloud)?, pending::cancelled(root, cloud)?].concat();
+        let is_signed = |it: &&Opening| {
+            it.cloud == *cloud && !it.is_root_update() && roots.was_signed(cloud, &it.bytes(fed), &it.root_signature)
+        };
+        let mut reported = Vec::new();
+        for answer in answers.iter().filter(|it| !replace || it.cloud() != cloud) {
+            let signed = answer.as_ref().verify_with(|it| Ok::<_, ()>(it.accepted_keys.iter().filter(is_signed)));
+            reported.extend(signed.into_iter().flatten().map(|it| (answer.cloud(), it)));
+        }
+        let is_believed = |it: &Opening| {
+            let by = BTreeSet::from_iter(reported.iter().filter(|(_, keys)| *keys == it).map(|(by, _)| *by));
+            // trust.json takes an epoch from the cloud's own answer, so for a replacement it vouches only for signer sets.
+            let is_enough = if replace { !by.is_empty() || !it.is_epoch() } else { by.contains(cloud) || by.len() > 1 };
+            own.contains(it) || is_enough
+        };
+        let bundled = former_openings(root)?;
+        let known = Vec::from_iter(own.iter().chain(&bundled).filter(is_signed).chain(reported.iter().map(|it| it.1)));
+        let numbers =
+            BTreeSet::from_iter(known.iter().filter(|it| it.is_epoch() && is_believed(it)).map(|it| it.number));
+        let mut kept = Self { roots, cloud, keys: Vec::new(), doubted: Vec::new(), lists: Vec::new() };
+        for it in known {
+            let is_kept = is_believed(it) && numbers.contains(&it.epoch_number());
+            let into = if is_kept { &mut kept.keys } else { &mut kept.doubted };
+            if !into.contains(it) {
+                into.push(it.clone());
+            }
+        }
+        if !replace {
+            // The folder has the list that both other clouds report.
+            let (lists, reported) = (file.member_lists()?, reports.lists(roots));
+            let reported = reported.into_iter().filter(|(by, _)| *by == cloud).map(|(_, list)| list);
+            for list in lists.of(cloud).into_iter().chain(reported) {
+                if list.cloud == *cloud && list.check_under(roots).is_ok() && !kept.lists.contains(list) {
+                    kept.lists.push(list.clone());
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    /// The signed bytes of all that is kept.
+    pub fn messages(&self) -> impl Iterator<Item = Vec<u8>> {
+        let fed = self.roots.fed_id();
+        self.keys.iter().map(|it| it.bytes(fed)).chain(self.lists.iter().map(|it| it.bytes(fed)))
+    }
+
+    /// The number of a successor's first epoch.
+    pub fn next_epoch(&self) -> u32 {
+        self.keys.iter().map(Opening::epoch_number).fold(self.roots.first_epoch(self.cloud), u32::max) + 1
+    }
+
+    /// Names all that should be valid after an update, and is not. It is empty if the update keeps everything.
+    pub fn lacking_in(&self, update: &RootUpdate) -> String {
+        let fed = self.roots.fed_id();
+        let is_valid = |message: Vec<u8>, signature: &Signature| {
+            let has_new_key = || self.roots.keys(self.cloud).skip_while(|key| *key != update.key);
+            update.kept.contains(&sha256(&message))
+                || self.roots.keeps(self.cloud, &message)
+                || has_new_key().any(|key| key.verify(&message, signature).is_ok())
+        };
+        let keys = self.keys.iter().filter(|it| !is_valid(it.bytes(fed), &it.root_signature)).map(name);
+        let lists = self.lists.iter().filter(|it| !is_valid(it.bytes(fed), &it.root_signature));
+        Vec::from_iter(keys.chain(lists.map(|it| format!("member list {}.{}", it.epoch, it.serial)))).join(", ")
+    }
+}
+
+/// The epochs in the folder's openings.json.
+pub(super) fn epochs(file: &ClusterFile) -> Result<Vec<Opening>> {
+    Ok(read_json(&file.root().join(&file.federation.openings), "the epochs")?)
+}
+
+pub(super) fn names(keys: &[Opening]) -> String {
+    Vec::from_iter(keys.iter().map(name)).join(", ")
+}
+
+fn name(keys: &Opening) -> String {
+    let set = if keys.is_epoch() { String::new() } else { format!("signer set {} of ", keys.serial()) };
+    format!("{set}epoch {}", keys.epoch_number())
+}

@@ -1,0 +1,75 @@
+//! Derives the sealing keys of new, joining and renewed nodes from their cloud's root key.
+
+use super::create::write_json;
+use super::root_keys;
+use anyhow::Result;
+use std::path::Path;
+use tercet_core::ids::{CloudId, FedId};
+use tercet_core::roots::Roots;
+use tercet_core::secrets::SealingKey;
+use tercet_core::signature::SigningKey;
+use tercet_sealing::{CERTIFICATES_FILE, PrivateKey, certify};
+use tercetd_host::config::read_json;
+use tercetd_host::keys::{SealingFile, load_signing_key};
+
+/// Certifies the first key of each cloud of a new cluster.
+pub(super) fn create<'a>(
+    dir: &Path,
+    fed: &FedId,
+    roots: impl Iterator<Item = (&'a CloudId, &'a SigningKey)>,
+) -> Result<()> {
+    let certificates: Vec<_> = roots.map(|(cloud, root)| certify(fed, cloud, root, 0..=0)).collect();
+    write_json(&dir.join(CERTIFICATES_FILE), &certificates)
+}
+
+/// The file for a node of `cloud`. A renewed node also gets the retired keys, because any cloud may bring back a register from before
+/// a rotation, and a value needs two clouds' keys. The node destroys them once the register shows that rotation.
+pub(super) fn for_node(
+    dir: &Path,
+    roots: &Roots,
+    cloud: &CloudId,
+    root: &SigningKey,
+    is_renewed: bool,
+) -> Result<SealingFile> {
+    let certificates = certificates(dir)?;
+    let own = certificates.iter().find(|it| it.cloud == *cloud);
+    // The keys belong to a retired root key, until `tercet secret reshare` certifies and installs new ones.
+    if own.is_some_and(|own| !own.verifies(roots)) {
+        return Ok(SealingFile { certificates, ..SealingFile::default() });
+    }
+    let (last, first) = own.map_or((0, 0), SealingKey::order);
+    let private_keys = PrivateKey::derive_all(roots.fed_id(), root, if is_renewed { 0..=last } else { first..=last });
+    Ok(SealingFile { certificates, private_keys })
+}
+
+/// The file for a joining node, without private keys if the root key is kept elsewhere. `None` in a cluster without sealing keys.
+pub(super) fn for_joining(dir: &Path, roots: &Roots, cloud: &CloudId) -> Result<Option<SealingFile>> {
+    let (certificates, path) = (certificates(dir)?, root_keys::path(dir, cloud));
+    if certificates.is_empty() {
+        return Ok(None);
+    }
+    let root = path.exists().then(|| load_signing_key(&path)).transpose()?;
+    match root.filter(|root| roots.key(cloud) == Some(root.public())) {
+        Some(root) => for_node(dir, roots, cloud, &root, false).map(Some),
+        None => Ok(Some(SealingFile { certificates, ..SealingFile::default() })),
+    }
+}
+
+/// Stores the file of an approval, and returns what remains to do. A member that repeats its request keeps the keys that it has.
+pub(super) fn accept(node_dir: &Path, approved: Option<&SealingFile>) -> Result<&'static str> {
+    let Some(mut file) = approved.cloned() else { return Ok("") };
+    file.private_keys.extend(SealingFile::read(node_dir)?.private_keys);
+    file.write(node_dir)?;
+    Ok(match file.private_keys.is_empty() {
+        true => {
+            "\n\nThe request was approved without the root key that the sealing keys belong to, so the node cannot open shares of \
+             secrets yet. Once it is a member, run `tercet secret reshare`."
+        }
+        false => "",
+    })
+}
+
+fn certificates(dir: &Path) -> Result<Vec<SealingKey>> {
+    let path = dir.join(CERTIFICATES_FILE);
+    Ok(if path.exists() { read_json(&path, "the clouds' sealing keys")? } else { Vec::new() })
+}

@@ -1,0 +1,161 @@
+//! Alerts for states that last until a person acts, and that no object records: a role without a holder, QUARANTINED events, and dead
+//! letters.
+
+use crate::controllers::{Controller, Raised, Reconciling, Round};
+use crate::federation::candidates::election;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tercet_core::alerts::Severity;
+use tercet_core::ids::TenantId;
+use tercet_core::leases::{ABANDONED, Change, Lease, Scope, What};
+use tercet_core::queues::Stage;
+use tercet_core::read::QuarantinedEvents;
+use tercet_core::records::Broken;
+use tercetd_raft::{Replica, View};
+use tokio::time::{Instant, sleep};
+
+/// All roles and queues are read this often.
+const SCAN_EVERY: Duration = Duration::from_secs(5);
+/// A failover takes much less.
+const VACANT_AFTER_MS: u64 = 30_000;
+/// Whoever caused a quarantine or a dead letter may deal with it at once.
+const LASTING: Duration = Duration::from_secs(120);
+/// How far back a role's history is searched for the latest release.
+const RECENT_CHANGES: u64 = 16;
+/// One round reads at most so many runs of the register's events, of so many each, to tell its conflicts from users' events.
+const RUNS_PER_ROUND: usize = 32;
+const RUN_EVENTS: usize = 32;
+const VACANT: &str = "vacant";
+
+#[derive(Default)]
+pub struct Attention {
+    scanned: Option<Instant>,
+    found: Vec<Raised>,
+    /// Vacant roles of this cloud's own scope. No second cloud sees their renewals, so their alerts are local.
+    local: BTreeSet<String>,
+    /// Whether there is a role or a queue.
+    has_subjects: bool,
+    quarantined: QuarantinedEvents,
+}
+
+impl Controller for Attention {
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async move {
+            // An idle cloud sleeps after this round, so it must not miss a new role.
+            if !self.has_subjects || self.scanned.is_none_or(|at| at.elapsed() >= SCAN_EVERY) {
+                self.scan(round.replica)?;
+            }
+            round.alerts.extend(self.found.iter().cloned());
+            let is_counted = self.count_quarantined(round.replica)?;
+            let count = self.quarantined.of_users();
+            round.alerts.extend(quarantined(count));
+            round.is_active |= self.has_subjects || !is_counted || count > 0;
+            Ok(())
+        })
+    }
+}
+
+/// Resolves soon after the number of QUARANTINED events differs from `known`, and updates it. A quarantine changes no object, and so
+/// wakes no controller.
+pub async fn quarantine(replica: &Replica, known: &mut u64) {
+    let mut applied = replica.applied();
+    while let Ok(count) = replica.read(|view| Ok(view.state.counts().quarantined)) {
+        if std::mem::replace(known, count) != count || applied.changed().await.is_err() {
+            return;
+        }
+        sleep(SCAN_EVERY).await;
+    }
+}
+
+impl Attention {
+    /// Continues to count the users' QUARANTINED events, and returns whether that is done.
+    fn count_quarantined(&mut self, replica: &Replica) -> Result<bool, Broken> {
+        for _ in 0..RUNS_PER_ROUND {
+            if replica.read(|view| self.quarantined.step(view.state, view.records, RUN_EVENTS))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn scan(&mut self, replica: &Replica) -> Result<(), Broken> {
+        let tenants: Vec<TenantId> = replica.read(|view| {
+            self.has_subjects = !view.state.queues().declared().is_empty();
+            self.found = dead_letters(&view);
+            Ok(view.state.tenants().into_iter().map(|tenant| tenant.id.clone()).collect())
+        })?;
+        let (alerts, before) = (replica.local_alerts().while_leading(), std::mem::take(&mut self.local));
+        for tenant in tenants {
+            replica.read(|view| {
+                for lease in view.state.leases(view.records, &tenant)? {
+                    self.has_subjects = true;
+                    let Some(says) = vacancy(&view, &lease)? else { continue };
+                    let role = format!("{tenant}/{}", lease.spec.lease);
+                    match &lease.spec.scope {
+                        Scope::Cloud(cloud) if cloud == view.state.me() => {
+                            alerts.raise(&role, VACANT, Severity::High, says);
+                            self.local.insert(role);
+                        }
+                        Scope::Cloud(_) => {}
+                        _ => self.found.push(Raised::new(&role, VACANT, Severity::High, says)),
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        before.difference(&self.local).for_each(|role| alerts.clear(role, VACANT));
+        self.scanned = Some(Instant::now());
+        Ok(())
+    }
+}
+
+/// Why a role that had a holder has none. A program that has finished and released its role needs no successor, but an agent does.
+fn vacancy(view: &View<'_>, lease: &Lease) -> Result<Option<String>, Broken> {
+    let Some(tenure) = lease.tenure.as_ref().filter(|it| view.now.0 >= it.ends.0 + VACANT_AFTER_MS) else {
+        return Ok(None);
+    };
+    let is_wanted = lease.vote.as_ref().is_some_and(|vote| vote.claim.session != tenure.session);
+    let is_abandoned = || -> Result<bool, Broken> {
+        let is_release = |it: &Change| matches!(it.what, What::Released { token, .. } if token == tenure.token);
+        let release = view.state.lease_history(view.records, lease, RECENT_CHANGES)?.into_iter().find(is_release);
+        Ok(release.is_some_and(|it| it.why.as_deref() == Some(ABANDONED)))
+    };
+    if tenure.released && !is_wanted && !is_abandoned()? && election(view, lease)?.candidates.is_empty() {
+        return Ok(None);
+    }
+    let why = if lease.spec.frozen {
+        "it is frozen; run `tercet role thaw`"
+    } else if is_wanted {
+        "a candidate got this cloud's vote, but did not take the role. Check that it reaches enough clouds. A program from before \
+         0.2.3 cannot verify the votes once nodes or node keys have changed; `tercet doctor` names those to upgrade"
+    } else {
+        "no candidate asks for it; start one, or delete the role. `tercet role show` lists its agents"
+    };
+    Ok(Some(format!("nobody has held the role since {}: {why}", tenure.holder)))
+}
+
+/// The count is part of the text, so that a further event ends an acknowledgement.
+fn quarantined(count: u64) -> Option<Raised> {
+    let says = format!(
+        "{count} event{} QUARANTINED, and will never become FINAL; see `tercet event list --level quarantined` for each tenant, \
+         submit again under a new id what is still wanted, and then erase them or acknowledge this alert",
+        if count == 1 { " is" } else { "s are" }
+    );
+    (count > 0).then(|| Raised::new("events", "quarantined", Severity::Low, says).after(LASTING))
+}
+
+fn dead_letters(view: &View<'_>) -> Vec<Raised> {
+    let queues = view.state.queues();
+    let has_dead = |name: &&_| {
+        Stage::HELD
+            .into_iter()
+            .zip(queues.stats(name, view.now).held)
+            .any(|(stage, count)| stage == Stage::Dead && count > 0)
+    };
+    let says =
+        "the queue holds dead letters; read them with `tercet queue peek`, fix the consumer, and redrive or purge them";
+    let raised = |name: &tercet_core::queues::QueueName| {
+        Raised::new(&name.to_string(), "dead-letters", Severity::Low, says).after(LASTING)
+    };
+    queues.declared().keys().filter(has_dead).map(raised).collect()
+}

@@ -1,0 +1,136 @@
+//! The leader's work on the audit log: it derives the next cut or verifies another cloud's (`next.rs`), and stores the entries of
+//! agreed cuts (`list.rs`). Deriving can take longer than a controller's round, so `cuts.rs` only votes for the results.
+//! Nothing runs before auditing is on.
+
+pub mod anchors;
+pub mod cursors;
+pub mod cuts;
+mod list;
+mod next;
+pub mod snapshots;
+
+pub use list::FetchPage;
+
+use crate::federation::Shared;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet_core::alerts::Severity;
+use tercet_core::audit::{self, Cut, Derivation};
+use tercet_core::records::{Broken, Records};
+use tercetd_host::mutex::lock;
+use tokio::time::{Instant, timeout};
+
+/// How often the leader looks for proposals and for new leaves.
+const POLL: Duration = Duration::from_millis(200);
+/// How long the log may wait for a cut or its entries before that raises an alert.
+const STALLED_AFTER: Duration = Duration::from_secs(120);
+/// How long a request for a cut is pursued.
+pub const REQUEST_LIFE: Duration = Duration::from_secs(30);
+
+/// The state that the leader's audit task shares with the controller and the API.
+#[derive(Default)]
+pub struct Cuts {
+    /// Candidates for the next cut that this cloud has derived.
+    derived: Mutex<Vec<Cut>>,
+    /// The heads that the latest request wants in a cut, and when it came.
+    requested: Mutex<Option<(Cut, Instant)>>,
+}
+
+impl Cuts {
+    /// The cuts that this cloud votes for.
+    pub fn derived(&self) -> Vec<Cut> {
+        lock(&self.derived).clone()
+    }
+}
+
+/// Asks for cuts until one contains the votes that this cloud holds now, and returns those heads. Only a leader acts on it.
+pub fn request_cut(shared: &Shared) -> Result<Cut, Broken> {
+    let heads = shared.replica.read(|view| audit::draft(view.state, view.records, &last(view.records)?, u64::MAX))?;
+    *lock(&shared.domains().cuts.requested) = Some((heads.clone(), Instant::now()));
+    Ok(heads)
+}
+
+/// Whether a cut contains requested heads. The last leaves of an absent cloud may be known here alone, so they are not waited for.
+pub fn contains(shared: &Shared, cut: &Cut, heads: &Cut) -> bool {
+    let connected = shared.connected_clouds();
+    audit::stale_clouds(cut, cut, heads).iter().all(|cloud| *cloud != shared.me && !connected.contains(cloud))
+}
+
+fn last(records: &dyn Records) -> Result<Cut, Broken> {
+    Ok(audit::last_cut(records)?.map(|it| it.cut).unwrap_or_default())
+}
+
+/// The outcome of one round of the leader's audit task.
+enum Round {
+    Listed,
+    Idle,
+    /// The audit log cannot advance, for the given reason.
+    Waiting(String),
+    /// No cut is agreed for the given reason, although two working clouds are connected.
+    Disagreeing(String),
+}
+
+pub(crate) async fn lead(shared: Arc<Shared>) {
+    // `run` fails only when the replica has stopped, and the replica reports the cause.
+    let _ = run(&shared).await;
+}
+
+async fn run(shared: &Shared) -> Result<(), Broken> {
+    lock(&shared.domains().cuts.derived).clear();
+    let mut agreed = shared.replica.agreed();
+    while !shared.replica.read(|view| audit::is_on(view.records))? {
+        if agreed.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+    let alerts = shared.replica.local_alerts().while_leading().after(STALLED_AFTER);
+    let (mut next, mut lister) = (next::NextCut::default(), list::Lister::default());
+    let mut disagrees_since = None;
+    loop {
+        agreed.mark_unchanged();
+        let round = match shared.replica.read(|view| audit::unlisted(view.records))? {
+            Some(unlisted) => {
+                let derived = next.take(&unlisted.cut);
+                lock(&shared.domains().cuts.derived).clear();
+                lister.list(shared, unlisted, derived).await?
+            }
+            None => next.round(shared).await?,
+        };
+        disagrees_since = matches!(round, Round::Disagreeing(_)).then(|| disagrees_since.unwrap_or_else(Instant::now));
+        match &round {
+            Round::Disagreeing(why) if disagrees_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER) => {
+                let absent = shared.other_clouds().into_iter().find(|cloud| !shared.connected_clouds().contains(cloud));
+                let message = format!("{why}. To go on, {}", shared.way_out(absent.as_ref()));
+                alerts.raise("audit", "stalled", Severity::Critical, message);
+            }
+            Round::Waiting(why) | Round::Disagreeing(why) => alerts.raise("audit", "stalled", Severity::High, why),
+            Round::Listed | Round::Idle => alerts.clear("audit", "stalled"),
+        }
+        if !matches!(round, Round::Listed) && matches!(timeout(POLL, agreed.changed()).await, Ok(Err(_))) {
+            return Ok(());
+        }
+    }
+}
+
+/// Derives the entries of `cut`, taking the state lock for one step at a time. `None` if this cloud lacks leaves, or the log has
+/// moved from `before` meanwhile.
+async fn derive(shared: &Shared, before: &Cut, cut: &Cut) -> Result<Option<Derivation>, Broken> {
+    let started = on(shared, before, |state, records| Derivation::new(state, records, before, cut))?;
+    let Some(mut derivation) = started.flatten() else { return Ok(None) };
+    while let Some(is_done) = on(shared, before, |state, records| derivation.step(state, records))? {
+        if is_done {
+            return Ok(Some(derivation));
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(None)
+}
+
+/// Reads the state, unless its last listed cut is no longer `before`.
+fn on<R>(
+    shared: &Shared,
+    before: &Cut,
+    read: impl FnOnce(&tercet_core::state::State, &dyn Records) -> Result<R, Broken>,
+) -> Result<Option<R>, Broken> {
+    shared.replica.read(|view| (last(view.records)? == *before).then(|| read(view.state, view.records)).transpose())
+}

@@ -1,0 +1,236 @@
+//! Decides when the next cut is due and derives it, or verifies the one that another cloud proposes.
+
+use super::{REQUEST_LIFE, Round, contains, derive, last, on};
+use crate::federation::Shared;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+use tercet_core::audit::{self, CUT, CUT_NAME, Cut, Derivation, MAX_ADVANCE, Urgency, snapshot};
+use tercet_core::billing::{self, Month};
+use tercet_core::ids::Hash;
+use tercet_core::records::Broken;
+use tercet_core::register::motion;
+use tercet_core::time::DAY_MS;
+use tercetd_host::mutex::lock;
+use tokio::time::Instant;
+
+/// The usual time between cuts, and the most that a proposed head may lag behind this cloud's view.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The number of uncut leaves in a vote log that makes a cut due at once. It is well below `MAX_ADVANCE`, because usage
+/// counts as complete only after a cut that is not full, and under lasting load every cut would be.
+const BUSY_LEAVES: u64 = MAX_ADVANCE / 4;
+/// The least time between cuts that clients request.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between scheduled cuts. A cloud whose clock is ahead wants one until the links' time has caught up.
+const SCHEDULE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a cloud delays proposing a due cut, for each connected cloud that precedes it in the genesis.
+const TURN: Duration = Duration::from_secs(2);
+/// How long this cloud votes for a candidate cut. For its own candidates, the time doubles after each failure.
+const CANDIDATE_LIFE: Duration = Duration::from_secs(10);
+const MAX_CANDIDATE_LIFE: Duration = Duration::from_secs(160);
+/// The interval at which this cloud records the log heads that it holds.
+const VIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct NextCut {
+    /// The heads that this cloud held during the last minute, and the last ones before it.
+    views: VecDeque<(Instant, Cut)>,
+    /// When this leader last saw a cut come into force.
+    last_cut_at: Option<Instant>,
+    attempt: Attempt,
+}
+
+/// The state of the attempt to agree on the next cut. It is reset after each cut.
+#[derive(Default)]
+struct Attempt {
+    before: Cut,
+    due_since: Option<Instant>,
+    /// The last log heads that were found to contain nothing worth a cut.
+    quiet: Option<Cut>,
+    own: Option<Candidate>,
+    failures: u32,
+    adopted: Option<Candidate>,
+    /// Proposals whose root is wrong. Only those that are still listed as proposals are kept.
+    wrong: BTreeSet<Hash>,
+    /// Why the last proposal was not adopted.
+    objection: Option<String>,
+}
+
+struct Candidate {
+    derivation: Derivation,
+    until: Instant,
+}
+
+/// Why a cut is due.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Due {
+    IfNews,
+    Always,
+    /// A client asked this cloud, so no other will propose it.
+    Requested,
+}
+
+impl NextCut {
+    /// Ends the attempt, because `cut` has come into force. Returns its entries if they were derived already.
+    pub fn take(&mut self, cut: &Cut) -> Option<Derivation> {
+        self.last_cut_at = Some(Instant::now());
+        let Attempt { own, adopted, .. } = std::mem::take(&mut self.attempt);
+        [own, adopted].into_iter().flatten().map(|it| it.derivation).find(|derived| derived.cut() == cut)
+    }
+
+    pub async fn round(&mut self, shared: &Shared) -> Result<Round, Broken> {
+        let (before, view, may_vote) = shared.replica.read(|view| {
+            let before = last(view.records)?;
+            let held = audit::draft(view.state, view.records, &before, u64::MAX)?;
+            Ok((before, held, view.state.may_vote()))
+        })?;
+        if self.attempt.before != before {
+            self.attempt = Attempt { before, ..Attempt::default() };
+        }
+        self.remember(&view);
+        if let Some(month) = closed_early(shared)? {
+            lock(&shared.domains().cuts.derived).clear();
+            return Ok(Round::Waiting(format!(
+                "the audit log waits until {month} is due: the register's time is ahead, so a cut would close that month early; see \
+                 the alert register.time-ahead"
+            )));
+        }
+        let (now, due, attempt) = (Instant::now(), self.due(shared, &view)?, &mut self.attempt);
+        attempt.failures += u32::from(attempt.own.take_if(|own| own.until <= now).is_some());
+        attempt.adopted.take_if(|adopted| adopted.until <= now);
+        attempt.due_since = due.map(|_| attempt.due_since.unwrap_or(now));
+        let connected = shared.connected_clouds();
+        if may_vote && !connected.is_empty() {
+            self.adopt(shared).await?;
+            let earlier = shared.directory.genesis.clouds().take_while(|cloud| **cloud != shared.me);
+            let turn = TURN * earlier.filter(|cloud| connected.contains(cloud)).count() as u32;
+            let wait = match (&self.attempt.adopted, due) {
+                (Some(_), _) => CANDIDATE_LIFE,
+                (None, Some(Due::Requested)) => Duration::ZERO,
+                (None, _) => turn,
+            };
+            if self.attempt.own.is_none() && self.attempt.due_since.is_some_and(|since| since.elapsed() >= wait) {
+                self.attempt.propose(shared, view, due == Some(Due::IfNews)).await?;
+            }
+        }
+        let Attempt { before, own, adopted, due_since, objection, .. } = &self.attempt;
+        let derived = [adopted, own].into_iter().flatten().map(|it| it.derivation.cut().clone());
+        *lock(&shared.domains().cuts.derived) = derived.collect();
+        let why = match objection {
+            _ if due_since.is_none() => return Ok(Round::Idle),
+            _ if !may_vote => "this cloud may not vote".into(),
+            _ if connected.is_empty() => "no other cloud is connected".into(),
+            Some(why) => format!("another cloud's proposal was refused, because {why}"),
+            None => "no other cloud adopts this cloud's proposal".into(),
+        };
+        let why = format!("the audit log waits for cut {}: {why}; see `tercet status`", before.number + 1);
+        Ok(if may_vote && shared.has_partner() { Round::Disagreeing(why) } else { Round::Waiting(why) })
+    }
+
+    fn remember(&mut self, view: &Cut) {
+        if self.views.back().is_none_or(|(at, last)| at.elapsed() >= VIEW_INTERVAL && last.heads != view.heads) {
+            self.views.push_back((Instant::now(), view.clone()));
+        }
+        while self.views.get(1).is_some_and(|(at, _)| at.elapsed() >= INTERVAL) {
+            self.views.pop_front();
+        }
+    }
+
+    fn due(&self, shared: &Shared, held: &Cut) -> Result<Option<Due>, Broken> {
+        let now = shared.env.wall.now();
+        let (urgency, is_scheduled) = shared.replica.read(|view| {
+            let last = audit::last_cut(view.records)?.map(|it| (it.height, it.time));
+            let is_new_day = last.is_none_or(|(_, time)| time.0 / DAY_MS < now.0 / DAY_MS);
+            Ok((audit::urgency(view.state, view.records)?, is_new_day || snapshot::wants_cut(view.records, last, now)?))
+        })?;
+        let before = &self.attempt.before;
+        let has_passed = |interval| self.last_cut_at.is_none_or(|at| at.elapsed() >= interval);
+        let requested = lock(&shared.domains().cuts.requested).clone();
+        let is_requested =
+            requested.is_some_and(|(heads, at)| at.elapsed() < REQUEST_LIFE && !contains(shared, before, &heads));
+        let has_backlog = held.heads.iter().any(|head| held.advance(before, &head.cloud) >= BUSY_LEAVES);
+        Ok(if is_requested && has_passed(REQUEST_INTERVAL) {
+            Some(Due::Requested)
+        } else if urgency == Urgency::Now || has_backlog || (is_scheduled && has_passed(SCHEDULE_INTERVAL)) {
+            Some(Due::Always)
+        } else if (urgency == Urgency::Soon || has_passed(INTERVAL)) && self.attempt.quiet.as_ref() != Some(held) {
+            Some(Due::IfNews)
+        } else {
+            None
+        })
+    }
+
+    /// Verifies the cuts that other clouds propose, and adopts the first valid one.
+    async fn adopt(&mut self, shared: &Shared) -> Result<(), Broken> {
+        let proposals = shared.replica.read(|view| motion::proposals(view.state, view.records, CUT, view.now))?;
+        let specs = proposals.into_iter().filter(|it| it.name == CUT_NAME).filter_map(|it| it.spec);
+        let mut cuts: Vec<Cut> = specs.filter_map(|spec| serde_json::from_str(spec.get()).ok()).collect();
+        let before = self.attempt.before.clone();
+        cuts.retain(|cut| cut.previous == before.hash());
+        self.attempt.wrong.retain(|wrong| cuts.iter().any(|cut| cut.hash() == *wrong));
+        // The controller has yet to vote for the adopted one.
+        if self.attempt.adopted.as_ref().is_some_and(|adopted| cuts.contains(adopted.derivation.cut())) {
+            return Ok(());
+        }
+        for cut in cuts {
+            let is_own = self.attempt.own.as_ref().is_some_and(|own| *own.derivation.cut() == cut);
+            if is_own || self.attempt.wrong.contains(&cut.hash()) {
+                continue;
+            }
+            let objection = shared.replica.read(|view| audit::objection(view.state, view.records, &before, &cut))?;
+            if let Some(why) = objection.or_else(|| self.staleness(shared, &cut)) {
+                self.attempt.objection = Some(why);
+                continue;
+            }
+            match derive(shared, &before, &cut).await? {
+                Some(derivation) if derivation.confirms(&cut) => {
+                    self.attempt.adopted = Some(Candidate { derivation, until: Instant::now() + CANDIDATE_LIFE });
+                    break;
+                }
+                Some(_) => {
+                    self.attempt.wrong.insert(cut.hash());
+                    self.attempt.objection = Some("this cloud derives another root from its heads".into());
+                }
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Objects to heads that are older than this cloud's view a minute ago. The proposer may be unable to get one other cloud's
+    /// latest leaves, so that head may lag if its cloud is absent, or if no better cut has come for a minute.
+    fn staleness(&self, shared: &Shared, cut: &Cut) -> Option<String> {
+        let (_, view) = self.views.front().filter(|(at, _)| at.elapsed() >= INTERVAL)?;
+        let is_overdue = self.attempt.due_since.is_some_and(|since| since.elapsed() >= INTERVAL);
+        match &audit::stale_clouds(&self.attempt.before, cut, view)[..] {
+            [] => None,
+            [one] if *one != shared.me && (is_overdue || !shared.connected_clouds().contains(one)) => None,
+            [first, ..] => Some(format!("its head of cloud {first} is more than a minute old")),
+        }
+    }
+}
+
+/// The month that the next cut would close too early, because a cut takes the register's time. Pausing the metering instead would
+/// not help: the cut would still close the month later, without the usage that came after it.
+fn closed_early(shared: &Shared) -> Result<Option<Month>, Broken> {
+    let now = shared.env.wall.now();
+    shared.replica.read(|view| {
+        let Some(time) = view.state.register().time_ahead(view.records, now)? else { return Ok(None) };
+        let Some(last) = audit::last_cut(view.records)? else { return Ok(None) };
+        let open = Month::open_at(time);
+        Ok((open > Month::open_at(now.max(last.time)) && billing::is_used(view.records)?).then(|| open.previous()))
+    })
+}
+
+impl Attempt {
+    async fn propose(&mut self, shared: &Shared, view: Cut, needs_news: bool) -> Result<(), Broken> {
+        let draft = shared.replica.read(|view| audit::draft(view.state, view.records, &self.before, MAX_ADVANCE))?;
+        let Some(derivation) = derive(shared, &self.before, &draft).await? else { return Ok(()) };
+        if needs_news && on(shared, &self.before, |state, records| derivation.has_news(state, records))? != Some(true) {
+            (self.quiet, self.due_since) = (Some(view), None);
+            return Ok(());
+        }
+        let life = MAX_CANDIDATE_LIFE.min(CANDIDATE_LIFE.saturating_mul(2_u32.saturating_pow(self.failures)));
+        self.own = Some(Candidate { derivation, until: Instant::now() + life });
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, one at a time, and
+//! receives them.
+
+use super::{Failed, QueueLeader, admission, expect_honest, intake, upkeep};
+use crate::federation::admission::Refused;
+use crate::federation::frames::{Answer, Question};
+use crate::federation::requests::CloudRequest;
+use crate::federation::{Shared, all_know};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tercet_core::genesis::CLOUDS;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::copies::{Has, Mark, Parcel};
+use tercet_core::records::Broken;
+use tercet_core::rules::QUEUES_SINCE;
+use tercet_core::time::Millis;
+use tercetd_raft::ProposeError;
+use tokio::time::{Instant, sleep, timeout};
+
+/// While there is nothing to send, the other cloud is asked at this interval which copies it holds, because it may have
+/// lost some.
+const QUIET: Duration = Duration::from_secs(1);
+/// New messages are batched for this long unless a publisher waits for their copies. A message that is acknowledged
+/// meanwhile is sent without its content.
+const GATHER: Duration = Duration::from_millis(50);
+/// The first backoff after a parcel that got no answer. It doubles, because a version without queues closes the
+/// connection on every parcel.
+const PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How much longer the third cloud's updates wait to be relayed, while the receiver keeps getting parcels from that cloud. After a burst
+/// it is seconds behind, and would get every message twice. The bound keeps a slow link or a faulty cloud from stopping the relay.
+const CATCH_UP_MS: u64 = 10_000;
+
+/// The receiver's position in the third cloud's journal, and when it last moved.
+#[derive(Default)]
+struct Progress {
+    read: Option<Mark>,
+    moved: Option<Instant>,
+}
+
+impl Progress {
+    /// Notes the position in the receiver's latest answer, and returns whether it is still moving.
+    fn observe(&mut self, read: Mark) -> bool {
+        if self.read.replace(read).is_some_and(|before| before != read) {
+            self.moved = Some(Instant::now());
+        }
+        self.moved.is_some_and(|at| at.elapsed() < QUIET)
+    }
+}
+
+pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> Result<(), Broken> {
+    let [me, there] =
+        [&shared.me, &to].map(|it| shared.directory.genesis.position(it).expect("a cloud of the genesis"));
+    let (mut applied, mut urgent, mut connections) =
+        (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
+    let third = (0..CLOUDS).find(|cloud| ![me, there].contains(cloud)).expect("there are three clouds");
+    let (mut parcel, mut pause, mut progress) = (None::<Box<Parcel>>, PAUSE, Progress::default());
+    loop {
+        if !shared.connected_clouds().contains(&to) {
+            intake::clear_alert(shared, &to);
+            let _ = connections.changed().await;
+            continue;
+        }
+        // Send nothing while this cloud's state may be a restored backup. Signing notes has the same rule.
+        if !shared.is_vouched_for() || shared.is_outdated()? {
+            sleep(PAUSE).await;
+            continue;
+        }
+        let sent = parcel.as_ref().map(|parcel| parcel.upto);
+        let has = match shared.request(&to, Copies(parcel.take()), TIMEOUT).await {
+            Some(Ok(has)) => has,
+            refused => {
+                sleep(if refused.is_some() { pause.min(QUIET) } else { pause }).await;
+                pause = MAX_PAUSE.min(2 * pause);
+                continue;
+            }
+        };
+        pause = PAUSE;
+        // Otherwise a cloud that ignores parcels would have the same one packed again and again, at full speed.
+        if sent.is_some_and(|upto| upto != has.read[me]) {
+            sleep(PAUSE).await;
+        }
+        let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
+        leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
+        let pack = || {
+            shared.replica.read(|view| {
+                let queues = view.state.queues();
+                let has = if pages < queues.trimmed_pages() { has.only_of(me) } else { has };
+                queues.parcel(view.records, pages, &has, view.now)
+            })
+        };
+        let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
+        let may_wait = progress.observe(has.read[third]) && !has_news() && *urgent.borrow() <= pages;
+        let due = |now: Millis| if may_wait { Millis(now.0.saturating_sub(CATCH_UP_MS)) } else { now };
+        let is_behind =
+            || shared.replica.read(|view| view.state.queues().is_overdue(view.records, pages, due(view.now)));
+        let news = async {
+            while !has_news() && applied.changed().await.is_ok() {}
+            let _ = timeout(GATHER, urgent.wait_for(|page| *page > pages)).await;
+        };
+        // After an idle period, send no parcel but ask again first: the other cloud will already have most copies from
+        // the third.
+        if is_behind()? || timeout(QUIET, news).await.is_ok() {
+            // A parcel carries the remaining delays and TTLs, so downtime should be counted first.
+            upkeep::await_clocks(shared, leader, None).await?;
+            parcel = pack()?.map(Box::new);
+        }
+    }
+}
+
+/// Delivers a parcel, if there is one, and asks which copies the other cloud holds then.
+#[derive(Serialize, Deserialize)]
+pub struct Copies(pub Option<Box<Parcel>>);
+
+impl CloudRequest for Copies {
+    const TOPIC: &'static str = "queues/copies";
+    type Answer = Result<Has, Failed>;
+
+    /// An oversized parcel is ignored, and the answer shows that it was not read.
+    fn admit(&mut self) -> Result<(), Refused> {
+        self.0.take_if(|parcel| !parcel.admit());
+        Ok(())
+    }
+
+    /// A position counts only if it names a page of this cloud's journal.
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        admission::answer(answer, |_| Ok(()))
+    }
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        let leader = super::leading(shared)?;
+        // A parcel that was packed for another leadership may leave gaps.
+        if let Some(parcel) = self.0.filter(|parcel| parcel.session == leader.session) {
+            if !all_know(shared, QUEUES_SINCE).await {
+                return Err(ProposeError::NoLeader.into());
+            }
+            intake::store(shared, &leader, from, *parcel).await?;
+        }
+        Ok(shared.replica.read(|view| Ok(view.state.queues().has(leader.session)))?)
+    }
+
+    fn for_older(self) -> Option<Question> {
+        Some(Question::Copies(self.0))
+    }
+
+    fn older_answer(answer: Answer) -> Option<Self::Answer> {
+        if let Answer::Copies(has) = answer { Some(has) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_relay_waits_only_while_the_receiver_gets_parcels_from_their_source() {
+        let (mut progress, mut read) = (Progress::default(), Mark::default());
+        assert!(!progress.observe(read));
+        read.page += 1;
+        assert!(progress.observe(read));
+        sleep(QUIET / 2).await;
+        assert!(progress.observe(read));
+        sleep(QUIET / 2).await;
+        assert!(!progress.observe(read));
+    }
+}

@@ -1,0 +1,80 @@
+//! Stores another cloud's parcel, within the bounds that depend on this cloud's state.
+//!
+//! A parcel with an unknown or overfull queue is deferred while its sender is ahead in the register, so this cloud claims no copy
+//! that it lacks. After that, such copies can only come from a faulty cloud. They are dropped, and the sender's other queues go on.
+
+use super::serve::until;
+use super::upkeep::{PROBE_TIMEOUT, ReadClock};
+use super::{Failed, QueueLeader, expect_honest, refusal};
+use crate::federation::Shared;
+use std::time::Duration;
+use tercet_core::alerts::Severity;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::Step;
+use tercet_core::queues::admission::{Excess, MIN_COPIES_ROOM};
+use tercet_core::queues::copies::Parcel;
+use tercet_core::rejection::Code;
+use tercetd_raft::{ProposeError, View};
+use tokio::time::timeout;
+
+/// How long a parcel waits for its turn, and again for this cloud's register. Its sender then tries again.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+/// The free disk space that other clouds' messages and tombstones must leave. On a small disk, it is one part in `RESERVE_PARTS`.
+const RESERVE_BYTES: u64 = 1 << 30;
+const RESERVE_PARTS: u64 = 20;
+/// The alert about a cloud whose copies have been deferred or dropped for `ALERT_AFTER`.
+const ALERT: &str = "copies-refused";
+const ALERT_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) async fn store(
+    shared: &Shared,
+    leader: &QueueLeader,
+    from: &CloudId,
+    mut parcel: Parcel,
+) -> Result<(), Failed> {
+    let _turn = timeout(MAX_WAIT, leader.turn_of(shared, from).lock()).await.map_err(|_| ProposeError::Overloaded)?;
+    let fitted = fit(shared, from, &mut parcel).await;
+    let why = fitted.clone().unwrap_or_else(|deferred| Some(deferred.to_string()));
+    let message = why.map(|why| format!("this cloud does not store all copies of messages from {from}: {why}"));
+    shared.replica.local_alerts().while_leading().after(ALERT_AFTER).set(from.as_str(), ALERT, Severity::High, message);
+    fitted?;
+    expect_honest(shared, from)?;
+    leader.propose(shared, Step::Copy { from: from.clone(), parcel }).await.map(drop)
+}
+
+pub(super) fn clear_alert(shared: &Shared, cloud: &CloudId) {
+    shared.replica.local_alerts().clear(cloud.as_str(), ALERT);
+}
+
+/// Refuses to let another cloud fill the disk. No count can bound tombstones, because a correct cloud sends any number of them.
+pub(super) fn expect_free_disk(shared: &Shared) -> Result<(), Failed> {
+    if shared.replica.disk().is_some_and(|disk| disk.free < RESERVE_BYTES.min(disk.total / RESERVE_PARTS)) {
+        let detail = format!("the disk of the leader of cloud {} is nearly full; free space or enlarge it", shared.me);
+        return Err(refusal(Code::QueueFull, detail));
+    }
+    Ok(())
+}
+
+/// Removes the copies that exceed a bound, and says why if there are any. Fails if the parcel must be deferred.
+async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Option<String>, Failed> {
+    expect_free_disk(shared)?;
+    let excess = |view: &View<'_>, parcel: &Parcel| view.state.queues().excess(view.records, parcel, MIN_COPIES_ROOM);
+    let Some((name, _)) = shared.replica.read(|view| excess(&view, parcel))?.pop_first() else { return Ok(None) };
+    let deferred = || {
+        let detail =
+            format!("queue {name} is unknown or full, and {from} may be ahead in the register; see `tercet status`");
+        refusal(Code::UnknownQueue, detail)
+    };
+    let (_, theirs) = shared.request(from, ReadClock, PROBE_TIMEOUT).await.and_then(Result::ok).ok_or_else(deferred)?;
+    let caught_up = until(shared, |view| view.state.register().head().results.height >= theirs);
+    timeout(MAX_WAIT, caught_up).await.map_err(|_| deferred())??;
+    let first = shared.replica.read(|view| {
+        let mut excess = excess(&view, parcel)?;
+        view.state.queues().remove_excess(parcel, &excess);
+        Ok(excess.pop_first())
+    })?;
+    Ok(first.map(|(name, excess)| match excess {
+        Excess::Undeclared => format!("queue {name} was never declared, so a faulty cloud has invented it"),
+        Excess::Full => format!("queue {name} or the cluster is far above its capacity; purge it, or raise its limits"),
+    }))
+}

@@ -1,0 +1,250 @@
+//! Queue traffic between clouds. A client request becomes a [`ForwardedRequest`]: it goes to the leader of its cloud, and from there to
+//! the cloud that serves it (`serve.rs`). Leaders also batch Raft proposals (`leader.rs`), replicate messages (`copies.rs`), and compare
+//! clocks (`upkeep.rs`).
+
+mod admission;
+mod copies;
+pub(crate) mod homes;
+mod intake;
+mod leader;
+pub mod older;
+mod purge;
+pub mod quorum;
+mod serve;
+mod trim;
+mod upkeep;
+
+pub use copies::Copies;
+use leader::QueueLeader;
+pub(crate) use leader::{WhileLeading, lead};
+pub(crate) use purge::PurgeRedriven;
+pub use upkeep::ReadClock;
+pub(crate) use upkeep::ask_others;
+
+use crate::federation::admission::Refused;
+use crate::federation::frames::{Answer, Question};
+use crate::federation::queues::{Failed, ForwardedRequest, Found, MAX_POLL, Published, Served, Task, Waiting};
+use crate::federation::requests::CloudRequest;
+use crate::federation::{Federation, Shared, Stats, all_know};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::{QueueSpec, Request};
+use tercet_core::rejection::{Code, Rejection};
+use tercet_core::rules::{LOCAL_DEAD_LETTERS_SINCE, SALTED_BATCHES_SINCE};
+use tercetd_host::peer::Method;
+use tercetd_raft::ProposeError;
+use tercetd_raft::leader::ForLeader;
+
+/// The timeout of a request, on top of the time that it may wait.
+const LIMIT: Duration = Duration::from_secs(5);
+/// The same for a consumer's request. It waits for up to three syncs at the home, and a receive that is given up still leases its
+/// messages. So this is nearly as long as a client waits for one attempt.
+const CONSUMER_LIMIT: Duration = Duration::from_secs(8);
+
+fn refusal(code: Code, detail: impl Into<String>) -> Failed {
+    Rejection::Refused { code, detail: detail.into() }.into()
+}
+
+/// Refuses a salted batch with the code that an older node gives, so that a client has one refusal to handle.
+fn cannot_take_salt(cloud: &CloudId) -> Failed {
+    let detail = format!(
+        "a node of cloud {cloud} is too old for a batch signature with a salt; upgrade it, or publish each message alone"
+    );
+    refusal(Code::InvalidRequest, detail)
+}
+
+/// Refuses a task that a node of this cloud could not read, as the leader or in the Raft log.
+async fn expect_readable(shared: &Shared, task: &Task) -> Result<(), Failed> {
+    let is_readable = !task.is_salted() || all_know(shared, SALTED_BATCHES_SINCE).await;
+    is_readable.then_some(()).ok_or_else(|| cannot_take_salt(&shared.me))
+}
+
+impl Task {
+    fn request(&self) -> Option<&Request> {
+        if let Self::Do(request, _) = self { Some(request) } else { None }
+    }
+
+    fn is_salted(&self) -> bool {
+        matches!(self, Self::Do(Request::PublishSalted { .. }, _))
+    }
+
+    fn limit(&self) -> Duration {
+        match self {
+            Self::Do(request, _) if request.messages().is_some() => {
+                LIMIT + Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS)
+            }
+            Self::Do(_, waiting) => CONSUMER_LIMIT + waiting.poll.min(MAX_POLL),
+            _ => LIMIT,
+        }
+    }
+}
+
+/// A queue request that a follower forwards to its leader.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ToLeader(ForwardedRequest);
+
+impl ForLeader for ToLeader {
+    const METHOD: Method = Method::Queue;
+    type Answer = Result<Served, Failed>;
+    type Node = Shared;
+
+    async fn answer(self, shared: &Shared) -> Result<Self::Answer, ProposeError> {
+        Ok(run(shared, self.0).await)
+    }
+}
+
+impl Federation {
+    /// Serves a queue request. Any node may call it.
+    pub async fn run(&self, request: ForwardedRequest) -> Result<Served, Failed> {
+        expect_readable(&self.shared, &request.task).await?;
+        let limit = request.task.limit();
+        self.shared.replica.ask(ToLeader(request), &self.shared, limit).await?
+    }
+}
+
+impl Stats {
+    /// Queue requests that were not forwarded, by the code of their refusal.
+    pub fn forwards_refused(&self) -> [(Code, u64); 3] {
+        [
+            (Code::LoopDetected, &self.errands_looped),
+            (Code::NoHopsLeft, &self.errands_without_hops),
+            (Code::HomeUnreachable, &self.errands_without_way),
+        ]
+        .map(|(code, counter)| (code, counter.load(Ordering::Relaxed)))
+    }
+
+    /// The earlier name of [`Stats::forwards_refused`].
+    pub fn errands_refused(&self) -> [(Code, u64); 3] {
+        self.forwards_refused()
+    }
+}
+
+impl CloudRequest for ForwardedRequest {
+    const TOPIC: &'static str = "queues/request";
+    type Answer = Result<Served, Failed>;
+
+    fn admit(&mut self) -> Result<(), Refused> {
+        admission::request(self)
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        admission::answer(answer, admission::served)
+    }
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        if self.task.request().and_then(Request::messages).is_some() {
+            intake::expect_free_disk(shared)?;
+        }
+        run(shared, self).await.map_err(|failed| match failed {
+            // The client of another cloud cannot use this cloud's leader, so report the cloud as unreachable.
+            Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped) => {
+                refusal(Code::HomeUnreachable, format!("cloud {} has no leader at the moment; try again", shared.me))
+            }
+            other => other,
+        })
+    }
+
+    fn for_older(self) -> Option<Question> {
+        Some(Question::Errand(Box::new(self)))
+    }
+
+    fn older_answer(answer: Answer) -> Option<Self::Answer> {
+        if let Answer::Errand(served) = answer { Some(served) } else { None }
+    }
+}
+
+async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, Failed> {
+    let (leader, stats) = (leading(shared)?, shared.stats());
+    request.route.arrive(&shared.me).inspect_err(|_| Stats::add(&stats.errands_looped))?;
+    let (goal, home) = shared.replica.read(|view| {
+        let (queues, name) = (view.state.queues(), &request.queue);
+        Ok((
+            queues.goal(view.state, name, request.task.request()).cloned(),
+            queues.declaration(name).ok().map(|it| it.home.clone()),
+        ))
+    })?;
+    let goal = goal.map_err(|refused| match refused.code() {
+        Code::UnknownQueue if request.route.path.len() > 1 => {
+            refusal(Code::HomeUnreachable, format!("cloud {} does not know the queue yet; try again", shared.me))
+        }
+        _ => refused.into(),
+    })?;
+    // Any cloud can purge a queue with targets, but only the home is sure to have the latest messages. Under earlier rules, a purge
+    // there would delete this cloud's dead letters.
+    let purges_at_home = request.task.request() == Some(&Request::Purge { dead: false })
+        && shared.replica.read(|view| view.state.register().learnt_rules(view.records))? >= LOCAL_DEAD_LETTERS_SINCE;
+    let goal = home.clone().filter(|_| purges_at_home).unwrap_or(goal);
+    if goal == shared.me {
+        expect_readable(shared, &request.task).await?;
+        let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
+        return Ok(Served { path: request.route.path, found });
+    }
+    admission::expect_forwardable(&request.task)?;
+    let connected = honest_clouds(shared);
+    let next = request.route.leave(&goal, &connected).inspect_err(|refused| {
+        Stats::add(if refused.code() == Code::NoHopsLeft {
+            &stats.errands_without_hops
+        } else {
+            &stats.errands_without_way
+        });
+    })?;
+    if request.task.is_salted() && shared.rules_of(next, LIMIT).await.is_some_and(|rules| rules < SALTED_BATCHES_SINCE)
+    {
+        return Err(cannot_take_salt(next));
+    }
+    let (name, limit) = (request.queue.clone(), request.task.limit());
+    let published = quorum::published(shared, &request)?;
+    // Stop waiting for a home cloud that hangs once the queue has failed over to another.
+    let mut agreed = shared.replica.agreed();
+    let moved = async {
+        let now =
+            || shared.replica.read(|view| Ok(view.state.queues().declared().get(&name).map(|it| it.home.clone())));
+        while agreed.changed().await.is_ok() && now().is_ok_and(|now| now == home) {}
+    };
+    let answer = tokio::select! {
+        biased;
+        answer = shared.request(next, request, limit) => answer,
+        () = moved => None,
+    };
+    let mut served = answer.unwrap_or_else(|| {
+        Err(refusal(
+            Code::OutcomeUnknown,
+            format!("cloud {next} did not answer; it is safe to retry with the same ids"),
+        ))
+    })?;
+    match &mut served.found {
+        Found::Published { results, .. } => quorum::check_accepted(shared, &name, published, results).await?,
+        Found::Received { messages, .. } => quorum::keep_confirmed(shared, &name, messages).await?,
+        _ => {}
+    }
+    Ok(served)
+}
+
+/// Returns the leader's queue state, unless this cloud's state is outdated. A state restored from a backup would decide
+/// again, and maybe differently, whether a quorum came in time.
+fn leading(shared: &Shared) -> Result<Arc<QueueLeader>, Failed> {
+    if shared.is_outdated()? {
+        return Err(Rejection::EpochNotOpen.into());
+    }
+    Ok(shared.domains().queues.get().ok_or(ProposeError::NoLeader)?)
+}
+
+/// The connected clouds that are not convicted.
+fn honest_clouds(shared: &Shared) -> Vec<CloudId> {
+    shared.connected_clouds().into_iter().filter(|cloud| expect_honest(shared, cloud).is_ok()).collect()
+}
+
+/// Refuses a convicted cloud, which must not influence which messages count as delivered.
+fn expect_honest(shared: &Shared, cloud: &CloudId) -> Result<(), Failed> {
+    match shared.replica.read(|view| Ok(view.state.is_flagged(cloud)))? {
+        true => Err(refusal(
+            Code::HomeUnreachable,
+            format!("cloud {cloud} is convicted of Byzantine behaviour; use another cloud"),
+        )),
+        false => Ok(()),
+    }
+}

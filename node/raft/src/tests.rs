@@ -1,0 +1,15 @@
+//! Tests of one cloud's replicas, in memory under simulated time and on disk.
+
+mod damage;
+mod durability;
+#[path = "../../storage/src/damage/files.rs"]
+mod files;
+mod group;
+mod handover;
+mod members;
+mod purging;
+mod restarts;
+mod reverted;
+mod suite;
+
+use group::{Group, Place};

@@ -1,0 +1,129 @@
+//! Members whose disk was restored from an older copy.
+
+use super::Group;
+use super::group::{Place, memory, until};
+use crate::reverted::check_refusal;
+use crate::serve::{decode, encode};
+use crate::snapshot::{MemberAnswer, MemberRequest};
+use crate::types::{TypeConfig, log_id, vote};
+use openraft::raft::AppendEntriesRequest;
+use std::sync::Arc;
+use std::time::Duration;
+use tercetd_host::peer::{Handler, Method, PeerServer};
+use tercetd_storage::wal::MemoryLog;
+use tercetd_storage::{Engine, MemoryEngine, refs};
+
+type Disk = (MemoryLog, Arc<MemoryEngine>);
+
+fn disk_of(group: &mut Group, node: usize) -> &mut Disk {
+    match &mut group.place {
+        Place::Memory(disks) => &mut disks[node],
+        Place::Disk(..) => unreachable!("these groups live in memory"),
+    }
+}
+
+fn copy((log, engine): &Disk) -> Disk {
+    let copied = MemoryEngine::new();
+    copied.write(&refs(&engine.scan(&[], &[0xff; 9], usize::MAX).unwrap())).unwrap();
+    (log.copied(), Arc::new(copied))
+}
+
+/// Two of three members have an entry that was acknowledged, and one of the two gets a disk from before it. Returns the leader,
+/// the one with the older disk, which does not run yet, and the one that never had the entry, which does not either.
+async fn put_back() -> (Group, [usize; 3]) {
+    let mut group = Group::started(3, memory(3)).await;
+    group.put(0, "early").await;
+    let leader = group.leader().await;
+    let (older, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    group.until_known(older, "early").await;
+    group.kill(older).await;
+    let before = copy(disk_of(&mut group, older));
+    group.start(older).await;
+    group.until_known(older, "early").await;
+    group.kill(behind).await;
+    group.put(leader, "acknowledged").await;
+    group.until_known(older, "acknowledged").await;
+    group.kill(older).await;
+    *disk_of(&mut group, older) = before;
+    (group, [leader, older, behind])
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_an_older_disk_votes_only_when_it_has_caught_up() {
+    let (mut group, [leader, older, behind]) = put_back().await;
+    group.start(older).await;
+    assert!(!group.takes_part(older), "it could elect somebody without the entry");
+    group.start(behind).await;
+    until("it has caught up", || group.takes_part(older)).await;
+    assert!(group.knows(older, "acknowledged"));
+    group.kill(leader).await;
+    group.put(group.leader().await, "goes-on").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_nobody_warned_at_its_start_is_told_by_its_leader() {
+    let (mut group, [leader, older, behind]) = put_back().await;
+    let [a, b] = [leader, older].map(|node| group.members[node].clone());
+    group.network.cut(&a, &b);
+    group.start(older).await;
+    group.network.heal(&a, &b);
+    let replica = group.replica(older).clone();
+    let why = tokio::time::timeout(Duration::from_secs(60), replica.failed()).await.unwrap();
+    assert!(why.contains("older copy") && why.contains("Start it again"), "{why}");
+    drop(replica);
+    group.kill(older).await;
+    group.start(behind).await;
+    group.start(older).await;
+    until("it has caught up", || group.takes_part(older)).await;
+    assert!(group.knows(older, "acknowledged"));
+    assert!(group.replica(leader).leadership().borrow().is_leader, "its leader goes on");
+}
+
+/// A follower loses its disk. Returns the leader, that follower, which does not run, and a request that it would refuse.
+async fn lose_disk() -> (Group, [usize; 2], AppendEntriesRequest<TypeConfig>) {
+    let mut group = Group::started(3, memory(3)).await;
+    let leader = group.leader().await;
+    let wiped = (leader + 1) % 3;
+    group.put(leader, "acknowledged").await;
+    group.until_known(wiped, "acknowledged").await;
+    let state = group.replica(leader).inner.shared.store.log.state();
+    let (vote, prev_log_id) = (vote(state.vote.unwrap()), state.last.map(log_id));
+    let refused = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+    group.kill(wiped).await;
+    group.wipe(wiped);
+    (group, [leader, wiped], refused)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_caught_up_is_not_stopped_by_a_late_report_of_its_loss() {
+    let (mut group, [leader, wiped], refused) = lose_disk().await;
+    group.start(wiped).await;
+    until("it has caught up", || group.takes_part(wiped)).await;
+    group.put(leader, "later").await;
+    group.until_known(wiped, "later").await;
+
+    let shared = &group.replica(leader).inner.shared;
+    let handled = check_refusal(shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
+    assert!(handled.unwrap_err().to_string().contains("has caught up"), "Raft must not see the refusal");
+    assert!(group.takes_part(wiped));
+    group.kill((leader + 2) % 3).await;
+    group.put(leader, "needs-its-acknowledgement").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_of_an_older_version_is_told_of_its_loss_in_the_request_that_it_knows() {
+    let (group, [leader, wiped], refused) = lose_disk().await;
+    let older: Handler = Arc::new(|_, request| {
+        Box::pin(async move {
+            encode(match decode(&request)? {
+                MemberRequest::Rejoin => Ok(MemberAnswer::Working),
+                _ => Err("unknown request"),
+            })
+        })
+    });
+    let (env, methods) = (group.network.env(group.members[wiped].clone(), 0), vec![(Method::RaftSnapshot, older)]);
+    let _server = PeerServer::start(env, Arc::new(|_| true), methods, Arc::new(|_| Box::pin(async {})));
+    let shared = &group.replica(leader).inner.shared;
+    let handled = check_refusal(shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
+    assert!(handled.unwrap_err().to_string().contains("must be restarted"), "Raft must not see the refusal");
+}
