@@ -86,6 +86,10 @@ async fn answer(State(relay): State<Arc<Relay>>, request: Request) -> Response {
     let operation = lock(&relay.shared.liar).operation(head.method.as_str(), head.uri.path());
     relay.inspect(&operation, &body);
     let lie = if relay.is_liar { lock(&relay.shared.liar).choose(&operation) } else { Lie::None };
+    if lie == Lie::Planned && operation == LOGS {
+        // The node has no page while earlier lies keep the device from it. The step must be repeated until it has.
+        lock(&relay.shared.liar).current.insert(operation.clone());
+    }
     match lie {
         Lie::HangUp { is_passed_on: false } => return broken(),
         Lie::Redirect => {
