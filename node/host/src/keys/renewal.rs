@@ -114,6 +114,7 @@ fn date(time: WallMillis) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Plane;
     use super::*;
 
     #[test]
