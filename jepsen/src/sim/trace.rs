@@ -5,8 +5,13 @@ use crate::lock;
 use bytes::Bytes;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
+use tercet_core::wire::sha256;
 use tokio::time::Instant;
+
+/// The folder that gets every frame as a file. The fuzzer starts from them.
+static SAVED_FRAMES: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("JEPSEN_FRAMES").map(PathBuf::from));
 
 /// Clones share one trace.
 #[derive(Clone)]
@@ -35,6 +40,9 @@ impl Trace {
         let mut inner = self.lock();
         let at = inner.begun.elapsed();
         (at.as_nanos(), &lane.from, &lane.to, frame.as_ref()).hash(&mut inner.digest);
+        if let Some(folder) = &*SAVED_FRAMES {
+            std::fs::write(folder.join(sha256(frame).to_string()), frame).expect("JEPSEN_FRAMES names a folder");
+        }
         if inner.frames {
             inner.line(at, &format!("{} -> {}  {}", lane.from, lane.to, lane.describe(frame)));
         }

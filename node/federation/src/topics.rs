@@ -1,13 +1,12 @@
 //! Shows fault injection the types of all requests between clouds, so that it can alter them. The server never calls this code.
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use crate::federation::requests::CloudRequest;
 
 pub use crate::domains::visit_topics;
 
 pub trait TopicVisitor {
-    /// Called once for each topic, with the types of its request and its answer.
-    fn visit<R: Serialize + DeserializeOwned, A: Serialize + DeserializeOwned>(&mut self, topic: &'static str);
+    /// Called once for each topic.
+    fn visit<R: CloudRequest>(&mut self);
 }
 
 /// Defines `TOPICS` and `visit_topics` from one list, so that neither can lack a topic.
@@ -16,8 +15,7 @@ macro_rules! topics {
         pub(crate) const TOPICS: &[Topic] = &[$(topic::<$request>()),*];
 
         pub fn visit_topics(visitor: &mut impl $crate::topics::TopicVisitor) {
-            use $crate::federation::requests::CloudRequest;
-            $(visitor.visit::<$request, <$request as CloudRequest>::Answer>(<$request>::TOPIC);)*
+            $(visitor.visit::<$request>();)*
         }
     };
 }

@@ -27,7 +27,7 @@ const MAX_STATEMENTS: usize = 2 * MAX_ASKED_TAGS;
 pub(super) const MAX_STRAYS: usize = 64;
 
 /// A value from another cloud that has passed its checks. Only this module creates one.
-pub(crate) struct Admitted<T>(T);
+pub struct Admitted<T>(T);
 
 impl<T> Admitted<T> {
     pub fn into_inner(self) -> T {
@@ -52,7 +52,7 @@ impl From<Refused> for io::Error {
 }
 
 /// Decodes a message. `check` refuses it, or removes the parts that may not be used.
-pub(crate) fn decode<T: DeserializeOwned>(
+pub fn decode<T: DeserializeOwned>(
     bytes: &[u8],
     check: impl FnOnce(&mut T) -> Result<(), Refused>,
 ) -> Result<Admitted<T>, Refused> {
@@ -78,7 +78,7 @@ pub(super) fn frame<T: Message>(bytes: &Bytes) -> Result<Option<Admitted<Frame<T
 }
 
 /// The messages of one direction of a stream.
-pub(super) trait Message: DeserializeOwned + Send + 'static {
+pub trait Message: DeserializeOwned + Send + 'static {
     fn admit(&mut self) -> Result<(), Refused>;
 }
 

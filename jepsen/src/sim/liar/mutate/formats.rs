@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use tercet_core::codec;
 use tercetd::federation::frames::{Reply, Request};
+use tercetd::federation::requests::CloudRequest;
 use tercetd::topics::{TopicVisitor, visit_topics};
 
 /// The types that are no variant of a request or a reply, and no topic.
@@ -56,8 +57,8 @@ impl Topics {
 }
 
 impl TopicVisitor for Topics {
-    fn visit<R: Serialize + DeserializeOwned, A: Serialize + DeserializeOwned>(&mut self, topic: &'static str) {
-        self.0.insert(topic, (Format::of::<R>(), Format::of::<A>()));
+    fn visit<R: CloudRequest>(&mut self) {
+        self.0.insert(R::TOPIC, (Format::of::<R>(), Format::of::<R::Answer>()));
     }
 }
 
