@@ -2,6 +2,10 @@
 verify:
     bash .ci/run
 
+# The format, the lints and the fast tests.
+quick:
+    bash .ci/run quick
+
 # Rewrites what tests compare with: scenario outputs and published vectors. Read the diff.
 regenerate:
     UPDATE_GOLDENFILES=1 cargo test -p tercet-core --test core scenarios::
