@@ -1,7 +1,8 @@
 //! Agents and standbys: their reports are accurate, their credentials are their own, and mistakes show before a failover.
 
 use serde_json::Value;
-use std::io::Write;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet::agent::AgentKey;
@@ -176,7 +177,7 @@ fn a_running_agent_follows_a_replaced_ca_file_and_token_file() {
     let output = agent.output();
     let address = output.split_once("http://").and_then(|(_, rest)| rest.lines().next()).unwrap();
     let accepts = |token: &str| {
-        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        let mut stream = TcpStream::connect(address).unwrap();
         write!(stream, "GET /roles HTTP/1.0\r\nauthorization: Bearer {token}\r\n\r\n").unwrap();
         std::io::read_to_string(stream).unwrap().split(' ').nth(1) == Some("200")
     };
@@ -188,6 +189,37 @@ fn a_running_agent_follows_a_replaced_ca_file_and_token_file() {
     put("own.token", token.as_bytes());
     says("leads with fencing token");
     assert_eq!(["expired", token.trim()].map(accepts), [false, true]);
+}
+
+#[test]
+fn an_agent_closes_connections_without_the_token_to_make_room() {
+    let cluster = Cluster::small();
+    let (cli, config) = (cluster.cli(), cluster.scratch().join("ada.toml"));
+    cli.json(&["role", "create", "primary", "--lease", "10s"]);
+    cli.json(&["agent", "create", "ada"]);
+    std::fs::write(&config, "id = 'ada'\nlisten = '127.0.0.1:0'\n[[role]]\nname = 'primary'\n").unwrap();
+    let agent = cli.start(&["agent", "run", config.to_str().unwrap()]);
+    let address = eventually("the agent listens", LIMIT, || {
+        let output = agent.output();
+        output
+            .split_once("http://")
+            .and_then(|(_, rest)| Some(rest.split_once('\n')?.0.to_owned()))
+            .ok_or(output.clone())
+    });
+    let connect = || TcpStream::connect(&address).unwrap();
+    let status = |mut stream: &TcpStream, token: &str| {
+        let (request, mut answer) =
+            (format!("GET /roles HTTP/1.1\r\nauthorization: Bearer {token}\r\n\r\n"), [0; 4096]);
+        let size = stream.write_all(request.as_bytes()).and_then(|()| stream.read(&mut answer)).ok()?;
+        String::from_utf8_lossy(&answer[..size]).split(' ').nth(1)?.parse::<u16>().ok()
+    };
+    let token = std::fs::read_to_string(cluster.data_dir().join("admin.token")).unwrap();
+    let (token, known, refused) = (token.trim(), connect(), connect());
+    assert_eq!([status(&known, token), status(&refused, "guess")], [Some(200), Some(401)]);
+
+    let _idle = Vec::from_iter((0..256).map(|_| connect()));
+    assert_eq!(status(&connect(), token), Some(200));
+    assert_eq!([status(&known, token), status(&refused, "guess")], [Some(200), None]);
 }
 
 #[test]

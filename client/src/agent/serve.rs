@@ -6,12 +6,11 @@ use super::{Deployment, Shared, try_once};
 use crate::connection::error::Error;
 use crate::domains::leases::Views;
 use crate::lock;
+use crate::loopback::{self, Callers};
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::convert::Infallible;
@@ -19,7 +18,6 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 use subtle::ConstantTimeEq;
 use tercet_core::agents::Standing;
 use tercet_core::ids::LeaseId;
@@ -28,8 +26,6 @@ use tokio::sync::oneshot;
 
 /// The largest request body, in bytes.
 const MAX_BODY_BYTES: usize = 4 << 10;
-/// The pause after `accept` fails, for example because the process has run out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 struct Serving {
     shared: Arc<Shared>,
@@ -62,22 +58,13 @@ pub async fn bind(
     let fixed =
         Some(format!("Bearer {token}")).filter(|given| shared.client.transport().current_bearer() != given.as_str());
     let serving = Arc::new(Serving { shared, fixed });
+    let service = service_fn(move |request| {
+        let serving = serving.clone();
+        async move { Ok::<_, Infallible>(respond(serving.answer(request).await)) }
+    });
     Ok(async move {
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            };
-            let serving = serving.clone();
-            let answer = service_fn(move |request| {
-                let serving = serving.clone();
-                async move { Ok::<_, Infallible>(respond(serving.answer(request).await)) }
-            });
-            let connection =
-                http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), answer);
-            // Connection errors are ignored: the client may have disconnected.
-            tokio::spawn(async move { connection.await.ok() });
-        }
+        let accept = || async { Ok(listener.accept().await?.0) };
+        loopback::serve(accept, Callers::AllLocalUsers, service).await;
     })
 }
 
@@ -98,6 +85,7 @@ impl Serving {
             let detail = "send the context's token as Authorization: Bearer";
             return refuse(StatusCode::UNAUTHORIZED, "unauthenticated", detail);
         }
+        loopback::admit(request.extensions());
         let path = request.uri().path().to_owned();
         match (request.method(), path.strip_prefix("/leader/")) {
             (&Method::GET, Some(role)) => self.leader(role).await,
