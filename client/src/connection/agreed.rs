@@ -7,7 +7,7 @@ use crate::connection::error::{Error, Outcome};
 use crate::connection::one_cloud::{OneCloud, Reply, ReplyError, believed};
 use futures::future::{FutureExt, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use tercet_api::unverified::{self, Unverified};
 use tercet_core::genesis::Genesis;
@@ -132,21 +132,37 @@ impl Client {
     where
         F: Future<Output = Reply<T>>,
     {
-        let mut asked = FuturesUnordered::new();
+        let mut replies = Vec::new();
+        let take = |_, reply: Reply<T>| {
+            replies.push(reply);
+            self.is_quorum(replies.iter().flatten().map(Unverified::cloud)).then_some(grace)
+        };
+        self.gather_for(|cloud| read(self.only(&cloud)), take).await;
+        replies
+    }
+
+    /// Asks all clouds concurrently, and passes each answer to `take`. The first duration that `take` returns is the grace period
+    /// of the remaining clouds. Returns the clouds that have not answered within it.
+    #[doc(hidden)]
+    pub async fn gather_for<F: Future>(
+        &self,
+        ask: impl Fn(CloudId) -> F,
+        mut take: impl FnMut(CloudId, F::Output) -> Option<Duration>,
+    ) -> BTreeSet<CloudId> {
+        let (mut asked, mut late, mut until) = (FuturesUnordered::new(), BTreeSet::new(), None);
         for cloud in self.clouds() {
-            asked.push(read(self.only(&cloud.name)));
+            let (name, answer) = (cloud.name.clone(), ask(cloud.name.clone()));
+            late.insert(name.clone());
+            asked.push(async move { (name, answer.await) });
         }
-        let (mut replies, mut deadline) = (Vec::new(), None);
         loop {
-            let next = match deadline {
-                Some(deadline) => timeout_at(deadline, asked.next()).await.ok().flatten(),
+            let next = match until {
+                Some(until) => timeout_at(until, asked.next()).await.ok().flatten(),
                 None => asked.next().await,
             };
-            let Some(reply) = next else { return replies };
-            replies.push(reply);
-            if self.is_quorum(replies.iter().flatten().map(Unverified::cloud)) {
-                deadline.get_or_insert(Instant::now() + grace);
-            }
+            let Some((cloud, answer)) = next else { return late };
+            late.remove(&cloud);
+            until = until.or(take(cloud, answer).map(|grace| Instant::now() + grace));
         }
     }
 

@@ -4,15 +4,13 @@
 use super::LeaseView;
 use crate::connection::client::Client;
 use crate::connection::error::{Error, OperationError};
-use crate::connection::one_cloud::{OneCloud, ReplyError};
-use futures::stream::{FuturesUnordered, StreamExt};
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Scope, Spec};
 use tercet_core::quote::Command;
 use tercet_core::rejection::Code;
-use tokio::time::{Instant, timeout_at};
 
 /// The extra wait for the remaining clouds once enough have answered.
 const GRACE: Duration = Duration::from_millis(300);
@@ -95,27 +93,27 @@ impl Views {
     ) -> Result<Self, Error> {
         let (patience, clouds, mut this) = (client.patience(), client.clouds().len(), Self::default());
         let mut errors = Vec::new();
-        let answers = client.gather_for(
-            |cloud| async move { client.only(&cloud).lease(tenant, lease, None, patience).await },
-            |cloud, answer| {
-                match answer {
-                    Ok(view) => this.views.push(view.believe("a view names its cloud, and `Views` counts the clouds")),
-                    Err(error) => {
-                        let refusal = error.clone().believe("it counts as that cloud's view, like any other answer");
-                        if refusal.code() == Some(Code::UnknownLease.as_str()) {
-                            this.unaware.insert(cloud.clone());
-                        }
-                        this.silent.insert(cloud, error.clone().into());
-                        errors.push(error);
+        let ask = |cloud| async move { client.only(&cloud).lease(tenant, lease, None, patience).await };
+        let mut take = |cloud: CloudId, answer: Reply<LeaseView>| {
+            match answer {
+                Ok(view) => this.views.push(view.believe("a view names its cloud, and `Views` counts the clouds")),
+                Err(error) => {
+                    let refusal = error.clone().believe("it counts as that cloud's view, like any other answer");
+                    if refusal.code() == Some(Code::UnknownLease.as_str()) {
+                        this.unaware.insert(cloud.clone());
                     }
+                    this.silent.insert(cloud, error.clone().into());
+                    errors.push(error);
                 }
-                if this.has_enough(clouds, |_| true) {
-                    return Some(grace(&this));
-                }
-                client.refusal_among(&errors).map(|_| DISPUTE_GRACE)
-            },
-        );
-        answers.await;
+            }
+            if this.has_enough(clouds, |_| true) {
+                return Some(grace(&this));
+            }
+            client.refusal_among(&errors).map(|_| DISPUTE_GRACE)
+        };
+        for cloud in client.gather_for(ask, &mut take).await {
+            take(cloud, Err(too_late().into()));
+        }
         // A role of scope `cloud` may exist only in that cloud.
         let is_own = |view: &LeaseView| !this.unaware.is_empty() && view.scope == Scope::Cloud(view.cloud.clone());
         if let Some(refusal) = client.refusal_among(&errors).filter(|_| !this.views.iter().any(is_own)) {
@@ -305,34 +303,8 @@ impl Client {
     ) where
         F: Future<Output = Result<T, Error>>,
     {
-        self.gather_for(ask, |cloud, answer| take(cloud, answer).then_some(GRACE)).await;
-    }
-
-    /// Like [`Client::gather`], but `take` returns the grace period.
-    async fn gather_for<T, E: From<Error>, F>(
-        &self,
-        ask: impl Fn(CloudId) -> F,
-        mut take: impl FnMut(CloudId, Result<T, E>) -> Option<Duration>,
-    ) where
-        F: Future<Output = Result<T, E>>,
-    {
-        let (mut asked, mut left, mut until) = (FuturesUnordered::new(), BTreeSet::new(), None);
-        for cloud in self.clouds() {
-            let (name, answer) = (cloud.name.clone(), ask(cloud.name.clone()));
-            left.insert(name.clone());
-            asked.push(async move { (name, answer.await) });
-        }
-        loop {
-            let answer = match until {
-                None => asked.next().await,
-                Some(until) => timeout_at(until, asked.next()).await.unwrap_or(None),
-            };
-            let Some((cloud, answer)) = answer else { break };
-            left.remove(&cloud);
-            until = until.or(take(cloud, answer).map(|grace| Instant::now() + grace));
-        }
-        for cloud in left {
-            take(cloud, Err(Error::NoQuorum("no answer soon after the others".into()).into()));
+        for cloud in self.gather_for(ask, |cloud, answer| take(cloud, answer).then_some(GRACE)).await {
+            take(cloud, Err(too_late()));
         }
     }
 
@@ -368,6 +340,10 @@ fn confirmed_scope<'a>(clouds: usize, answers: &[(&CloudId, Option<Ballot<'a>>)]
     let mut scopes = answers.iter().filter_map(|(_, it)| Some((*it)?.0)).filter(|scope| support(scope) > clouds / 2);
     let first = scopes.next()?;
     scopes.all(|scope| scope == first).then_some(first)
+}
+
+fn too_late() -> Error {
+    Error::NoQuorum("no answer soon after the others".into())
 }
 
 fn ballot(view: &LeaseView) -> Ballot<'_> {

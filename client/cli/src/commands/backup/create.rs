@@ -7,7 +7,6 @@ use crate::declared::AccountArgs;
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::session::Globals;
 use clap::Args;
-use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -29,7 +28,7 @@ use tercet_core::quote::abridge;
 use tercet_core::register::RULES;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// The file name prefix of a backup that is still being written.
 const DRAFT_PREFIX: &str = ".tercet-unfinished-backup-";
@@ -145,40 +144,34 @@ impl Job<'_> {
         let name = file.file_name().filter(|_| self.globals.cloud.is_none() && !is_stdout(file));
         let name = name.ok_or_else(|| Failure::usage("--every-cloud needs the name of a file, and no --cloud"))?;
         let path = |cloud: &CloudId| file.with_file_name(cloud.as_str()).join(name);
-        let mut running = FuturesUnordered::new();
         for cloud in self.client.clouds().iter().map(|cloud| &cloud.name) {
             let folder = file.with_file_name(cloud.as_str());
             std::fs::create_dir_all(&folder).map_err(|error| Failure::usage(unwritable(&folder, &error).message))?;
-            running.push(async move { (cloud, self.take(&self.client.only(cloud), &path(cloud)).await) });
         }
-        let (begun, mut deadline) = (Instant::now(), None);
-        let (mut taken, mut failed) = (BTreeMap::<&CloudId, Taken>::new(), BTreeMap::new());
-        while let Some((cloud, result)) = match deadline {
-            Some(deadline) => timeout_at(deadline, running.next()).await.ok().flatten(),
-            None => running.next().await,
-        } {
+        let (begun, mut taken, mut failed) = (Instant::now(), BTreeMap::<CloudId, Taken>::new(), BTreeMap::new());
+        let ask = |cloud| async move { self.take(&self.client.only(&cloud), &path(&cloud)).await };
+        let note = |cloud: CloudId, result| {
             match result {
                 Ok(backup) => drop(taken.insert(cloud, backup)),
                 Err((failure, _)) => drop(failed.insert(cloud, failure)),
             }
-            if self.client.is_quorum(taken.keys().copied()) {
-                deadline = deadline.or(Some(begun + begun.elapsed() * MAX_FACTOR + EXTRA_TIME));
-            }
-        }
+            self.client.is_quorum(taken.keys()).then(|| begun.elapsed() * (MAX_FACTOR - 1) + EXTRA_TIME)
+        };
+        self.client.gather_for(ask, note).await;
         // Night after night, oversized backups of one cloud would fill the disk.
-        let mut sizes = Vec::from_iter(taken.iter().map(|(cloud, backup)| (backup.bytes, *cloud)));
+        let mut sizes = Vec::from_iter(taken.iter().map(|(cloud, backup)| (backup.bytes, cloud.clone())));
         sizes.sort();
-        if let [_, (second, _), (largest, cloud)] = sizes[..]
+        if let [_, (second, _), (largest, ref cloud)] = sizes[..]
             && largest > second * u64::from(MAX_FACTOR) + EXTRA_BYTES
         {
             std::fs::remove_file(path(cloud)).map_err(|error| unwritable(&path(cloud), &error))?;
             taken.remove(cloud);
-            failed.insert(cloud, Failure::new(REFUSED, "it was far larger than the others, and was removed"));
+            failed.insert(cloud.clone(), Failure::new(REFUSED, "it was far larger than the others, and was removed"));
         }
         let missing = self.client.clouds().iter().map(|cloud| &cloud.name).filter(|cloud| !taken.contains_key(cloud));
         let why = |cloud| failed.get(cloud).map_or("it took far longer than the others", |it: &Failure| &it.message);
         let missing = Vec::from_iter(missing.map(|cloud| format!("no backup of {cloud}: {}", why(cloud)))).join("\n");
-        let is_enough = self.client.is_quorum(taken.keys().copied());
+        let is_enough = self.client.is_quorum(taken.keys());
         let (json, text): (Vec<_>, Vec<_>) =
             taken.into_values().filter_map(|it| it.described).map(|it| (it.json, it.text)).unzip();
         if !text.is_empty() {
@@ -186,7 +179,7 @@ impl Job<'_> {
         }
         if !is_enough {
             // The way in which a quorum fails counts, whatever the third cloud does.
-            let with = |code: u8| failed.iter().filter(move |(_, it)| it.code == code).map(|(cloud, _)| *cloud);
+            let with = |code: u8| failed.iter().filter(move |(_, it)| it.code == code).map(|(cloud, _)| cloud);
             let codes = failed.values().map(|failure| failure.code);
             let code = codes.max_by_key(|code| (self.client.is_quorum(with(*code)), *code)).unwrap_or(OTHER);
             return Err(Failure::new(code, format!("fewer than two clouds were backed up\n{missing}")));

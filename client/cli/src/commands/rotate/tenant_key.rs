@@ -11,7 +11,6 @@ use crate::everywhere::{self, Told};
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
-use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -29,7 +28,7 @@ use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::quote::Command;
 use tercet_core::signature::PublicKey;
 use tercet_core::tenants::{Confirm, MAX_KEYS};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the last cloud may take to finish its PENDING events, once a quorum has.
@@ -185,16 +184,16 @@ impl Rotation<'_> {
     /// key unless a quorum has voted for it. Later events have the new key. One cloud alone only causes a warning.
     async fn wait_for_pending(&self) -> Result<(), Failure> {
         let Cluster { globals, client, .. } = &self.cluster;
-        let clouds = Vec::from_iter(client.clouds().iter().map(|cloud| &cloud.name));
-        let mut waits = FuturesUnordered::from_iter(clouds.iter().map(|cloud| self.until_final(client.only(cloud))));
-        let (mut deadline, mut done) = (Instant::now() + globals.timeout.unwrap_or(DEFAULT_TIMEOUT), Vec::new());
-        while let Ok(Some(reply)) = timeout_at(deadline, waits.next()).await {
-            done.extend(reply.ok().map(|answer| answer.cloud().clone()));
-            if client.is_quorum(&done) {
-                deadline = deadline.min(Instant::now() + LAST_CLOUD);
-            }
-        }
-        let Some(cloud) = clouds.into_iter().find(|cloud| !done.contains(cloud)) else { return Ok(()) };
+        let mut done = Vec::new();
+        let take = |cloud, reply: Reply<()>| {
+            done.extend(reply.is_ok().then_some(cloud));
+            client.is_quorum(&done).then_some(LAST_CLOUD)
+        };
+        let waits = client.gather_for(|cloud| self.until_final(client.only(&cloud)), take);
+        let _ = timeout(globals.timeout.unwrap_or(DEFAULT_TIMEOUT), waits).await;
+        let Some(cloud) = client.clouds().iter().map(|it| &it.name).find(|it| !done.contains(it)) else {
+            return Ok(());
+        };
         let list = Command::new("tercet event list --level pending").option("--cloud", cloud);
         let list = globals.suggest(&self.command.tenant, list);
         if !client.is_quorum(&done) {
