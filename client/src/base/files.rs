@@ -3,8 +3,8 @@
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::path::Path;
+use tempfile::{Builder, TempPath};
 
 /// The read permissions of a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
         return OpenOptions::new().write(true).open(path)?.write_all(bytes);
     }
     let kept = old.as_ref().filter(|_| readers == Readers::Anybody).map(fs::Metadata::permissions);
-    let placed = Fresh::write(path, bytes, readers, kept).and_then(|fresh| fresh.rename(path));
-    match placed {
+    let placed = write_beside(path, bytes, readers, kept).and_then(|fresh| Ok(fresh.persist(path)?));
+    match placed.inspect(|()| sync_folder(path)) {
         // Overwrite in place if the folder is not writable, or the file is a mount point.
         Err(error) if old.is_some() && is_about_the_folder(&error) => {
             let mut file = OpenOptions::new().write(true).truncate(true).open(path)?;
@@ -38,9 +38,7 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
 
 /// Atomically creates a file. Fails if the file exists, and leaves it unchanged.
 pub fn create(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
-    let fresh = Fresh::write(path, bytes, readers, None)?;
-    // Unlike a rename, a hard link never replaces an existing file.
-    fs::hard_link(&fresh.0, path)?;
+    write_beside(path, bytes, readers, None)?.persist_noclobber(path)?;
     sync_folder(path);
     Ok(())
 }
@@ -49,43 +47,23 @@ fn is_about_the_folder(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy)
 }
 
-/// A fully written temporary file. Dropping it removes the temporary name.
-struct Fresh(PathBuf);
-
-impl Fresh {
-    fn write(path: &Path, bytes: &[u8], readers: Readers, kept: Option<Permissions>) -> io::Result<Self> {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        let name = format!(".tercet-{}-{}.new", std::process::id(), COUNT.fetch_add(1, Relaxed));
-        let fresh = Self(folder(path).join(name));
-        // An earlier process with the same PID may have left a file of this name.
-        let _ = fs::remove_file(&fresh.0);
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        if readers == Readers::Owner {
-            std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        }
-        let mut file = options.open(&fresh.0)?;
-        file.write_all(bytes)?;
-        if let Some(permissions) = kept {
-            file.set_permissions(permissions)?;
-        }
-        file.sync_all()?;
-        Ok(fresh)
+/// Writes and syncs a temporary file in the folder of `path`. Dropping the result removes it.
+fn write_beside(path: &Path, bytes: &[u8], readers: Readers, kept: Option<Permissions>) -> io::Result<TempPath> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    if readers == Readers::Owner {
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     }
-
-    fn rename(self, path: &Path) -> io::Result<()> {
-        fs::rename(&self.0, path)?;
-        sync_folder(path);
-        Ok(())
+    // Unlike `tempfile_in`, this keeps the temporary name out of errors.
+    let fresh = Builder::new().prefix(".tercet-").suffix(".new").make_in(folder(path), |name| options.open(name))?;
+    let (mut file, fresh) = fresh.into_parts();
+    file.write_all(bytes)?;
+    if let Some(permissions) = kept {
+        file.set_permissions(permissions)?;
     }
-}
-
-impl Drop for Fresh {
-    fn drop(&mut self) {
-        // After a rename, the temporary name no longer exists.
-        let _ = fs::remove_file(&self.0);
-    }
+    file.sync_all()?;
+    Ok(fresh)
 }
 
 fn folder(path: &Path) -> &Path {
