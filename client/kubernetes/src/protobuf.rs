@@ -2,6 +2,7 @@
 //! are those of `generated.proto` in k8s.io/api and k8s.io/apimachinery. Answers are JSON, which these clients accept too.
 
 use crate::lease::Lease;
+use tercet_core::codec::take_number;
 
 const MAGIC: &[u8] = b"k8s\0";
 
@@ -33,12 +34,12 @@ impl<'a> Message<'a> {
     fn parse(mut rest: &'a [u8]) -> Option<Self> {
         let mut fields = Vec::new();
         while !rest.is_empty() {
-            let tag = varint(&mut rest)?;
+            let tag = take_number(&mut rest)?;
             let value = match tag & 7 {
-                0 => Value::Varint(varint(&mut rest)?),
+                0 => Value::Varint(take_number(&mut rest)?),
                 1 => rest.split_off(..8).map(|_| Value::Fixed)?,
                 2 => {
-                    let length = usize::try_from(varint(&mut rest)?).ok()?;
+                    let length = usize::try_from(take_number(&mut rest)?).ok()?;
                     Value::Bytes(rest.split_off(..length)?)
                 }
                 5 => rest.split_off(..4).map(|_| Value::Fixed)?,
@@ -70,16 +71,4 @@ impl<'a> Message<'a> {
     fn message(&self, number: u64) -> Option<Self> {
         Self::parse(self.bytes(number)?)
     }
-}
-
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }
