@@ -5,6 +5,7 @@ use crate::figures::{self, percent, points, units};
 use crate::monte_carlo::Range;
 use crate::report::text;
 use crate::sensitivity::Driver;
+use maud::{Markup, PreEscaped, html};
 use tercet_core::billing::economics::MARGIN_FLOOR_PPM;
 
 const WIDTH: f64 = 880.0;
@@ -27,7 +28,7 @@ struct Chart {
 }
 
 /// Each bar is the revenue, divided into profit, penalty and cost. A loss extends it to the left of zero.
-pub(crate) fn steps(steps: &[Step]) -> String {
+pub(crate) fn steps(steps: &[Step]) -> Markup {
     let margins: Vec<f64> = steps.iter().map(|step| step.outcome.margin_ppm().unwrap_or(0) as f64 / 1e4).collect();
     let mut chart = Chart::new(margins.iter().copied().fold(0.0, f64::min), 100.0, TOP + 48.0 * steps.len() as f64);
     chart.grid(" %");
@@ -47,7 +48,7 @@ pub(crate) fn steps(steps: &[Step]) -> String {
 }
 
 /// A line from each customer's baseline margin to its margin under the scenario. Margins below -100 % are drawn at -100 %.
-pub(crate) fn customers(rows: &[CustomerRow]) -> String {
+pub(crate) fn customers(rows: &[CustomerRow]) -> Markup {
     let share = |ppm: i64| (ppm as f64 / 1e4).max(-100.0);
     let margins = |row: &CustomerRow| row.figures.baseline.margin_ppm().zip(row.figures.scenario.margin_ppm());
     let low = rows.iter().filter_map(margins).map(|(before, after)| share(before.min(after))).fold(0.0, f64::min);
@@ -73,7 +74,7 @@ pub(crate) fn customers(rows: &[CustomerRow]) -> String {
 }
 
 /// A tornado chart.
-pub(crate) fn drivers(drivers: &[Driver]) -> String {
+pub(crate) fn drivers(drivers: &[Driver]) -> Markup {
     let reach = drivers.iter().map(Driver::largest_ppm).max().unwrap_or(1) as f64 / 1e4 * 1.2;
     let mut chart = Chart::new(-reach, reach, TOP + 32.0 * drivers.len() as f64);
     chart.right = WIDTH - 20.0;
@@ -93,7 +94,7 @@ pub(crate) fn drivers(drivers: &[Driver]) -> String {
     chart.finish("The change in the total margin if one input falls or rises by 10 %")
 }
 
-pub(crate) fn range(range: &Range) -> String {
+pub(crate) fn range(range: &Range) -> Markup {
     let share = |ppm: i64| ppm as f64 / 1e4;
     let low = range.histogram.first().map_or(FLOOR, |bin| share(bin.from_ppm)).min(FLOOR);
     let high = range.histogram.last().map_or(FLOOR, |bin| share(bin.to_ppm)).max(FLOOR);
@@ -168,14 +169,12 @@ impl Chart {
     }
 
     fn text(&mut self, class: &str, x: f64, y: f64, words: &str) {
-        self.shapes += &format!(r#"<text class="{class}" x="{x:.1}" y="{y:.1}">{}</text>"#, text(words));
+        let [x, y] = [x, y].map(|it| format!("{it:.1}"));
+        self.shapes += &html! { text class=(class) x=(x) y=(y) { (text(words)) } }.into_string();
     }
 
-    fn finish(self, description: &str) -> String {
-        let (height, label) = (self.bottom + 26.0, text(description));
-        format!(
-            r#"<div class="wide"><svg viewBox="0 0 {WIDTH} {height}" role="img" aria-label="{label}">{}</svg></div>"#,
-            self.shapes
-        )
+    fn finish(self, description: &str) -> Markup {
+        let frame = format!("0 0 {WIDTH} {}", self.bottom + 26.0);
+        html! { div.wide { svg viewBox=(frame) role="img" aria-label=(text(description)) { (PreEscaped(self.shapes)) } } }
     }
 }
