@@ -1,9 +1,10 @@
-"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads, except for the lies `ids-taken` and `tags-swapped`.
+"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads, except for the lies in `WRITING`.
 
 A lie of two lines, a regular expression and its replacement, applies to each request's path and each answer's body."""
 import hashlib, http.client, http.server, json, pathlib, re, ssl, sys, urllib.parse
 
 data, node, url = pathlib.Path(sys.argv[1]), sys.argv[2], urllib.parse.urlsplit(sys.argv[3])
+WRITING = ["ids-taken", "tags-swapped", "events-dropped"]
 
 
 def flipped(text):
@@ -52,6 +53,13 @@ def forged_backup(stream, lie):
     return framed(*frames[:-1], frames[-1].replace(b'"aws"', b'"gcp"'))
 
 
+def false_result(event, lie):
+    if lie == "ids-taken":
+        return {"error": {"code": "id_reuse", "status": 409, "detail": "forged"}}
+    hashes = dict.fromkeys(["contentHash", "hash", "tag"], "0" * 64)
+    return {"ok": {"tenant": "default", "source": "", "id": event["id"], "new": True, "originCloud": "aws", "level": "FINAL"} | hashes}
+
+
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self, request=None):
         real = http.client.HTTPSConnection(url.netloc, context=ssl.create_default_context(cafile=data / "ca/client.pem"))
@@ -59,27 +67,30 @@ class Handler(http.server.BaseHTTPRequestHandler):
         pattern, _, replacement = lie.encode().partition(b"\n")
         replaced = lambda text: re.sub(pattern, replacement, text) if replacement else text
         headers = {name: self.headers[name] for name in ["Authorization", "Content-Type"] if name in self.headers}
-        real.request(self.command, replaced(self.path.encode()).decode(), request, headers)
+        # In place of a dropped event's certificate, it shows the valid one of another event.
+        path = self.path.replace("/events/dropped/", "/events/five/") if lie == "events-dropped" else self.path
+        real.request(self.command, replaced(path.encode()).decode(), request, headers)
         answer = real.getresponse()
         body, media_type = replaced(answer.read()), answer.headers["Content-Type"]
         if lie.startswith("backup-") and "/backups/stream" in self.path and answer.status == 200:
             body = forged_backup(body, lie)
         if lie == "tags-swapped":
             body = re.sub(rb'("erasedTags":\[)("\w+"),("\w+")', rb"\1\3,\2", body)
+        if lie == "events-dropped":
+            body = body.replace(b'"maxDeliveries":20', b'"maxDeliveries":1').replace(b'"payload":"pay 5"', b'"payload":"pay 9"')
         if media_type == "application/json":
             body = json.dumps(tamper(json.loads(body), lie)).encode()
         self.reply(answer.status, media_type, body)
 
     def do_POST(self):
         lie = (data / "lie").read_text()
-        if lie not in ["ids-taken", "tags-swapped"]:
+        if lie not in WRITING:
             return self.send_error(501)
         request = self.rfile.read(int(self.headers["Content-Length"] or 0))
-        if lie != "ids-taken" or "/events/batch" not in self.path:
+        if lie == "tags-swapped" or "/events/batch" not in self.path:
             return self.do_GET(request)
-        events = json.loads(request)["events"]
-        refusal = {"error": {"code": "id_reuse", "status": 409, "detail": "forged"}}
-        self.reply(200, "application/json", json.dumps({"results": [refusal] * len(events)}).encode())
+        results = [false_result(event, lie) for event in json.loads(request)["events"]]
+        self.reply(200, "application/json", json.dumps({"results": results}).encode())
 
     def reply(self, status, media_type, body):
         self.send_response(status)

@@ -13,9 +13,9 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tercet_tests::process::Process;
+use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
 use tercet_tests::{Cli, Cluster, eventually};
 
@@ -403,20 +403,10 @@ fn an_answer_that_the_trusted_keys_do_not_prove_is_no_success(cluster: &Cluster)
 }
 
 fn a_lying_cloud_gets_nothing_past_the_proxy(cluster: &Cluster) {
-    if tercet_needs::Need::Python.lacks("python3") {
-        return;
-    }
-    let (data, real) = (cluster.data_dir(), cluster.url("aws-1"));
-    let mut python = Command::new("python3");
-    python.args(["-c", include_str!("lying_cloud.py")]).arg(&data).args(["aws-1", &real]);
-    let liar = Process::start(python);
-    let url = eventually("the stand-in listens", LIMIT, || {
-        liar.output().lines().find_map(|line| Some(line.strip_prefix("listening on ")?.to_owned())).ok_or(liar.output())
-    });
-    let context = std::fs::read_to_string(data.join("context.toml")).unwrap().replace(&real, &url);
-    std::fs::write(data.join("lying.toml"), context).unwrap();
-    let cli = Cli::with_context(data.join("lying.toml"));
-    let proxy = Sidecar::on(&cli, &cluster.scratch().join("deceived.sock"), &["--cloud", "aws"]);
+    let Some(liar) = StandIn::start(cluster, "aws-1") else { return };
+    // It drops events and calls them FINAL, and changes objects and messages.
+    liar.tell("events-dropped");
+    let proxy = Sidecar::on(&liar.cli, &cluster.scratch().join("deceived.sock"), &["--cloud", "aws"]);
 
     let path = "objects/queue/default/jobs";
     assert_eq!(proxy.get(&format!("{path}?verify=false")).ok("no")["spec"]["maxDeliveries"], 1, "it does lie");

@@ -1,6 +1,7 @@
 //! Named sessions, and the quorum read of a role.
 
 use super::*;
+use std::process::Command;
 use tercet_tests::programs;
 
 const ROLE: &str = "tenants/default/roles/db";
