@@ -1,12 +1,15 @@
-//! The sequential specification of a value. Stateright's linearizability tester checks each value's history against it.
+//! The sequential specification of a value. [`wgl`] checks each value's history against it.
 
 use super::NAME;
 use crate::history::run::Run;
 use crate::verdict::Verdict;
+use crate::wgl::{self, Linearizable, Model, Operation};
 use serde::{Deserialize, Serialize};
-use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long all values of a history may take together.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -44,24 +47,7 @@ pub enum Outcome {
     Failed,
 }
 
-/// `invoked` and `returned` are positions among the notes.
-#[derive(Debug)]
-struct Operation<'a> {
-    client: u64,
-    invoked: usize,
-    returned: usize,
-    time_ms: u64,
-    request: &'a Request,
-    outcome: &'a Outcome,
-}
-
-impl Operation<'_> {
-    fn is_unknown(&self) -> bool {
-        matches!(self.outcome, Outcome::Unknown { .. })
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct Value {
     /// Counts deletions too.
     versions: u64,
@@ -86,69 +72,27 @@ impl Value {
     }
 }
 
-/// A state of the tester's search.
-#[derive(Clone)]
-struct Search<'a> {
-    operations: &'a [Operation<'a>],
-    is_applied: Vec<bool>,
-    value: Value,
-    /// The tester has no cache, and would take exponential time. Refusing a repeated state cannot make it accept a bad history.
-    visited: &'a RefCell<BTreeSet<(Vec<bool>, Value)>>,
-}
+struct Specification;
 
-impl SequentialSpec for Search<'_> {
-    /// An index into `operations`.
-    type Op = usize;
-    type Ret = Outcome;
+impl Model for Specification {
+    /// The first part names the client and the time, for the explanation of a failure.
+    type Operation = (String, Request, Outcome);
+    type State = Value;
 
-    fn invoke(&mut self, index: &usize) -> Outcome {
-        self.is_applied[*index] = true;
-        self.value.apply(self.operations[*index].request)
+    fn initial(&self) -> Value {
+        Value::default()
     }
 
-    fn is_valid_step(&mut self, index: &usize, outcome: &Outcome) -> bool {
-        let (before, expected) = (self.value.versions, self.invoke(index));
+    fn step(&self, before: &Value, (_, request, outcome): &Self::Operation) -> Option<Value> {
+        let mut after = before.clone();
+        let expected = after.apply(request);
         let is_valid = match outcome {
-            // A write that never took effect is ordered after all operations with a known outcome.
-            Outcome::Unknown { replaces } => {
-                *replaces == before || first_left(self.operations, &self.is_applied).is_none()
-            }
+            // A write that changes nothing is the same as one that never takes effect, which the search tries anyway.
+            Outcome::Unknown { replaces } => *replaces == before.versions && after != *before,
             known => *known == expected,
         };
-        is_valid && self.visited.borrow_mut().insert((self.is_applied.clone(), self.value.clone()))
+        is_valid.then_some(after)
     }
-}
-
-/// The first operation with a known outcome that is not applied.
-fn first_left(operations: &[Operation<'_>], is_applied: &[bool]) -> Option<usize> {
-    operations.iter().zip(is_applied).position(|(operation, is_applied)| !is_applied && !operation.is_unknown())
-}
-
-/// Checks one value's operations. The error names the first one that no order explains.
-fn linearize(operations: &[Operation<'_>]) -> Result<(), String> {
-    let mut events = Vec::new();
-    for (index, operation) in operations.iter().enumerate() {
-        // A write with an unknown outcome runs on a thread of its own, until the end of the history.
-        let thread = (operation.is_unknown().then_some(index), operation.client);
-        let returned = if operation.is_unknown() { usize::MAX } else { operation.returned };
-        events.extend([(operation.invoked, index, thread), (returned, index, thread)]);
-    }
-    events.sort_unstable();
-    let (visited, is_applied) = (&RefCell::default(), vec![false; operations.len()]);
-    let mut tester = LinearizabilityTester::new(Search { operations, is_applied, value: Value::default(), visited });
-    for (position, index, thread) in events {
-        if position == operations[index].invoked {
-            tester.on_invoke(thread, index)?;
-        } else {
-            tester.on_return(thread, operations[index].outcome.clone())?;
-        }
-    }
-    if tester.is_consistent() {
-        return Ok(());
-    }
-    let furthest = visited.borrow().iter().filter_map(|(is_applied, _)| first_left(operations, is_applied)).max();
-    let Operation { client, time_ms, request, outcome, .. } = &operations[furthest.unwrap_or(0)];
-    Err(format!("no order explains that client {client} got {outcome:?} for {request:?} at {time_ms} ms"))
 }
 
 pub fn check(run: &Run<'_>) -> Verdict {
@@ -166,8 +110,9 @@ pub fn check(run: &Run<'_>) -> Verdict {
                 let Some((invoked, name, request)) = pending.remove(client) else {
                     return Verdict::Unknown(format!("client {client} has an outcome without a request"));
                 };
-                let (client, time_ms) = (*client, record.time_ms());
-                let operation = Operation { client, invoked, returned: position, time_ms, request, outcome };
+                let what = (format!("client {client} at {} ms", record.time_ms()), request.clone(), outcome.clone());
+                let returned = (!matches!(outcome, Outcome::Unknown { .. })).then_some(position);
+                let operation = Operation { what, invoked, returned };
                 values.entry(name).or_default().extend((*outcome != Outcome::Failed).then_some(operation));
             }
         }
@@ -175,13 +120,15 @@ pub fn check(run: &Run<'_>) -> Verdict {
     if let Some(client) = pending.keys().next() {
         return Verdict::Unknown(format!("the history ends during an operation of client {client}"));
     }
-    for (name, operations) in &values {
-        match linearize(operations) {
-            Ok(()) => {}
-            Err(why) if run.convictions().is_empty() => return Verdict::Broken(format!("value {name}: {why}")),
-            Err(why) => return Verdict::NotExercised(format!("a fork may have rolled back value {name}: {why}")),
-        }
+    let has_read = values.values().flatten().any(|it| matches!(it.what, (.., Outcome::Read { version: 1.., .. })));
+    let deadline = Instant::now() + TIME_LIMIT;
+    for (name, operations) in values {
+        return match wgl::check(&Specification, operations, deadline) {
+            Linearizable::Yes => continue,
+            Linearizable::No(why) if run.convictions().is_empty() => Verdict::Broken(format!("value {name}: {why}")),
+            Linearizable::No(why) => Verdict::NotExercised(format!("a fork may have rolled back value {name}: {why}")),
+            Linearizable::Unknown => Verdict::Unknown(format!("value {name} took too much time or memory")),
+        };
     }
-    let has_read = values.values().flatten().any(|it| matches!(it.outcome, Outcome::Read { version: 1.., .. }));
     Verdict::Holds.if_exercised(has_read, "no written value was read")
 }
