@@ -73,7 +73,8 @@ impl Run {
                 3 => self.request_cut(at).await,
                 4 | 5 => {
                     let after = |id: usize| Vec::from_iter((id % 1_000_000 > 1).then(|| (id - 1).to_string()));
-                    let message = |id: usize| json!({ "id": id.to_string(), "payload": 1, "after": after(id) });
+                    // The liar counts up every text that ends in a digit, which would break a payload in hexadecimal form.
+                    let message = |id: usize| json!({ "id": id.to_string(), "payload": [], "after": after(id) });
                     let publish = post(QUEUE, "messages", &[last + 1, last + 2].map(message));
                     last += 2 * usize::from(ask::<Value>(world, at, publish).await.is_some());
                 }

@@ -43,22 +43,27 @@ pub fn change(message: &mut Value, random: &mut Random, sender: &str, receiver: 
     };
 }
 
-/// Fills the innermost list of structures with numbered repetitions of one item, each followed by a version with numbers that are off
-/// by one. With an equal `random`, the next `page` continues the numbering. Returns `None` if there is no such list.
-pub fn flood(message: &Value, mut random: Random, page: usize) -> Option<Value> {
+/// The path of the innermost list of structures, and its longest item, which has the most optional parts.
+pub fn longest_item<'a>(message: &'a Value, random: &mut Random) -> Option<(String, &'a Value)> {
     let is_list = |path: &String| message.pointer(path).is_some_and(|it| it[0].is_object());
-    let path = paths(message, &mut random).into_iter().filter(is_list).max_by_key(String::len)?;
-    let first = random.choose(message.pointer(&path)?.as_array()?).clone();
+    let path = paths(message, random).into_iter().filter(is_list).max_by_key(String::len)?;
+    let item = message.pointer(&path)?.as_array()?.iter().max_by_key(|item| item.to_string().len())?;
+    Some((path, item))
+}
+
+/// Fills the list at `path` with numbered repetitions of `first`, each followed by a version with numbers that are off by one. With an
+/// equal `random`, the next `page` continues the numbering.
+pub fn flood(message: &Value, (path, first): (&str, &Value), mut random: Random, page: usize) -> Value {
     let mut second = first.clone();
-    for path in paths(&first, &mut random) {
+    for path in paths(first, &mut random) {
         if let Some(number) = at(&mut second, &path).as_u64().filter(|_| random.below(3) > 0) {
             *at(&mut second, &path) = json!(number ^ 1);
         }
     }
     let mut flooded = message.clone();
     let numbers = page * FLOOD_ITEMS..(page + 1) * FLOOD_ITEMS;
-    *at(&mut flooded, &path) = numbers.flat_map(|by| [numbered(&first, by), numbered(&second, by)]).collect();
-    Some(flooded)
+    *at(&mut flooded, path) = numbers.flat_map(|by| [numbered(first, by), numbered(&second, by)]).collect();
+    flooded
 }
 
 /// A copy in which every hash, and every text that ends in a number, is counted up.

@@ -11,11 +11,12 @@ pub use formats::message_types;
 
 use super::tamper::{Done, Hands, Message};
 use crate::lock;
+use crate::random::Random;
 use crate::sim::cluster::{CLOUDS, Cluster, Running};
 use crate::sim::lane::{Lane, Tamper};
 use bytes::Bytes;
 use forger::{Forger, notes};
-use formats::{Format, Topics, to_json, type_of};
+use formats::{Format, Topics, from_json, to_json, type_of};
 use invent::Inventor;
 use log::ForgedLog;
 use serde_json::Value;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::evidence::Evidence;
 use tercet_core::register::RULES;
-use tercet_core::transparency::NoteBody;
+use tercet_core::transparency::{NoteBody, SignedNote};
 use tercet_core::wire::sha256;
 use tercetd::federation::frames::{Answer, Extension, Question, Reply, Request};
 
@@ -38,9 +39,9 @@ pub const MAX_CHUNK_LEAVES: u64 = 32;
 /// The ids of invented questions begin here, far above the node's.
 const INVENTED_IDS: u64 = 1 << 40;
 const CHUNKS_PER_TICK: usize = 8;
-const FLOOD_MESSAGES: usize = 48;
-/// The most changed checkpoints among which the longest valid one goes into evidence.
-const MAX_VERSIONS: usize = 64;
+const FLOOD_MESSAGES: usize = 16;
+/// The changed versions of a checkpoint, of which the longest valid one becomes its rival.
+const VERSIONS: usize = 128;
 const MAX_DELAY: Duration = Duration::from_secs(2);
 
 pub struct Mutator {
@@ -55,7 +56,9 @@ pub struct Mutator {
     /// The open questions, by connection and id.
     questions: BTreeMap<(u64, u64), Question>,
     requests: BTreeMap<(u64, u64), String>,
-    /// The topics that were flooded, by receiver; `None` in a run without floods.
+    /// A checkpoint of the liar, and a valid one that contradicts it; `None` if the liar is careful.
+    fork: Option<(SignedNote, SignedNote)>,
+    /// The kinds of items that were flooded, by receiver; `None` in a run without floods.
     flooded: Option<BTreeSet<(usize, String)>>,
     /// On average so many ticks pass between two invented series, and between two steps of each receiver's stream.
     invention_ticks: usize,
@@ -84,6 +87,7 @@ impl Mutator {
         let logs = receivers[..count].iter().map(|to| ForgedLog::new((*note).clone(), to)).collect();
         cluster.trace.note(|| format!("{cloud} begins its lies: {count} logs, careful: {}", forger.is_careful));
         let mut mutator = Self {
+            fork: (!forger.is_careful).then(|| ((*note).clone(), rival(&mut forger, &note.body, receivers[0]))),
             invention_ticks: *forger.hands.random.choose(&[10, 40, 160]),
             stream_ticks: receivers.map(|_| *forger.hands.random.choose(&[1, 1, 4, 12])),
             forger,
@@ -257,11 +261,13 @@ impl Mutator {
         changed.or_else(|| (format.write)(message)).map(Bytes::from)
     }
 
-    /// Puts the checkpoint of the forged log in place of the node's. Returns whether there was one.
-    fn replace_notes(&self, message: &mut Value, to: usize) -> bool {
+    /// Puts the checkpoint of the forged log, or the rival, in place of the node's. Returns whether there was one.
+    fn replace_notes(&mut self, message: &mut Value, to: usize) -> bool {
         let mut found = notes(message, self.forger.hands.cloud.as_str());
         for note in &mut found {
-            **note = to_json(&self.logs[to % self.logs.len()].note).unwrap_or_default();
+            let fork = self.fork.as_ref().filter(|_| self.forger.wants("rival checkpoint"));
+            let rival = fork.map(|(_, rival)| rival).inspect(|_| self.forger.count("rival checkpoint"));
+            **note = to_json(rival.unwrap_or(&self.logs[to % self.logs.len()].note)).unwrap_or_default();
         }
         !found.is_empty()
     }
@@ -287,18 +293,19 @@ impl Mutator {
         changed.inspect(|_| self.forger.count(&kind)).or_else(|| (format.write)(&message)).map(Bytes::from)
     }
 
-    /// Many full requests in addition to this one, once for each topic and receiver.
+    /// Many full requests in addition to this one, once for each topic, variant of its items and receiver.
     fn flood(&mut self, topic: &str, format: Format, body: &[u8], to: usize) -> Option<Vec<Bytes>> {
-        let key = (to, topic.to_owned());
-        self.flooded.as_ref().filter(|flooded| !flooded.contains(&key))?;
-        let (message, random) = ((format.read)(body)?, self.forger.stream());
+        self.flooded.as_ref()?;
+        let (message, mut random) = ((format.read)(body)?, self.forger.stream());
+        let (path, item) = fields::longest_item(&message, &mut random)?;
+        let kind = format!("flood of {topic} {}", type_of(item));
+        self.flooded.as_mut()?.insert((to, kind.clone())).then_some(())?;
         let page = |page| {
-            let body = (format.write)(&fields::flood(&message, random.clone(), page)?)?.into();
+            let body = (format.write)(&fields::flood(&message, (&path, item), random.clone(), page))?.into();
             Some(Extension::Request { id: INVENTED_IDS, topic: topic.to_owned(), body }.encode())
         };
         let frames = (0..FLOOD_MESSAGES).map(page).collect::<Option<_>>()?;
-        self.flooded.as_mut()?.insert(key);
-        self.forger.count("flood");
+        self.forger.count(&kind);
         Some(frames)
     }
 
@@ -317,18 +324,6 @@ impl Mutator {
             }
             (_, real) => real,
         }
-    }
-
-    /// Valid evidence against the liar itself, which is the only kind that it can make.
-    fn evidence(&mut self, to: usize) -> Option<Evidence> {
-        let note = self.logs[to % self.logs.len()].note.clone();
-        let other = NoteBody { root: sha256(&note.body.root.0), ..note.body.clone() };
-        let versions = (0..self.forger.hands.random.below(MAX_VERSIONS) + 1)
-            .filter_map(|_| self.forger.change("Answer Evidence", &other, self.receivers[to]));
-        let (versions, hands) = (Vec::from_iter(versions), &self.forger.hands);
-        let valid =
-            versions.into_iter().map(|it| hands.sign(it)).filter(|it| it.verify(&hands.fed, hands.opening()).is_ok());
-        Some(Evidence::fork_at_size(note, valid.max_by_key(|it| it.text().len())?))
     }
 
     /// The frames that are sent in place of one; `None` if it stays as it is.
@@ -351,8 +346,11 @@ impl Mutator {
                 Extension::Version { rules: self.forger.maybe_change("Version", rules, self.receivers[to]) }.encode()
             }
             Message::Extension(_) => return None,
+            // The only valid evidence that the liar can make is against itself.
             Message::Reply(Reply::Answer { id, answer: Answer::Evidence(_) }) if !self.forger.is_careful => {
-                codec::encode(&Reply::Answer { id, answer: Answer::Evidence(vec![self.evidence(to)?]) }).into()
+                let evidence = self.fork.clone().map(|(note, rival)| Evidence::fork_at_size(note, rival))?;
+                self.forger.count("Answer Evidence");
+                codec::encode(&Reply::Answer { id, answer: Answer::Evidence(vec![evidence]) }).into()
             }
             Message::Reply(Reply::Answer { id, answer }) => {
                 let question = self.questions.remove(&(lane.connection, id));
@@ -410,4 +408,15 @@ impl Tamper for Mutator {
         }
         message.encode()
     }
+}
+
+/// A valid checkpoint with another root. Most changes make a checkpoint invalid, so a single change rarely yields a long one.
+fn rival(forger: &mut Forger, note: &NoteBody, to: &str) -> SignedNote {
+    let other = NoteBody { root: sha256(&note.root.0), ..note.clone() };
+    let (json, mut random, hands) = (to_json(&other).unwrap_or_default(), forger.stream(), &forger.hands);
+    let versions = (0..VERSIONS)
+        .filter_map(|_| forger.change_json(&json, Random::new(random.number(), 0), to, from_json::<NoteBody>));
+    let forks = versions.filter(|it| it.size == note.size).map(|it| hands.sign(it));
+    let valid = forks.filter(|it| it.verify(&hands.fed, hands.opening()).is_ok());
+    valid.max_by_key(|it| it.text().len()).unwrap_or_else(|| hands.sign(other))
 }
