@@ -1,4 +1,5 @@
-//! A backup under load, the loss of all three clouds, and the restore. One cluster serves all checks, because each takes its time.
+//! A backup under load, the loss of all three clouds, and the restore. CI runs the short test. In the long one, one cluster serves all
+//! checks, because each takes its time.
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -179,27 +180,79 @@ fn a_reader_is_told_where_to_resume(cli: &Cli, read: &str, told: &str) {
     assert_eq!(last_word(&beyond.stderr), resume);
 }
 
+fn objects(cli: &Cli, cloud: &str) -> [Value; 5] {
+    ["meter", "price", "customer", "queue", "role"]
+        .map(|kind| cli.json(&["--cloud", cloud, "get", kind])["objects"].clone())
+}
+
+/// What a restore must bring back: objects, an event that a certificate proves, an invoice and a message.
+struct Contents {
+    declared: [Value; 5],
+    certificate: String,
+    month: String,
+    status: &'static str,
+    billed: Value,
+}
+
+impl Contents {
+    fn create(cluster: &mut Cluster) -> Self {
+        let cli = cluster.cli();
+        cli.run(&["apply", "-f", &write(cluster, "objects.toml", OBJECTS)]).ok();
+        cli.run(&["event", "submit", "--id", "first", "--payload", "{}", "--wait", "sealed"]).ok();
+        let certificate = write(cluster, "first.cert", "");
+        cli.run(&["event", "certificate", "first", "--out", &certificate]).ok();
+        let (month, status) = bill(cluster);
+        let billed = invoice(&cli, "aws", &month, status);
+        cli.run(&["queue", "publish", "default/jobs", "{}", "--id", "job-1"]).ok();
+        eventually("aws has a copy of the message", LIMIT, || {
+            let shown = cli.run(&["queue", "publish", "default/jobs", "{}", "--id", "job-1", "--copied"]).text();
+            check(shown.contains("aws"), || shown)
+        });
+        let declared = objects(&cli, "aws");
+        assert!(declared.iter().all(|objects| objects.as_array().is_some_and(|it| it.len() == 1)), "{declared:?}");
+        Self { declared, certificate, month, status, billed }
+    }
+
+    /// `covered` are the ids of further events that the backup holds.
+    fn assert_restored(&self, cluster: &Cluster, covered: &[String]) {
+        let cli = cluster.cli();
+        for cloud in CLOUDS {
+            for id in covered.iter().map(String::as_str).chain(["first"]) {
+                cluster.wait_level(cloud, id, "SEALED", LIMIT);
+            }
+            assert_eq!(invoice(&cli, cloud, &self.month, self.status)["lines"], self.billed["lines"]);
+            assert_eq!(objects(&cli, cloud), self.declared);
+        }
+        let consumed =
+            cli.run(&["queue", "consume", "default/jobs", "--count", "1", "--", "sh", "-c", "echo $TERCET_MESSAGE_ID"]);
+        assert!(consumed.ok().text().contains("job-1"));
+        let trust = cluster.data_dir().join("trust.json").display().to_string();
+        Cli::offline().run(&["verify", &self.certificate, "--trust", &trust]).ok();
+    }
+}
+
+#[test]
+fn a_restore_brings_back_the_data_of_three_lost_clouds() {
+    let mut cluster = Cluster::small();
+    let contents = Contents::create(&mut cluster);
+    let (backup, passphrase) =
+        (write(&cluster, "backup", ""), write(&cluster, "passphrase", "correct horse battery\n"));
+    let covered = back_up_under_load(&cluster, &[&backup, "--passphrase-file", &passphrase]);
+
+    cluster.stop();
+    std::fs::remove_dir_all(cluster.data_dir().join("nodes")).unwrap();
+    renew(&cluster, "aws", &["--from-backup", &backup, "--passphrase-file", &passphrase]).unwrap();
+    for cloud in ["azure", "gcp"] {
+        renew(&cluster, cloud, &[]).unwrap();
+    }
+    cluster.start();
+    contents.assert_restored(&cluster, &covered);
+}
+
 #[test]
 fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_change_nothing() {
     let mut cluster = Cluster::with_nodes([3, 1, 1]);
-    let cli = cluster.cli();
-    cli.run(&["apply", "-f", &write(&cluster, "objects.toml", OBJECTS)]).ok();
-    cli.run(&["event", "submit", "--id", "first", "--payload", "{}", "--wait", "sealed"]).ok();
-    let certificate = write(&cluster, "first.cert", "");
-    cli.run(&["event", "certificate", "first", "--out", &certificate]).ok();
-    let (month, status) = bill(&mut cluster);
-    let billed = invoice(&cli, "aws", &month, status);
-    cli.run(&["queue", "publish", "default/jobs", "{}", "--id", "job-1"]).ok();
-    eventually("aws has a copy of the message", LIMIT, || {
-        let shown = cli.run(&["queue", "publish", "default/jobs", "{}", "--id", "job-1", "--copied"]).text();
-        check(shown.contains("aws"), || shown)
-    });
-    let objects = |cloud: &str| {
-        ["meter", "price", "customer", "queue", "role"]
-            .map(|kind| cli.json(&["--cloud", cloud, "get", kind])["objects"].clone())
-    };
-    let declared = objects("aws");
-    assert!(declared.iter().all(|objects| objects.as_array().is_some_and(|it| it.len() == 1)), "{declared:?}");
+    let (cli, contents) = (cluster.cli(), Contents::create(&mut cluster));
 
     let [plain, encrypted] = ["plain", "encrypted"].map(|name| write(&cluster, name, ""));
     let passphrase = write(&cluster, "passphrase", "correct horse b\u{e4}ttery staple\n");
@@ -246,20 +299,11 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     assert!(!interrupted.exists(), "a renewal left the files of an interrupted restore");
     cluster.start();
 
+    contents.assert_restored(&cluster, &covered);
     for cloud in CLOUDS {
-        for id in covered.iter().map(String::as_str).chain(["first"]) {
-            cluster.wait_level(cloud, id, "SEALED", LIMIT);
-        }
-        assert_eq!(invoice(&cli, cloud, &month, status)["lines"], billed["lines"]);
-        assert_eq!(objects(cloud), declared);
         assert!(cluster.event(cloud, "lost").is_err());
     }
-    let consumed =
-        cli.run(&["queue", "consume", "default/jobs", "--count", "1", "--", "sh", "-c", "echo $TERCET_MESSAGE_ID"]);
-    assert!(consumed.ok().text().contains("job-1"));
     assert!(fencing_token(&cli) > lost_token);
-    let trust = cluster.data_dir().join("trust.json").display().to_string();
-    Cli::offline().run(&["verify", &certificate, "--trust", &trust]).ok();
     // An id that was used after the backup is free again, and deciding it anew convicts nobody.
     cli.run(&["event", "submit", "--id", "lost", "--payload", "2", "--wait", "sealed"]).ok();
     a_reader_is_told_where_to_resume(&cli, &read.text(), &read.stderr);

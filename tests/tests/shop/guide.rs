@@ -100,6 +100,13 @@ struct Guide {
 impl Guide {
     /// Follows the guide up to the first order. Returns `None` outside the lab, as [`Lab::enter`] does.
     fn follow(programs: &[&str]) -> Option<Self> {
+        let guide = Self::prepare(programs)?;
+        assert!(guide.type_in(&guide.commands.first_shop).contains("order 1: tea\nshop v1, 1 orders"));
+        Some(guide)
+    }
+
+    /// Like [`Self::follow`], but stops before the application is deployed.
+    fn prepare(programs: &[&str]) -> Option<Self> {
         if Need::PythonTools.lacks(python().join("bin/patroni").to_str().unwrap()) {
             return None;
         }
@@ -116,7 +123,6 @@ impl Guide {
         for commands in [&guide.commands.secrets, &guide.commands.first_database, &guide.commands.certificate] {
             guide.type_in(commands);
         }
-        assert!(guide.type_in(&guide.commands.first_shop).contains("order 1: tea\nshop v1, 1 orders"));
         Some(guide)
     }
 

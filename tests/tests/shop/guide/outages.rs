@@ -4,6 +4,7 @@ use super::{Guide, LIMIT, MACHINES, python, root};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
+use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, eventually};
 
@@ -33,6 +34,12 @@ fn now() -> f64 {
 
 fn cloud_of(machine: &str) -> &'static str {
     MACHINES.into_iter().find(|[name, ..]| *name == machine).unwrap()[1]
+}
+
+/// The cloud's devices and its node, separated by spaces.
+fn machines_of(cloud: &str) -> String {
+    let devices = MACHINES.into_iter().filter(|machine| machine[1] == cloud).map(|[name, ..]| name);
+    devices.chain([cloud]).collect::<Vec<_>>().join(" ")
 }
 
 /// The values of `field` in those objects of the list that `wanted` accepts.
@@ -75,6 +82,14 @@ impl Guide {
         })
     }
 
+    fn start_visitors(&self) -> Process {
+        self.lab.start(&format!(
+            "exec {}/bin/python {}/tests/tests/shop/visitors.py authority.pem > orders 2> visitors.log",
+            python().display(),
+            root().display()
+        ))
+    }
+
     fn orders(&self) -> Vec<Order> {
         let text = std::fs::read_to_string(self.lab.folder().join("orders")).unwrap_or_default();
         let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.split_once(' '));
@@ -86,6 +101,14 @@ impl Guide {
     fn await_orders(&self) {
         let enough = self.orders().len() + ENOUGH_ORDERS;
         eventually("the shop takes orders", LIMIT, || check(self.orders().len() >= enough, String::new));
+    }
+
+    /// Waits until the other two members have given this one up and take orders, and returns their primary.
+    fn await_orders_without(&self, members: &[&'static str], absent: &str) -> &'static str {
+        let others: Vec<_> = members.iter().copied().filter(|member| *member != absent).collect();
+        let primary = self.primary_of(&others);
+        self.await_orders();
+        primary
     }
 
     fn assert_stored(&self, orders: &[Order]) {
@@ -122,14 +145,6 @@ impl Trial<'_> {
         self.guide.primary_of(&self.members)
     }
 
-    /// Waits until the other two members have given this one up and take orders, and returns their primary.
-    fn await_orders_without(&self, absent: &str) -> &'static str {
-        let others: Vec<_> = self.members.iter().copied().filter(|member| *member != absent).collect();
-        let primary = self.guide.primary_of(&others);
-        self.guide.await_orders();
-        primary
-    }
-
     /// Records the longest time without an order, from before `disturb` until everything is healthy again.
     fn measure(&mut self, what: &str, limit: f64, disturb: impl FnOnce(&Self)) {
         let before = self.guide.orders().len();
@@ -154,8 +169,7 @@ impl Trial<'_> {
 
     fn lose(&mut self, cloud: &str, fault: Fault) {
         let member = *self.members.iter().find(|member| cloud_of(member) == cloud).unwrap();
-        let devices = MACHINES.into_iter().filter(|machine| machine[1] == cloud).map(|[name, ..]| name);
-        let machines = devices.chain([cloud]).collect::<Vec<_>>().join(" ");
+        let machines = machines_of(cloud);
         let (happens, begin, end) = match fault {
             Fault::Cut => ("is cut off", format!("cut {cloud}"), "cut".to_owned()),
             Fault::PowerLoss => ("loses power", format!("off {machines}"), format!("on {machines}")),
@@ -163,7 +177,7 @@ impl Trial<'_> {
         let role = if member == self.primary() { "the primary" } else { "a standby" };
         self.measure(&format!("{cloud}, with {role}, {happens}"), LONGEST_FAILOVER, |trial| {
             trial.guide.clouds(&begin);
-            let successor = trial.await_orders_without(member);
+            let successor = trial.guide.await_orders_without(&trial.members, member);
             trial.guide.clouds(&end);
             assert_eq!(trial.primary(), successor, "{member} rejoins as a standby");
         });
@@ -199,17 +213,37 @@ impl Trial<'_> {
             guide.type_in(&guide.commands.drain_keeping_volumes.replace("albany", drained));
             assert_eq!(guide.on(drained, "docker ps -q"), "");
             guide.clouds(&format!("off {drained}"));
-            trial.await_orders_without(drained);
+            guide.await_orders_without(&trial.members, drained);
             guide.clouds(&format!("on {drained}"));
             guide.type_in(&guide.commands.undo_drain.replace("albany", drained));
         });
     }
 }
 
+/// CI runs this one on a busy machine, so it checks data and no times.
+#[test]
+fn the_shop_keeps_its_orders_and_takes_more_without_the_primarys_cloud() {
+    let Some(guide) = Guide::prepare(&["psql"]) else { return };
+    let members = guide.placed("shop/db");
+    // The migration is tried only once.
+    guide.primary_of(&members);
+    eventually("the primary answers", LIMIT, || guide.sql("SELECT 1"));
+    guide.type_in("deploy 1");
+    let _visitors = guide.start_visitors();
+    guide.await_orders();
+
+    let primary = guide.primary_of(&members);
+    guide.clouds(&format!("off {}", machines_of(cloud_of(primary))));
+    let successor = guide.await_orders_without(&members, primary);
+    let orders = guide.orders();
+    guide.assert_stored(&orders);
+    println!("{successor} has taken over from {primary}, and has all {} orders", orders.len());
+}
+
 #[test]
 fn no_acknowledged_order_is_lost_when_each_cloud_fails_in_turn() {
     let Some(guide) = Guide::follow(&["pg_dump", "pg_restore", "psql"]) else { return };
-    let Guide { lab, commands } = &guide;
+    let commands = &guide.commands;
     let members = guide.placed("shop/db");
     assert_eq!(members.iter().map(|member| cloud_of(member)).collect::<Vec<_>>(), CLOUDS);
     let primary = guide.primary_of(&members);
@@ -219,11 +253,7 @@ fn no_acknowledged_order_is_lost_when_each_cloud_fails_in_turn() {
     assert_eq!(configuration["synchronous_mode_strict"].as_bool(), Some(true));
     guide.assert_private(&members);
 
-    let visitors = lab.start(&format!(
-        "exec {}/bin/python {}/tests/tests/shop/visitors.py authority.pem > orders 2> visitors.log",
-        python().display(),
-        root().display()
-    ));
+    let visitors = guide.start_visitors();
     guide.await_orders();
     let mut trial = Trial { guide: &guide, members: members.clone(), figures: Vec::new(), is_too_slow: false };
     trial.lose_each_cloud();
