@@ -270,7 +270,9 @@ impl Counted {
                 overlap.pairs.insert(number, hash(&event.key));
                 return overlap.certain.extend([number]);
             }
-            let is_doubtful = !has_same_id && (differs || has_ids);
+            // Two systems' exports share small counts by chance. An event with an ID may be the row's request, sent directly.
+            let is_other_system = !row.has_id && !event.has_id && row.dimensions[0] != event.dimensions[0];
+            let is_doubtful = !has_same_id && (differs || has_ids || is_other_system);
             let found = if is_doubtful { &mut doubtful } else { &mut overlap };
             found.likely.insert(number);
             found.pairs.insert(number, hash(&event.key));

@@ -155,6 +155,25 @@ fn rows_collide_only_on_exact_evidence() {
 }
 
 #[test]
+fn another_source_may_share_a_count_by_chance() {
+    let file = |counts: [u8; 3]| {
+        (10..).zip(counts).fold(HEADER.to_owned(), |file, (hour, n)| format!("{file} a,2026-03-10T{hour}:00Z,eu,{n}"))
+    };
+    for (counts, flags, total) in [
+        ([1, 3, 5], "", Some(16)),
+        ([1, 3, 5], "--replace", Some(16)),
+        ([1, 3, 5], "--replace --was source=/a", Some(9)),
+        ([1, 2, 5], "", None),
+    ] {
+        let (mut log, second) = (Log::default(), command(&format!("--source /b {flags}")));
+        log.import(&file([1, 2, 4]), &command("--source /a")).unwrap();
+        for _ in 0..2 {
+            assert_eq!(log.import(&file(counts), &second).ok(), total, "{counts:?} {flags}");
+        }
+    }
+}
+
+#[test]
 fn newer_zone_rules_neither_count_a_file_again_nor_move_the_next_one_onto_it() {
     let file = |hours: [u8; 2]| HEADER.to_owned() + &hours.map(|hour| format!(" a,2025-07-01T{hour}:00,eu,5")).concat();
     for flags in ["", "--replace"] {
