@@ -174,6 +174,15 @@ fn a_repeat_warns_of_an_overlap_that_no_import_has_recorded() {
 }
 
 #[test]
+fn hours_after_a_date_with_an_id_get_a_warning_whose_advice_corrects_the_total() {
+    let (cluster, hours) = (start(), "customer,time,n a,2024-03-10T10:00Z,10 a,2024-03-10T11:00Z,14");
+    import(&cluster, "customer,id,date,n a,d1,2024-03-10,24", "").ok();
+    assert!(warnings(&cluster, hours, "").contains("add a row of 0 at 00:00Z and pass --replace"));
+    import(&cluster, &format!("{hours} a,2024-03-10T00:00Z,0"), "--replace").ok();
+    assert_eq!(used(&cluster, "a", "2024-03"), 24);
+}
+
+#[test]
 fn after_any_versions_of_an_export_the_last_one_is_counted() {
     let (cluster, mut random) = (start(), fastrand::Rng::with_seed(1));
     for (customer, ids) in [("a", "--ignore id"), ("b", "")] {

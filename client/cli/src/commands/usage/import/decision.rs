@@ -99,6 +99,13 @@ pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
              and wrong if they were renamed or removed; {flags} takes them back"
         ));
     }
+    if overlap.at_midnight > 0 && !command.count_again {
+        warnings.push(format!(
+            "{} of the earlier rows have an ID and the time 00:00 on the file's first day. If they were totals of that day, it counts \
+             twice; to take them back, add a row of 0 at 00:00Z and pass --replace",
+            grouped(overlap.at_midnight)
+        ));
+    }
     let skipped = if command.skip_counted { restated.keys.len() as u64 } else { 0 };
     if restated.count > skipped && !(command.replace || command.count_again) {
         let (count, total) = (grouped(restated.count), &restated.total);

@@ -4,7 +4,7 @@ use super::missing::SOURCE;
 use super::overlap::{DAY, MAX_ZONE_SHIFT, MINUTE, ZONE_STEP, hash, millis, nanos, source};
 use super::rows::{WRITTEN_TIME, is_derived};
 use crate::commands::usage::counted::attribute;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use tercet_core::billing::{MeterSpec, Quantity, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::content::Content;
@@ -112,10 +112,22 @@ impl Entry {
         self.quantities.iter().flatten().any(|quantity| *quantity < 0)
     }
 
-    /// Whether `--replace` may take this row for the earlier row that it was matched with.
+    pub fn has_other_fields(&self, other: &Self) -> bool {
+        let fields: HashMap<_, _> = other.fields.iter().copied().collect();
+        self.fields.iter().any(|(name, value)| fields.get(name).is_some_and(|other| other != value))
+    }
+
+    /// Whether `--replace` may take this row for the earlier row that it was matched with. Equal quantities are no evidence
+    /// against different IDs, or against two different corrections.
     pub fn is_version_of(&self, earlier: &Self) -> bool {
+        let is_other = match self.has_id && earlier.has_id {
+            true => self.id() != earlier.id(),
+            false => self.is_negative() && self.has_other_fields(earlier),
+        };
         let has_time = self.time.abs_diff(earlier.time) < MINUTE || self.local() == earlier.local();
-        self.kind == earlier.kind && (self.key == earlier.key || has_time || self.is_date || earlier.is_date)
+        !is_other
+            && self.kind == earlier.kind
+            && (self.key == earlier.key || has_time || self.is_date || earlier.is_date)
     }
 
     /// Whether this row is a changed version of the earlier row that it was matched with. IDs may only number a file's rows, so an ID

@@ -58,6 +58,8 @@ pub struct Overlap {
     /// The earlier rows that the file lacks: those that stop the import, and the others.
     pub missing: Missing,
     pub kept: Missing,
+    /// The number of earlier rows with IDs at the start of one of the file's days. They may be dates, which their events do not record.
+    pub at_midnight: u64,
     pub reversed: Reversed,
     /// The lines that equal an earlier row with another written time, and may or may not be that row.
     pub undecided: Vec<u64>,
@@ -263,9 +265,7 @@ impl Counted {
             overlap.zeros.extend(is_zero.then_some(number));
             let has_ids = row.has_id && event.has_id;
             let has_same_id = has_ids && row.key.id() == event.key.id();
-            let fields: HashMap<_, _> = event.fields.iter().copied().collect();
-            let is_other = |(name, value): &(u64, u64)| fields.get(name).is_some_and(|other| other != value);
-            let differs = row.time != event.time || row.fields.iter().any(is_other);
+            let differs = row.time != event.time || row.has_other_fields(&event);
             if has_same_id && !differs && row.readings == event.readings {
                 overlap.pairs.insert(number, hash(&event.key));
                 return overlap.certain.extend([number]);

@@ -142,6 +142,10 @@ fn rows_collide_only_on_exact_evidence() {
         ("n", "T10:00,5", "T10:00,7", "--zone CET", [None, Some(7)]),
         ("n", "T10:00Z,5", "T10:00,7", "--zone CET", [Some(12); 2]),
         ("n,id", "T10:00Z,5,p", "T10:00Z,7,q", "", [Some(12); 2]),
+        ("n,id", "T10:00:07Z,5,p", "T10:00:07Z,5,q", "", [None; 2]),
+        ("n,id", "T10:00:07Z,5,p", "T10:00:07Z,5,q", "--count-again", [Some(10); 2]),
+        ("n,note", ",-5,outage", ",-5,goodwill", "", [None; 2]),
+        ("n,note", ",-5,outage", ",-5,goodwill", "--count-again", [Some(-10); 2]),
         ("n,id", "T00:00Z,5,p", "T01:00Z,5,q", "", [Some(10); 2]),
     ] {
         let file = |row| format!("customer,region,time,{header} a,eu,2026-03-10{row}");
