@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::canonical::canonicalise;
 use tercet_core::content::Content;
 use tercet_core::events::{Body, PackedBody};
-use tercet_core::ids::{EventKey, Tag};
+use tercet_core::ids::{CloudId, EventKey, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_CHUNK_BYTES};
 use tercet_core::records::Broken;
 use tercet_core::register::link::{self, Link};
@@ -49,15 +49,17 @@ pub struct ForgedLog {
 #[derive(Clone, Default)]
 struct Delivery {
     envelope: Option<Random>,
+    /// Whether each receiver finds its own name in place of the liar's.
+    names_receiver: bool,
     withheld_from: Option<String>,
 }
 
 impl Delivery {
     fn draw(forger: &mut Forger, is_invented: bool) -> Self {
-        let mut wants = |kind| if is_invented { forger.hands.once_in(2) } else { forger.wants(kind) };
-        let (has_envelope, is_withheld) = (wants("envelope"), wants("withheld body"));
+        let wants = |kind| if is_invented { forger.hands.once_in(2) } else { forger.wants(kind) };
+        let [has_envelope, names_receiver, is_withheld] = ["envelope", "origin", "withheld body"].map(wants);
         let withheld_from = is_withheld.then(|| (*forger.hands.random.choose(&super::CLOUDS)).to_owned());
-        Self { envelope: has_envelope.then(|| forger.stream()), withheld_from }
+        Self { envelope: has_envelope.then(|| forger.stream()), names_receiver, withheld_from }
     }
 }
 
@@ -233,8 +235,13 @@ impl ForgedLog {
         let sent = self.bodies.get(tag)?.iter().filter(|(_, delivery)| delivery.withheld_from.as_deref() != Some(to));
         let pack = |(body, delivery): &(Body, Delivery)| {
             let change = |random| forger.change_json(&to_json(&body.envelope)?, random, to, from_json);
-            let Some(envelope) = delivery.envelope.clone().and_then(change) else { return PackedBody::of(body) };
-            forger.count("envelope");
+            let mut envelope = delivery.envelope.clone().and_then(change).unwrap_or_else(|| body.envelope.clone());
+            if delivery.names_receiver {
+                envelope.origin_cloud = CloudId::new(to).expect("a cloud's name");
+            }
+            if envelope != body.envelope {
+                forger.count("envelope");
+            }
             PackedBody::of(&Body { envelope, ..body.clone() })
         };
         Some(sent.map(pack).collect())

@@ -39,6 +39,7 @@ pub const MAX_CHUNK_LEAVES: u64 = 32;
 /// The ids of invented questions begin here, far above the node's.
 const INVENTED_IDS: u64 = 1 << 40;
 const CHUNKS_PER_TICK: usize = 8;
+const LAST_SERIES: usize = 3;
 const FLOOD_MESSAGES: usize = 16;
 /// The changed versions of a checkpoint, of which the longest valid one becomes its rival.
 const VERSIONS: usize = 128;
@@ -133,10 +134,10 @@ impl Mutator {
         }
     }
 
-    /// Sends a last invented series, which no later leaf can repair.
+    /// Sends its last invented series, which no later leaf can repair.
     pub fn act_last(&mut self) {
         self.follow();
-        self.invent_leaves();
+        (0..LAST_SERIES).for_each(|_| self.invent_leaves());
         (0..self.receivers.len()).for_each(|to| self.stream(to));
     }
 
