@@ -87,6 +87,11 @@ impl Entry {
         hash(&(&self.key, self.time, &content.payload))
     }
 
+    /// The event of a row with an ID does not record that it had only a date.
+    pub fn may_be_date(&self) -> bool {
+        self.has_id && self.time.is_multiple_of(DAY)
+    }
+
     pub fn local(&self) -> u128 {
         self.written.unwrap_or(self.time)
     }

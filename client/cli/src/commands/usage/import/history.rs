@@ -214,7 +214,7 @@ impl<'a> History<'a> {
                     || command.was.names(SOURCE, source)
                     || command.was.drop_missing && command.has_source(content)
             };
-            (is_version || survey.has_slot(entry))
+            (is_version || survey.has_slot(entry) || entry.may_be_date())
                 && (!entry.has_id || survey.has_id(entry) || is_own(source(content)))
                 && (!survey.marks.contains(key) || entry.has_id && how.replaces && !overlap.sent.contains(key))
                 && survey.is_near(entry, MAX_ZONE_SHIFT)

@@ -96,7 +96,8 @@ pub(super) fn search(
                 overlap.kept.flags.insert("--was-zone ZONE".into());
             }
             let (first, series) = (file.periods[&event.kind][1].0, &file.series[&event.kind]);
-            let may_be_date = event.has_id && event.time == first / DAY * DAY && !earlier.has_other_id(file, event);
+            let may_be_date =
+                event.may_be_date() && event.time / DAY == first / DAY && !earlier.has_other_id(file, event);
             overlap.at_midnight += u64::from(may_be_date && series.contains(&event.dimensions));
             continue;
         }
