@@ -16,6 +16,7 @@ case $* in
 *--no-run*) printf '{"executable":"%s"}\n' "$PWD"/debug/{jepsen,deps/jepsen-1} && exit "$BUILD_STATUS" ;;
 *no_such_test) echo "running 0 tests" && exit ;;
 *--test\ cluster*--list) printf '%s: test\n' tutorial relay::a shop::a && exit "$LIST_STATUS" ;;
+*--lib*--list) echo 'http::in_library: test' && exit ;;
 *--list) printf '%s: test\n' unit client::http::a http::a tutorial relay::a shop::a && exit ;;
 esac
 echo "cargo $*."
@@ -46,10 +47,10 @@ for NO_NEXTEST in 0 1; do
     SKIPS=$mixed STATUS=101 expect 101 '*does not allow*' --strict
     expect 0 '*--locked --workspace one two.*' one --strict two
 
-    expect 0 '*one seed*--workspace --tests -- --exact tutorial unit client::http::a.*left out 2 slow and 1 heavy tests*--all*'
-    expect 0 '*optimised.toml --tests -- --exact relay::a http::a.*left out 3 fast and 1 heavy tests*' --slow
-    expect 0 '*optimised.toml --tests -- --exact shop::a.*' --heavy
-    expect 0 '*one seed*--exact tutorial unit client::http::a relay::a http::a shop::a.*' --all
+    expect 0 '*one seed*--workspace --bins --test \* --lib -- --exact tutorial unit client::http::a http::in_library.*left out 2 slow and 1 heavy tests*--all*'
+    expect 0 '*optimised.toml --bins --test \* -- --exact relay::a http::a.*left out the fast and 1 heavy tests*' --slow
+    expect 0 '*optimised.toml --bins --test \* -- --exact shop::a.*' --heavy
+    expect 0 '*one seed*--exact tutorial unit client::http::a http::in_library relay::a http::a shop::a.*' --all
     DOC_STATUS=7 expect 7 '*--exact*0 tests were skipped*'
     SEED_STATUS=1 expect 1 '*--exact*FAILED*'
     BUILD_STATUS=101 expect 101 '!(*--exact*)'
