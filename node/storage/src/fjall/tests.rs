@@ -26,7 +26,7 @@ fn the_names_of_files_with_large_values_are_synced_before_a_generation_counts() 
     }
     let folder = tempfile::tempdir().unwrap();
     let calls = folder.path().join("calls");
-    let name = "storage::fjall::tests::the_names_of_files_with_large_values_are_synced_before_a_generation_counts";
+    let name = "fjall::tests::the_names_of_files_with_large_values_are_synced_before_a_generation_counts";
     let mut strace = Command::new("strace");
     strace.args(["-f", "-y", "-e", "trace=openat,fsync", "-o"]).arg(&calls).arg(std::env::current_exe().unwrap());
     let status = strace.args(["--exact", name]).env(WATCHED, folder.path().join("state")).output();
