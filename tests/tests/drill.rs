@@ -17,7 +17,7 @@ fn the_same_seed_gives_the_same_counts_wherever_the_failover_is() {
     let (folder, cli) = (tempfile::tempdir().unwrap(), Cli::offline());
     let page = folder.path().join("drill.html");
     let run = |more: &[&str]| cli.json(&drill(folder.path(), "100", more));
-    let first = run(&["--report", page.to_str().unwrap()]);
+    let first = run(&["--report", page.to_str().unwrap(), "--check"]);
     assert_eq!(first["plan"], json!({ "requests": 100, "failoverAt": 50, "seed": 1337, "quorum": 2 }));
     assert_eq!(first["counts"]["total"], 100);
     assert_eq!(first["lies"], 100 - first["liar"]["from"].as_u64().unwrap());
@@ -36,6 +36,9 @@ fn the_same_seed_gives_the_same_counts_wherever_the_failover_is() {
     let listed = cli.json(&["drill", "list", "--history", folder.path().to_str().unwrap()]);
     assert_eq!([&listed["drills"][0]["id"], &listed["drills"][3]["id"]], [&other["id"], &first["id"]]);
     assert!(listed["drills"][0]["verdict"] == other["verdict"] && page.contains("PASS: "), "{listed}");
+
+    let checked = cli.run(&drill(folder.path(), "100", &["--seed", "7", "--quorum", "3", "--check"])).expect(1);
+    assert!(checked.text().contains("FAIL: "), "{}", checked.text());
 }
 
 #[test]

@@ -268,6 +268,13 @@ fn what_was_put_on_each_cloud_alone_is_taken_over_as_it_is() {
     cli.run(&["role", "create", "primary", "--tenant", "shop"]).ok();
     let spec = |kind: &str, name: &str| cli.json(&["get", kind, name])["spec"].clone();
     assert_eq!(spec("role", "shop/primary"), json!({"leaseMs": 4_000, "scope": "global"}));
+    assert_eq!(cli.json(&["get", "role", "primary", "--tenant", "shop"])["name"], "shop/primary");
+    assert_eq!(cli.json(&["get", "roles", "--tenant", "shop"])["objects"][0]["name"], "shop/primary");
+    assert_eq!(cli.json(&["get", "roles", "--tenant", "bank"])["objects"], json!([]));
+    for format in ["table", "json"] {
+        let refused = cli.run(&["get", "qeueu", "-o", format]).expect(3);
+        assert!(refused.stderr.contains("did you mean `queue`?"), "{}", refused.stderr);
+    }
     assert_eq!(spec("tenant", "shop")["maxPending"], 9);
     let names = |answer: &Value, of: &str| -> Vec<String> {
         answer[of].as_array().unwrap().iter().map(|it| format!("{} {}", it["kind"], it["name"])).collect()

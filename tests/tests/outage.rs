@@ -111,6 +111,8 @@ fn with_two_clouds_down_events_stay_pending_until_one_returns() {
         check(listed.contains("azure.unreachable, observed by gcp (node gcp-1)"), || listed.clone())
     });
     assert_eq!(cluster.cli().json(&["status"])["alerts"][0]["cloud"], "gcp");
+    let checked = cluster.cli().run(&["status", "--check", "-o", "json"]).expect(3);
+    assert_eq!(checked.json()["verdict"]["status"], "critical");
 
     // The restarted cloud lost nothing, though it was killed.
     cluster.run_cloud("aws");

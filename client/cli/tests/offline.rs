@@ -85,6 +85,11 @@ fn usage_errors_exit_with_2_and_name_the_argument() {
         (&["event", "confirm", "a"], "--cloud"),
         (&["tenant", "create", "Bad_Name"], "a-z"),
         (&["frobnicate"], "frobnicate"),
+        (&["submit", "--id", "a"], "`tercet event submit`"),
+        (&["--cloud", "aws", "confirm", "a"], "`tercet event confirm`"),
+        (&["queue", "create", "shop/jobs"], "`tercet apply -f FILE`"),
+        (&["role", "show", "bank/it", "--tenant", "shop"], "bank/it names another tenant"),
+        (&["verify", "a", "--expect", "bundle"], "omission"),
     ] {
         let (_, err) = run(folder.path(), args, USAGE);
         assert!(err.contains(named), "{args:?}: {err}");
@@ -268,6 +273,7 @@ fn a_bare_number_is_seconds_and_that_is_said() {
     let folder = tempfile::tempdir().unwrap();
     let (_, err) = run(folder.path(), &["status", "--timeout", "500"], USAGE);
     assert!(err.starts_with("note: \"500\" has no unit and was read as seconds; write 500s, or 500ms"), "{err}");
+    assert_eq!(err.matches("note:").count(), 1, "{err}");
     let (_, err) = run(folder.path(), &["status", "--timeout", "1m30s"], USAGE);
     assert!(!err.contains("note:"), "{err}");
 }
@@ -347,7 +353,11 @@ fn evidence_verifies_offline_and_names_the_cloud() {
         assert_eq!(json["lie"], vector["kind"]);
         assert_eq!(json["id"], vector["id"]);
         let (out, _) = run(folder.path(), &["verify", &file, "--trust", &trust()], OK);
-        assert!(out.contains("lied"), "{out}");
+        let first = out.lines().next().unwrap();
+        assert!(
+            first.starts_with("VERIFIED") && first.contains("evidence of a LIE") && first.contains("lied"),
+            "{out}"
+        );
     }
 }
 
@@ -413,6 +423,38 @@ fn verify_takes_an_audit_bundle() {
 }
 
 #[test]
+fn verify_refuses_every_kind_but_the_expected_one() {
+    let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
+    let mut files = vec![vector_list("leases.json", "grants")[0]["text"].as_str().unwrap().as_bytes().to_vec()];
+    for list in ["certificates", "evidence", "bundles"] {
+        let vectors = vector_list(&format!("{list}.json"), list);
+        // One bundle has a receipt of an invented method, which the CLI refuses.
+        let vectors = vectors.iter().filter(|vector| vector["uncheckedReceipts"][0].is_null());
+        files.extend(vectors.map(|vector| hex::decode(vector["bytes"].as_str().unwrap()).unwrap()));
+    }
+    let mut kinds = std::collections::BTreeSet::new();
+    for bytes in files {
+        let file = write(folder.path(), "proof", &bytes);
+        let verify =
+            |more: &[&str], code| run(folder.path(), &[&["verify", &file, "--trust", &trust], more].concat(), code);
+        let json: serde_json::Value = serde_json::from_str(&verify(&["-o", "json"], OK).0).unwrap();
+        let kind = json["kind"].as_str().unwrap();
+        if !kinds.insert(kind.to_owned()) {
+            continue;
+        }
+        let (out, _) = verify(&["--expect", kind], OK);
+        assert_eq!(out.lines().next().unwrap().contains("proof of OMISSION"), kind == "omission", "{out}");
+        let other = if kind == "event" { "certificate" } else { "event" };
+        let (out, err) = verify(&["--expect", other], REFUSED);
+        assert!(out.is_empty() && err.contains(&format!("not {other}, but {kind}")), "{out}{err}");
+    }
+    assert_eq!(Vec::from_iter(kinds), ["certificate", "event", "evidence", "grant", "omission"]);
+    let backup = write(folder.path(), "copy", b"tercet backup 1\n\0");
+    let (_, err) = run(folder.path(), &["verify", &backup, "--expect", "certificate"], REFUSED);
+    assert!(err.contains("but backup"), "{err}");
+}
+
+#[test]
 fn verify_takes_an_attestation_but_not_with_a_trust_bundle() {
     use tercet_survey::hardware::{Vendor, test_evidence, test_root};
     let folder = tempfile::tempdir().unwrap();
@@ -420,6 +462,8 @@ fn verify_takes_an_attestation_but_not_with_a_trust_bundle() {
     let file = write(folder.path(), "report", &test_evidence(&[1; 32], Vendor::Amd, "nyc-1", &[0; 32]));
     let shown = run(folder.path(), &["verify", &file, "--root", &root], OK);
     assert_eq!(shown, run(folder.path(), &["device", "verify", &file, "--root", &root], OK));
+    run(folder.path(), &["verify", &file, "--root", &root, "--expect", "attestation"], OK);
+    run(folder.path(), &["verify", &file, "--root", &root, "--expect", "certificate"], REFUSED);
     let (_, err) = run(folder.path(), &["verify", &file], REFUSED);
     assert!(err.contains("the attestation is refused"), "{err}");
     let (_, err) = run(folder.path(), &["verify", &file, "--root", &root, "--trust", &trust()], REFUSED);

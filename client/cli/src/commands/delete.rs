@@ -18,7 +18,7 @@ pub struct Delete {
     #[arg(value_name = "KIND")]
     kind: String,
     /// The object's name
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "OBJECT")]
     name: String,
     #[command(flatten)]
     change: ChangeArgs,

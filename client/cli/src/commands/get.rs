@@ -10,12 +10,14 @@ use clap::Args;
 use tercet::Agreed;
 use tercet::plan::flat;
 use tercet_api::objects::{Object, Objects};
+use tercet_core::ids::TenantId;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet get
   tercet get tenants
   tercet get account ann
+  tercet get queues --tenant shop
   tercet get role shop/primary -o json > primary.json
 
 The output of -o json can be edited and passed to `tercet apply`. With --restore, it undoes later changes.")]
@@ -24,11 +26,14 @@ pub struct Get {
     #[arg(value_name = "KIND")]
     kind: Option<String>,
     /// Show only the object of this name
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "OBJECT")]
     name: Option<String>,
     /// Include deleted objects
     #[arg(long, conflicts_with = "name")]
     deleted: bool,
+    /// The tenant of the name; without a name, list only this tenant's objects
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<TenantId>,
 }
 
 pub async fn run(globals: &Globals, command: &Get) -> Result<(), Failure> {
@@ -47,15 +52,24 @@ pub async fn run(globals: &Globals, command: &Get) -> Result<(), Failure> {
         Ok(Objects { objects: objects.into_iter().map(Agreed::into_inner).collect(), height, next: None })
     };
     let found = cluster.read(agreed, async |cloud| cloud.objects(kind.as_deref(), deleted).await).await?;
+    let found = found.try_map(|mut found| {
+        // The clouds may have kinds that are newer than this program, so only an empty list shows a mistake.
+        if let Some(kind) = kind.as_deref().filter(|_| found.objects.is_empty()) {
+            tercet_api::kinds::known(kind)?;
+        }
+        if let Some(start) = command.tenant.as_ref().map(|tenant| format!("{tenant}/")) {
+            found.objects.retain(|object| object.name.starts_with(&start));
+        }
+        Ok(found)
+    })?;
     if globals.is_json() {
         return found.show(globals, table);
     }
     let table = found.text(globals, table);
     if table.is_empty() {
-        let mistyped = kind.as_deref().and_then(|kind| tercet_api::kinds::known(kind).err());
-        let advice = mistyped.unwrap_or_else(|| "see `tercet apply --help`".into());
         let kind = kind.map_or_else(String::new, |kind| format!(" as {kind}"));
-        tercet::tell!("nothing is declared{kind}, or you may not see it; {advice}");
+        let tenant = command.tenant.as_ref().map_or_else(String::new, |tenant| format!(" in tenant {tenant}"));
+        tercet::tell!("nothing is declared{kind}{tenant}, or you may not see it; see `tercet apply --help`");
         return Ok(());
     }
     output::print(&table)

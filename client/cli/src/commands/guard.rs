@@ -1,6 +1,6 @@
 //! `tercet guard`: runs a command only on the holder of a role.
 
-use crate::commands::role::{default_candidate, parse_lease};
+use crate::commands::role::default_candidate;
 use crate::exit::{Failure, NOT_LEADER};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
@@ -19,8 +19,8 @@ Asks all clouds who holds the role. If it is not the candidate, prints `not-lead
 with code 5. The check happens once, before the command starts. Use `tercet role run` for a command that must stop when the \
 role is lost, and check the fencing token for an action that must never happen twice.")]
 pub struct Guard {
-    /// The role's name
-    #[arg(value_name = "NAME", value_parser = parse_lease)]
+    /// The role, as TENANT/NAME or NAME
+    #[arg(value_name = "ROLE")]
     name: LeaseId,
     /// The candidate that must hold the role, or the host name of a `role run` without --candidate
     #[arg(long, value_name = "ID", value_parser = candidate_name)]

@@ -23,6 +23,7 @@ use tercet_core::services::rollout::{RevisionRef, RolloutSpec};
 #[command(after_help = "Examples:
   tercet history tenant shop
   tercet history account ann --limit 5
+  tercet history role primary --tenant shop
   tercet history administrators -o json
   tercet history placement shop/checkout --certificate placed.cert
 
@@ -32,7 +33,7 @@ pub struct History {
     #[arg(value_name = "KIND")]
     kind: String,
     /// The object's name; omit it for administrators
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "OBJECT")]
     name: Option<String>,
     /// The maximum number of versions, newest first
     #[arg(long, value_name = "N", default_value_t = DEFAULT_OBJECTS)]

@@ -24,6 +24,7 @@ mod evidence;
 pub mod exec;
 mod explain;
 mod get;
+mod grammar;
 mod guard;
 mod help;
 mod history;
@@ -79,12 +80,16 @@ pub struct Cli {
 impl Cli {
     /// All commands, as help, manual pages and completions show them.
     pub fn polished() -> clap::Command {
-        help::grouped(help::polished(Self::command()))
+        help::grouped(help::polished(grammar::extended(Self::command())))
     }
 
     pub fn read() -> Result<Self, clap::Error> {
+        Self::from_words(&Vec::from_iter(std::env::args_os()))
+    }
+
+    fn from_words(words: &[std::ffi::OsString]) -> Result<Self, clap::Error> {
         let mut command = Self::polished();
-        let mut matches = command.try_get_matches_from_mut(std::env::args_os())?;
+        let mut matches = grammar::parse(&mut command, words)?;
         Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
     }
 
@@ -193,7 +198,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Schema(command) => schema::run(&command),
         Command::Whoami(command) => whoami::run(globals, &command).await,
         Command::Verify(command) => verify::run(globals, &command),
-        Command::Status(_) => status::run(globals).await,
+        Command::Status(command) => status::run(globals, &command).await,
         Command::Demo(command) => demo::run(globals, &command).await,
         Command::DemoReplica(command) => demo::replica(command).await,
         Command::Ui(command) => ui::run(globals, command).await,
@@ -213,7 +218,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
-    fn leaves(command: &clap::Command, path: &str, out: &mut Vec<(String, clap::Command)>) {
+    pub fn leaves(command: &clap::Command, path: &str, out: &mut Vec<(String, clap::Command)>) {
         let path = format!("{path} {}", command.get_name()).trim().to_owned();
         if !command.has_subcommands() {
             out.push((path, command.clone()));

@@ -28,7 +28,7 @@ pub struct Rollback {
     #[arg(value_name = "KIND")]
     kind: String,
     /// The object's name; omit it for administrators
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "OBJECT")]
     name: Option<String>,
     /// The version to restore [default: the one before the latest; for a service, the latest earlier one that worked]
     #[arg(long, value_name = "VERSION")]

@@ -1,7 +1,7 @@
 //! `tercet status`: the state of each cloud, one sentence on what that means for events, then warnings, nodes and alerts.
 
 use crate::doctor::named;
-use crate::exit::{Failure, NO_QUORUM, REFUSED};
+use crate::exit::{Failure, NO_QUORUM, OTHER, REFUSED};
 use crate::output::{self, Colour, grouped, paint};
 use crate::session::Globals;
 use clap::Args;
@@ -13,6 +13,7 @@ use tercet::client::Patience;
 use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeDetails, NodeLine};
 use tercet::{Client, ConnectionFault, Context};
 use tercet_api::alerts::Alert;
+use tercet_api::dashboard::{SystemHealth, SystemStatus};
 use tercet_api::health::{AWAIT_ADVICE, replace_advice};
 use tercet_api::program::Program;
 use tercet_api::rules::{PROTECTIONS, switch_command};
@@ -25,12 +26,18 @@ use tercet_core::register::RULES;
 #[command(after_help = "Examples:
   tercet status
   tercet status -o json
+  tercet status --check > /dev/null && ./deploy
   watch -n1 tercet status
 
-Queries every node. The exit code is 4 if no node reports its status, and 3 if all reject the token.")]
-pub struct Status {}
+Queries every node. The exit code is 4 if no node reports its status, and 3 if all reject the token. Otherwise it is 0 for any \
+verdict, unless you pass --check.")]
+pub struct Status {
+    /// Exit with 1 if the verdict is degraded or unknown, and with 3 if it is critical
+    #[arg(long)]
+    check: bool,
+}
 
-pub async fn run(globals: &Globals) -> Result<(), Failure> {
+pub async fn run(globals: &Globals, command: &Status) -> Result<(), Failure> {
     let context = globals.context()?;
     let client = globals.client(&context, Patience::interactive(NODE_TIMEOUT))?;
     let ((mut status, node_details), down, alerts, backups) = tokio::join!(
@@ -43,6 +50,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let alerts = alerts.alerts;
     let is_distrusted = trusts_no_node(&status, &node_details);
     let verdict = client.verdict(&status, &alerts).await.filter(|_| !is_distrusted);
+    let checked = if command.check { check(verdict.as_ref()) } else { Ok(()) };
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
         let counts_answered_by = counted_by(&status);
@@ -81,7 +89,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {
-        return Ok(());
+        return checked;
     }
     let mut nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes).filter(|node| node.listens).peekable();
     if nodes.peek().is_some() && nodes.clone().all(refuses_token) {
@@ -94,6 +102,17 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
             None => "no node answers; is the cluster running? Start it with `tercetd up`".into(),
         },
     ))
+}
+
+/// The result of `--check`. Its codes are those that `tercet doctor` has for a warning and for a problem.
+fn check(verdict: Option<&SystemHealth>) -> Result<(), Failure> {
+    let verdict = verdict.ok_or_else(|| Failure::new(OTHER, "the cluster's health is unknown; see `tercet doctor`"))?;
+    let code = match verdict.status {
+        SystemStatus::Healthy => return Ok(()),
+        SystemStatus::Degraded => OTHER,
+        _ => REFUSED,
+    };
+    Err(Failure::new(code, format!("the cluster is {verdict}")))
 }
 
 /// Whether this client refuses the certificate of every node that listens. The cluster may be healthy all the same.
@@ -175,7 +194,7 @@ pub fn unfinished_upgrade(status: &ClusterStatus, details: &BTreeMap<NodeId, Nod
 #[derive(Serialize)]
 struct Shown<'a> {
     context: String,
-    verdict: Option<tercet_api::dashboard::SystemHealth>,
+    verdict: Option<SystemHealth>,
     /// The cloud that the other two see as down.
     down: Option<CloudId>,
     alerts: Vec<Alert>,
@@ -480,6 +499,17 @@ fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_healthy_cluster_passes_the_check() {
+        let code = |status: Option<&str>| {
+            let verdict = status.map(|status| serde_json::json!({ "status": status, "reasons": [], "clouds": {} }));
+            let verdict: Option<SystemHealth> = verdict.map(|it| serde_json::from_value(it).unwrap());
+            check(verdict.as_ref()).err().map(|failure| failure.code)
+        };
+        let verdicts = [Some("healthy"), Some("degraded"), Some("critical"), None];
+        assert_eq!(verdicts.map(code), [None, Some(1), Some(3), Some(1)]);
+    }
     use std::collections::BTreeMap;
     use tercet::status::MirrorStatus;
     use tercet::status::{CertificateEnd, Disk, Finality};

@@ -6,7 +6,7 @@ use super::{backup, role};
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
 use crate::session::{Globals, MAX_FILE_BYTES, open, read_file, read_from, unreadable};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,8 @@ use tercet::exports::Proof;
 use tercet::verify::{Checked, CheckedEvidence, VerifyError, is_against_predecessor, is_proof, read_trust, to_text};
 use tercet::{Client, Context};
 use tercet_backup::{is_age, is_backup};
-use tercet_core::audit::bundle::Bundle;
+use tercet_core::audit::bundle::{Bundle, Proven};
+use tercet_core::billing::invoices::Invoice;
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::{CHANGES, MOTIONS};
@@ -33,6 +34,7 @@ const HEAD_BYTES: u64 = 64;
 #[command(after_help = "Examples:
   tercet verify order-17.cert --trust trust.json
   tercet verify order-17.cert --trust trust.json --fed-id 3f1c... -o json
+  tercet verify order-17.cert --trust trust.json --expect certificate
   tercet verify evidence.bin --trust trust.json
   tercet verify \"$TERCET_GRANT\"
   tercet verify aws.backup --passphrase-file backup.passphrase
@@ -40,13 +42,17 @@ const HEAD_BYTES: u64 = 64;
 
 The file is recognised by its content: a certificate, evidence, an audit bundle, a role's grant, a backup or a device's attestation.
 A backup must be of the trust bundle's federation, if there is a trust bundle. An attestation needs none.
+A proof of a lie or of an omission verifies too, so a script should pass --expect.
 For more checks of an audit bundle, see `tercet audit verify`.
 
-Exit codes: 0 verified; 3 refused or damaged, with the reason; 2 a file cannot be read or the trust bundle is invalid.")]
+Exit codes: 0 verified; 3 refused, damaged or not of the expected kind, with the reason; 2 a file cannot be read or the trust bundle is invalid.")]
 pub struct Verify {
     /// The file, or all files of an attestation; - reads stdin. A certificate or evidence may be inside the plain text of an e-mail
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
+    /// Refuse a file of any other kind
+    #[arg(long, value_enum, value_name = "KIND")]
+    expect: Option<Kind>,
     /// The trust bundle: the cluster's public keys [default: the context's]
     #[arg(long, value_name = "BUNDLE")]
     trust: Option<PathBuf>,
@@ -60,13 +66,58 @@ pub struct Verify {
     attestation: hardware::Options,
 }
 
+/// What a file proves. The names are those of `kind` in the JSON output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// the certificate of a FINAL or SEALED event
+    Certificate,
+    /// a proof that a cloud lied
+    Evidence,
+    /// a proof that an event is in the audit log
+    Event,
+    /// a proof that an event was left out of the audit log
+    Omission,
+    /// a proof that an invoice is in the ledger
+    Invoice,
+    /// a proof that another row is in the ledger
+    LedgerRow,
+    /// a role's grant
+    Grant,
+    /// a cloud's backup
+    Backup,
+    /// a device's attestation
+    Attestation,
+}
+
+impl Kind {
+    fn of_bundle(subject: &Proven) -> Self {
+        match subject {
+            Proven::Event { .. } => Self::Event,
+            Proven::Omission { .. } => Self::Omission,
+            Proven::LedgerRow(row) if Invoice::from_row(row).is_ok() => Self::Invoice,
+            Proven::LedgerRow(_) => Self::LedgerRow,
+        }
+    }
+}
+
+impl Verify {
+    /// Refuses a kind that `--expect` does not name. Call it before printing, so that such a file is never shown as verified.
+    fn admit(&self, found: Kind) -> Result<(), Failure> {
+        let Some(expected) = self.expect.filter(|expected| *expected != found) else { return Ok(()) };
+        let [expected, found] = [expected, found].map(|kind| kind.to_possible_value().unwrap_or_default());
+        let meaning = found.get_help().map(ToString::to_string).unwrap_or_default();
+        let (expected, found) = (expected.get_name(), found.get_name());
+        Err(Failure::new(REFUSED, format!("REFUSED: the file's kind is not {expected}, but {found} ({meaning})")))
+    }
+}
+
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     // A backup or an attestation can be verified without a trust bundle, but not with one that is unusable.
     let trust = named_trust_bundle(globals, command.trust.as_deref(), command.fed_id.as_ref())?.ok_or_else(no_trust);
     if let [text] = &command.files[..]
         && let Some(grant) = text.to_str().filter(|text| role::verify::is_grant(text))
     {
-        return role::verify::check(globals, grant, &trust?, "role");
+        return check_grant(globals, command, grant, &trust?);
     }
     let is_for_attestation = command.files.len() > 1 || command.attestation != hardware::Options::default();
     // The file is opened only once, because it may be a pipe. A backup is streamed, because it may not fit in memory.
@@ -75,6 +126,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     rest.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| unreadable(path, &error))?;
     let input = head.as_slice().chain(rest);
     if !is_for_attestation && (is_backup(&head[..]).unwrap_or(false) || is_age(&head[..]).unwrap_or(false)) {
+        command.admit(Kind::Backup)?;
         // A backup carries its own keys, so its federation id and the root updates tie it to the trust bundle.
         let trust = trust.ok();
         let federation = trust.as_ref().map(|trust| trust.genesis.fed_id()).or(command.fed_id);
@@ -94,18 +146,31 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     let text = tercet_core::text::decode(&bytes).unwrap_or_default();
     match () {
         () if is_for_attestation => attestation(globals, command, &bytes),
-        () if Bundle::is_one(&bytes) => audit::verify::check(globals, &bytes, &trust?, &Default::default()),
-        () if is_proof(&bytes) => proof(globals, &bytes, &trust?),
-        () if role::verify::is_grant(&text) => role::verify::check(globals, &text, &trust?, "role"),
+        () if Bundle::is_one(&bytes) => {
+            audit::verify::check(globals, &bytes, &trust?, &Default::default(), |it| command.admit(Kind::of_bundle(it)))
+        }
+        () if is_proof(&bytes) => proof(globals, command, &bytes, &trust?),
+        () if role::verify::is_grant(&text) => check_grant(globals, command, &text, &trust?),
         () if is_readable(&bytes) => attestation(globals, command, &bytes),
         () => Err(Failure::new(trust.map_or_else(|failure| failure.code, |_| REFUSED), unknown(&bytes))),
     }
 }
 
-fn proof(globals: &Globals, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {
+fn check_grant(globals: &Globals, command: &Verify, text: &str, trust: &TrustBundle) -> Result<(), Failure> {
+    command.admit(Kind::Grant)?;
+    role::verify::check(globals, text, trust, "role")
+}
+
+fn proof(globals: &Globals, command: &Verify, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {
     match tercet::verify::verify(bytes, trust).map_err(refuse)? {
-        Checked::Certificate(verified) => show_certificate(globals, &verified, trust),
-        Checked::Evidence(evidence) => show_evidence(globals, &evidence, is_against_predecessor(bytes, trust), trust),
+        Checked::Certificate(verified) => {
+            command.admit(Kind::Certificate)?;
+            show_certificate(globals, &verified, trust)
+        }
+        Checked::Evidence(evidence) => {
+            command.admit(Kind::Evidence)?;
+            show_evidence(globals, &evidence, is_against_predecessor(bytes, trust), trust)
+        }
     }
 }
 
@@ -116,6 +181,7 @@ fn attestation(globals: &Globals, command: &Verify, first: &[u8]) -> Result<(), 
             "several files, --root and --at are only for a device's attestation; pass one file",
         ));
     }
+    command.admit(Kind::Attestation)?;
     // With these options, success must mean that the cluster signed the file.
     if command.trust.is_some() || command.fed_id.is_some() {
         let why = "this is a device's attestation, which no cluster signs; leave out --trust and --fed-id";
@@ -296,7 +362,7 @@ fn show_evidence(
         false => format!("cloud {cloud} lied, {what}"),
     };
     output::print(&output::fields(&[
-        ("VERIFIED", format!("evidence: {verdict}")),
+        ("VERIFIED", format!("evidence of a LIE: {verdict}")),
         ("lie", evidence.kind.to_owned()),
         ("evidence id", evidence.id.to_string()),
         ("trust bundle", format!("version {}, federation {fed_id}", trust.version)),

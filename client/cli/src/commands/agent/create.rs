@@ -22,7 +22,7 @@ use tercet_core::register::change::secret_content;
 #[command(after_help = "Examples:
   tercet agent create web-gcp
   tercet agent create web-aws --weight 5 --stale 30s
-  tercet agent create observer --witness
+  tercet agent create shop/observer --witness
   tercet agent create web-gcp --plan
   tercet agent create web-gcp --add-key
 
@@ -31,8 +31,8 @@ file. The signing key is written beside it, to ID.key; the agent needs both. Run
 the options. To replace both files, delete ID.json first; options that you do not name then keep their values. It declares the agent, as \
 `tercet apply` does. Without an account key it registers the agent on each cloud separately; run it again if a cloud was unreachable.")]
 pub struct Create {
-    /// The agent's id
-    #[arg(value_name = "ID", value_parser = |name: &str| HolderId::new(name))]
+    /// The agent, as TENANT/ID or ID
+    #[arg(value_name = "AGENT")]
     id: HolderId,
     /// Election priority: among candidates with the same epoch, the highest weight leads [default: 1]
     #[arg(long, value_name = "N")]

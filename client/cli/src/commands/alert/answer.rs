@@ -32,7 +32,7 @@ Silenced alerts are still raised and listed, and failover still happens; only `t
 `tercet delete silence NAME` ends a silence early.")]
 pub struct Silence {
     /// An alert, or a service, device, endpoint or cloud to silence all of its alerts
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "SUBJECT")]
     name: String,
     /// How long the silence lasts
     #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]

@@ -91,9 +91,16 @@ pub async fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     print(globals, parts)
 }
 
-/// Verifies a bundle with its receipts, and prints what it proves.
-pub fn check(globals: &Globals, bytes: &[u8], trust: &TrustBundle, authorities: &Authorities) -> Result<(), Failure> {
+/// Verifies a bundle with its receipts, and prints what it proves unless `admit` refuses that.
+pub fn check(
+    globals: &Globals,
+    bytes: &[u8],
+    trust: &TrustBundle,
+    authorities: &Authorities,
+    admit: impl FnOnce(&Proven) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let bundle = open(bytes, trust).map_err(refuse)?;
+    admit(&bundle.subject)?;
     print(globals, vec![("bundle", describe_bundle(&bundle, &receipts::offline(&bundle, authorities)?))])
 }
 

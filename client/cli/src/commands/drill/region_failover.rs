@@ -24,10 +24,11 @@ const TELL: Duration = Duration::from_secs(10);
   tercet drill region-failover --report drill.html
   tercet drill region-failover --requests 100000 --seed 7 --ports free -o json
   tercet drill region-failover --record
+  tercet drill region-failover --quorum 1 --check
 
 Starts two fronts, two hubs, three providers and an auditor on 127.0.0.1, and kills the front and the hub of region A partway through.
 The same seed gives the same counts. Only --record needs a cluster; --timeout limits the wait for it.
-The report ends with a verdict. The exit code is 0 if the drill ran to its end, even if the verdict is FAIL.")]
+The report ends with a verdict. The exit code is 0 if the drill ran to its end, even if the verdict is FAIL, unless you pass --check.")]
 pub struct RegionFailover {
     /// How many requests to send
     #[arg(long, value_name = "N", default_value_t = 750, value_parser = clap::value_parser!(u64).range(1..=MAX_REQUESTS))]
@@ -47,6 +48,9 @@ pub struct RegionFailover {
     /// Write an HTML page with a chart of the run
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
+    /// Exit with 1 if the verdict is FAIL
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     history: HistoryArgs,
     #[command(flatten)]
@@ -91,7 +95,13 @@ pub async fn run(globals: &Globals, command: &RegionFailover) -> Result<(), Fail
     } else {
         output::print(&output::fields(&report.fields()))
     };
-    recorded.and(written).and(shown)
+    recorded.and(written).and(shown)?;
+    match report.verdict() {
+        verdict if command.check && !verdict.passed => {
+            Err(Failure::new(OTHER, format!("the drill failed: {}", verdict.reason)))
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn send_all(drill: &mut Drill, plan: Plan, recorder: &mut Option<Recorder>) -> Result<(), Failure> {

@@ -94,7 +94,7 @@ pub struct NewNode {
 #[derive(Debug, Args)]
 pub struct Options {
     /// Show the plan, or why the change is refused, and change nothing
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long)]
     plan: bool,
     /// The cloud's root key [default: roots/CLOUD.key next to the context]
     #[arg(long, value_name = "FILE")]

@@ -55,11 +55,7 @@ struct Named {
 
 fn name(queue: &str, tenant: &TenantArgs, context: &Context) -> Result<QueueName, Failure> {
     let whole = if queue.contains('/') { queue.to_owned() } else { format!("{}/{queue}", tenant.tenant(context)?) };
-    let name: QueueName = whole.parse().map_err(Failure::usage)?;
-    match tenant.tenant.as_ref().filter(|tenant| **tenant != name.tenant) {
-        Some(other) => Err(Failure::usage(format!("queue {name} does not belong to tenant {other}; omit --tenant"))),
-        None => Ok(name),
-    }
+    whole.parse().map_err(Failure::usage)
 }
 
 /// The retry budget for queue requests. It outlasts a failover of the queue's home cloud, and the longest wait for a

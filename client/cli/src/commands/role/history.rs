@@ -1,6 +1,6 @@
 //! `tercet role history`.
 
-use super::{Views, parse_lease};
+use super::Views;
 use crate::exit::Failure;
 use crate::output::{self, Colour, paint};
 use crate::session::{Globals, TenantArgs};
@@ -21,8 +21,8 @@ the token or key, or the holder for a tenure; without an account it is the unver
 text. A silent holder's service may have been down for the whole silent period. Durations are in the cloud's logged time, \
 which stops while the cloud is down. In JSON, `at` is logged time and `time` is Unix time, both in milliseconds.")]
 pub struct History {
-    /// The role's name
-    #[arg(value_name = "NAME", value_parser = parse_lease)]
+    /// The role, as TENANT/NAME or NAME
+    #[arg(value_name = "ROLE")]
     name: LeaseId,
     /// The maximum number of changes to show, up to 1000
     #[arg(long, value_name = "N", default_value_t = 50)]

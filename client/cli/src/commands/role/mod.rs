@@ -62,13 +62,6 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     }
 }
 
-pub fn parse_lease(text: &str) -> Result<LeaseId, String> {
-    if let Some((tenant, name)) = text.split_once('/') {
-        return Err(format!("pass the role's tenant as an option: {name} --tenant {tenant}"));
-    }
-    LeaseId::new(text).map_err(|error| error.to_string())
-}
-
 /// What the history says of who changed a role.
 #[derive(Debug, Args)]
 struct AskedArgs {
@@ -83,8 +76,8 @@ struct AskedArgs {
 /// The role, and whether only to say what would be done.
 #[derive(Debug, Args)]
 struct Which {
-    /// The role's name
-    #[arg(value_name = "NAME", value_parser = parse_lease)]
+    /// The role, as TENANT/NAME or NAME
+    #[arg(value_name = "ROLE")]
     name: LeaseId,
     /// Show what would be done, and change nothing
     #[arg(long)]

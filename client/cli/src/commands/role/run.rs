@@ -1,7 +1,7 @@
 //! `tercet role run`: runs a command only while this process holds a role.
 
 use super::period::{Period, parse_length};
-use super::{GraceArgs, interrupted, parse_lease, stop_signal};
+use super::{GraceArgs, interrupted, stop_signal};
 use crate::declared::AccountArgs;
 use crate::exit::{Failure, NOT_LEADER, OTHER, REFUSED, TIMED_OUT, WAITING};
 use crate::session::{Globals, TenantArgs};
@@ -54,8 +54,8 @@ If all three processes are killed at once, the command dies unless it changed it
 descendants keep running. To cover that case, as root prefix the command with `unshare --pid --fork --kill-child sh -c '...; \
 exit $?'`, or run this program as a systemd service whose TimeoutStopSec is shorter than the lease.")]
 pub struct Run {
-    /// The role's name
-    #[arg(value_name = "NAME", value_parser = parse_lease)]
+    /// The role, as TENANT/NAME or NAME
+    #[arg(value_name = "ROLE")]
     name: LeaseId,
     /// This candidate's name [default: the host name]
     #[arg(long, value_name = "ID", value_parser = candidate_name)]

@@ -1,6 +1,6 @@
 //! `tercet role show`.
 
-use super::{Views, parse_lease};
+use super::Views;
 use crate::exit::Failure;
 use crate::output::{self, Colour, paint};
 use crate::session::{Globals, TenantArgs};
@@ -15,13 +15,14 @@ use tercet_core::time::WallMillis;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet role show primary
+  tercet role show shop/primary
   tercet role show primary -o json | jq -r .holderIdentity
 
 The holder is the candidate that enough clouds name for the role's scope. Each cloud's own vote follows. Clouds consider a \
 lease expired slightly later than its holder does, to allow for clock drift.")]
 pub struct Show {
-    /// The role's name
-    #[arg(value_name = "NAME", value_parser = parse_lease)]
+    /// The role, as TENANT/NAME or NAME
+    #[arg(value_name = "ROLE")]
     name: LeaseId,
     #[command(flatten)]
     tenant: TenantArgs,

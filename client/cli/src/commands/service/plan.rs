@@ -27,7 +27,7 @@ pub struct Plan {
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     /// Only this service
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
     /// Plan without this device, or without all devices of this cloud; can be repeated
     #[arg(long, value_name = "DEVICE|CLOUD", value_delimiter = ',')]

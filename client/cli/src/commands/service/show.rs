@@ -28,6 +28,7 @@ pub const NONE_DECLARED: &str = "no service is declared; see `tercet service pro
 #[command(after_help = "Examples:
   tercet service show
   tercet service show shop/checkout
+  tercet service show checkout --tenant shop
   tercet service show -o json")]
 pub struct Show {
     /// Show only this service, with its definition
