@@ -1,7 +1,12 @@
-"""Tests without a cluster: the leader loop on a scripted proxy and clock, transport errors, and the wheel."""
+"""Tests without a cluster: the leader loop on a scripted proxy and clock, transport errors, the text form of
+certificates, and the wheel.
+"""
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import json
 import socket
 import subprocess
 import sys
@@ -10,8 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from tercet import Client, Error, roles
+from tercet import Client, Error, roles, verify
 from tercet.transport import Transport
+
+VECTORS = Path(__file__).parents[3] / "docs/vectors"
 
 
 def test_the_loop_steps_only_on_a_timely_renewal_and_releases_at_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,6 +68,32 @@ def test_only_a_request_that_reached_the_proxy_has_an_unknown_outcome(
         with pytest.raises(Error) as hanging:
             values.put("a", "b")
     assert (down.value.outcome_unknown, hanging.value.outcome_unknown) == (False, True)
+
+
+def as_text(data: bytes) -> str:
+    checksum, body = hashlib.sha256(data).hexdigest()[:16], base64.encodebytes(data).decode()
+    return f"-----BEGIN TERCET CERTIFICATE-----\nChecksum: {checksum}\n\n{body}-----END TERCET CERTIFICATE-----\n"
+
+
+def test_a_certificate_verifies_as_text_even_in_a_quoted_message() -> None:
+    trust, vectors = verify.load_trust(VECTORS / "trust.json"), json.loads((VECTORS / "certificates.json").read_text())
+    one, other = (bytes.fromhex(vector["bytes"]) for vector in vectors["certificates"][:2])
+    text = as_text(one)
+    reply = "Ann wrote:\r\n> " + text.replace("\n", "\r\n> ") + "\r\nThank you!"
+    for form in (text, text.encode(), reply, reply.encode("utf-16"), text + reply, text.replace("=", "=3D")):
+        assert verify.certificate(form, trust) == verify.certificate(one, trust)
+    for wrong, why in (
+        (text[:-40], "in transit"),
+        (text[40:], "in transit"),
+        (text[:200] + text[201:], "in transit"),
+        (text.replace("AAAA", "AAAB", 1), "in transit"),
+        (text + as_text(other), "several"),
+        (as_text(one[:-1] + bytes([one[-1] ^ 1])), "vote"),
+        (one + text.encode(), "left over"),
+        ("hello", None),
+    ):
+        with pytest.raises(verify.Refused, match=why):
+            verify.certificate(wrong, trust)
 
 
 def test_the_wheel_installs_and_imports_with_the_standard_library_alone(tmp_path: Path) -> None:

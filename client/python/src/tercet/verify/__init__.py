@@ -9,6 +9,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from .armor import binary_certificate
 from .certificates import read_certificate, verify_certificate
 from .encoding import Refused, read_json
 from .trust import Trust
@@ -35,8 +36,9 @@ def load_trust(path: str | os.PathLike[str]) -> Trust:
     return Trust(read_json(Path(path).read_text(encoding="utf-8-sig", errors="replace")))
 
 
-def certificate(data: bytes, trust: Trust) -> Certified:
-    """Verifies a binary certificate, or raises `Refused`."""
+def certificate(data: bytes | str, trust: Trust) -> Certified:
+    """Verifies a certificate, or raises `Refused`. It is binary, or the text form, which may be quoted in a message."""
+    data = binary_certificate(data.encode(errors="replace") if isinstance(data, str) else data)
     proven, content = verify_certificate(data, trust), read_certificate(data)[1]
     return Certified(
         tenant=content["tenant"],
