@@ -59,7 +59,7 @@ pub use connection::{agreed, client, context, error, http, one_cloud};
 pub use context::Context;
 pub use domains::{leases, logs, picker, secrets, services, statuses, tenants, tokens, traffic, values};
 pub use error::Error;
-pub use finality::{contents, events, evidence, exports, import, sign, verify, watch};
+pub use finality::{confirmers, contents, events, evidence, exports, import, sign, verify, watch};
 pub use one_cloud::{OneCloud, Reply, ReplyError};
 pub use register::{objects, plan};
 pub use tercet_api::unverified::Unverified;

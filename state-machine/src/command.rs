@@ -28,6 +28,7 @@ pub enum Reply {
     Ingested(Vec<ChunkOutcome>),
     LeaseVote(Box<Vote>),
     Queued(Vec<Result<Done, Rejection>>),
+    Decided(Vec<Result<(), Rejection>>),
 }
 
 impl From<()> for Reply {
@@ -57,5 +58,11 @@ impl From<Option<Box<Vote>>> for Reply {
 impl From<Vec<Result<Done, Rejection>>> for Reply {
     fn from(results: Vec<Result<Done, Rejection>>) -> Self {
         Self::Queued(results)
+    }
+}
+
+impl From<Vec<Result<(), Rejection>>> for Reply {
+    fn from(results: Vec<Result<(), Rejection>>) -> Self {
+        Self::Decided(results)
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! | purpose | items |
 //! |---|---|
-//! | Verify offline | [`certificate`] for events, [`leases::Grant`] for roles, [`evidence`] against a cloud, [`audit::bundle`] for the audit log and invoices |
+//! | Verify offline | [`certificate`] and [`confirmers`] for events, [`leases::Grant`] for roles, [`evidence`] against a cloud, [`audit::bundle`] for the audit log and invoices |
 //! | Trust | [`certificate::TrustBundle`], [`genesis`], [`roots`], [`epochs::Opening`], [`epochs::SignerSet`], [`transparency`] |
 //! | Names, keys, time and errors | [`ids`], [`signature`], [`time`], [`rejection::Code`] |
 //! | Events | [`content`], [`cloudevents`], [`canonical`], [`events::Level`], [`events::Marks`], [`tenants`] |
@@ -52,6 +52,7 @@ pub mod audit;
 pub mod billing;
 #[doc(hidden)]
 pub mod command;
+pub mod confirmers;
 mod domains;
 mod election;
 #[doc(hidden)]

@@ -244,6 +244,11 @@ planted! {
     ErasesBeforeSealed, Core, "state-machine/src/erasure/waiting.rs", "an event is erased while the order can still be rolled back";
     ErasesAcrossTenants, Core, "state-machine/src/erasure/waiting.rs", "an order erases the event of another tenant";
     OneCloudErasesAnother, Core, "state-machine/src/erasure/peers.rs", "one cloud's word marks an event as erased although another cloud holds it";
+    DecisionsOutliveEvent, Core, "state-machine/src/erasure/apply.rs", "the confirmers' decisions stay when their event is erased";
+    OperatorDecidesForConfirmers, Simulation, "state-machine/src/finality/events/apply.rs", "an operator's unsigned decision counts in a tenant with confirmers";
+    DecisionForAnyCloud, Simulation, "state-machine/src/confirmers/mod.rs", "a cloud votes on a decision that is signed for another cloud";
+    RemovedConfirmerDecides, Simulation, "state-machine/src/confirmers/mod.rs", "a confirmer still decides after its removal";
+    AnyKeySignsDecisions, Simulation, "node/federation/src/federation/verify.rs", "another cloud's decision is stored whoever signed it";
     ErasedUsageLost, Core, "state-machine/src/erasure/apply.rs", "a cloud that counts after an erasure misses that usage";
     QueueForgetsUnread, Core, "state-machine/src/queues/forget.rs", "a queue forgets an id before the other clouds have read of its end";
     ScrubSkipsLog, Simulation, "node/raft/src/scrub.rs", "a node counts as clean while its Raft log has the payload";

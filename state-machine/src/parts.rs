@@ -9,6 +9,7 @@ use crate::base::records::{Broken, Records, Row};
 use crate::base::rejection::Answer;
 use crate::billing;
 use crate::command::Reply;
+use crate::confirmers;
 use crate::domains::scope::{Facts, Scope};
 use crate::domains::*;
 use crate::erasure;
@@ -167,6 +168,7 @@ domains! {
     Backups: backups, backups::Command, Clients;
     Members: members, Box<members::Command>, Clouds;
     Statuses: statuses, Box<statuses::Command>, Clients;
+    Confirmers: confirmers, confirmers::Command, Clients, confirmers::Confirmers;
 }
 
 macro_rules! kinds {
@@ -228,6 +230,7 @@ macro_rules! kinds {
             }
 
             fn validate(&self, kind: &str, edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
+                confirmers::validate(kind, edits, objects)?;
                 match kind {
                     $(<$materialized>::KIND => validate::<$materialized>(edits, objects),)*
                     $(<$other>::KIND => validate::<$other>(edits, objects),)*
@@ -342,6 +345,7 @@ kinds! {
         crate::base::roots::RootUpdate;
         values::ValueSpec;
         services::VolumeSpec;
+        confirmers::ConfirmersSpec;
     }
 }
 

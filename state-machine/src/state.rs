@@ -87,6 +87,7 @@ impl State {
         epochs::load_signer_sets(&mut state.ledger, records)?;
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
+        state.ledger.load_tenants_with_confirmers(records)?;
         state.domains = Domains::load(records)?;
         // Record the loaded state's checkpoint under Raft index 0. Until an entry changes the checkpoint, this node
         // then returns it for any Raft index for which the leader asks to have a checkpoint signed.

@@ -7,6 +7,7 @@ mod audit;
 mod believed;
 mod billing;
 mod certificate;
+mod confirmers;
 mod containers;
 mod decide;
 mod drill;

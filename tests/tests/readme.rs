@@ -86,6 +86,25 @@ fn the_examples_of_the_guides_run_as_typed() {
 }
 
 #[test]
+fn the_readme_submits_confirms_and_verifies_an_event_and_injects_the_faults_that_the_tests_do() {
+    let readme = read("README.md");
+    let blocks = Vec::from_iter(readme.split("```sh\n").skip(2).map(|rest| rest.split("```").next().unwrap()));
+    let script = Vec::from_iter(blocks[0].lines().filter(|line| !line.starts_with("cargo "))).join("\n");
+    run(&script, &["waits for a confirmation", "cloud gcp confirms", "VERIFIED"]);
+    let arguments = blocks[1].trim_end().strip_prefix("jepsen ").unwrap();
+    assert!(
+        read("tests/run").contains(&format!("\"$jepsen\" {arguments} ||")),
+        "tests/run must run `jepsen {arguments}`"
+    );
+}
+
+#[test]
+fn the_guide_to_confirmers_runs_as_typed() {
+    let expected = ["waits for a confirmation", "matches invoice 17", "1,000 or more", "VERIFIED", "olga", "piet"];
+    run(&script(&["docs/confirmers.md"]), &expected);
+}
+
+#[test]
 fn the_billing_guides_run_as_typed() {
     let expected = [
         "7,988",
@@ -117,6 +136,8 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
         "sending {\"to\":\"ann\"}",
         "SEALED",
         "VERIFIED",
+        "waits for a confirmation",
+        "piet",
         "default/web (demo)",
         "azure.down",
         "order-2",

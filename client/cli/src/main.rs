@@ -12,6 +12,7 @@ mod exit;
 mod output;
 mod session;
 mod sheet;
+mod signals;
 mod signers;
 mod stdin;
 

@@ -1,6 +1,7 @@
 //! Events and their proofs: signing, submitting, importing, watching, verifying and erasing.
 
 pub(crate) mod backpressure;
+pub mod confirmers;
 pub mod contents;
 pub(crate) mod erasure;
 pub mod events;

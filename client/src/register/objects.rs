@@ -18,9 +18,10 @@ use tercet_api::dry_runs::DryRunRequest;
 use tercet_api::objects::{ChangeAnswer, ChangeRequest, MAX_OBJECTS, Object, Objects, Secret, Standing};
 use tercet_api::unverified::Unverified;
 use tercet_core::billing::invoices::CANCELLATION;
+use tercet_core::confirmers::{Decision, SignedDecision};
 use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::{CloudId, FedId, Hash, RequestId};
+use tercet_core::ids::{CloudId, FedId, Hash, RequestId, TenantId};
 use tercet_core::register::change::{Change, Operation, RootSignature, secret_content};
 use tercet_core::register::switch::Switch;
 use tercet_core::signature::{PublicKey, SigningKey};
@@ -93,6 +94,10 @@ impl Author {
     /// The public key of the account.
     pub fn public(&self) -> PublicKey {
         self.key.public()
+    }
+
+    pub(crate) fn sign_decision(&self, tenant: &TenantId, decision: Decision) -> Result<SignedDecision, Error> {
+        decision.sign(&self.fed, tenant, &self.key).map_err(Error::Invalid)
     }
 
     pub(crate) fn signature(&self, content: &Hash) -> TenantSignature {

@@ -21,6 +21,7 @@ pub mod clouds;
 #[doc(hidden)]
 pub mod compat;
 pub mod compliance;
+pub mod confirmers;
 pub mod credentials;
 pub mod dashboard;
 pub mod deployments;

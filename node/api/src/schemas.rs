@@ -88,6 +88,30 @@ pub struct CloudEvent {
     pub extensions: BTreeMap<String, serde_json::Value>,
 }
 
+/// A confirmer's decision with its signature (docs/PROTOCOL.md, "Confirmers").
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SignedDecision {
+    pub decision: ConfirmerDecision,
+    pub key: KeyHex,
+    pub signature: SignatureHex,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ConfirmerDecision {
+    pub event: Key,
+    pub tag: HashHex,
+    pub content_hash: HashHex,
+    pub cloud: Name,
+    pub verdict: crate::events::Answer,
+    /// At most 1,024 bytes. It may be empty.
+    pub reason: String,
+    pub account: Name,
+    /// Unix time in milliseconds, by the confirmer's clock.
+    pub at: u64,
+}
+
 /// Raw bytes.
 pub struct Bytes;
 
@@ -488,6 +512,17 @@ mod tests {
             mac: Hash([0; 32]),
         });
         let cloud = ids::CloudId::new("aws").unwrap();
+        let decision = tercet_core::confirmers::Decision {
+            event: EventKey::new("/s", "e").unwrap(),
+            tag: ids::Tag([1; 32]),
+            content_hash: Hash([2; 32]),
+            cloud: cloud.clone(),
+            verdict: tercet_core::confirmers::Verdict::Reject,
+            reason: "too much".into(),
+            account: "ada".into(),
+            at: WallMillis(3),
+        };
+        describes::<SignedDecision>(&tercet_core::confirmers::SignedDecision { decision, key, signature });
         let voter = genesis::Voter { cloud: cloud.clone(), weight: 1, root_key: key };
         let genesis = genesis::Genesis { voters: vec![voter], quorum: 2, nonce: [0; 32] };
         let keys = vec![(ids::NodeId::new("aws-1").unwrap(), key)];

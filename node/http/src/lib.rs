@@ -46,7 +46,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_core::command::Command;
+use tercet_core::command::{Command, Reply};
 use tercet_core::erasure;
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, RequestId, TenantId};
 use tercet_core::quote::shown;
@@ -324,11 +324,11 @@ impl Context {
     }
 
     /// Proposes a command, and waits until this node has applied it, so that the client's next request here sees it.
-    async fn commit(&self, request_id: Option<RequestId>, command: Command) -> Result<(), Problem> {
+    async fn commit(&self, request_id: Option<RequestId>, command: Command) -> Result<Reply, Problem> {
         let committed = self.submits.propose(request_id, command).await.map_err(|error| self.refused(error))?;
-        committed.reply?;
+        let reply = committed.reply?;
         self.applied_up_to(committed.index).await;
-        Ok(())
+        Ok(reply)
     }
 
     /// A failed proposal as an answer that names the leader's address.

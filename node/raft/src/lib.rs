@@ -129,6 +129,7 @@ pub struct Committed {
 }
 
 /// A view of this node's applied state and its records, valid while the state's read lock is held.
+#[derive(Clone, Copy)]
 pub struct View<'a> {
     pub state: &'a State,
     pub records: &'a dyn Records,

@@ -7,6 +7,7 @@ mod agents;
 mod audit_log;
 mod changes;
 mod compliance;
+mod confirmers;
 mod contents;
 mod dashboard;
 mod declaring;

@@ -11,6 +11,7 @@ pub mod cloudevents;
 pub mod code;
 pub mod codec;
 mod compat;
+pub(crate) mod confirmer;
 pub mod consent;
 pub mod content;
 pub mod decision;

@@ -15,6 +15,8 @@ pub enum Prefix {
     /// The table that lists each tenant's events in order.
     EventLists = b's',
     Tenants = b't',
+    /// The table of the tenants whose events need a confirmer's signed decision.
+    TenantsWithConfirmers = 0x8f,
 
     // Logs
     Leaves = b'l',

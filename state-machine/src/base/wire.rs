@@ -33,6 +33,7 @@ pub mod domain {
     pub const ROLE_STATUS: &str = "tercet/v1/role-status";
     pub const CUT: &str = "tercet/v1/cut";
     pub const DECISION: &str = "tercet/v1/decision";
+    pub const DECISIONS: &str = "tercet/v1/decisions";
     pub const OBJECT: &str = "tercet/v1/object";
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";

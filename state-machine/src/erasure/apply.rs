@@ -131,8 +131,20 @@ impl<'a, 't> Eraser<'a, 't> {
         let counts = Counts { serial: self.serial, erased: before.erased + 1, ..before };
         COUNTS.put(self.tx.records, marker.tenant.as_str().as_bytes(), &counts);
         self.facts.tell(Fact::EventErased { tenant: marker.tenant.clone(), tag, cause: marker.order.cause });
+        let tenant = marker.tenant.clone();
         MARKERS.put(self.tx.records, &tag.0, &StoredMarker { marker, serial: self.serial });
         self.erased += 1;
+        self.erase_decisions(&tenant, &tag)
+    }
+
+    /// Erases the confirmers' decisions on an erased event. One that is not SEALED yet waits until it is.
+    fn erase_decisions(&mut self, tenant: &TenantId, event: &Tag) -> Result<(), Broken> {
+        for tag in self.tx.ledger.decision_tags(tenant, event) {
+            if self.tx.record(&tag)?.is_some_and(|record| record.key.is_some()) && !mutant!(DecisionsOutliveEvent) {
+                Waiting { tenant: tenant.clone(), tag, secret: None }.store(self.tx.records);
+                self.erase_waiting(tenant, &tag)?;
+            }
+        }
         Ok(())
     }
 }

@@ -170,6 +170,9 @@ impl Stateful for Erasure {
     /// Advances the erasure serial number if this Raft entry carried a copy of an erased payload. The copy was refused,
     /// but it is now in the Raft log, so nodes must scrub their files again.
     fn after_finality(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>) -> Result<(), Broken> {
+        if self.serial() > 0 {
+            waiting::add_late_decisions(tx)?;
+        }
         if !tx.erased_copies.is_empty() {
             let serial = self.serial() + 1;
             std::mem::take(&mut tx.erased_copies)

@@ -6,7 +6,7 @@ use crate::audit::erasure::{self, MARKERS, Marker, Order, StoredMarker};
 use crate::base::ids::{EventKey, Tag, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::Rejection;
-use crate::finality::events;
+use crate::finality::events::{self, Level};
 use crate::finality::ledger::Ledger;
 use crate::queues::Queues;
 
@@ -49,6 +49,15 @@ pub fn obstacle(
 ) -> Result<Option<Obstacle>, Broken> {
     let record = ledger.tag(tenant, key).map(|tag| ledger.record(records, &tag)).transpose()?.flatten();
     let Some(record) = record else { return Ok(Some(Obstacle::BodyMissing)) };
+    if waiting::decided_event(ledger, tenant, &record).is_some() {
+        return Ok(Some(Obstacle::OfEvent));
+    }
+    if ledger.has_confirmers(tenant)
+        && record.level < Level::Final
+        && !waiting::is_never_final(ledger, records, &record)?
+    {
+        return Ok(Some(Obstacle::Undecided));
+    }
     waiting::user_of(queues, records, &Waiting { tenant: tenant.clone(), tag: record.tag, secret: None }, key)
 }
 

@@ -3,6 +3,7 @@
 use super::{Command, MAX_PAGE};
 use crate::audit;
 use crate::audit::erasure::{self, Cause, Order};
+use crate::base::confirmer;
 use crate::base::declared::{ObjectId, read_spec};
 use crate::base::ids::{EventKey, Tag, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
@@ -14,7 +15,7 @@ use crate::domains::services::kind::ROLLOUT;
 use crate::domains::services::rollout::RolloutSpec;
 use crate::domains::tenants::Confirm;
 use crate::finality::events::{self, Body, EventRecord, Level};
-use crate::finality::ledger::{Ledger, Tx};
+use crate::finality::ledger::{Fact, Ledger, Tx};
 use crate::queues::{QueueName, Queues};
 use crate::register::{self, SYSTEM, values};
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,12 @@ pub enum Obstacle {
     InQueue,
     #[error("a rollout still has a replica or a fallback that uses the secret")]
     InRollout,
+    #[error("it is a confirmer's decision, which is erased only with its event")]
+    OfEvent,
+    #[error(
+        "only confirmers reject events of its tenant; have those of two clouds confirm it, or those of all three decide"
+    )]
+    Undecided,
 }
 
 pub(super) enum Verdict {
@@ -131,6 +138,13 @@ pub(super) fn judge_under(
     record: Option<EventRecord>,
     order: Option<Order>,
 ) -> Result<Verdict, Broken> {
+    let order = match record.as_ref().and_then(|record| decided_event(ledger, owner, record)) {
+        None => order,
+        Some(event) => match erasure::marker(records, &event)? {
+            None if order.is_some_and(|it| it.cause == Cause::Request) => return Ok(Verdict::Wait(Obstacle::OfEvent)),
+            marker => marker.map(|marker| marker.order),
+        },
+    };
     let is_foreign = |record: &EventRecord| {
         record.key.as_ref().is_some_and(|(tenant, _)| tenant != owner) && !mutant!(ErasesAcrossTenants)
     };
@@ -146,7 +160,8 @@ pub(super) fn judge_under(
     } else if is_settled(ledger, &record) {
         confirmed_place(ledger, records, &record)?
     } else {
-        return Ok(Verdict::Wait(Obstacle::NotSealed));
+        let is_undecided = record.level < Level::Final && ledger.has_confirmers(owner);
+        return Ok(Verdict::Wait(if is_undecided { Obstacle::Undecided } else { Obstacle::NotSealed }));
     };
     Ok(match place {
         Some(at) => {
@@ -155,6 +170,26 @@ pub(super) fn judge_under(
         }
         None => Verdict::Wait(Obstacle::BodyMissing),
     })
+}
+
+/// If the record is that of a confirmer's decision in this tenant, the tag of the event that it decides.
+pub(super) fn decided_event(ledger: &Ledger, owner: &TenantId, record: &EventRecord) -> Option<Tag> {
+    let (_, key) = record.key.as_ref().filter(|(tenant, key)| tenant == owner && ledger.is_decision(tenant, key))?;
+    confirmer::decided(key)
+}
+
+/// Queues the decisions that this command has accepted after their events were erased.
+pub(super) fn add_late_decisions(tx: &mut Tx<'_>) -> Result<(), Broken> {
+    for fact in &tx.facts {
+        if let Fact::EventAccepted { tenant, key, .. } = fact
+            && tx.ledger.is_decision(tenant, key)
+            && let Some((event, tag)) = confirmer::decided(key).zip(tx.ledger.tag(tenant, key))
+            && erasure::marker(tx.records, &event)?.is_some()
+        {
+            Waiting { tenant: tenant.clone(), tag, secret: None }.store(tx.records);
+        }
+    }
+    Ok(())
 }
 
 /// Whether an event's level allows erasure: SEALED, or FINAL once a cloud is convicted or one of its voters is
@@ -238,7 +273,7 @@ pub(super) fn judge_fully(
 }
 
 /// Returns commands that vote to reject events which are to be erased but still await manual confirmation. Looks at the
-/// page of events waiting for erasure that follows `cursor`.
+/// page of events waiting for erasure that follows `cursor`. In a tenant with confirmers, only they reject.
 pub fn rejections(
     ledger: &Ledger,
     records: &dyn Records,

@@ -102,6 +102,9 @@ pub(crate) struct InMemory {
     pub suspected: BTreeMap<(CloudId, EpochId, EpochId), Tag>,
     /// Events whose level may depend on votes that a convicted cloud with a forked log showed only to other clouds.
     pub testimony: BTreeSet<Tag>,
+    /// A copy of the table of the tenants with confirmers.
+    #[serde(skip)]
+    pub with_confirmers: BTreeSet<TenantId>,
 }
 
 impl InMemory {
@@ -115,10 +118,9 @@ impl InMemory {
         marks: Marks,
     ) -> Fact {
         self.counts.moved(before, level);
-        let pending = self.pending.entry(tenant.clone()).or_default();
-        match (before == Level::Pending, level == Level::Pending) {
-            (true, false) => *pending = pending.saturating_sub(1),
-            (false, true) => *pending += 1,
+        match (self.pending_of(tenant, key), before == Level::Pending, level == Level::Pending) {
+            (Some(pending), true, false) => *pending = pending.saturating_sub(1),
+            (Some(pending), false, true) => *pending += 1,
             _ => {}
         }
         Fact::LevelChanged { tenant: tenant.clone(), key: key.clone(), tag, level, marks }

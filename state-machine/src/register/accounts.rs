@@ -289,7 +289,12 @@ pub fn by_token_key(records: &dyn Records, key: &[u8; 32]) -> Result<Option<(Has
 /// Whether a key belongs or once belonged to an account. Changes that the key signed before its removal may still be in
 /// transit.
 pub fn is_known_key(records: &dyn Records, key: &PublicKey) -> Result<bool, Broken> {
-    Ok(CREDENTIALS.get(records, &key.to_bytes())?.is_some())
+    Ok(last_owner(records, key)?.is_some())
+}
+
+/// The account that has this key, or had it last.
+pub(crate) fn last_owner(records: &dyn Records, key: &PublicKey) -> Result<Option<AccountId>, Broken> {
+    CREDENTIALS.get(records, &key.to_bytes())
 }
 
 fn owner(records: &dyn Records, shown: &[u8]) -> Result<Option<(AccountId, Account)>, Broken> {

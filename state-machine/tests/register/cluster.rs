@@ -74,7 +74,7 @@ pub fn role() -> Value {
     json!({"scope": "global", "leaseMs": 3_000})
 }
 
-fn secret() -> String {
+pub fn secret() -> String {
     secret_content(&[9; 32]).key.id().to_owned()
 }
 

@@ -5,6 +5,7 @@ mod billing;
 mod capacity;
 mod challenges;
 mod cluster;
+mod confirmers;
 mod credentials;
 mod erasure;
 mod faulty_copies;

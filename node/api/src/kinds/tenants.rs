@@ -5,12 +5,13 @@ use super::{Field, Kind, Scope, Spec, Transition};
 use serde_json::{Value, json};
 use tercet_core::accounts::{self, Account, Named};
 use tercet_core::agents::{self, AgentDefinition, SigningSpec};
+use tercet_core::confirmers::{self, ConfirmersSpec};
 use tercet_core::leases::RoleSpec;
 use tercet_core::register::tokens::{self, AuthenticationSpec};
 use tercet_core::secrets::SecretSpec;
 use tercet_core::tenants::TenantSpec;
 
-pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT, SIGNING, SECRET];
+pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, CONFIRMERS, ROLE, AGENT, SIGNING, SECRET];
 pub const ADMINISTRATION: &[Kind] = &[AUTHENTICATION, ADMINISTRATORS];
 
 const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
@@ -58,6 +59,15 @@ const TOKEN: &[Field] = &[
         .example(HASH),
     Field::new("expires", Time, "When it stops working. Without it, the token works until it is revoked."),
 ];
+
+const CONFIRMERS: Kind = Kind::of::<ConfirmersSpec>(
+    confirmers::CONFIRMERS,
+    Scope::Tenant,
+    "The accounts that alone decide a manual tenant's events at one cloud. Name it TENANT/CLOUD, and declare the first with its tenant.",
+)
+.fields(&[Field::new("accounts", List(&Name), "Any one of them decides. Each needs the viewer right in the tenant, and no more.")])
+.on_delete("nobody decides the tenant's events at that cloud")
+.on_change(confirmers_effects);
 
 const ROLE: Kind = Kind::of::<RoleSpec>("role", Scope::Tenant, "A leader election with fencing tokens.")
     .fields(&[
@@ -156,6 +166,12 @@ fn account_effects(change: &Transition<'_>) -> Vec<String> {
         Some(format!("token {kept} loses its public key, and stops working with current clients"))
     });
     keys.chain(tokens).collect()
+}
+
+fn confirmers_effects(change: &Transition<'_>) -> Vec<String> {
+    let added = change.added("accounts").into_iter().map(|name| format!("{name} confirms and rejects events there"));
+    let removed = change.removed("accounts").into_iter();
+    added.chain(removed.map(|name| format!("{name} no longer decides, once that cloud has the change"))).collect()
 }
 
 fn authentication_effects(change: &Transition<'_>) -> Vec<String> {

@@ -6,6 +6,7 @@ use super::register::{knows_rules_of, knows_rules_of_motion};
 use super::versions::all_know;
 use super::{Shared, budgets};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use tercet_core::confirmers::{self, SignedDecision};
 use tercet_core::erasure;
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, Hash, TenantId};
@@ -207,7 +208,15 @@ impl Verifier {
 
 /// Whether the tenant has the signing key now, or a quorum has voted on the content. No cloud is a quorum by itself, so in that case an
 /// honest one admitted the body while the key was valid. This is how a cloud that was away or renewed gets events of removed keys.
+/// A confirmer's decision needs that confirmer's key instead.
 fn has_admitted_key(shared: &Shared, tenant: &Tenant, body: &Body) -> Result<bool, Broken> {
+    if body.content.key.source() == confirmers::SOURCE
+        && shared.replica.read(|view| Ok(view.state.has_confirmers(&tenant.id)))?
+    {
+        let Some(signed) = SignedDecision::read(&body.content, body.signature.as_ref()) else { return Ok(false) };
+        let was_named = shared.replica.read(|view| confirmers::was_confirmer(view.records, &tenant.id, &signed))?;
+        return Ok(was_named || mutant!(AnyKeySignsDecisions) || has_quorum(shared, body)?);
+    }
     let is_current = body.signature.as_ref().is_none_or(|signature| tenant.keys.contains(signature.key()));
     Ok(is_current || tenant.id.is_reserved() || mutant!(VoteWithoutTenantSignature) || has_quorum(shared, body)?)
 }

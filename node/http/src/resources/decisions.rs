@@ -1,8 +1,9 @@
-//! Decisions of this cloud's operator on events of tenants with manual confirmation.
+//! Decisions of this cloud's operators and confirmers on events of tenants with manual confirmation.
 
+use super::erasure::expect_not_erased;
 use crate::Context;
 use crate::error::Problem;
-use crate::request::{Params, Search, read_json};
+use crate::request::{Params, Search, expect_type, from_json, read_json};
 use crate::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
@@ -10,15 +11,23 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use serde::Deserialize;
 use std::sync::Arc;
+use tercet_api::confirmers::{Confirmation, DecisionsAnswer, DecisionsRequest};
 use tercet_api::events::{Answer, AnswerRequest, Answered};
 use tercet_api::schemas::{EventId, EventSource, Name};
-use tercet_core::command::Command;
+use tercet_core::command::{Command, Reply};
+use tercet_core::confirmers::{self, MAX_DECISIONS, SignedDecision};
 use tercet_core::events;
-use tercet_core::ids::{EventKey, Hash, TenantId};
+use tercet_core::ids::{CloudId, EventKey, Hash, Tag, TenantId};
+use tercet_core::records::Broken;
+use tercet_core::rejection::Code;
+use tercet_core::tenants::Tenant;
 use tercet_core::transparency::Verdict;
+use tercetd_raft::View;
 use utoipa::IntoParams;
 
 pub const MAX_DECISION_BODY_BYTES: usize = 4 << 10;
+/// Room for signed decisions in which every character is escaped.
+const MAX_DECISIONS_BODY_BYTES: usize = MAX_DECISIONS * (10 << 10);
 
 /// `?source=`: the CloudEvents source; empty for events of the plain form.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -31,7 +40,11 @@ pub struct SourceSearch {
 }
 
 pub fn routes() -> Routes {
-    routes![decide(Operator): [AlreadyVoted, NotManual, UnknownContent, UnknownEvent]]
+    routes![
+        decide(Operator): [AlreadyVoted, Forbidden, NotManual, UnknownContent, UnknownEvent],
+        // A confirmer has only the viewer right. Its signature is what allows a decision.
+        decide_as_confirmer(Viewer),
+    ]
 }
 
 /// Confirms or rejects an event for this cloud. A cloud votes once per event.
@@ -72,6 +85,77 @@ pub async fn decide(
         verdict: request.verdict,
         content_hash: content,
     }))
+}
+
+/// Casts this cloud's votes as its confirmers have decided and signed. Each decision gets its own result.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/decisions", tag = "events",
+    params(("tenant" = Name, Path)),
+    request_body = DecisionsRequest,
+    responses(
+        (status = 200, body = DecisionsAnswer),
+    ),
+)]
+pub async fn decide_as_confirmer(
+    State(context): State<Arc<Context>>,
+    Params(tenant): Params<TenantId>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<DecisionsAnswer>, Problem> {
+    expect_type(&headers, "application/json")?;
+    let (bytes, _room) = context.read_large(&headers, body, MAX_DECISIONS_BODY_BYTES).await?;
+    context.tenant(&tenant).await?;
+    let pass = context.admission.enter(bytes.len()).await?;
+    let turn = context.admission.turn().await;
+    let DecisionsRequest { mut decisions } = from_json(&bytes)?;
+    if decisions.len() > MAX_DECISIONS {
+        return Err(Problem::invalid(format!("a request has at most {MAX_DECISIONS} decisions; split it")));
+    }
+    let refusals = decisions.iter().map(|signed| refusal(&context, &tenant, signed));
+    let mut refusals = refusals.collect::<Result<Vec<_>, _>>()?;
+    drop(turn);
+    let mut is_refused = refusals.iter().map(Option::is_some);
+    decisions.retain(|_| is_refused.next() == Some(false));
+    if !decisions.is_empty() {
+        let command = confirmers::Command::Decide { created_at: context.api.env.wall.now(), tenant, decisions };
+        let Reply::Decided(results) = context.commit(None, Command::Confirmers(command)).await? else {
+            return Err(Problem::new(Code::Internal, "the decisions got the reply to another command"));
+        };
+        pass.committed(&context.api.replica)?;
+        for (refusal, result) in refusals.iter_mut().filter(|refusal| refusal.is_none()).zip(results) {
+            *refusal = result.err().map(Problem::from);
+        }
+    }
+    Ok(Json(DecisionsAnswer { refusals: refusals.into_iter().map(|refusal| refusal.map(Into::into)).collect() }))
+}
+
+/// Keeps a decision out of the Raft log unless a confirmer has signed it. An erased event's id must not get there either.
+fn refusal(context: &Context, tenant: &TenantId, signed: &SignedDecision) -> Result<Option<Problem>, Problem> {
+    let refused = context.api.replica.read(|view| confirmers::refusal(view.state, view.records, tenant, signed))?;
+    Ok(refused
+        .map(Problem::from)
+        .or_else(|| signed.decision.content(tenant).err().map(Problem::invalid))
+        .or_else(|| signed.verify(&context.fed, tenant).err().map(|why| Problem::new(Code::BadSignature, why)))
+        .or_else(|| expect_not_erased(context, tenant, &signed.decision.event, Code::UnknownEvent).err()))
+}
+
+/// Who decides an event, and who has. It is `None` if the clouds confirm the event by themselves.
+pub fn confirmation(
+    View { state, records, .. }: View<'_>,
+    tenant: &Tenant,
+    key: &EventKey,
+    tag: &Tag,
+) -> Result<Option<Confirmation>, Broken> {
+    if state.votes_at_once(tenant, key) || tenant.id.is_reserved() {
+        return Ok(None);
+    }
+    let mut confirmation = Confirmation::default();
+    if state.has_confirmers(&tenant.id) {
+        let named = |cloud: &CloudId| Ok((cloud.clone(), confirmers::named(records, &tenant.id, cloud)?));
+        confirmation.confirmers = Some(state.genesis().clouds().map(named).collect::<Result<_, Broken>>()?);
+        confirmation.decisions = state.decisions(records, &tenant.id, tag)?;
+    }
+    Ok(Some(confirmation))
 }
 
 fn only_content(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<Hash, Problem> {

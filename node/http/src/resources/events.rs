@@ -21,6 +21,7 @@ use prometheus_client::registry::Registry;
 use reqwest::Url;
 use serde::Deserialize;
 use std::sync::Arc;
+use tercet_api::confirmers::EventAnswer;
 use tercet_api::events::{Event, LevelsAnswer, LevelsRequest, MAX_LEVELS, PlainEvent, Receipt, level_name};
 use tercet_api::schemas::{CloudEvent, EventId, EventSource, IdempotencyKey, Name};
 use tercet_core::cloudevents;
@@ -265,7 +266,7 @@ pub struct EventSearch {
     get, path = "/v1/tenants/{tenant}/events/{id}", tag = "events",
     params(("tenant" = Name, Path), ("id" = EventId, Path), EventSearch),
     responses(
-        (status = 200, content((Event = "application/json"), (CloudEvent = "application/cloudevents+json"),
+        (status = 200, content((EventAnswer = "application/json"), (CloudEvent = "application/cloudevents+json"),
                                (Vec<CloudEvent> = "application/cloudevents-batch+json"))),
     ),
 )]
@@ -285,11 +286,13 @@ pub async fn get(
         wait_for_level(&context, &stopping, (tag, None), wait).await?;
     }
     let shown = context.api.replica.read(|applied| {
-        let event = applied.state.event(applied.records, &tenant, &key)?;
-        Ok(event.map(|event| Shown::new(applied.state, &known, &key, event, &headers)))
+        let Some(event) = applied.state.event(applied.records, &tenant, &key)? else { return Ok(None) };
+        let confirmation = super::decisions::confirmation(applied, &known, &key, &event.record.tag)?;
+        Ok(Some((Shown::new(applied.state, &known, &key, event, &headers), confirmation)))
     })?;
-    match shown.ok_or_else(|| context.unknown_event(&tenant, &key))?? {
-        Shown::Whole(event) => Ok(Json(event).into_response()),
+    let (shown, confirmation) = shown.ok_or_else(|| context.unknown_event(&tenant, &key))?;
+    match shown? {
+        Shown::Whole(event) => Ok(Json(EventAnswer::new(*event, confirmation)).into_response()),
         Shown::CloudEvent(form, content, level) => forms::show(form, &content, level),
     }
 }

@@ -2,6 +2,7 @@
 //! read little under each lock, and pause while there is other work.
 
 mod undecided;
+pub mod waiting;
 
 use super::forms::{self, BATCH, Form, JSON};
 use super::view::summary;
@@ -63,7 +64,7 @@ pub struct ListSearch {
 }
 
 pub fn routes() -> Routes {
-    routes![list(Viewer)]
+    routes![list(Viewer)].and(waiting::routes())
 }
 
 /// Lists one page of a tenant's events. As a CloudEvents batch it omits plain events, and the header `Link` names the next page.
@@ -177,6 +178,7 @@ pub struct Walks {
     turn: tokio::sync::Mutex<Effort>,
     sealed: Mutex<BTreeMap<TenantId, Stretches>>,
     erased: Mutex<BTreeMap<TenantId, Stretches>>,
+    decided: Mutex<BTreeMap<TenantId, Stretches>>,
     cleared: Mutex<undecided::Cleared>,
 }
 

@@ -2,6 +2,7 @@
 //! The route is open, so every series that names a tenant or something of a tenant must have the label `tenant`, which hides it from others.
 
 use super::alerts;
+use super::listing::waiting;
 use crate::error::Problem;
 use crate::rights::Caller;
 use crate::routes::{Routes, routes};
@@ -112,10 +113,12 @@ pub async fn get(State(context): State<Arc<Context>>, headers: HeaderMap) -> Res
     }
     let caller = auth::optional_caller(&context, &headers)?;
     let local = alerts::local(&context).await?;
+    let waiting = waiting::metrics(&context, caller.as_ref()).await?;
     let unwritten = |_| Problem::new(Code::Internal, "the metrics could not be written");
     let mut text = String::new();
     encode_registry(&mut text, &context.metrics.registry).map_err(unwritten)?;
     encode_registry(&mut text, &alerts::metrics(&context, &local)?).map_err(unwritten)?;
+    encode_registry(&mut text, &waiting).map_err(unwritten)?;
     let mut text: String = text.split_inclusive('\n').filter(|line| is_visible(line, caller.as_ref())).collect();
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if accepted.into_iter().any(|value| value.contains(OPENMETRICS)) {

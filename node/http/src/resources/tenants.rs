@@ -20,7 +20,7 @@ use tercet_core::ids::TenantId;
 use tercet_core::mutant;
 use tercet_core::register::{self, change::secret_content};
 use tercet_core::rejection::Code;
-use tercet_core::tenants::{self, Tenant, TenantSpec};
+use tercet_core::tenants::{self, Confirm, Tenant, TenantSpec};
 
 /// The largest request body. A tenant with sixteen keys takes a few KiB.
 pub const MAX_TENANT_BODY_BYTES: usize = 16 << 10;
@@ -66,6 +66,12 @@ pub async fn put(
     };
     let tenant = Tenant { id, secret, confirm, keys, unsigned, max_pending };
     keeps_declared_keys(&context, &tenant)?;
+    if confirm != Confirm::Manual && context.api.replica.read(|view| Ok(view.state.has_confirmers(&tenant.id)))? {
+        return Err(Problem::new(
+            Code::TenantFixed,
+            format!("tenant {} has confirmers, so it stays manual", tenant.id),
+        ));
+    }
     let request_id = context.request_id(&headers, ("tenant", &tenant.id), &tenant)?;
     let view = view(&tenant);
     let command = Command::Tenants(tenants::Command::Put(tenant));

@@ -63,7 +63,7 @@ impl Certificate {
     }
 }
 
-fn read_content(reader: &mut Reader<'_>) -> Result<Content, WireError> {
+pub(crate) fn read_content(reader: &mut Reader<'_>) -> Result<Content, WireError> {
     let tenant = reader.name(TenantId::MAX_BYTES)?;
     let key = read_key(reader)?;
     let attributes = reader.list("attributes", MAX_ATTRIBUTES, |reader| {

@@ -8,6 +8,7 @@ mod proof;
 mod trust;
 
 pub use build::Disclosed;
+pub(crate) use bytes::{MAX_CERTIFICATE_BYTES, read_content};
 pub use trust::{TRUST_VERSION, TRUST_VERSION_WITH_ROOT_UPDATES, TRUST_VERSION_WITH_SIGNER_SETS, TrustBundle};
 
 use crate::base::content::{Content, Envelope};

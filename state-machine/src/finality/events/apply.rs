@@ -59,6 +59,10 @@ pub(crate) fn submit(
         let detail = format!("events of {} are written only by the clouds; submit to another tenant", tenant.id);
         return refuse(Code::Forbidden, detail);
     }
+    if tx.ledger.is_decision(&tenant.id, &content.key) {
+        let detail = format!("the source {} is reserved for confirmers' decisions; use another", content.key.source());
+        return refuse(Code::Forbidden, detail);
+    }
     content.check().map_err(|error| Rejection::InvalidContent(error.to_string()))?;
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &content.key);
     let known = if mutant!(DedupOff) { None } else { tx.take_record(&tag)? };
@@ -92,7 +96,7 @@ pub(crate) fn submit(
     let envelope = new_envelope(tx, created_at);
     let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature });
     let (hash, origin_cloud) = (envelope.hash(&content_hash), envelope.origin_cloud.clone());
-    let at_once = tenant.confirm == Confirm::Auto;
+    let at_once = tx.ledger.votes_at_once(&tenant, &content.key);
     let level = accept(tx, &tenant, tag, known, (content_hash, hash), (content, &envelope, packed), at_once)?;
     Ok(Receipt { tag, content_hash, new: true, hash, origin_cloud, level })
 }
@@ -133,6 +137,12 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
         }
         known => known.map(|(record, _)| record),
     };
+    if tx.ledger.is_decision(&tenant.id, &remote.content.key)
+        && !super::decisions::admits(tx, &remote, known.as_deref(), tenant.secret.salted_content(&content_hash))?
+    {
+        known.into_iter().for_each(|record| tx.put_record(record));
+        return Ok(());
+    }
     // Blocks and proposals have no tenant signature, so their bodies are accepted only with a cloud's vote (PROTOCOL.md
     // section 18). Otherwise a cloud could inject ones that cannot be attributed to it.
     if tenant.is_written_by_clouds() {
@@ -149,7 +159,8 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     *clock = (*clock).max(remote.envelope.logical_clock);
     let body = (&remote.content, &remote.envelope, packed.bytes().to_vec());
     let hashes = (content_hash, remote.envelope.hash(&content_hash));
-    accept(tx, &tenant, tag, known, hashes, body, tenant.confirm == Confirm::Auto)?;
+    let at_once = tx.ledger.votes_at_once(&tenant, &remote.content.key);
+    accept(tx, &tenant, tag, known, hashes, body, at_once)?;
     Ok(())
 }
 
@@ -167,12 +178,22 @@ fn crowds_out(record: &mut EventRecord, tenant: &Tenant, salted: Hash) -> bool {
 /// signature.
 pub(crate) fn write(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -> Result<(), Broken> {
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).cloned() else { return Ok(()) };
+    store_own(tx, &tenant, (content, &None), created_at)
+}
+
+/// Stores an event that no client submits, and votes for it.
+pub(super) fn store_own(
+    tx: &mut Tx<'_>,
+    tenant: &Tenant,
+    (content, signature): (&Content, &Option<TenantSignature>),
+    created_at: WallMillis,
+) -> Result<(), Broken> {
     let content_hash = content.hash();
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &content.key);
     let known = tx.take_record(&tag)?.map(|(record, _)| record);
     let envelope = new_envelope(tx, created_at);
-    let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature: &None });
-    accept(tx, &tenant, tag, known, (content_hash, envelope.hash(&content_hash)), (content, &envelope, packed), true)?;
+    let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature });
+    accept(tx, tenant, tag, known, (content_hash, envelope.hash(&content_hash)), (content, &envelope, packed), true)?;
     Ok(())
 }
 
@@ -204,15 +225,9 @@ pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -
 pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Hash) -> Result<bool, Broken> {
     let Some(tenant) = tx.ledger.tenants.get(tenant).cloned() else { return Ok(false) };
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, key);
-    let Some(mut record) = tx.record(&tag)?.filter(|record| !record.has_vote_of(&tx.ledger.me)) else {
-        return Ok(false);
-    };
-    let Some(at) = record.place_of(content_hash) else { return Ok(false) };
-    let body = tx.ledger.body(tx.records, &record, at)?;
-    vote(tx, &tenant, &mut record, &body.content, body.envelope.hash(content_hash), *content_hash, Verdict::Confirm)?;
-    tx.put_record(record);
-    tx.touched.push(tag);
-    Ok(true)
+    let is_open = |record: &EventRecord| !record.has_vote_of(&tx.ledger.me) && record.contents.contains(content_hash);
+    let Some(record) = tx.record(&tag)?.filter(is_open) else { return Ok(false) };
+    cast(tx, &tenant, record, (*content_hash, Verdict::Confirm)).map(|()| true)
 }
 
 fn new_envelope(tx: &mut Tx<'_>, created_at: WallMillis) -> Envelope {
@@ -245,8 +260,10 @@ fn accept(
         let memory = &mut tx.ledger.memory;
         memory.next_seq += 1;
         memory.counts.added(record.level);
-        if record.level == Level::Pending {
-            *memory.pending.entry(tenant.id.clone()).or_default() += 1;
+        if record.level == Level::Pending
+            && let Some(pending) = memory.pending_of(&tenant.id, &content.key)
+        {
+            *pending += 1;
         }
         record.key = Some((tenant.id.clone(), content.key.clone()));
         record.seq = Some(memory.next_seq);
@@ -370,25 +387,51 @@ fn decide(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Has
     let Some(tenant) = tx.ledger.tenants.get(tenant).cloned() else {
         return Err(Rejection::UnknownTenant(tenant.clone()).into());
     };
+    if tx.ledger.has_confirmers(&tenant.id) && !mutant!(OperatorDecidesForConfirmers) {
+        let what = format!("only a confirmer's signed decision confirms or rejects an event of tenant {}", tenant.id);
+        return refuse(Code::Forbidden, format!("{what}; `tercet get confirmers` names them"));
+    }
     if tenant.confirm != Confirm::Manual || tenant.is_written_by_clouds() {
         return Err(Rejection::NotManual(tenant.id.clone()).into());
     }
+    let Some(record) = undecided(tx, &tenant, key, (*content_hash, verdict))? else { return Ok(()) };
+    Ok(cast(tx, &tenant, record, (*content_hash, verdict))?)
+}
+
+/// The record of an event on which this cloud can cast this vote, or `None` if it has cast it already.
+pub(super) fn undecided(
+    tx: &Tx<'_>,
+    tenant: &Tenant,
+    key: &EventKey,
+    (content_hash, verdict): (Hash, Verdict),
+) -> Answer<Option<EventRecord>> {
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, key);
-    let Some(mut record) = tx.record(&tag)?.filter(|record| record.key.is_some()) else {
+    let Some(record) = tx.record(&tag)?.filter(|record| record.key.is_some()) else {
         return Err(Rejection::UnknownEvent { tenant: tenant.id.clone(), key: key.clone() }.into());
     };
-    let Some(at) = record.place_of(content_hash) else {
-        return Err(Rejection::UnknownContent(*content_hash).into());
-    };
+    if record.place_of(&content_hash).is_none() {
+        return Err(Rejection::UnknownContent(content_hash).into());
+    }
     // A cloud votes once per event key (PROTOCOL.md section 7). A second, different vote would convict this cloud.
     if let Some(own) = record.vote_of(&tx.ledger.me).filter(|_| !mutant!(VotesTwice)) {
-        let same = own.verdict() == verdict && own.vote.content == tenant.secret.salted_content(content_hash);
-        return if same { Ok(()) } else { Err(Rejection::AlreadyVoted(key.clone()).into()) };
+        let same = own.verdict() == verdict && own.vote.content == tenant.secret.salted_content(&content_hash);
+        return if same { Ok(None) } else { Err(Rejection::AlreadyVoted(key.clone()).into()) };
     }
+    Ok(Some(record))
+}
+
+/// Votes on a content that the record holds, and stores the record.
+pub(super) fn cast(
+    tx: &mut Tx<'_>,
+    tenant: &Tenant,
+    mut record: EventRecord,
+    (content_hash, verdict): (Hash, Verdict),
+) -> Result<(), Broken> {
+    let at = record.place_of(&content_hash).expect("a cloud votes on what it holds");
     let body = tx.ledger.body(tx.records, &record, at)?;
-    vote(tx, &tenant, &mut record, &body.content, body.envelope.hash(content_hash), *content_hash, verdict)?;
+    vote(tx, tenant, &mut record, &body.content, body.envelope.hash(&content_hash), content_hash, verdict)?;
+    tx.touched.push(record.tag);
     tx.put_record(record);
-    tx.touched.push(tag);
     Ok(())
 }
 
@@ -463,8 +506,9 @@ pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broke
         if record.level != Level::Sealed {
             tx.touched.push(record.tag);
         }
-        let tenant = record.key.as_ref().and_then(|(tenant, _)| tx.ledger.tenants.get(tenant));
-        let Some(tenant) = tenant.filter(|tenant| tenant.confirm == Confirm::Auto).cloned() else { continue };
+        let Some((tenant, key)) = &record.key else { continue };
+        let tenant = tx.ledger.tenants.get(tenant).filter(|tenant| tx.ledger.votes_at_once(tenant, key));
+        let Some(tenant) = tenant.cloned() else { continue };
         let Some(content_hash) = record.contents.first().copied() else { continue };
         if record.has_vote_of(&tx.ledger.me) {
             continue;

@@ -21,10 +21,12 @@ impl EventRecord {
 
 pub(crate) fn erase(tx: &mut Tx<'_>, mut record: EventRecord) {
     let memory = &mut tx.ledger.memory;
-    if let (Some((tenant, _)), Some(seq)) = (record.key.take(), record.seq) {
+    if let (Some((tenant, key)), Some(seq)) = (record.key.take(), record.seq) {
         (0..record.contents.len()).for_each(|at| tx.records.delete(keys::body(seq, at)));
         memory.counts.removed(record.level);
-        if let Some(pending) = memory.pending.get_mut(&tenant).filter(|_| record.level == Level::Pending) {
+        if record.level == Level::Pending
+            && let Some(pending) = memory.pending_of(&tenant, &key)
+        {
             *pending = pending.saturating_sub(1);
         }
     }

@@ -1,6 +1,7 @@
 //! Events: submissions, each cloud's vote, and the resulting level.
 
 mod apply;
+mod decisions;
 mod erased;
 mod in_flight;
 mod level;
@@ -9,6 +10,7 @@ pub(crate) mod stored;
 
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 pub(crate) use apply::{apply, confirm, note, receive, rewrite_void_leaves, submit, vote_on_held, write};
+pub(crate) use decisions::{decide_as_signed, require_confirmers};
 pub(crate) use erased::{erase, resubmitted};
 pub(crate) use in_flight::{InFlight, Touched};
 pub(crate) use level::PerVote;

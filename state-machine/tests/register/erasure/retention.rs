@@ -19,6 +19,12 @@ pub fn keep(cluster: &mut Cluster, ms: u64) {
     cluster.must("ann", &[("retention", "shop/events", json!({ "keepMs": ms, "allowShort": true }))]);
 }
 
+/// The tenant that has a retention.
+fn retaining(cluster: &Cluster) -> TenantId {
+    let declared = register::objects(at(&cluster.0, "aws").1, Some(erasure::RETENTION), None, 1).unwrap();
+    declared[0].0.in_tenant().unwrap().0
+}
+
 fn pass(cluster: &mut Cluster, ms: u64) {
     cluster.0.clouds.passed += ms;
     NAMES.iter().for_each(|label| cluster.0.pass(label, 0));
@@ -28,7 +34,7 @@ fn pass(cluster: &mut Cluster, ms: u64) {
 fn due(cluster: &Cluster, label: &str, ahead_ms: u64) -> Option<ExpirySpec> {
     let (state, records) = at(&cluster.0, label);
     let now = WallMillis(1_000_000 + cluster.0.clouds.passed + ahead_ms);
-    erasure::due_expiry(records, &shop(), (now, state.now())).unwrap()
+    erasure::due_expiry(records, &retaining(cluster), (now, state.now())).unwrap()
 }
 
 fn vote(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
@@ -37,7 +43,7 @@ fn vote(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
 }
 
 fn propose(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
-    let id = erasure::expiry_id(&shop());
+    let id = erasure::expiry_id(&retaining(cluster));
     for label in labels {
         let replaces = cluster.0.object(label, &id.kind, &id.name).map(|known| known.hash(&id));
         let spec = Some(canonicalise(&serde_json::to_vec(expiry).unwrap()).unwrap());
@@ -48,7 +54,7 @@ fn propose(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
     }
 }
 
-/// Lists all events, and lets those of `shop` expire under a retention of at most [`KEEP_MS`].
+/// Lists all events, and lets those of the one tenant expire that has a retention, of at most [`KEEP_MS`].
 pub fn expire_all(cluster: &mut Cluster) {
     cluster.0.clouds.exchange(&NAMES);
     cut(&mut cluster.0);

@@ -14,7 +14,9 @@ use std::path::PathBuf;
 use tercet::Agreed;
 use tercet_api::objects::Object;
 use tercet_core::accounts::{Account, AccountId};
+use tercet_core::confirmers::{ConfirmersSpec, confirmers_id};
 use tercet_core::declared::ObjectId;
+use tercet_core::ids::{CloudId, TenantId};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -22,6 +24,7 @@ use tercet_core::declared::ObjectId;
   tercet account create auditor --right '*=viewer'
   tercet account create bob --administrator
   tercet account create pg --role shop/pg --values shop/patroni/pg/ --context-out pg.toml
+  tercet account create olga --confirms pay/aws --context-out olga.toml
 
 The key is written to accounts/NAME.key next to the context. Give that file to its owner, who saves it as account.key next to their \
 context.toml or names it in TERCET_ACCOUNT_KEY. The rights are viewer, operator and tenant-admin; each includes the ones before it. Use \
@@ -42,6 +45,9 @@ pub struct Create {
     /// Let it read and write the values whose names begin with this; may be repeated
     #[arg(long, value_name = "TENANT/PREFIX", conflicts_with = "administrator")]
     values: Vec<String>,
+    /// Make it a confirmer of this tenant at this cloud, with the viewer right there; may be repeated
+    #[arg(long, value_name = "TENANT/CLOUD", conflicts_with = "administrator", value_parser = parse_confirms)]
+    confirms: Vec<(TenantId, CloudId)>,
     /// Write an access file: a complete context, with the account's key and a token
     #[arg(long, value_name = "FILE")]
     context_out: Option<PathBuf>,
@@ -55,6 +61,11 @@ pub struct Create {
 fn parse_right(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').ok_or("write TENANT=RIGHT, such as shop=operator")?;
     Ok((parts.0.trim().to_owned(), parts.1.trim().to_owned()))
+}
+
+fn parse_confirms(text: &str) -> Result<(TenantId, CloudId), String> {
+    let (tenant, cloud) = text.split_once(['/', '=']).ok_or("write TENANT/CLOUD, such as pay/aws")?;
+    TenantId::new(tenant).and_then(|tenant| Ok((tenant, CloudId::new(cloud)?))).map_err(|error| error.to_string())
 }
 
 pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
@@ -90,6 +101,14 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
             plan.steps.extend(put(id.clone(), &json!({ "accounts": accounts }), cluster.object(&id).await?)?);
         }
     }
+    for (tenant, cloud) in &command.confirms {
+        let id = confirmers_id(tenant, cloud);
+        let there = cluster.object(&id).await?;
+        let held = there.as_deref().filter(|there| there.spec.is_some()).map(read::<ConfirmersSpec>).transpose()?;
+        let mut confirmers = held.unwrap_or_default();
+        confirmers.accounts.insert(command.name.clone());
+        plan.steps.extend(put(id, &json!(confirmers), there)?);
+    }
     let Some(mut output) = output else { return carry_out(&cluster, &command.change, plan).await };
     let path = output.path.display();
     match cluster.check_credentials(&plan, false).await {
@@ -116,6 +135,9 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
 impl Create {
     fn all_rights(&self, cluster: &Cluster<'_>) -> Result<Map<String, Value>, Failure> {
         let mut rights = Map::from_iter(self.rights.iter().map(|(tenant, right)| (tenant.clone(), json!(right))));
+        for (tenant, _) in &self.confirms {
+            rights.entry(tenant.as_str()).or_insert(json!("viewer"));
+        }
         for role in &self.roles {
             rights.insert(format!("role:{}", cluster.id("role", Some(role))?.name), json!("operator"));
         }

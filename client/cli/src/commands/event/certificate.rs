@@ -19,6 +19,7 @@ const NOT_FINAL_YET: Duration = Duration::from_secs(5);
   tercet event certificate order-17 --out order-17.cert
   tercet event certificate order-17 --source /shop > order-17.cert
   tercet event certificate order-17 --text          # to paste into an e-mail
+  tercet event certificate pay-1 --tenant pay --decisions --out pay-1.decisions
   tercet verify order-17.cert --trust trust.json")]
 pub struct Certificate {
     #[command(flatten)]
@@ -29,6 +30,9 @@ pub struct Certificate {
     /// Write a text form that survives e-mail and chat, instead of the binary form
     #[arg(long)]
     text: bool,
+    /// Add the confirmers' signed decisions. This also works for an event that they rejected
+    #[arg(long, conflicts_with = "text")]
+    decisions: bool,
 }
 
 pub async fn run(globals: &Globals, command: Certificate) -> Result<(), Failure> {
@@ -38,6 +42,10 @@ pub async fn run(globals: &Globals, command: Certificate) -> Result<(), Failure>
     let context = globals.context()?;
     let client = globals.interactive(&context, NOT_FINAL_YET)?;
     let (tenant, key) = (command.key.tenant.tenant(&context)?, command.key.key()?);
+    if command.decisions {
+        let export = client.export_decisions(&context.trust_bundle()?, &tenant, &key).await?;
+        return write_proof(&export.bytes(), false, command.out.as_deref());
+    }
     let bytes = fetch_proof(globals, &context, &client, &Route::Any, Proof::Certificate(&tenant, &key)).await?;
     write_proof(&bytes, command.text, command.out.as_deref())
 }

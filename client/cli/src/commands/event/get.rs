@@ -7,9 +7,12 @@ use crate::session::{DEFAULT_WAIT, Globals};
 use clap::Args;
 use std::time::Duration;
 use tercet::client::Patience;
+use tercet::confirmers::Confirmation;
 use tercet::events::{EventView, VoteView, Wait};
 use tercet::{Error, Unverified};
+use tercet_core::confirmers::Decision;
 use tercet_core::ids::CloudId;
+use tercet_core::transparency;
 
 /// The key under which an ANCHORED event lists its receipts.
 const ANCHORS: &str = "anchors";
@@ -62,7 +65,9 @@ pub async fn run(globals: &Globals, command: Get) -> Result<(), Failure> {
     }
     show(globals, &command.key, view)?;
     match waited.filter(|(wait, level)| !wait.is_met_by(*level)) {
-        Some((wait, level)) => Err(super::missed(globals, &command.key.tenant, wait, level, &key)),
+        Some((wait, level)) => {
+            Err(super::missed(globals, &client, (&command.key.tenant, &tenant, &key), wait, level).await)
+        }
         None => Ok(()),
     }
 }
@@ -106,7 +111,35 @@ fn draw(view: &EventView) -> String {
         let (method, time) = (output::text(&anchor["method"]), output::moment(&anchor["time"]));
         rows.push(("anchor", format!("{method} at {time}, snapshot {}", anchor["snapshot"])));
     }
-    format!("{}\n\n{}", output::fields(&rows), votes(&view.votes))
+    format!("{}\n\n{}{}", output::fields(&rows), votes(&view.votes), decisions(view).unwrap_or_default())
+}
+
+/// Who has decided for each cloud, in a tenant with confirmers.
+fn decisions(view: &EventView) -> Option<String> {
+    let confirmation: Confirmation = serde_json::from_value(view.extra.get("confirmation")?.clone()).ok()?;
+    let rows = confirmation.confirmers?.into_iter().map(|(cloud, accounts)| {
+        let vote = view.votes.iter().find(|vote| vote.cloud == cloud);
+        let backs = |it: &&Decision| {
+            let verdict = serde_json::json!(transparency::Verdict::from(it.verdict));
+            vote.is_some_and(|vote| {
+                it.cloud == cloud && verdict == vote.verdict && vote.content_hash == Some(it.content_hash)
+            })
+        };
+        let said = match (confirmation.decisions.iter().map(|signed| &signed.decision).find(backs), vote) {
+            (Some(decision), _) => return decision_row(decision),
+            (None, Some(_)) => [paint(Colour::Red, "voted without a known decision"), String::new()],
+            (None, None) => ["none".into(), output::listed(accounts, " or ")],
+        };
+        [vec![cloud.to_string()], said.into(), vec![String::new(); 2]].concat()
+    });
+    Some(format!("\n\n{}", output::table(DECISION_COLUMNS, rows)))
+}
+
+pub const DECISION_COLUMNS: &[&str] = &["cloud", "decision", "confirmer", "at", "reason"];
+
+pub fn decision_row(decision: &Decision) -> Vec<String> {
+    let (verdict, at) = (output::text(&serde_json::json!(decision.verdict)), output::moment(&decision.at.0.into()));
+    vec![decision.cloud.to_string(), verdict, decision.account.clone(), at, decision.reason.clone()]
 }
 
 pub fn votes(votes: &[VoteView]) -> String {

@@ -4,31 +4,33 @@ mod certificate;
 mod confirm;
 mod contents;
 mod decide;
+pub mod decided;
 mod erase;
 mod erasure;
 mod get;
 pub mod import;
 mod list;
 mod reject;
+mod review;
+mod standing;
 mod submit;
 
 use crate::exit::{Failure, REFUSED, TIMED_OUT};
 use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand, ValueEnum};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tercet::confirmers::Verdict;
 use tercet::events::{Draft, Wait};
 use tercet::sign::Signer;
 use tercet::{Client, Error, OneCloud};
 use tercet_core::events::Level;
-use tercet_core::ids::{CloudId, EventKey, Hash};
+use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::quote;
 
-/// How long to wait for an unknown event, which another cloud may have just accepted.
-const ON_ITS_WAY: Duration = Duration::from_secs(2);
 /// How long an event may take to reach its level before it is sent to all clouds, because the one that accepted it may have dropped it.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
 
-/// Submit, read, import and erase events, and resolve conflicts
+/// Submit, confirm, read, import and erase events, and resolve conflicts
 #[derive(Debug, Subcommand)]
 #[command(display_order = 0)]
 pub enum Command {
@@ -40,10 +42,12 @@ pub enum Command {
     List(list::List),
     /// Import a file of CloudEvents
     Import(import::Import),
-    /// Confirm an event as one cloud's operator (tenants with manual confirmation)
+    /// Confirm an event for one cloud (tenants with manual confirmation)
     Confirm(confirm::Confirm),
-    /// Reject an event as one cloud's operator (tenants with manual confirmation)
+    /// Reject an event for one cloud (tenants with manual confirmation)
     Reject(reject::Reject),
+    /// Decide the events that wait at one cloud, by a program or at the terminal
+    Review(review::Review),
     /// Show every content submitted under an ID, and which clouds voted for it
     Contents(contents::Contents),
     /// Resolve a conflict between two FINAL contents by recording which one applies
@@ -67,16 +71,6 @@ pub struct KeyArgs {
     source: String,
     #[command(flatten)]
     tenant: TenantArgs,
-}
-
-/// What an operator answers.
-#[derive(Debug, Args)]
-pub struct AnswerArgs {
-    #[command(flatten)]
-    key: KeyArgs,
-    /// The hash of the content to vote on, if the cloud holds several
-    #[arg(long, value_name = "HASH")]
-    content_hash: Option<Hash>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -108,8 +102,9 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Get(command) => get::run(globals, command).await,
         Command::List(command) => list::run(globals, command).await,
         Command::Import(command) => import::run(globals, command).await,
-        Command::Confirm(command) => decide(globals, &command.answer, true).await,
-        Command::Reject(command) => decide(globals, &command.answer, false).await,
+        Command::Confirm(command) => confirm::run(globals, &command.answer, Verdict::Confirm).await,
+        Command::Reject(command) => confirm::run(globals, &command.answer, Verdict::Reject).await,
+        Command::Review(command) => review::run(globals, &command).await,
         Command::Contents(command) => contents::run(globals, command).await,
         Command::Decide(command) => decide::run(globals, command).await,
         Command::Certificate(command) => certificate::run(globals, command).await,
@@ -125,37 +120,23 @@ fn command(globals: &Globals, tenant: &TenantArgs, words: &'static str, key: &Ev
 }
 
 /// Returns the error for a wait that ended before the event reached the wanted level.
-fn missed(globals: &Globals, tenant: &TenantArgs, wait: Wait, level: Level, key: &EventKey) -> Failure {
+async fn missed(
+    globals: &Globals,
+    client: &Client,
+    (args, tenant, key): (&TenantArgs, &TenantId, &EventKey),
+    wait: Wait,
+    level: Level,
+) -> Failure {
     if level == Level::Quarantined {
         let why = "this content is QUARANTINED: the clouds rejected it or voted for other contents under the same ID, so it cannot reach a quorum";
-        return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, tenant, "tercet event get", key)));
+        return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, args, "tercet event get", key)));
     }
     let end = if level == Level::Final { "which needs all three clouds" } else { "when the timeout expired" };
+    let awaited = standing::Standing::read(client, tenant, key).await.awaited(globals, args, key);
+    let advice = awaited.filter(|_| level == Level::Pending).unwrap_or_else(|| "see `tercet status`".into());
     let (level, wanted) = (tercet::events::level_name(level), wait.as_str().to_uppercase());
-    let why = format!("the event was accepted but is {level}, not {wanted}, {end}");
-    Failure::new(TIMED_OUT, format!("{why}; see `tercet status`")).with_key(key)
-}
-
-/// Sends an operator's decision to confirm or reject an event.
-async fn decide(globals: &Globals, answer: &AnswerArgs, confirm: bool) -> Result<(), Failure> {
-    let args = &answer.key;
-    let what =
-        if confirm { "each cloud confirms an event separately" } else { "each cloud rejects an event separately" };
-    let cloud: &CloudId = globals.required_cloud(what)?;
-    let (context, client) = globals.asking()?;
-    let (tenant, key) = (args.tenant.tenant(&context)?, args.key()?);
-    let (begun, asked) = (Instant::now(), client.only(cloud));
-    while let Err(error) = asked.decide(&tenant, &key, confirm, answer.content_hash).await {
-        let refusal = error.clone().believe("the command is about this cloud's own vote");
-        if refusal.code() != Some("unknown_event") || begun.elapsed() > ON_ITS_WAY {
-            return Err(error.into());
-        }
-        tokio::time::sleep(ON_ITS_WAY / 40).await;
-    }
-    let view = asked.event(&tenant, &key).await?;
-    let word = if confirm { "confirms" } else { "rejects" };
-    tercet::tell!("cloud {cloud} {word} {key}");
-    get::show(globals, args, view)
+    Failure::new(TIMED_OUT, format!("the event was accepted but is {level}, not {wanted}, {end}; {advice}"))
+        .with_key(key)
 }
 
 /// Waits for the level of an event that one cloud has accepted, and returns the one that a quorum reports in the end.

@@ -8,6 +8,7 @@ use crate::session::{DEFAULT_WAIT, Globals, SignArgs, read_file};
 use clap::Args;
 use serde_json::value::RawValue;
 use std::path::PathBuf;
+use std::time::Duration;
 use tercet::client::Route;
 use tercet::events::{Draft, Payload, Receipt, Wait};
 use tercet_core::canonical::canonicalise;
@@ -15,6 +16,9 @@ use tercet_core::cloudevents::is_json;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey};
 use tercet_core::text;
+
+/// How long the other clouds may take to say whether an event is QUARANTINED, as one cloud has answered.
+const QUARANTINE_CHECK: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -69,16 +73,30 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     if draft.supersedes.is_some() {
         warn_at_submission(globals, &client, &command.sign.tenant.tenant(&context)?).await;
     }
-    let Some(wait) = command.wait.map(Wait::from) else {
-        return globals.show(receipt, draw);
+    let (cloud, said) =
+        (receipt.cloud().clone(), receipt.as_ref().believe("QUARANTINED is checked with a quorum").level);
+    let (wait, limit) = match command.wait {
+        Some(wait) => (wait.into(), DEFAULT_WAIT),
+        None if said == Level::Quarantined => (Wait::Final, QUARANTINE_CHECK),
+        None => {
+            globals.show(receipt, draw)?;
+            if said == Level::Pending {
+                globals.tell(&format!(
+                    "PENDING is one copy, at {cloud}; add `--wait final` to wait until two clouds confirm it"
+                ));
+            }
+            return Ok(());
+        }
     };
-    let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
+    let limit = globals.timeout.unwrap_or(limit);
     let reached = super::reach(&client, (&signer, &draft), (wait, limit), command.at.is_none()).await;
-    let level = *reached.as_ref().unwrap_or(&Level::Pending);
+    let level = *reached.as_ref().unwrap_or(if command.wait.is_some() { &Level::Pending } else { &said });
     globals.show(receipt.map(|receipt| Receipt { level, ..receipt }), draw)?;
     match reached? {
-        level if wait.is_met_by(level) => Ok(()),
-        level => Err(super::missed(globals, &command.sign.tenant, wait, level, &draft.key)),
+        level if wait.is_met_by(level) || (command.wait.is_none() && level == Level::Pending) => Ok(()),
+        level => {
+            Err(super::missed(globals, &client, (&command.sign.tenant, signer.tenant(), &draft.key), wait, level).await)
+        }
     }
 }
 

@@ -18,10 +18,14 @@ use tercet_core::quote::Command;
 use tercet_core::signature::PublicKey;
 use tercet_core::tenants::{Confirm, Tenant};
 
+const ONE_ACCOUNT_SUFFICES: &str = "note: one operator's account can submit an event and confirm it at every cloud. For confirmations \
+    by different parties, create a tenant with --confirmers";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet tenant create shop
-  tercet tenant create payments --manual
+  tercet tenant create payments --confirmers
+  tercet tenant create notes --manual
   tercet tenant create sensors --unsigned --max-pending 500000
   tercet tenant create shop --new-key
 
@@ -33,9 +37,12 @@ pub struct Create {
     /// The tenant's name
     #[arg(value_name = "NAME")]
     pub name: TenantId,
-    /// Each cloud votes on an event only when its operator confirms it
+    /// Each cloud votes on an event only when an operator confirms it. One account can do that at all clouds, also for its own events
     #[arg(long)]
     pub manual: bool,
+    /// Like --manual, but only named accounts confirm, each at one cloud. Add them with `tercet account create --confirms`. This never changes
+    #[arg(long, conflicts_with = "unsigned")]
+    pub confirmers: bool,
     /// Accept events without signatures: any one cloud can then take or block this tenant's ids
     #[arg(long)]
     pub unsigned: bool,
@@ -43,7 +50,7 @@ pub struct Create {
     #[arg(long, value_name = "N")]
     pub max_pending: Option<u64>,
     /// Add a new key to an existing tenant whose files are lost, and change nothing else
-    #[arg(long, conflicts_with_all = ["manual", "unsigned", "max_pending"])]
+    #[arg(long, conflicts_with_all = ["manual", "confirmers", "unsigned", "max_pending"])]
     pub new_key: bool,
     #[command(flatten)]
     pub account: AccountArgs,
@@ -55,6 +62,9 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         && declare::run(&cluster, &author, &command).await?
     {
         return Ok(());
+    }
+    if command.confirmers {
+        return Err(Failure::usage("--confirmers needs an administrator's key; pass it with --account-key"));
     }
     let (context, client) = (&cluster.context, &cluster.client);
     if command.new_key {
@@ -88,13 +98,13 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     if !fresh && !had_key && !tenant.unsigned {
         tercet::tell!("the tenant's key was missing, so a new one was added: {}", key.display());
     }
-    show(globals, context, &tenant, &told)?;
+    show(globals, context, &tenant, false, &told)?;
     told.sum_up()
 }
 
 /// Builds the tenant that the command asks for, and keeps the settings in its existing local file.
 pub fn wanted(command: &Create, known: Option<&Tenant>) -> NewTenant {
-    let is_manual = command.manual || known.is_some_and(|known| known.confirm == Confirm::Manual);
+    let is_manual = command.manual || command.confirmers || known.is_some_and(|known| known.confirm == Confirm::Manual);
     NewTenant {
         id: command.name.clone(),
         confirm: if is_manual { Confirm::Manual } else { Confirm::Auto },
@@ -103,14 +113,28 @@ pub fn wanted(command: &Create, known: Option<&Tenant>) -> NewTenant {
     }
 }
 
-pub fn show(globals: &Globals, context: &Context, tenant: &Tenant, told: &Told) -> Result<(), Failure> {
+pub fn show(
+    globals: &Globals,
+    context: &Context,
+    tenant: &Tenant,
+    has_confirmers: bool,
+    told: &Told,
+) -> Result<(), Failure> {
+    if has_confirmers {
+        let add = Command::new("tercet account create NAME --confirms").arg(format!("{}/CLOUD", tenant.id));
+        globals.tell(&format!(
+            "only confirmers decide its events; add one for each cloud with `{add} --context-out FILE`"
+        ));
+    } else if tenant.confirm == Confirm::Manual {
+        globals.tell(ONE_ACCOUNT_SUFFICES);
+    }
     if tenant.unsigned {
         tercet::tell!("warning: events of this tenant are not signed, so any one cloud can take or block its ids");
     }
     let clouds = states(told);
     if globals.is_json() {
         return output::json(&json!({ "tenant": tenant.id, "confirm": tenant.confirm, "unsigned": tenant.unsigned,
-            "maxPending": tenant.max_pending, "keys": tenant.keys, "clouds": clouds }));
+            "maxPending": tenant.max_pending, "keys": tenant.keys, "confirmers": has_confirmers, "clouds": clouds }));
     }
     let (key, _) = context.tenant_files(&tenant.id);
     let key = if tenant.unsigned { "none (unsigned)".into() } else { key.display().to_string() };

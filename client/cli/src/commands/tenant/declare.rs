@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use tercet::context::read_signing_key;
 use tercet::objects::Author;
 use tercet::tenants::{describe_again, described};
+use tercet_core::confirmers::confirmers_id;
 use tercet_core::declared::ObjectId;
+use tercet_core::ids::TenantId;
 use tercet_core::tenants::{Confirm, Tenant, TenantSpec};
 
 /// Declares the tenant in the register. Returns false if the caller must contact each cloud separately instead, as for
@@ -41,7 +43,18 @@ pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Re
             describe_again(context, &shown)?;
         }
     }
-    show(cluster.globals, context, &shown, &made.told).map(|()| true)
+    let has_confirmers = confirm == Confirm::Manual && has_confirmers(cluster, tenant).await?;
+    show(cluster.globals, context, &shown, has_confirmers, &made.told).map(|()| true)
+}
+
+/// A deleted list counts too.
+async fn has_confirmers(cluster: &Cluster<'_>, tenant: &TenantId) -> Result<bool, Failure> {
+    for cloud in cluster.client.clouds() {
+        if cluster.object(&confirmers_id(tenant, &cloud.name)).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The placeholder for a tenant secret that only the clouds have.
@@ -58,11 +71,18 @@ async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result
             new.max_pending = known.max_pending;
         }
         let fields = json!({ "confirm": new.confirm, "unsigned": new.unsigned, "maxPending": new.max_pending });
-        return put(id.clone(), fields.as_object().cloned().unwrap_or_default(), there, &[]);
+        let mut steps = put(id.clone(), fields.as_object().cloned().unwrap_or_default(), there, &[])?;
+        for cloud in cluster.client.clouds().iter().filter(|_| command.confirmers) {
+            steps.extend(put(confirmers_id(tenant, &cloud.name), Spec::new(), None, &[])?);
+        }
+        return Ok(steps);
     };
     let is = |name: &str, value: Value| spec.get(name) == Some(&value);
     let is_unsigned = is("unsigned", json!(true));
-    if (command.manual && !is("confirm", json!(Confirm::Manual))) || (command.unsigned && !is_unsigned) {
+    if (command.manual && !is("confirm", json!(Confirm::Manual)))
+        || (command.unsigned && !is_unsigned)
+        || (command.confirmers && !has_confirmers(cluster, tenant).await?)
+    {
         let get = command_for("tercet get", TENANT, &id.name);
         let why = format!("{id} exists with other settings; see `{get}`, or choose another name");
         return Err(Failure::usage(why));

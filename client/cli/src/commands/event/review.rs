@@ -1,0 +1,226 @@
+//! `tercet event review`: decides the events that wait at one cloud. The cloud's list is the only state, so a restart misses no event.
+
+mod checker;
+mod terminal;
+
+use super::confirm::reviewer;
+use crate::declared::AccountArgs;
+use crate::exit::{Failure, OTHER, WAITING};
+use crate::output;
+use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs, parse_duration};
+use crate::signals::interruption;
+use checker::Checker;
+use clap::Args;
+use futures::channel::mpsc;
+use futures::future::try_join;
+use futures::{SinkExt, Stream, StreamExt, TryStreamExt, stream};
+use serde_json::json;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::IsTerminal;
+use std::time::Duration;
+use tercet::client::Patience;
+use tercet::confirmers::{Choice, MAX_WAITING_PAGE, Reviewer, Verdict, WaitingEvent};
+use tercet::terminal::plural;
+use tercet_core::ids::Tag;
+use tercet_core::quote::escape;
+use tercet_core::rejection::Code;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two questions to a cloud that has no new event.
+const POLL: Duration = Duration::from_millis(100);
+/// The pause after a request that may succeed later.
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// An undecided event is tried again after this long, and then after twice as long each time.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const LAST_RETRY: Duration = Duration::from_secs(300);
+/// The list is read from its start at least this often, because a renewed cloud numbers its events again.
+const START_OVER: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet event review --tenant pay --cloud aws                  (asks you)
+  tercet event review --tenant pay --cloud aws -- ./check       (runs until it is stopped)
+  tercet --context olga.toml event review --cloud aws --once -- sh -c 'jq -e \".payload.amount < 1000\" >&2 || exit 113'
+
+The program gets each waiting event as JSON on stdin. Exit code 0 confirms it, and 113 rejects it; the first line on stdout is the reason. Any \
+other end decides nothing, and the event is tried again later. The program may see an event more than once.")]
+pub struct Review {
+    /// Try each waiting event once, and exit with 7 if one stays undecided
+    #[arg(long, requires = "program")]
+    once: bool,
+    /// How many events the program checks at a time
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: u16,
+    /// Kill the program if it takes longer than this for an event
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    time_limit: Duration,
+    #[command(flatten)]
+    tenant: TenantArgs,
+    #[command(flatten)]
+    account: AccountArgs,
+    /// The program that decides, and its arguments [default: ask at the terminal]
+    #[arg(last = true, value_name = "PROGRAM")]
+    program: Vec<OsString>,
+}
+
+pub async fn run(globals: &Globals, command: &Review) -> Result<(), Failure> {
+    let cloud = globals.required_cloud("each cloud decides an event separately")?;
+    match command.program.first() {
+        Some(program) => tercet::program::check(program).map_err(Failure::usage)?,
+        None if std::io::stdin().is_terminal() && !globals.is_json() => {}
+        None => return Err(Failure::usage("there is no terminal to ask at; name a program, as in `-- ./check`")),
+    }
+    let context = globals.context()?;
+    let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(DEFAULT_TIMEOUT)))?;
+    let reviewer = reviewer((&context, &client), command.tenant.tenant(&context)?, cloud, &command.account)?;
+    let (is_once, undecided) = (command.once || command.program.is_empty(), RefCell::default());
+    let session = Session { globals, reviewer, is_once, undecided, refused: Cell::new(0) };
+    session.persist(async || session.reviewer.expect_confirmer().await).await?;
+    if command.program.is_empty() {
+        return terminal::ask(&session).await;
+    }
+    let stopped = interruption().map_err(|error| Failure::new(OTHER, format!("cannot handle signals: {error}")))?;
+    let checker = Checker { program: &command.program, limit: command.time_limit };
+    let (sender, choices) = mpsc::channel(MAX_WAITING_PAGE);
+    let check = async {
+        let sender = sender;
+        let check = async |event: WaitingEvent| {
+            match checker.check(&event).await {
+                Ok(choice) => drop(sender.clone().send(choice).await),
+                Err(why) => session.put_off(event.tag, &format!("{} is not decided: {why}", event.key)),
+            }
+            Ok(())
+        };
+        session.events().try_for_each_concurrent(usize::from(command.jobs), check).await
+    };
+    let batches = choices.ready_chunks(MAX_WAITING_PAGE).map(Ok);
+    let decide = batches.try_for_each(async |choices| session.decide(&choices).await);
+    tokio::select! {
+        ended = try_join(check, decide) => drop(ended?),
+        // The programs have their own process groups, which only an orderly end kills.
+        () = stopped => {
+            return if is_once { Err(Failure::new(WAITING, "stopped before all events were tried")) } else { Ok(()) };
+        }
+    }
+    match session.left() {
+        0 => Ok(()),
+        count => Err(Failure::new(WAITING, format!("{} stayed undecided", plural(count, "event")))),
+    }
+}
+
+/// An event that this command has taken up, and not decided.
+struct Undecided {
+    /// When to try it again. It is `None` while it is being checked.
+    due: Option<Instant>,
+    pause: Duration,
+    /// Whether the list has had it since it was last read from its start.
+    is_listed: bool,
+}
+
+struct Session<'a> {
+    globals: &'a Globals,
+    reviewer: Reviewer,
+    is_once: bool,
+    undecided: RefCell<BTreeMap<Tag, Undecided>>,
+    /// How often the cloud has shown an event that its tenant did not sign.
+    refused: Cell<usize>,
+}
+
+impl Session<'_> {
+    /// The events that still wait after one pass.
+    fn left(&self) -> u64 {
+        (self.undecided.borrow().len() + self.refused.get()) as u64
+    }
+
+    /// Repeats a request through an outage, unless the command is to end.
+    async fn persist<T>(&self, request: impl AsyncFn() -> Result<T, tercet::Error>) -> Result<T, Failure> {
+        loop {
+            match request().await {
+                Err(error) if error.is_retryable() && !self.is_once => tercet::tell!("warning: {error}; trying again"),
+                result => return Ok(result?),
+            }
+            sleep(AFTER_FAILURE).await;
+        }
+    }
+
+    /// The waiting events that are not being checked or put off.
+    fn events(&self) -> impl Stream<Item = Result<WaitingEvent, Failure>> {
+        let pages = stream::unfold((0, true, Instant::now()), move |(mut after, has_more, mut begun)| async move {
+            if !has_more {
+                if self.is_once {
+                    return None;
+                }
+                sleep(POLL).await;
+                let is_due = self.undecided.borrow().values().any(|it| it.due.is_some_and(|due| due <= Instant::now()));
+                if (is_due && begun.elapsed() >= FIRST_RETRY) || begun.elapsed() >= START_OVER {
+                    self.undecided.borrow_mut().retain(|_, it| std::mem::take(&mut it.is_listed) || it.due.is_none());
+                    (after, begun) = (0, Instant::now());
+                }
+            }
+            Some(match self.persist(async || self.reviewer.waiting(after, MAX_WAITING_PAGE).await).await {
+                Ok(page) => {
+                    page.refused.iter().for_each(|refusal| tercet::tell!("warning: {refusal}"));
+                    self.refused.set(self.refused.get() + page.refused.len());
+                    let events = page.events.into_iter().filter(|event| self.take_up(event.tag)).map(Ok);
+                    (Vec::from_iter(events), (page.next, page.has_more, begun))
+                }
+                Err(failure) => (vec![Err(failure)], (after, false, begun)),
+            })
+        });
+        pages.flat_map(stream::iter)
+    }
+
+    fn take_up(&self, tag: Tag) -> bool {
+        let (mut undecided, now) = (self.undecided.borrow_mut(), Instant::now());
+        let event = undecided.entry(tag).or_insert(Undecided { due: Some(now), pause: FIRST_RETRY, is_listed: true });
+        event.is_listed = true;
+        event.due.take_if(|due| *due <= now).is_some()
+    }
+
+    fn put_off(&self, tag: Tag, why: &str) {
+        if let Some(event) = self.undecided.borrow_mut().get_mut(&tag) {
+            (event.due, event.pause) = (Some(Instant::now() + event.pause), LAST_RETRY.min(2 * event.pause));
+        }
+        tercet::tell!("warning: {why}");
+    }
+
+    /// Sends the choices, and prints those that are now this cloud's votes.
+    async fn decide(&self, choices: &[Choice]) -> Result<(), Failure> {
+        if choices.is_empty() {
+            return Ok(());
+        }
+        let results = self.persist(async || self.reviewer.decide(choices).await).await?;
+        for (choice, result) in choices.iter().zip(results) {
+            let code = result.as_ref().err().and_then(|error| error.code()?.parse::<Code>().ok());
+            match (result, code) {
+                (Ok(()), _) => self.print(choice)?,
+                (_, Some(Code::AlreadyVoted)) => tercet::tell!("somebody else has decided {} otherwise", choice.event),
+                (Err(error), _) => {
+                    // One event can be forbidden too, if this confirmer has decided it for another cloud.
+                    if code == Some(Code::Forbidden) {
+                        self.persist(async || self.reviewer.expect_confirmer().await).await?;
+                        if !self.reviewer.has_confirmers().await? {
+                            return Err(error.into());
+                        }
+                    }
+                    self.put_off(choice.tag, &format!("{} is not decided: {error}", choice.event));
+                    continue;
+                }
+            }
+            self.undecided.borrow_mut().remove(&choice.tag);
+        }
+        Ok(())
+    }
+
+    fn print(&self, Choice { event, verdict, reason, content_hash, .. }: &Choice) -> Result<(), Failure> {
+        if self.globals.is_json() {
+            let (id, source) = (event.id(), event.source());
+            let line = json!({ "id": id, "source": source, "contentHash": content_hash, "verdict": verdict, "reason": reason });
+            return output::print(&line.to_string());
+        }
+        let word = if *verdict == Verdict::Confirm { "confirmed" } else { "rejected " };
+        output::print(format!("{word}  {event}  {}", escape(reason)).trim_end())
+    }
+}

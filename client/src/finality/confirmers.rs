@@ -1,0 +1,392 @@
+//! Deciding a manual tenant's events at one cloud, and exporting who decided an event.
+//!
+//! The cloud that shows an event is not believed: a [`WaitingEvent`] has been checked against its content hash and the tenant's
+//! signature, and the tenant's keys come from a quorum. So a confirmer signs only what the tenant submitted.
+
+use super::events::event_call;
+use super::exports::Proof;
+use crate::connection::client::{Client, Route};
+use crate::connection::error::{Error, problem};
+use crate::connection::http::{Answer, Call};
+use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
+use crate::register::objects::{Author, parse_spec};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures::{StreamExt, stream};
+use reqwest::Method;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+pub use tercet_api::confirmers::{Confirmation, EventAnswer, MAX_WAITING_PAGE};
+use tercet_api::confirmers::{DecisionsAnswer, DecisionsRequest, WaitingEvents};
+use tercet_api::events::{Envelope, Event, is_final};
+use tercet_api::unverified::Unverified;
+use tercet_core::accounts::{ACCOUNT, Account};
+use tercet_core::certificate::{Certificate, TrustBundle};
+use tercet_core::cloudevents::is_json;
+use tercet_core::confirmers::{Decision, Export, MAX_DECISIONS, Subject};
+pub use tercet_core::confirmers::{MAX_REASON_BYTES, Verdict};
+use tercet_core::content::Content;
+use tercet_core::declared::ObjectId;
+use tercet_core::events::Level;
+use tercet_core::ids::{CloudId, EventKey, FedId, Hash, Tag, TenantId};
+use tercet_core::quote::shown;
+use tercet_core::rejection::Code;
+use tercet_core::signature::PublicKey;
+use tercet_core::tenants::TenantSpec;
+use tokio::sync::OnceCell;
+
+/// The versions of a tenant that are searched for a key that signed a waiting event, and was removed since.
+const TENANT_VERSIONS: usize = 100;
+/// The unsigned decisions that are sent at once. Each takes a request.
+const UNSIGNED_AT_ONCE: usize = 16;
+
+/// An event that its tenant has submitted. As JSON, it is what `tercet event review` gives to a program.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WaitingEvent {
+    /// The tenant that owns the event.
+    pub tenant: TenantId,
+    /// The event's source and id.
+    #[serde(flatten)]
+    pub key: EventKey,
+    /// The CloudEvents attributes other than id and source.
+    pub attributes: BTreeMap<String, String>,
+    /// The payload's media type.
+    pub content_type: String,
+    /// A JSON payload.
+    pub payload: Option<Box<RawValue>>,
+    /// Any other payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_base64: Option<String>,
+    /// The earlier event that this one supersedes.
+    pub supersedes: Option<EventKey>,
+    /// The hash of all the fields above.
+    pub content_hash: Hash,
+    /// The event's name in the logs. It is the cloud's word, like `created_at`.
+    pub tag: Tag,
+    /// When the first cloud accepted the event, in RFC 3339.
+    pub created_at: String,
+}
+
+/// One page of the events that wait at a cloud, oldest first.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct WaitingPage {
+    /// It may be empty although more follow.
+    pub events: Vec<WaitingEvent>,
+    /// Why each other event of the page is left out. An honest cloud has none.
+    pub refused: Vec<Error>,
+    /// Where the next page begins, or later the newer events.
+    pub next: u64,
+    /// Whether more events may wait already.
+    pub has_more: bool,
+}
+
+/// A verdict on one content of an event, before it is signed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Choice {
+    /// The event's source and id.
+    pub event: EventKey,
+    /// The event's tag.
+    pub tag: Tag,
+    /// The content that is decided.
+    pub content_hash: Hash,
+    /// Whether it is confirmed or rejected.
+    pub verdict: Verdict,
+    /// Why. It may be empty, and is stored only in a tenant with confirmers.
+    pub reason: String,
+}
+
+impl WaitingEvent {
+    /// A verdict on exactly this content.
+    pub fn choice(&self, verdict: Verdict, reason: impl Into<String>) -> Choice {
+        let (event, tag, content_hash) = (self.key.clone(), self.tag, self.content_hash);
+        Choice { event, tag, content_hash, verdict, reason: reason.into() }
+    }
+}
+
+/// Reads and decides the events of one manual tenant at one cloud.
+pub struct Reviewer {
+    cloud: OneCloud,
+    fed: FedId,
+    tenant: TenantId,
+    author: Result<Arc<Author>, Error>,
+    has_confirmers: OnceCell<bool>,
+    account: OnceCell<String>,
+}
+
+impl Reviewer {
+    /// `author` has the confirmer's key, or says why there is none. Only a decision in a tenant with confirmers needs it.
+    pub fn new(
+        client: &Client,
+        fed: FedId,
+        tenant: TenantId,
+        cloud: &CloudId,
+        author: Result<Arc<Author>, Error>,
+    ) -> Self {
+        let (has_confirmers, account) = Default::default();
+        Self { cloud: client.only(cloud), fed, tenant, author, has_confirmers, account }
+    }
+
+    /// Reads the events that wait for this cloud's decision, from a position on. The first is 0.
+    pub async fn waiting(&self, after: u64, limit: usize) -> Result<WaitingPage, Error> {
+        let WaitingEvents { events, next, has_more, .. } = self.page(after, limit).await?;
+        let mut page = WaitingPage { events: Vec::new(), refused: Vec::new(), next, has_more };
+        let mut keys = None;
+        for event in events {
+            match self.check(event, None, &mut keys).await? {
+                Ok(event) => page.events.push(event),
+                Err(refusal) => page.refused.push(refusal),
+            }
+        }
+        Ok(page)
+    }
+
+    /// Reads one event. `content` is needed if the cloud holds several.
+    pub async fn event(&self, key: &EventKey, content: Option<Hash>) -> Result<WaitingEvent, Error> {
+        let answer = self.cloud.event_with_confirmation(&self.tenant, key).await?;
+        let event = answer.believe("its content is checked against the tenant's signature").event;
+        if let (None, [_, _, ..]) = (content, &event.contents[..]) {
+            let hashes = Vec::from_iter(event.contents.iter().map(|it| it.content_hash.to_string())).join(", ");
+            return Err(Error::Invalid(format!("{key} has several contents; name one of {hashes} by its hash")));
+        }
+        let event = self.check(event, content, &mut None).await??;
+        if event.key == *key { Ok(event) } else { Err(self.refusal(key.id(), "is another event")) }
+    }
+
+    /// Whether decisions are signed and stored. Otherwise any operator of the tenant decides.
+    pub async fn has_confirmers(&self) -> Result<bool, Error> {
+        let ask = async || Ok::<_, Error>(self.page(u64::MAX, 1).await?.confirmers.is_some());
+        self.has_confirmers.get_or_try_init(ask).await.copied()
+    }
+
+    /// Fails if the tenant has confirmers, and the author is not among this cloud's.
+    pub async fn expect_confirmer(&self) -> Result<(), Error> {
+        let Some(named) = self.page(u64::MAX, 1).await?.confirmers else { return Ok(()) };
+        let (account, tenant, cloud) = (self.account().await?, &self.tenant, self.cloud.first());
+        if named.iter().any(|name| name.as_str() == account) {
+            return Ok(());
+        }
+        let why = format!("{account} does not confirm events of tenant {tenant} at {cloud}");
+        Err(Error::Refused(problem(Code::Forbidden, format!("{why}; `tercet get confirmers` says who does"))))
+    }
+
+    /// Has this cloud vote as the choices say, and returns a result for each. Repeating a choice is safe.
+    pub async fn decide(&self, choices: &[Choice]) -> Result<Vec<Result<(), Error>>, Error> {
+        if !self.has_confirmers().await? {
+            let unsigned = Vec::from_iter(choices.iter().map(|choice| self.decide_unsigned(choice)));
+            return Ok(stream::iter(unsigned).buffered(UNSIGNED_AT_ONCE).collect().await);
+        }
+        let mut results = Vec::with_capacity(choices.len());
+        for choices in choices.chunks(MAX_DECISIONS) {
+            results.extend(self.decide_signed(choices).await?);
+        }
+        Ok(results)
+    }
+
+    async fn decide_unsigned(&self, choice: &Choice) -> Result<(), Error> {
+        let confirms = choice.verdict == Verdict::Confirm;
+        Ok(self.cloud.decide(&self.tenant, &choice.event, confirms, Some(choice.content_hash)).await.map(drop)?)
+    }
+
+    async fn decide_signed(&self, choices: &[Choice]) -> Result<Vec<Result<(), Error>>, Error> {
+        let (author, account, cloud) = (self.author.clone()?, self.account().await?, self.cloud.first());
+        let (mut decisions, mut results) = (Vec::new(), Vec::new());
+        for Choice { event, tag, content_hash, verdict, reason } in choices.iter().cloned() {
+            let (cloud, account, at) = (cloud.clone(), account.to_owned(), crate::clock::now());
+            let decision = Decision { event, tag, content_hash, cloud, verdict, reason, account, at };
+            results.push(author.sign_decision(&self.tenant, decision).map(|signed| decisions.push(signed)));
+        }
+        let (path, sent) = (["v1", "tenants", self.tenant.as_str(), "decisions"], decisions.len());
+        let call = Call::new(Method::POST, &path).json(&DecisionsRequest { decisions });
+        let parse = move |answer: Answer| match answer.json::<DecisionsAnswer>()?.refusals {
+            refusals if refusals.len() == sent => Ok(refusals),
+            refusals => Err(Error::protocol(answer.node, format!("{} results for {sent} decisions", refusals.len()))),
+        };
+        let refusals = self.cloud.parsed(&call, parse).await?.believe("it is about this cloud's own votes");
+        for (result, refusal) in results.iter_mut().filter(|result| result.is_ok()).zip(refusals) {
+            let named = |problem| ReplyError::from(Unverified::new(cloud, Error::Refused(Box::new(problem)))).into();
+            *result = refusal.map(named).map_or(Ok(()), Err);
+        }
+        Ok(results)
+    }
+
+    async fn page(&self, after: u64, limit: usize) -> Result<WaitingEvents, Error> {
+        let call = Call::get(&["v1", "tenants", self.tenant.as_str(), "waiting"]).query("after", after);
+        let page = self.cloud.json(&call.query("limit", limit.min(MAX_WAITING_PAGE))).await?;
+        Ok(page
+            .believe("each event is checked against the tenant's signature; the rest affects only this cloud's votes"))
+    }
+
+    /// The account that has the author's key.
+    async fn account(&self) -> Result<&str, Error> {
+        let find = async || {
+            let key = self.author.clone()?.public();
+            let accounts = self.cloud.client().agreed_specs::<Account>(ACCOUNT).await?;
+            let own = accounts.into_iter().find(|(_, account)| account.keys.contains(&key));
+            let unknown = || format!("key {key} is not a key of your account; use a confirmer's access file");
+            own.map(|(name, _)| name).ok_or_else(|| Error::Refused(problem(Code::Forbidden, unknown())))
+        };
+        self.account.get_or_try_init(find).await.map(String::as_str)
+    }
+
+    /// Checks one content of an event: `wanted`, or else the first. The outer error is about the tenant's keys.
+    async fn check(
+        &self,
+        event: Event,
+        wanted: Option<Hash>,
+        keys: &mut Option<Keys>,
+    ) -> Result<Result<WaitingEvent, Error>, Error> {
+        let refuse = |why| Ok(Err(self.refusal(&event.id, why)));
+        let Some(envelope) = event.contents.iter().find(|it| wanted.is_none_or(|hash| it.content_hash == hash)) else {
+            return refuse("lacks that content");
+        };
+        let content = content_of(envelope).filter(|content| content.tenant == self.tenant);
+        let Some((content, tag)) = content.zip(event.tag.parse().ok()) else {
+            return refuse("does not match its content hash");
+        };
+        let keys = match keys {
+            Some(keys) => keys,
+            None => keys.insert(Keys::of(self.cloud.client(), &self.tenant).await?),
+        };
+        let is_signed = match &envelope.signature {
+            _ if keys.is_unsigned => true,
+            Some(signature) if signature.verify(&self.fed, &envelope.content_hash).is_ok() => {
+                keys.has_had(self.cloud.client(), &self.tenant, signature.key()).await?
+            }
+            _ => false,
+        };
+        if !is_signed {
+            return refuse("is not signed by its tenant");
+        }
+        let json = std::str::from_utf8(&content.payload).ok().filter(|_| is_json(&content.content_type));
+        let payload = json.and_then(|text| serde_json::from_str::<Box<RawValue>>(text).ok());
+        let is_other = payload.is_none() && !content.payload.is_empty();
+        Ok(Ok(WaitingEvent {
+            tenant: content.tenant,
+            key: content.key,
+            attributes: content.attributes.into_iter().collect(),
+            content_type: content.content_type,
+            payload,
+            payload_base64: is_other.then(|| BASE64_STANDARD.encode(&content.payload)),
+            supersedes: content.supersedes,
+            content_hash: envelope.content_hash,
+            tag,
+            created_at: envelope.created_at.clone(),
+        }))
+    }
+
+    fn refusal(&self, id: &str, why: &str) -> Error {
+        let what = format!("what cloud {} shows as event {} {why}", self.cloud.first(), shown(id));
+        Error::Refused(problem(Code::BadSignature, format!("{what}, so it is not decided")))
+    }
+}
+
+/// The keys that may have signed a tenant's waiting events, as a quorum of clouds knows them.
+struct Keys {
+    is_unsigned: bool,
+    known: Vec<PublicKey>,
+    has_earlier: bool,
+}
+
+impl Keys {
+    async fn of(client: &Client, tenant: &TenantId) -> Result<Self, Error> {
+        let read = |cloud: OneCloud| async move { Ok(cloud.tenant(tenant).await?.map(|it| (it.unsigned, it.keys))) };
+        let (is_unsigned, known) = client.quorum(&format!("the keys of tenant {tenant}"), read).await?.into_inner();
+        Ok(Self { is_unsigned, known, has_earlier: false })
+    }
+
+    /// An event can wait through a rotation. No honest cloud accepts a new one under a removed key.
+    async fn has_had(&mut self, client: &Client, tenant: &TenantId, key: &PublicKey) -> Result<bool, Error> {
+        if !self.known.contains(key) && !std::mem::replace(&mut self.has_earlier, true) {
+            let id = ObjectId::new("tenant", tenant.as_str());
+            if client.agreed_object(&id).await?.is_some() {
+                for version in client.agreed_history(&id, TENANT_VERSIONS).await?.iter() {
+                    self.known.extend(parse_spec::<TenantSpec>(version)?.keys);
+                }
+            }
+        }
+        Ok(self.known.contains(key))
+    }
+}
+
+/// The content that an envelope shows, if it has the envelope's content hash.
+fn content_of(envelope: &Envelope) -> Option<Content> {
+    let payloads = match (&envelope.payload, &envelope.payload_base64) {
+        (Some(json), _) => vec![json.get().as_bytes().to_vec()],
+        (None, Some(encoded)) => vec![BASE64_STANDARD.decode(encoded).ok()?],
+        // JSON shows no payload like the payload `null`.
+        (None, None) => vec![Vec::new(), b"null".to_vec()],
+    };
+    let key = EventKey::new(envelope.source.clone(), envelope.event_id.clone()).ok()?;
+    let content = |payload| Content {
+        tenant: envelope.tenant_id.clone(),
+        key: key.clone(),
+        attributes: envelope.attributes.clone().into_iter().collect(),
+        content_type: envelope.content_type.clone(),
+        payload,
+        supersedes: envelope.supersedes.clone(),
+    };
+    payloads.into_iter().map(content).find(|content| content.hash() == envelope.content_hash)
+}
+
+impl OneCloud {
+    /// Reads an event with its payloads' exact text, and who decides it.
+    pub async fn event_with_confirmation(&self, tenant: &TenantId, key: &EventKey) -> Reply<EventAnswer> {
+        let parse = |answer: Answer| EventAnswer::parse(&answer.body).map_err(|why| Error::protocol(answer.node, why));
+        self.parsed(&event_call(tenant, key, &[]), parse).await
+    }
+}
+
+impl Client {
+    /// An event that confirmers have confirmed or rejected, with the decisions that a quorum of clouds holds. It fails if those do
+    /// not prove the outcome, as when a lying cloud has voted without one.
+    pub async fn export_decisions(
+        &self,
+        trust: &TrustBundle,
+        tenant: &TenantId,
+        key: &EventKey,
+    ) -> Result<Export, Error> {
+        let outcome = |EventAnswer { event, confirmation, .. }: EventAnswer| {
+            let decisions = confirmation.filter(|it| it.confirmers.is_some()).map(|it| it.decisions);
+            let rejection = decisions.iter().flatten().find(|it| it.decision.verdict == Verdict::Reject);
+            let rejected = rejection.filter(|_| event.level == Level::Quarantined).map(|it| it.decision.content_hash);
+            let rejected = event.contents.iter().find(|it| Some(it.content_hash) == rejected).and_then(content_of);
+            (decisions, is_final(event.level), rejected)
+        };
+        let read = |cloud: OneCloud| async move { Ok(cloud.event_with_confirmation(tenant, key).await?.map(outcome)) };
+        let (decisions, is_final, rejected) = self.quorum(&format!("the decisions on {key}"), read).await?.into_inner();
+        let decisions = decisions
+            .ok_or_else(|| Error::Invalid(format!("{key} has no signed decisions, because no confirmer decides it")))?;
+        let (subject, newer) = match rejected {
+            Some(content) => (Subject::Rejected(content.into()), None),
+            None if is_final => {
+                let checked = self.proof(&Route::Any, trust, Proof::Certificate(tenant, key)).await?;
+                (Subject::Confirmed(checked.bytes.to_vec()), checked.newer_trust)
+            }
+            None => {
+                return Err(Error::Refused(problem(Code::NotFinal, format!("the confirmers have not decided {key}"))));
+            }
+        };
+        // The file names the content that won, so a decision on another one proves nothing in it.
+        let decided = match &subject {
+            Subject::Rejected(content) => Some(content.hash()),
+            Subject::Confirmed(bytes) => Certificate::decode(bytes).ok().map(|it| it.content.hash()),
+        };
+        let decisions = Vec::from_iter(decisions.into_iter().filter(|it| Some(it.decision.content_hash) == decided));
+        let keys = Vec::from_iter(decisions.iter().map(|it| (it.decision.cloud.clone(), it.key)));
+        let export = Export::new(subject, decisions);
+        match export.verify(newer.as_ref().unwrap_or(trust), &keys) {
+            Ok(_) => Ok(export),
+            Err(refused) => Err(Error::Refused(problem(
+                Code::BadSignature,
+                format!(
+                    "the decisions on {key} do not prove its level: {}; `tercet event get` shows the votes",
+                    refused.0
+                ),
+            ))),
+        }
+    }
+}

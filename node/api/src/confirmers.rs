@@ -1,0 +1,86 @@
+//! The events that wait for an operator or a confirmer, and confirmers' signed decisions.
+
+use crate::events::Event;
+#[cfg(feature = "schemas")]
+use crate::schemas::{self, Name};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use tercet_core::accounts::AccountId;
+use tercet_core::confirmers::SignedDecision;
+use tercet_core::ids::CloudId;
+
+/// The most waiting events in one page.
+pub const MAX_WAITING_PAGE: usize = 256;
+
+/// Who decides an event of a tenant with manual confirmation, and who has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Confirmation {
+    /// Each cloud's confirmers. Null if the tenant has none, and any of its operators decides.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<BTreeMap<String, Vec<Name>>>))]
+    pub confirmers: Option<BTreeMap<CloudId, BTreeSet<AccountId>>>,
+    /// The confirmers' decisions that this cloud holds.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<schemas::SignedDecision>))]
+    pub decisions: Vec<SignedDecision>,
+}
+
+/// An event, and who decides it.
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct EventAnswer {
+    #[serde(flatten)]
+    pub event: Event,
+    /// Absent if the clouds confirm the event by themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<Confirmation>,
+}
+
+impl EventAnswer {
+    pub fn new(event: Event, confirmation: Option<Confirmation>) -> Self {
+        Self { event, confirmation }
+    }
+
+    /// Parses the JSON twice, because serde cannot keep a payload's exact text inside a flattened field.
+    pub fn parse(json: &[u8]) -> serde_json::Result<Self> {
+        #[derive(Deserialize)]
+        struct Rest {
+            confirmation: Option<Confirmation>,
+        }
+        Ok(Self::new(serde_json::from_slice(json)?, serde_json::from_slice::<Rest>(json)?.confirmation))
+    }
+}
+
+/// One page of the PENDING events on which this cloud has not voted, oldest first.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WaitingEvents {
+    /// It may be empty although more follow.
+    pub events: Vec<Event>,
+    /// The value to pass as `after` for the next page, or later for newer events.
+    pub next: u64,
+    /// Whether the search ended before the latest event.
+    pub has_more: bool,
+    /// This cloud's confirmers. Null if the tenant has none, and any of its operators decides.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Vec<Name>>))]
+    pub confirmers: Option<BTreeSet<AccountId>>,
+}
+
+/// Decisions that this cloud's confirmers have signed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DecisionsRequest {
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<schemas::SignedDecision>, max_items = 256))]
+    pub decisions: Vec<SignedDecision>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+pub struct DecisionsAnswer {
+    /// For each decision, in request order: null if this cloud has voted as it says, or else the refusal.
+    pub refusals: Vec<Option<crate::Problem>>,
+}

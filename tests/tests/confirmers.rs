@@ -1,0 +1,115 @@
+//! Tenants with confirmers, from the command line.
+
+use serde_json::{Value, json};
+use std::time::Duration;
+use tercet_tests::cli::Cli;
+use tercet_tests::wait::check;
+use tercet_tests::{CLOUDS, Cluster, eventually};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Tenant `pay`: the access of its submitter, and of each cloud's confirmer, who is named `at-CLOUD`.
+fn declare(cluster: &Cluster) -> (Cli, [Cli; 3]) {
+    cluster.cli().run(&["tenant", "create", "pay", "--confirmers"]).ok();
+    let account = |name: &str, option: &str, value: &str| {
+        let file = cluster.scratch().join(format!("{name}.toml"));
+        cluster.cli().run(&["account", "create", name, option, value, "--context-out", file.to_str().unwrap()]).ok();
+        Cli::with_context(file)
+    };
+    let confirmers = CLOUDS.map(|cloud| account(&format!("at-{cloud}"), "--confirms", &format!("pay/{cloud}")));
+    (account("shop", "--right", "pay=operator"), confirmers)
+}
+
+#[test]
+fn two_parties_decide_and_an_outsider_checks_who() {
+    let mut cluster = Cluster::small();
+    let (shop, confirmers) = declare(&cluster);
+    let answer =
+        |by: &Cli, verb: &str, id: &str, cloud: &str| by.run(&["event", verb, id, "--tenant", "pay", "--cloud", cloud]);
+    let submit =
+        |id: &str, more: &[&str]| shop.run(&[&["event", "submit", "--id", id, "--payload", "null"], more].concat());
+    assert!(submit("yes", &[]).ok().stderr.contains("--wait"));
+    let waited = submit("no", &["--wait", "final", "--timeout", "2s"]).expect(6).stderr;
+    assert!(waited.contains("two of aws (at-aws), azure (at-azure), gcp (at-gcp)"), "{waited}");
+    for by in [&shop, &cluster.cli(), &confirmers[1]] {
+        assert!(answer(by, "confirm", "yes", "aws").expect(3).stderr.contains("ask at-aws"));
+    }
+
+    // An event waits through a rotation of the key that signed it, and two confirmers do without the third cloud.
+    for step in [&[][..], &["--finish"]] {
+        cluster.cli().run(&[&["rotate", "tenant-key", "--tenant", "pay"], step].concat()).ok();
+    }
+    let first = answer(&confirmers[0], "confirm", "yes", "aws").ok().stderr;
+    assert!(first.contains("a confirmation at azure (at-azure) or gcp (at-gcp)"), "{first}");
+    cluster.kill_cloud("azure");
+    let level = |decided: tercet_tests::cli::Output| {
+        decided
+            .ok()
+            .text()
+            .lines()
+            .find_map(|line| Some(line.strip_prefix("level")?.split_whitespace().next()?.to_owned()))
+    };
+    assert_eq!(level(answer(&confirmers[2], "confirm", "yes", "gcp")).as_deref(), Some("FINAL"));
+    assert_eq!(level(answer(&confirmers[0], "reject", "no", "aws")).as_deref(), Some("PENDING"));
+    assert_eq!(level(answer(&confirmers[2], "reject", "no", "gcp")).as_deref(), Some("QUARANTINED"));
+
+    let (file, trust) = (cluster.scratch().join("export"), cluster.data_dir().join("trust.json"));
+    let (file, trust) = (file.to_str().unwrap(), trust.to_str().unwrap());
+    let keys = [0, 2].map(|at| format!("{}={}", CLOUDS[at], confirmers[at].json(&["whoami"])["key"].as_str().unwrap()));
+    let verify =
+        |more: &[&str]| Cli::offline().run(&[&["verify", file, "--trust", trust, "-o", "json"], more].concat());
+    for (id, kind, other) in [("yes", "confirmed", "rejected"), ("no", "rejected", "confirmed")] {
+        confirmers[0].run(&["event", "certificate", id, "--decisions", "--out", file]).ok();
+        let both = ["--confirmer", &keys[0], "--confirmer", &keys[1]];
+        let verified = verify(&both).ok().json();
+        assert_eq!(
+            (&verified["kind"], &verified["decisions"][1]["decision"]["account"]),
+            (&json!(kind), &json!("at-gcp"))
+        );
+        verify(&[&both[..], &["--expect", other]].concat()).expect(3);
+        verify(&both[..2]).expect(3);
+        verify(&[]).expect(2);
+    }
+}
+
+#[test]
+fn a_program_decides_each_event_and_its_failures_decide_and_block_nothing() {
+    let cluster = Cluster::small();
+    let (shop, confirmers) = declare(&cluster);
+    for id in ["hangs", "crashes", "fails", "good", "bad"] {
+        shop.run(&["event", "submit", "--id", id, "--payload", &format!("\"is-{id}\""), "--at", "aws"]).ok();
+    }
+    let mended = cluster.scratch().join("mended");
+    let program = format!(
+        "read -r event; [ -e {} ] || case $event in *is-hangs*) sleep 1000;; *is-crashes*) kill -SEGV $$;; *is-fails*) exit 1;; \
+         *is-bad*) printf 'too \\033[1mmuch\\nmore'; exit 113;; esac",
+        mended.display()
+    );
+    let review = |more: &[&'static str]| {
+        [&["event", "review", "--cloud", "aws", "--time-limit", "2s"], more, &["--", "sh", "-c", &program]].concat()
+    };
+    let decision = |id: &str| {
+        shop.json(&["event", "get", id, "--cloud", "aws"])["confirmation"]["decisions"][0]["decision"].clone()
+    };
+    assert!(shop.run(&review(&["--once"])).expect(3).stderr.contains("does not confirm"));
+    let once = confirmers[0].run(&review(&["--once"])).expect(7);
+    assert!(once.stderr.contains("3 events stayed undecided") && !once.text().contains('\x1b'), "{}", once.stderr);
+    let verdicts = || json!(["hangs", "crashes", "fails", "good", "bad"].map(|id| decision(id)["verdict"].clone()));
+    assert_eq!(verdicts(), json!([null, null, null, "confirm", "reject"]));
+    assert_eq!(decision("bad")["reason"], "too \x1b[1mmuch");
+
+    let mut copies = [(); 2].map(|()| confirmers[0].start(&review(&[])));
+    eventually("both have failed", LIMIT, || {
+        check(copies.iter().all(|it| it.output().contains("not decided")), String::new)
+    });
+    std::fs::write(&mended, "").unwrap();
+    let all: Value = json!(["confirm", "confirm", "confirm", "confirm", "reject"]);
+    eventually("they try again", LIMIT, || check(verdicts() == all, || verdicts().to_string()));
+    assert!(copies[0].stop().success(), "{}", copies[0].output());
+
+    cluster.cli().run(&["delete", "confirmers", "pay/aws", "--yes"]).ok();
+    eventually("aws has the removal", LIMIT, || check(confirmers[0].run(&review(&["--once"])).code == 3, String::new));
+    shop.run(&["event", "submit", "--id", "late", "--payload", "1", "--at", "aws"]).ok();
+    assert_eq!(copies[1].wait(LIMIT).code(), Some(3), "{}", copies[1].output());
+    assert_eq!(decision("late"), Value::Null);
+}
