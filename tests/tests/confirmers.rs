@@ -70,6 +70,8 @@ fn two_parties_decide_and_an_outsider_checks_who() {
         verify(&both[..2]).expect(3);
         verify(&[]).expect(2);
     }
+    confirmers[0].run(&["event", "certificate", "yes", "--out", file]).ok();
+    verify(&["--confirmer", &keys[0], "--confirmer", &keys[1]]).expect(3);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::audit::{self, consistency};
 use super::device::hardware;
+use super::event::decided;
 use super::{backup, role};
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
@@ -20,8 +21,10 @@ use tercet_backup::{is_age, is_backup};
 use tercet_core::audit::bundle::{Bundle, Proven};
 use tercet_core::billing::invoices::Invoice;
 use tercet_core::certificate::{TrustBundle, Verified};
+use tercet_core::confirmers::Export;
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::{CHANGES, MOTIONS};
+use tercet_core::signature::PublicKey;
 use tercet_survey::hardware::is_readable;
 
 /// The note that tells the user what an offline check cannot detect.
@@ -35,12 +38,13 @@ const HEAD_BYTES: u64 = 64;
   tercet verify order-17.cert --trust trust.json
   tercet verify order-17.cert --trust trust.json --fed-id 3f1c... -o json
   tercet verify order-17.cert --trust trust.json --expect certificate
+  tercet verify pay-1.decisions --trust trust.json --confirmer aws=KEY --confirmer gcp=KEY --expect confirmed
   tercet verify evidence.bin --trust trust.json
   tercet verify \"$TERCET_GRANT\"
   tercet verify aws.backup --passphrase-file backup.passphrase
   tercet verify report.bin vcek.der chain.pem
 
-The file is recognised by its content: a certificate, evidence, an audit bundle, a role's grant, a backup or a device's attestation.
+The file is recognised by its content: a certificate, confirmers' decisions, evidence, an audit bundle, a role's grant, a backup or a device's attestation.
 A backup must be of the trust bundle's federation, if there is a trust bundle. An attestation needs none.
 A proof of a lie or of an omission verifies too, so a script should pass --expect.
 For more checks of an audit bundle, see `tercet audit verify`.
@@ -53,6 +57,9 @@ pub struct Verify {
     /// Refuse a file of any other kind
     #[arg(long, value_enum, value_name = "KIND")]
     expect: Option<Kind>,
+    /// A confirmer's cloud and public key, for a file with decisions; may be repeated
+    #[arg(long = "confirmer", value_name = "CLOUD=KEY", value_parser = decided::parse_confirmer)]
+    confirmers: Vec<(CloudId, PublicKey)>,
     /// The trust bundle: the cluster's public keys [default: the context's]
     #[arg(long, value_name = "BUNDLE")]
     trust: Option<PathBuf>,
@@ -71,6 +78,10 @@ pub struct Verify {
 enum Kind {
     /// the certificate of a FINAL or SEALED event
     Certificate,
+    /// the decisions of the confirmers who confirmed an event
+    Confirmed,
+    /// the decisions of the confirmers who rejected an event
+    Rejected,
     /// a proof that a cloud lied
     Evidence,
     /// a proof that an event is in the audit log
@@ -103,6 +114,11 @@ impl Kind {
 impl Verify {
     /// Refuses a kind that `--expect` does not name. Call it before printing, so that such a file is never shown as verified.
     fn admit(&self, found: Kind) -> Result<(), Failure> {
+        // With --confirmer, success must mean that those keys have decided.
+        if !self.confirmers.is_empty() && ![Kind::Confirmed, Kind::Rejected].contains(&found) {
+            let advice = "ask for the one that `tercet event certificate ID --decisions` writes";
+            return Err(Failure::new(REFUSED, format!("REFUSED: this file has no confirmers' decisions; {advice}")));
+        }
         let Some(expected) = self.expect.filter(|expected| *expected != found) else { return Ok(()) };
         let [expected, found] = [expected, found].map(|kind| kind.to_possible_value().unwrap_or_default());
         let meaning = found.get_help().map(ToString::to_string).unwrap_or_default();
@@ -148,6 +164,12 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
         () if is_for_attestation => attestation(globals, command, &bytes),
         () if Bundle::is_one(&bytes) => {
             audit::verify::check(globals, &bytes, &trust?, &Default::default(), |it| command.admit(Kind::of_bundle(it)))
+        }
+        () if Export::is_one(&bytes) => {
+            let trust = trust?;
+            let verified = decided::verify(&bytes, &trust, &command.confirmers)?;
+            command.admit(if verified.certificate.is_some() { Kind::Confirmed } else { Kind::Rejected })?;
+            decided::show(globals, &verified, &trust)
         }
         () if is_proof(&bytes) => proof(globals, command, &bytes, &trust?),
         () if role::verify::is_grant(&text) => check_grant(globals, command, &text, &trust?),
