@@ -109,7 +109,7 @@ fn a_program_decides_each_event_and_its_failures_decide_and_block_nothing() {
     eventually("they try again", LIMIT, || check(verdicts() == all, || verdicts().to_string()));
     assert!(copies[0].stop().success(), "{}", copies[0].output());
 
-    cluster.cli().run(&["delete", "confirmers", "pay/aws", "--yes"]).ok();
+    cluster.cli().run(&["delete", "confirmers", "pay/aws"]).ok();
     eventually("aws has the removal", LIMIT, || check(confirmers[0].run(&review(&["--once"])).code == 3, String::new));
     shop.run(&["event", "submit", "--id", "late", "--payload", "1", "--at", "aws"]).ok();
     assert_eq!(copies[1].wait(LIMIT).code(), Some(3), "{}", copies[1].output());

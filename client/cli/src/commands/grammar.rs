@@ -177,7 +177,7 @@ mod tests {
 
     /// The placeholders of operands that are no names with a tenant.
     const PLAIN: &str = "ACTION CLOUD COMMAND CUSTOMER DEVICE DIR FILE GRANT HOST KIND KIND[.FIELD] NEW NODE NUMBER OLD \
-                         OPTION PAYLOAD PERCENT RECEIVER SHELL VALUE";
+                         OPTION PAYLOAD PERCENT PROGRAM RECEIVER SHELL VALUE";
     /// The commands whose operand `NAME` or `ID` is no name with a tenant.
     const WITHOUT_TENANT: &str = "account, device pin, event, evidence, pricing, queue peek, queue redrive, role prefer, \
                                   route challenge, tenant, token";
