@@ -174,9 +174,40 @@ fn a_repeat_warns_of_an_overlap_that_no_import_has_recorded() {
 }
 
 #[test]
-fn hours_after_a_date_with_an_id_get_a_warning_whose_advice_corrects_the_total() {
+fn hours_after_a_date_with_an_id_collide_with_it() {
+    let cluster = start();
+    for (customer, source) in [("a", "--customer a"), ("b", "--customer b --source /export")] {
+        let (date, hours) = ("id,date,n d1,2024-03-10,24", "time,n 2024-03-10T10:00Z,10 2024-03-10T11:00Z,15");
+        for new in [1, 0] {
+            assert_eq!(import(&cluster, date, source).ok().json()["new"], new);
+        }
+        // The date gets another ID when it is imported after it was taken back.
+        for (file, earlier, total) in [(hours, 24, 25), (date, 25, 24), (hours, 24, 25)] {
+            let said = refusal(&cluster, file, source);
+            assert!(said.contains(&format!("of the earlier rows (n={earlier})")), "{said}");
+            assert_eq!(warnings(&cluster, file, &format!("{source} --replace")), "[]");
+            assert_eq!(used(&cluster, customer, "2024-03"), total);
+        }
+    }
+}
+
+#[test]
+fn midnight_with_an_id_is_not_made_a_date_by_a_dry_run_or_a_rejected_row() {
+    let cluster = start();
+    import(&cluster, "customer,id,date,n a,h0,2024-03-10,3", "--dry-run").ok();
+    import(&cluster, "customer,id,time,n a,h0,2024-03-10T00:00Z,3", "").ok();
+    import(&cluster, "customer,id,date,n a,h0,2024-03-10,24", "").expect(3);
+    import(&cluster, "customer,time,n a,2024-03-10T10:00Z,10", "--replace").ok();
+    assert_eq!(used(&cluster, "a", "2024-03"), 13);
+}
+
+#[test]
+fn hours_after_an_earlier_releases_date_with_an_id_get_a_warning_whose_advice_corrects_the_total() {
     let (cluster, hours) = (start(), "customer,time,n a,2024-03-10T10:00Z,10 a,2024-03-10T11:00Z,14");
-    import(&cluster, "customer,id,date,n a,d1,2024-03-10,24", "").ok();
+    let mut date = old_row("a", "2024-03-10T00:00:00Z");
+    date["id"] = json!("d1");
+    cluster.cli().run(&["usage", "import", &write(&cluster, "old.json", date.to_string())]).ok();
+    assert_eq!(import(&cluster, "customer,id,date,n a,d1,2024-03-10,5", "").ok().json()["new"], 0);
     assert!(warnings(&cluster, hours, "").contains("add a row of 0 at 00:00Z and pass --replace"));
     import(&cluster, &format!("{hours} a,2024-03-10T00:00Z,0"), "--replace").ok();
     assert_eq!(used(&cluster, "a", "2024-03"), 24);

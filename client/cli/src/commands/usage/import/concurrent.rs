@@ -8,21 +8,19 @@ use super::entry::Entry;
 use super::history::History;
 use super::marks::{self, Mark, marked};
 use super::overlap::{Comparison, DAY, MAX_EXAMPLES, MAX_ZONE_SHIFT, Overlap, hash};
-use super::{Report, decision};
+use super::{Report, Sender, decision};
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use std::collections::HashSet;
-use tercet::sign::Signer;
 
 /// Fails if usage that was counted during the import would have stopped it, or changed what it sent.
 pub(super) async fn check(
-    cluster: &Cluster<'_>,
+    sender: &Sender<'_>,
     history: &mut History<'_>,
     baseline: &Baseline,
     report: &Report,
-    signer: &Signer,
 ) -> Result<(), Failure> {
-    let (command, tenant) = (history.command, history.tenant);
+    let (command, cluster) = (history.command, sender.cluster);
     if command.count_again && !command.replace && !command.skip_counted {
         return Ok(());
     }
@@ -57,7 +55,7 @@ pub(super) async fn check(
     };
     let when = if baseline.is_resumed { "since an unfinished import of this file began" } else { "at the same time" };
     let mut why = format!("the rows overlap usage that was imported {when}, and both are counted{examples}\n{advice}");
-    match marks::write(cluster, tenant, signer, raced(history, &now, &others)).await {
+    match marks::write(sender, raced(history, &now, &others)).await {
         Ok(()) => baseline.finish(),
         Err(failure) => why += &format!("\nother imports will not report this overlap: {}", failure.message),
     }

@@ -101,8 +101,8 @@ pub(super) fn warnings(command: &Import, overlap: &Overlap) -> Vec<String> {
     }
     if overlap.at_midnight > 0 && !command.count_again {
         warnings.push(format!(
-            "{} of the earlier rows have an ID and the time 00:00 on the file's first day. If they were totals of that day, it counts \
-             twice; to take them back, add a row of 0 at 00:00Z and pass --replace",
+            "{} of the earlier rows have an ID and the time 00:00 on the file's first day. If a release before 0.4.0 imported \
+             them as dates, that day counts twice; to take them back, add a row of 0 at 00:00Z and pass --replace",
             grouped(overlap.at_midnight)
         ));
     }

@@ -5,7 +5,7 @@ use super::overlap::{DAY, MAX_ZONE_SHIFT, MINUTE, ZONE_STEP, hash, millis, nanos
 use super::rows::{WRITTEN_TIME, is_derived};
 use crate::commands::usage::counted::attribute;
 use std::collections::{BTreeSet, HashMap};
-use tercet_core::billing::{MeterSpec, Quantity, customer_name};
+use tercet_core::billing::{Day, MeterSpec, Quantity, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::content::Content;
 use tercet_core::ids::EventKey;
@@ -87,9 +87,13 @@ impl Entry {
         hash(&(&self.key, self.time, &content.payload))
     }
 
-    /// The event of a row with an ID does not record that it had only a date.
+    /// Only a mark records that a row with an ID had a date, and releases before 0.4.0 wrote none.
     pub fn may_be_date(&self) -> bool {
-        self.has_id && self.time.is_multiple_of(DAY)
+        self.has_id && !self.is_date && self.time.is_multiple_of(DAY)
+    }
+
+    pub fn day(&self) -> Day {
+        Day::of(millis(self.time))
     }
 
     pub fn local(&self) -> u128 {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, BufRead};
 use std::sync::{Arc, Mutex};
-use tercet::import::{BadLine, Lines, Prepared, SeenIds};
+use tercet::import::{BadLine, Lines, Prepared, Reuse, SeenIds};
 use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity};
 use tercet_core::cloudevents;
 use tercet_core::ids::TenantId;
@@ -93,6 +93,15 @@ impl Iterator for Events {
 }
 
 impl Events {
+    /// A row without an ID is identified by its values, so an event with its ID is that row.
+    pub fn reuse(&self) -> Reuse {
+        if matches!(&self.source, Source::Csv(rows) if rows.columns.id.is_none()) {
+            Reuse::Exists
+        } else {
+            Reuse::Fails
+        }
+    }
+
     fn prepare(&mut self, line: u64, text: &str) -> Result<Prepared, BadLine> {
         let prepared = Prepared::new(&self.tenant, line, text)?;
         let bad = |why| BadLine { line, why };

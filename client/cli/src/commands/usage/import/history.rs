@@ -4,6 +4,7 @@ use super::entry::Entry;
 use super::erased::Erased;
 use super::events::Source;
 use super::labels::SideBySide;
+use super::marks::{Mark, marked};
 use super::missing::SOURCE;
 use super::overlap::{Comparison, Counted, DAY, MAX_ZONE_SHIFT, Overlap, SECOND, Survey, each_row, hash, source};
 use super::restated::Earlier;
@@ -117,7 +118,7 @@ impl<'a> History<'a> {
 
     /// Reads the usage up to `margin` from the file's rows, as far as it has not been read.
     pub async fn read(&mut self, cluster: &Cluster<'_>, margin: u128) -> Result<(), Error> {
-        let (tenant, days) = (self.tenant, self.survey.days(0));
+        let (tenant, days, known) = (self.tenant, self.survey.days(0), self.events.len());
         let parts = Parts::of(&cluster.client, tenant, &self.survey.days(margin)).await?.without(&self.parts);
         let read = parts.read(&cluster.client, tenant, false, |page| {
             self.erased.add(&days, &page);
@@ -128,6 +129,13 @@ impl<'a> History<'a> {
         read.await?;
         self.parts.add(parts);
         self.margin = self.margin.max(margin);
+        // Rows with different IDs never collide, so a file with IDs needs the dates only to take rows back.
+        let needs_dates = self.command.replace || !self.survey.has_ids;
+        let entry = |at: usize| &self.events[at].entry;
+        let unknown = Vec::from_iter((known..self.events.len()).filter(|at| needs_dates && entry(*at).may_be_date()));
+        for at in marked(cluster, tenant, unknown, |at| Mark::Date(&entry(at).key, entry(at).day())).await? {
+            self.events[at].entry.is_date = true;
+        }
         Ok(())
     }
 
@@ -212,7 +220,7 @@ impl<'a> History<'a> {
             let is_own = |source: &str| {
                 source.is_empty()
                     || command.was.names(SOURCE, source)
-                    || command.was.drop_missing && command.has_source(content)
+                    || (command.was.drop_missing || entry.is_date) && command.has_source(content)
             };
             (is_version || survey.has_slot(entry) || entry.may_be_date())
                 && (!entry.has_id || survey.has_id(entry) || is_own(source(content)))

@@ -1,12 +1,14 @@
 //! Records what later imports must know, as events that no meter reads. A mark is only its key, so it outlasts a retention, and two
 //! imports that write it do not conflict. The derivation of the keys must never change.
 
+use super::Sender;
 use super::rows::fingerprint;
 use crate::declared::Cluster;
-use crate::exit::{Failure, REFUSED};
+use crate::exit::Failure;
 use serde_json::json;
+use tercet::Error;
 use tercet::import::{Prepared, Reuse};
-use tercet::sign::Signer;
+use tercet_core::billing::Day;
 use tercet_core::ids::{EventKey, TenantId};
 
 const SOURCE: &str = "/usage-import";
@@ -20,14 +22,17 @@ pub(super) enum Mark<'a> {
     Raced(&'a EventKey),
     /// A flag has since decided about this row.
     Settled(&'a EventKey),
+    /// This row had an ID, and this date without a time. Its event says midnight, and must not change.
+    Date(&'a EventKey, Day),
 }
 
 impl Mark<'_> {
-    fn key(self) -> EventKey {
+    pub fn key(self) -> EventKey {
         let (kind, about) = match self {
             Self::RacedCustomer(customer) => ("raced-customer", json!(customer)),
             Self::Raced(row) => ("raced", json!([row.source(), row.id()])),
             Self::Settled(row) => ("settled", json!([row.source(), row.id()])),
+            Self::Date(row, day) => ("date", json!([row.source(), row.id(), day.to_string()])),
         };
         EventKey::new(SOURCE, format!("{kind}-{}", hex::encode(fingerprint(&about)))).expect("the key is short")
     }
@@ -39,26 +44,17 @@ pub(super) async fn marked<'a, T: Copy>(
     tenant: &TenantId,
     items: Vec<T>,
     mark: impl Fn(T) -> Mark<'a>,
-) -> Result<Vec<T>, Failure> {
+) -> Result<Vec<T>, Error> {
     let keys = Vec::from_iter(items.iter().map(|item| mark(*item).key()));
     let taken = cluster.client.taken_keys(tenant, &Vec::from_iter(&keys)).await?;
     Ok(items.into_iter().zip(taken).filter_map(|(item, is_taken)| is_taken.then_some(item)).collect())
 }
 
-pub(super) async fn write(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    signer: &Signer,
-    marks: Vec<Mark<'_>>,
-) -> Result<(), Failure> {
+pub(super) async fn write(sender: &Sender<'_>, marks: impl IntoIterator<Item = Mark<'_>>) -> Result<(), Failure> {
     let event = |mark: Mark<'_>| {
         let event = json!({ "specversion": "1.0", "source": SOURCE, "id": mark.key().id(), "type": TYPE });
-        Prepared::new(tenant, 0, &event.to_string()).expect("a mark is a valid event")
+        Prepared::new(sender.tenant, 0, &event.to_string()).expect("a mark is a valid event")
     };
-    if marks.is_empty()
-        || super::send_all(cluster, signer, marks.into_iter().map(event).collect(), Reuse::Exists).await?
-    {
-        return Ok(());
-    }
-    Err(Failure::new(REFUSED, "the overlap could not be recorded; see the lines above"))
+    let why = "an event that records this import for later ones was rejected";
+    sender.send_all(marks.into_iter().map(event).collect(), Reuse::Exists, why).await
 }

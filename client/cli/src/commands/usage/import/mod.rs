@@ -27,7 +27,8 @@ pub use columns::parse_pair;
 pub use rows::WRITTEN_TIME;
 
 use crate::commands::event::import::{bar, draw, reporter, with_resume_advice};
-use crate::commands::invoice::open::Late;
+use crate::commands::invoice::open::{self, Late};
+use crate::commands::usage::counted::unnamed_meters;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, grouped};
@@ -38,10 +39,13 @@ use clap::Args;
 use columns::Mapping;
 use events::{Events, Source, Totals};
 use history::History;
-use overlap::Overlap;
+use indicatif::ProgressBar;
+use marks::Mark;
+use overlap::{Overlap, each_row, hash};
+use restated::Restated;
 use rows::{Layout, Rows};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -169,32 +173,22 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         Source::Csv(rows) => (Some(rows.layout.clone()), rows.columns.event_type.clone()),
         Source::Json(_) => (None, String::new()),
     };
-    let reuse = if csv.as_ref().is_some_and(|csv| csv.id_column.is_none()) { Reuse::Exists } else { Reuse::Fails };
-    let events = |source, counted, totals| {
+    let events = |source: Source, totals| {
         let (tenant, meters) = (tenant.clone(), meters.clone().unwrap_or_default());
-        Events { source, counted, seen: SeenIds::default(), read: 0, tenant, meters, totals }
+        Events { source, counted: counted.clone(), seen: SeenIds::default(), read: 0, tenant, meters, totals }
     };
     let signer = (!command.dry_run).then(|| command.sign.signer(&cluster.context)).transpose()?;
-    let replaced = overlap.restated.reversals.len() as u64;
+    let sender = Sender { cluster: &cluster, tenant: &tenant, signer };
     overlap.restated.reversals.iter().for_each(|(reversal, _)| _ = overlap.reversed.add(&reversal.key));
-    let late = match overlap.is_compared {
-        true => warnings::late(&cluster, &history, meters.clone(), &overlap, &counted).await?,
-        false => None,
-    };
-    if replaced > 0 {
-        let rows = events(reopen()?.after(&overlap.reversed), counted.clone(), Arc::default());
-        take_back(&cluster, signer.as_ref(), rows, reuse, &mut overlap).await?;
-    }
-    if let Some(signer) = &signer {
-        marks::write(&cluster, &tenant, signer, decision::marks(&history, &overlap)).await?;
-    }
+    let rows = || Ok(events(reopen()?.after(&overlap.reversed), Arc::default()));
+    let late = prepare(&sender, &history, &overlap, rows).await?;
     let baseline = (overlap.is_compared && !command.dry_run).then(|| Baseline::begin(&cluster.context, &history));
-    let events = events(source.after(&overlap.reversed), counted, totals.clone());
+    let events = events(source.after(&overlap.reversed), totals.clone());
     let bar = bar(Some(input.length));
     let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
-    let sent = match &signer {
-        None => rehearse(&cluster, events, reuse, &progress, report).await,
-        Some(signer) => send(&cluster, signer, events, reuse, progress.clone(), report).await,
+    let sent = match &sender.signer {
+        None => rehearse(&cluster, events, &progress, report).await.map(drop),
+        Some(signer) => send(&cluster, signer, events.reuse(), events, progress.clone(), report).await,
     };
     drawing.abort();
     bar.finish_and_clear();
@@ -219,16 +213,16 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
         failed: summary.failed + quarantined,
         dry_run: command.dry_run,
         cut: cut.as_ref().ok().copied().flatten(),
-        replaced,
+        replaced: overlap.restated.reversals.len() as u64,
         warnings,
         totals,
         csv,
         late,
     };
     if globals.is_json() { output::json(&report) } else { show(&report) }?;
-    if let (cut, Some(signer), Some(baseline)) = (cut?, &signer, &baseline) {
+    if let (cut, Some(baseline)) = (cut?, &baseline) {
         if cut.is_some() && (summary.total > summary.failed || baseline.is_resumed) {
-            concurrent::check(&cluster, &mut history, baseline, &report, signer).await?;
+            concurrent::check(&sender, &mut history, baseline, &report).await?;
         }
         baseline.finish();
     }
@@ -307,52 +301,83 @@ async fn overlap(cluster: &Cluster<'_>, history: &mut History<'_>, file: &Source
     })
 }
 
-/// Sends the reversals of `--replace`, unless one of the file's `rows` would be rejected. They go before the rows, so that an interrupted
-/// import counts nothing twice. A dry run has no `signer`.
-async fn take_back(
-    cluster: &Cluster<'_>,
-    signer: Option<&Signer>,
-    rows: Events,
-    reuse: Reuse,
-    overlap: &mut Overlap,
-) -> Result<(), Failure> {
-    let reversals = overlap.restated.reversals.drain(..).map(|(prepared, _)| prepared).collect();
-    let (progress, bar) = (Progress::default(), indicatif::ProgressBar::hidden());
-    rehearse(cluster, rows, reuse, &progress, reporter(&bar)).await?;
-    if let failed @ 1.. = progress.failed.load(Relaxed) {
-        let why = format!("nothing was replaced or imported; correct the rejected rows ({failed}) first");
-        return Err(Failure::new(REFUSED, why));
+/// Sends the reversals and the marks, and returns what the import changes in closed months. They go before the file's `rows`, so that an
+/// interrupted import counts nothing twice. Nothing is taken back if a row would be rejected.
+async fn prepare(
+    sender: &Sender<'_>,
+    history: &History<'_>,
+    overlap: &Overlap,
+    rows: impl FnOnce() -> Result<Events, Failure>,
+) -> Result<Option<Late>, Failure> {
+    let (Sender { cluster, tenant, .. }, Overlap { restated, .. }, survey) = (sender, overlap, &history.survey);
+    let open = if overlap.is_compared { open::earliest(cluster).await? } else { None };
+    let mut late = open.filter(|open| survey.days(0).values().any(|(first, _)| first.month() < *open)).map(Late::new);
+    let (replaces, mut dates, progress) = (!restated.reversals.is_empty(), Vec::new(), Progress::default());
+    if replaces || late.is_some() || sender.signer.is_some() && survey.has_dates && survey.has_ids {
+        let (rows, report) = (rows()?, reporter(&ProgressBar::hidden()));
+        // An account that may not read the meters knows them by their quantities.
+        let is_unnamed = rows.meters.is_empty() && late.is_some();
+        let meters = if is_unnamed { unnamed_meters(&cluster.client, tenant).await? } else { rows.meters.clone() };
+        let mut new = rehearse(cluster, rows, &progress, |bad| _ = replaces.then(|| report(bad))).await?;
+        let mut add = |event: &Content| late.iter_mut().for_each(|late| late.add(event, &meters));
+        restated.reversals.iter().for_each(|(_, reversal)| add(reversal));
+        each_row((history.open)()?.after(&overlap.reversed), tenant, |_, line, content, row| {
+            if new.remove(&hash(&(line, &row.key))) {
+                add(content);
+                dates.extend((row.is_date && !row.is_recorded).then(|| (row.day(), row.key)));
+            }
+        })?;
     }
-    let restated = &overlap.restated;
-    let (count, total) = (grouped(restated.count), &restated.total);
-    cluster.globals.tell(&format!("--replace takes back {count} of the earlier rows ({total})"));
-    restated.examples.iter().for_each(|example| cluster.globals.tell(&format!("  {example}")));
-    if let Some(signer) = signer
-        && !send_all(cluster, signer, reversals, Reuse::Fails).await?
-    {
-        let why = "not every earlier row was taken back, so the file was not imported; see the lines above";
-        return Err(Failure::new(REFUSED, why));
+    late = late.filter(|late| !late.quantities.is_empty());
+    if let Some(late) = &mut late {
+        late.estimate(cluster).await;
     }
-    Ok(())
+    if replaces {
+        take_back(sender, restated, progress.failed.load(Relaxed)).await?;
+    }
+    let dates = dates.iter().map(|(day, row)| Mark::Date(row, *day));
+    marks::write(sender, decision::marks(history, overlap).into_iter().chain(dates)).await?;
+    Ok(late)
 }
 
-/// Sends events that are not rows of the file, and returns whether all were accepted.
-async fn send_all(
-    cluster: &Cluster<'_>,
-    signer: &Signer,
-    events: Vec<Prepared>,
-    reuse: Reuse,
-) -> Result<bool, Failure> {
-    let (sent, bar) = (Arc::new(Progress::default()), indicatif::ProgressBar::hidden());
-    send(cluster, signer, events.into_iter().map(|it| Ok(Ok(it))), reuse, sent.clone(), reporter(&bar)).await?;
-    Ok(sent.failed.load(Relaxed) + sent.quarantined.load(Relaxed) == 0)
+async fn take_back(sender: &Sender<'_>, restated: &Restated, rejected: u64) -> Result<(), Failure> {
+    if rejected > 0 {
+        let why = format!("nothing was replaced or imported; correct the rejected rows ({rejected}) first");
+        return Err(Failure::new(REFUSED, why));
+    }
+    let (globals, count, total) = (sender.cluster.globals, grouped(restated.count), &restated.total);
+    globals.tell(&format!("--replace takes back {count} of the earlier rows ({total})"));
+    restated.examples.iter().for_each(|example| globals.tell(&format!("  {example}")));
+    let why = "not every earlier row was taken back, so the file was not imported";
+    sender.send_all(restated.reversals.iter().map(|it| it.0.clone()).collect(), Reuse::Fails, why).await
+}
+
+struct Sender<'a> {
+    cluster: &'a Cluster<'a>,
+    tenant: &'a TenantId,
+    /// A dry run has none, and sends nothing.
+    signer: Option<Signer>,
+}
+
+impl Sender<'_> {
+    /// Sends events that are not rows of the file, and fails with `why` unless all are accepted.
+    async fn send_all(&self, events: Vec<Prepared>, reuse: Reuse, why: &str) -> Result<(), Failure> {
+        let Some(signer) = self.signer.as_ref().filter(|_| !events.is_empty()) else { return Ok(()) };
+        let (sent, bar) = (Arc::new(Progress::default()), ProgressBar::hidden());
+        send(self.cluster, signer, reuse, events.into_iter().map(|it| Ok(Ok(it))), sent.clone(), reporter(&bar))
+            .await?;
+        match sent.failed.load(Relaxed) + sent.quarantined.load(Relaxed) {
+            0 => Ok(()),
+            _ => Err(Failure::new(REFUSED, format!("{why}; see the lines above"))),
+        }
+    }
 }
 
 async fn send(
     cluster: &Cluster<'_>,
     signer: &Signer,
-    events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
     reuse: Reuse,
+    events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
     progress: Arc<Progress>,
     report: impl Fn(&BadLine) + Send + Sync + 'static,
 ) -> Result<(), Failure> {
@@ -379,15 +404,14 @@ async fn send(
     Err(with_resume_advice(failure))
 }
 
-/// Counts what [`send`] would count, by asking which events the cluster has.
+/// Counts what [`send`] would count, by asking which events the cluster has. Returns the hashes of the new rows' lines and keys.
 async fn rehearse(
     cluster: &Cluster<'_>,
     mut events: Events,
-    reuse: Reuse,
     progress: &Progress,
     report: impl Fn(&BadLine),
-) -> Result<(), Failure> {
-    let (tenant, mut met) = (&events.tenant.clone(), BTreeSet::new());
+) -> Result<HashSet<u64>, Failure> {
+    let (tenant, reuse, mut met, mut new) = (&events.tenant.clone(), events.reuse(), BTreeSet::new(), HashSet::new());
     let fail = |bad: &BadLine| {
         progress.failed.fetch_add(1, Relaxed);
         report(bad);
@@ -396,7 +420,7 @@ async fn rehearse(
         let read = events.by_ref().take(MAX_LEVELS).collect::<Result<Vec<_>, _>>();
         let read = read.map_err(|error| Failure::usage(format!("cannot read the file: {error}")))?;
         if read.is_empty() {
-            return Ok(());
+            return Ok(new);
         }
         progress.total.fetch_add(read.len() as u64, Relaxed);
         let good: Vec<_> = read.iter().filter_map(|event| event.as_ref().inspect_err(|bad| fail(bad)).ok()).collect();
@@ -417,6 +441,7 @@ async fn rehearse(
             // Derived IDs never repeat in a file.
             let is_new = !is_taken && (reuse == Reuse::Exists || met.insert(event.item.content));
             (if is_new { &progress.new } else { &progress.existing }).fetch_add(1, Relaxed);
+            new.extend(is_new.then(|| hash(&(event.line, &event.key))));
         }
     }
 }

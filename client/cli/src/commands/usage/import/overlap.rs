@@ -58,7 +58,7 @@ pub struct Overlap {
     /// The earlier rows that the file lacks: those that stop the import, and the others.
     pub missing: Missing,
     pub kept: Missing,
-    /// The number of earlier rows with IDs at the start of one of the file's days. They may be dates, which their events do not record.
+    /// The number of earlier rows with IDs at the start of one of the file's days. A release before 0.4.0 may have imported them as dates.
     pub at_midnight: u64,
     pub reversed: Reversed,
     /// The lines that equal an earlier row with another written time, and may or may not be that row.
@@ -107,6 +107,7 @@ pub(super) struct Survey {
     pub periods: BTreeMap<String, (u128, u128)>,
     pub is_csv: bool,
     pub has_dates: bool,
+    pub has_ids: bool,
     /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, its slots, its ID,
     /// its key, and if it has an ID, its version and its key with its time.
     pub marks: HashSet<u64>,
@@ -165,6 +166,7 @@ impl Survey {
             survey.marks.extend(row.coarsened(MINUTE).map(|time| row.minute(time)));
             survey.marks.extend([row.minute(row.time / DAY * DAY), key].into_iter().chain(row.slots(true)));
             if row.has_id {
+                survey.has_ids = true;
                 survey.marks.extend([row.id(), row.version(content), hash(&(key, row.time))]);
             }
             let precision =

@@ -42,6 +42,14 @@ fn a_row_becomes_an_event_with_a_pinned_id() {
     assert_eq!(events(PLAIN)[0], expected);
 }
 
+/// If this ID changes, the dates of rows with IDs are forgotten.
+#[test]
+fn the_mark_of_a_date_has_a_pinned_id() {
+    let row = tercet_core::ids::EventKey::new("/usage/u/a", "d1").unwrap();
+    let mark = Mark::Date(&row, tercet_core::billing::Day::new(2024, 3, 10).unwrap());
+    assert_eq!(mark.key().id(), "date-40738563d5d3603007a2a8c0ec536bb9");
+}
+
 #[test]
 fn a_file_that_is_sorted_extended_and_saved_in_another_spelling_has_the_same_events() {
     let resaved = "Usage of November\r\n\r\n;SECONDS;Date;Time;TOKENS\r\n0;1.250,25;17.11.2023;09:00;7\r\n\

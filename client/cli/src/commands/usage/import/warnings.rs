@@ -1,20 +1,16 @@
-//! Warns of usage that an import leaves without a meter or a price or charges late, and of the customers that `--drop-missing` does not change.
+//! Warns of usage that an import leaves without a meter or a price, and of the customers that `--drop-missing` does not change.
 
 use super::events::Totals;
-use super::history::History;
 use super::missing::BY_ZEROS;
-use super::overlap::{Overlap, each_row, hash};
 use super::{Import, MAX_NAMED};
 use crate::commands::invoice::lines::item;
-use crate::commands::invoice::open::{self, Late};
 use crate::commands::usage::corrections::SUPERSEDES_NOTHING;
 use crate::commands::usage::counted::{self, Days, Parts};
 use crate::declared::Cluster;
-use crate::exit::Failure;
 use crate::output::grouped;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::billing::rating::PriceBook;
-use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, MeterSpec, PRICE, PriceSpec};
+use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, PRICE, PriceSpec};
 use tercet_core::ids::TenantId;
 
 /// The most customers and audit log entries that are searched for a warning about customers that a file lacks.
@@ -86,34 +82,6 @@ pub(super) async fn absent_customers(
         _ => String::new(),
     };
     Some(format!("customers that are not in the file keep their usage{names}; {BY_ZEROS}"))
-}
-
-/// What the import changes in closed months. An account that may not read the `meters` knows them by their quantities.
-pub(super) async fn late(
-    cluster: &Cluster<'_>,
-    history: &History<'_>,
-    meters: Option<Vec<(String, MeterSpec)>>,
-    overlap: &Overlap,
-    left_out: &HashSet<u64>,
-) -> Result<Option<Late>, Failure> {
-    let is_later = |open: &_| history.survey.days(0).values().any(|(first, _)| first.month() < *open);
-    let Some(mut late) = open::earliest(cluster).await?.filter(is_later).map(Late::new) else { return Ok(None) };
-    let meters = match meters {
-        Some(meters) => meters,
-        None => counted::unnamed_meters(&cluster.client, history.tenant).await?,
-    };
-    let mut keys: HashSet<_> = history.events.iter().map(|event| event.key).collect();
-    each_row((history.open)()?.after(&overlap.reversed), history.tenant, |number, _, row, _| {
-        if !left_out.contains(&number) && keys.insert(hash(&row.key)) {
-            late.add(row, &meters);
-        }
-    })?;
-    overlap.restated.reversals.iter().for_each(|(_, reversal)| late.add(reversal, &meters));
-    if late.quantities.is_empty() {
-        return Ok(None);
-    }
-    late.estimate(cluster).await;
-    Ok(Some(late))
 }
 
 /// Lists the file's usage that has no price, unless every customer in the file has an overage price for it.
