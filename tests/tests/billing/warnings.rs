@@ -3,7 +3,7 @@
 use super::restated::{import, start, start_with, used};
 use super::write;
 use serde_json::json;
-use tercet_tests::Cluster;
+use tercet_tests::{Cli, Cluster};
 
 #[test]
 fn rows_that_were_taken_back_are_listed_and_their_file_restores_them() {
@@ -18,6 +18,17 @@ fn rows_that_were_taken_back_are_listed_and_their_file_restores_them() {
         assert_eq!(json!(Vec::from_iter(rows)), json!([["20", has_replacement]]));
         assert_eq!(used(&cluster, "a", "2024-03"), total);
         import(&cluster, file, "").ok();
+    }
+}
+
+#[test]
+fn corrections_of_an_unknown_customer_fail() {
+    let cluster = start();
+    import(&cluster, "customer,date,n undeclared,2024-03-01,1", "").ok();
+    let list = |customer| cluster.cli().run(&["usage", "corrections", customer, "--month", "2024-03"]);
+    assert!(list("typo").expect(3).stderr.contains("there is no customer typo"));
+    for customer in ["a", "undeclared"] {
+        assert!(list(customer).ok().text().contains("has taken back no row"), "{customer}");
     }
 }
 
@@ -54,6 +65,29 @@ fn an_import_of_closed_months_says_what_it_adds_to_which_invoice() {
         let month = done["invoiceMonth"].as_str().unwrap();
         assert_eq!(cluster.cli().json(&["invoice", "show", "a", "--month", month])["total"], total);
     }
+}
+
+#[test]
+fn a_rejected_row_is_not_in_the_estimate_for_a_closed_month() {
+    let cluster = start();
+    import(&cluster, "customer,id,time,n a,1,2024-01-10T10:00Z,100", "").ok();
+    for flags in ["--dry-run", ""] {
+        let file = "customer,id,time,n a,1,2024-03-10T10:00Z,50 a,2,2024-03-10T11:00Z,7";
+        let report = import(&cluster, file, flags).expect(3).json();
+        assert_eq!([&report["late"]["quantities"]["n"], &report["late"]["amounts"]["a"]], ["7", "7"], "{flags}");
+    }
+}
+
+#[test]
+fn pricing_start_shows_no_plan_to_an_account_that_is_no_administrator() {
+    let cluster = Cluster::small();
+    let context = cluster.data_dir().join("eve.toml");
+    cluster
+        .cli()
+        .run(&["account", "create", "eve", "--right=*=viewer", "--context-out", context.to_str().unwrap()])
+        .ok();
+    let refused = Cli::with_context(context).run(&["pricing", "start"]).expect(3);
+    assert!(refused.stdout.is_empty() && refused.stderr.contains("only a cluster administrator"), "{refused:?}");
 }
 
 #[test]

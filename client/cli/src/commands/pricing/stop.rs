@@ -7,6 +7,7 @@ use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
+use tercet::OneCloud;
 use tercet::client::Route;
 use tercet_api::pricing::AUTOMATIC;
 use tercet_core::billing::pricing::PolicySpec;
@@ -36,7 +37,11 @@ pub struct Start {
 }
 
 pub async fn start(globals: &Globals, Start { change }: &Start) -> Result<(), Failure> {
-    Cluster::of(globals)?.put(change, [(PolicySpec::id(), json!({ SWITCH: true }))]).await?;
+    let cluster = Cluster::of(globals)?;
+    // Only administrators can read the policy, so others would get a wrong plan. This read refuses them first.
+    let read = |cloud: OneCloud| async move { Ok(cloud.pricing_history(None, None).await?.map(drop)) };
+    cluster.client.quorum("the pricing history", read).await?;
+    cluster.put(change, [(PolicySpec::id(), json!({ SWITCH: true }))]).await?;
     Ok(())
 }
 

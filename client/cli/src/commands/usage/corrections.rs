@@ -82,22 +82,28 @@ pub async fn run(globals: &Globals, Args { customer, month }: Args) -> Result<()
             .await?
             .map(|all| all.reports.into_iter().map(|it| it.customer).collect::<Vec<_>>()))
     };
-    let customers: Vec<String> = match customer {
-        Some(customer) => vec![customer],
+    let customers: Vec<String> = match &customer {
+        Some(customer) => vec![customer.clone()],
         None if client.agreed_objects(tercet_core::billing::METER, false).await?.is_empty() => {
             return Err(Failure::usage("name a customer; only administrators can list all"));
         }
         None => client.quorum("the customers", read).await?.into_inner(),
     };
     let days = Days::from_iter(customers.into_iter().map(|name| (name, (month.first_day(), month.last_day()))));
-    let mut all = Corrections::default();
+    let (mut all, mut has_usage) = (Corrections::default(), false);
     for tenant in &tenants {
         let parts = Parts::of(&client, tenant, &days).await?;
+        has_usage |= parts.entries() > 0;
         all.taken_back.extend(taken_back(&client, tenant, &parts, &days).await?);
         match superseding(&client, tenant, &parts, &days).await {
             Ok(events) => all.superseding.extend(events),
             Err(error) => globals.warn(unchecked(&error)),
         }
+    }
+    // Usage needs no declared customer, and the operator of a meter's tenant may not be allowed to read the customer.
+    if let Some(name) = customer.as_ref().filter(|_| !has_usage) {
+        let read = |cloud: OneCloud| async move { cloud.usage_report(name, Some(month)).await };
+        client.quorum("the customer", read).await?;
     }
     if globals.is_json() {
         return output::json(&all);
