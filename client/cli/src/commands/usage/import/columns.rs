@@ -4,7 +4,7 @@
 use crate::sheet::{Sheet, fold, names};
 use clap::Args;
 use serde::Serialize;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use tercet_core::billing::{MeterSpec, customer_name};
 use tercet_core::quote::{shown, word};
 
@@ -171,9 +171,7 @@ impl Columns {
 }
 
 fn event_type(mapping: &Mapping, meters: &[(String, MeterSpec)]) -> Result<String, String> {
-    let mut types: Vec<&str> = meters.iter().map(|(_, meter)| meter.event_type.as_str()).collect();
-    types.sort_unstable();
-    types.dedup();
+    let types = Vec::from_iter(BTreeSet::from_iter(meters.iter().map(|(_, meter)| meter.event_type.as_str())));
     match (&mapping.event_type, &types[..]) {
         (Some(given), _) => Ok(given.clone()),
         (None, [only]) => Ok((*only).to_owned()),

@@ -1,34 +1,36 @@
 //! Finds the rows of a file that repeat erased usage. Only its tag, its customer, its day and what the meters read are left to compare.
 
-use super::events::Source;
+use super::history::History;
 use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
 use super::rows::Rows;
+use crate::commands::usage::counted::Days;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::sheet::names;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use tercet_api::metering::UsageEvents;
-use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity, Usage};
+use tercet_api::metering::{ErasedUsage, UsageEvents};
+use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity};
 use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, Tag, TenantId};
 
-/// The index of each meter that reads an event, in ascending order, with the hash of what it reads.
-type Readings = Vec<(usize, u64)>;
+/// What one meter reads from a row or an event.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Reading {
+    meter: usize,
+    /// The hash of the meter, the customer and the day. Dimensions are left out, because they may have changed since.
+    counter: u64,
+    dimensions: u64,
+    quantity: i128,
+}
 
 #[derive(Clone, Default)]
 pub(super) struct Erased {
+    /// Some event that was read is erased, whatever its customer and day.
+    pub exists: bool,
     /// Every meter that the tenant ever had, oldest first.
     meters: Vec<MeterSpec>,
-    events: BTreeMap<Tag, Event>,
-}
-
-#[derive(Clone)]
-struct Event {
-    /// How many of the meters were declared before its erasure.
-    meters: usize,
-    readings: Readings,
-    /// The quantity that it added to each [`counter`].
-    counted: Vec<(u64, i128)>,
+    /// Each event's readings in the order of the meters, and how many of those were declared before its erasure.
+    events: BTreeMap<Tag, (Vec<Reading>, usize)>,
 }
 
 /// A row that has the customer, the day and a meter of an erased event.
@@ -36,36 +38,29 @@ struct Candidate {
     number: u64,
     line: u64,
     key: EventKey,
-    readings: Readings,
+    readings: Vec<Reading>,
 }
 
-fn reading(customer: &str, day: Day, dimensions: &Dimensions, quantity: Quantity) -> u64 {
-    hash(&(customer, day.0, dimensions, quantity.0))
+impl Reading {
+    fn new(meter: usize, customer: &str, day: Day, dimensions: &Dimensions, Quantity(quantity): Quantity) -> Self {
+        Self { meter, counter: hash(&(meter, customer, day.0)), dimensions: hash(dimensions), quantity }
+    }
 }
 
-/// Dimensions are left out, because they may have changed since.
-fn counter(meter: usize, customer: &str, day: Day) -> u64 {
-    hash(&(meter, customer, day.0))
-}
-
-fn values(readings: &Readings, meters: &[usize]) -> u64 {
-    hash(&(meters, Vec::from_iter(readings.iter().filter(|(meter, _)| meters.contains(meter)))))
+fn values(readings: &[Reading], meters: &[usize]) -> u64 {
+    hash(&(meters, Vec::from_iter(readings.iter().filter(|it| meters.contains(&it.meter)))))
 }
 
 impl Erased {
     /// Adds a page's erased usage, if the file has rows of its customer around its day.
-    pub fn add(&mut self, days: &BTreeMap<String, (Day, Day)>, page: &UsageEvents) {
+    pub fn add(&mut self, days: &Days, page: &UsageEvents) {
+        self.exists |= page.erased > 0;
         self.meters.extend(page.all_meters.iter().skip(self.meters.len()).cloned());
-        for usage in &page.erased_usage {
-            if days.get(&usage.customer).is_some_and(|(first, last)| (*first..=*last).contains(&usage.day)) {
-                let read = usage.readings.iter();
-                let mut readings = Vec::from_iter(
-                    read.map(|it| (it.meter, reading(&usage.customer, usage.day, &it.dimensions, it.quantity))),
-                );
-                readings.sort_unstable();
-                let counted =
-                    (usage.readings.iter()).map(|it| (counter(it.meter, &usage.customer, usage.day), it.quantity.0));
-                self.events.insert(usage.tag, Event { meters: usage.meters, readings, counted: counted.collect() });
+        for ErasedUsage { tag, customer, day, meters, readings, .. } in &page.erased_usage {
+            if days.get(customer).is_some_and(|(first, last)| (first..=last).contains(&day)) {
+                let read =
+                    readings.iter().map(|it| Reading::new(it.meter, customer, *day, &it.dimensions, it.quantity));
+                self.events.insert(*tag, (Vec::from_iter(BTreeSet::from_iter(read)), *meters));
             }
         }
     }
@@ -74,22 +69,22 @@ impl Erased {
     pub async fn compare(
         mut self,
         cluster: &Cluster<'_>,
-        tenant: &TenantId,
-        open: impl Fn() -> Result<Source, Failure>,
+        history: &History<'_>,
         replaces: bool,
         overlap: &mut Overlap,
     ) -> Result<(), Failure> {
         if self.events.is_empty() {
             return Ok(());
         }
-        let erased: HashSet<_> = self.events.values().flat_map(|event| &event.counted).map(|it| it.0).collect();
-        let (mut candidates, mut matches) = (Vec::new(), BTreeMap::new());
-        each_row(open()?, tenant, |number, line, row, _| {
+        let erased: HashSet<_> = self.events.values().flat_map(|event| &event.0).map(|it| it.counter).collect();
+        let (tenant, mut candidates, mut matches) = (history.tenant, Vec::new(), BTreeMap::new());
+        each_row((history.open)()?.after(&overlap.reversed), tenant, |number, line, content, row| {
             let is_counted = overlap.certain.contains(&number) || overlap.likely.contains(&number);
             matches.insert(number, if is_counted { Match::Key } else { Match::None });
-            if !is_counted && self.usage(row).any(|(at, it)| erased.contains(&counter(at, &it.customer, it.day))) {
-                overlap.zeros.extend(self.usage(row).all(|(_, it)| it.quantity.0 == 0).then_some(number));
-                candidates.push(Candidate { number, line, key: row.key.clone(), readings: self.read(row) });
+            let readings = if is_counted { Vec::new() } else { self.read(content) };
+            if readings.iter().any(|it| erased.contains(&it.counter)) {
+                overlap.zeros.extend(readings.iter().all(|it| it.quantity == 0).then_some(number));
+                candidates.push(Candidate { number, line, key: row.key, readings });
             }
         })?;
         let keys = Vec::from_iter(candidates.iter().map(|row| &row.key));
@@ -101,79 +96,52 @@ impl Erased {
                 continue;
             }
             matches.insert(row.number, Match::Key);
-            if let Some(event) = tag.and_then(|tag| self.events.get(&tag))
-                && row.readings.iter().filter(|(meter, _)| *meter < event.meters).eq(&event.readings)
+            if let Some((readings, meters)) = tag.and_then(|tag| self.events.get(&tag))
+                && row.readings.iter().filter(|it| it.meter < *meters).eq(readings)
             {
                 overlap.certain.insert(row.number);
             }
         }
         // An event whose ID is in the file matches no other row.
-        for tag in taken.iter().filter_map(|(_, tag)| *tag) {
-            self.events.remove(&tag);
+        taken.iter().filter_map(|(_, tag)| *tag).for_each(|tag| _ = self.events.remove(&tag));
+        let keys = self.match_by_values(&new_rows);
+        matches.extend(new_rows.iter().filter(|row| keys.contains(&row.key)).map(|row| (row.number, Match::Values)));
+        let repeats = !replaces && is_beyond_chance(&Vec::from_iter(matches.into_values()));
+        let (repeated, others): (Vec<_>, Vec<_>) = new_rows.iter().partition(|row| repeats && keys.contains(&row.key));
+        overlap.likely.extend(repeated.iter().map(|row| row.number));
+        let used = repeated.iter().filter(|row| !overlap.zeros.contains(&row.number));
+        let example = |line| format!("line {line}: erased usage of that day had these quantities; its time is unknown");
+        overlap.examples.extend(used.take(MAX_EXAMPLES - overlap.examples.len()).map(|row| example(row.line)));
+        // A new ID does not tell a row apart, because the erased row may have had none. So any other row may restate the erased usage
+        // that the repeated rows do not account for.
+        let mut left = HashMap::<u64, i128>::new();
+        self.events.values().flat_map(|it| &it.0).for_each(|it| *left.entry(it.counter).or_default() += it.quantity);
+        for it in repeated.iter().flat_map(|row| &row.readings) {
+            left.entry(it.counter).and_modify(|sum| *sum -= it.quantity);
         }
-        let new: HashSet<_> = new_rows.iter().map(|row| row.number).collect();
-        let likely = self.match_by_values(new_rows);
-        matches.extend(likely.iter().map(|row| (row.number, Match::Values)));
-        let mut repeated = HashSet::new();
-        if !replaces && is_beyond_chance(&Vec::from_iter(matches.into_values())) {
-            let example = |row: &Candidate| {
-                format!("line {}: erased usage of that day had these quantities; its time is unknown", row.line)
-            };
-            repeated.extend(likely.iter().map(|row| row.number));
-            overlap.likely.extend(&repeated);
-            let used = likely.iter().filter(|row| !overlap.zeros.contains(&row.number));
-            overlap.examples.extend(used.take(MAX_EXAMPLES - overlap.examples.len()).map(example));
-        }
-        // A new ID does not tell a row apart, because the erased row may have had none.
-        overlap.on_erased_days = self.lines_on_erased_days(open()?, tenant, &repeated, &new)?;
+        let may_restate = |it: &Reading| it.quantity > 0 && left.get(&it.counter).is_some_and(|sum| *sum > 0);
+        overlap
+            .on_erased_days
+            .extend(others.iter().filter(|row| row.readings.iter().any(may_restate)).map(|it| it.line));
+        overlap.on_erased_days.dedup();
         Ok(())
     }
 
-    /// The lines of the `new` rows whose day has more erased usage than the `repeated` rows account for.
-    fn lines_on_erased_days(
-        &self,
-        source: Source,
-        tenant: &TenantId,
-        repeated: &HashSet<u64>,
-        new: &HashSet<u64>,
-    ) -> Result<Vec<u64>, Failure> {
-        let (mut sums, mut lines) = (HashMap::<u64, i128>::new(), Vec::new());
-        for (counter, quantity) in self.events.values().flat_map(|event| &event.counted) {
-            *sums.entry(*counter).or_default() += quantity;
-        }
-        each_row(source, tenant, |number, line, row, _| {
-            for (at, usage) in self.usage(row) {
-                let counter = counter(at, &usage.customer, usage.day);
-                match sums.get_mut(&counter) {
-                    Some(sum) if repeated.contains(&number) => *sum -= usage.quantity.0,
-                    Some(_) if usage.quantity.0 > 0 && new.contains(&number) => lines.push((line, counter)),
-                    _ => {}
-                }
-            }
-        })?;
-        let mut lines = Vec::from_iter(lines.into_iter().filter(|(_, counter)| sums[counter] > 0).map(|it| it.0));
-        lines.dedup();
-        Ok(lines)
+    fn read(&self, row: &Content) -> Vec<Reading> {
+        let read = self.meters.iter().enumerate().filter_map(|(at, meter)| Some((at, meter.read(row).ok()??)));
+        read.map(|(at, it)| Reading::new(at, &it.customer, it.day, &it.dimensions, it.quantity)).collect()
     }
 
-    fn usage(&self, row: &Content) -> impl Iterator<Item = (usize, Usage)> {
-        self.meters.iter().enumerate().filter_map(|(at, meter)| Some((at, meter.read(row).ok()??)))
-    }
-
-    fn read(&self, row: &Content) -> Readings {
-        self.usage(row).map(|(at, it)| (at, reading(&it.customer, it.day, &it.dimensions, it.quantity))).collect()
-    }
-
-    /// Returns the rows that have the values of an event. Each event matches one key.
-    fn match_by_values(&self, mut rows: Vec<Candidate>) -> Vec<Candidate> {
+    /// Returns the keys of the rows that have the values of an event. Each event matches one key.
+    fn match_by_values<'a>(&self, rows: &'a [Candidate]) -> HashSet<&'a EventKey> {
         // The file may lack the column of a deleted meter.
-        let readable: HashSet<_> = rows.iter().flat_map(|row| &row.readings).map(|(meter, _)| *meter).collect();
-        let (mut compared, mut unmatched) = (BTreeSet::new(), HashMap::<u64, u64>::new());
-        for event in self.events.values() {
-            let read = event.readings.iter().map(|(meter, _)| *meter).filter(|meter| readable.contains(meter));
+        let readable: HashSet<_> = rows.iter().flat_map(|row| &row.readings).map(|it| it.meter).collect();
+        let (mut compared, mut unmatched, mut keys) = (BTreeSet::new(), HashMap::<u64, u64>::new(), HashSet::new());
+        for (readings, _) in self.events.values() {
+            let read = readings.iter().map(|it| it.meter).filter(|meter| readable.contains(meter));
             let meters = compared_meters(&self.meters, read);
             if !meters.is_empty() {
-                *unmatched.entry(values(&event.readings, &meters)).or_default() += 1;
+                *unmatched.entry(values(readings, &meters)).or_default() += 1;
                 compared.insert(meters);
             }
         }
@@ -182,16 +150,13 @@ impl Erased {
             *left -= 1;
             true
         };
-        let mut keys = HashSet::new();
-        for row in &rows {
+        for Candidate { key, readings, .. } in rows {
             // In reverse, a set of meters comes before the same set without its latest ones, so the closest match is taken.
-            if !keys.contains(&row.key) && compared.iter().rev().any(|meters| take_match(values(&row.readings, meters)))
-            {
-                keys.insert(row.key.clone());
+            if !keys.contains(key) && compared.iter().rev().any(|meters| take_match(values(readings, meters))) {
+                keys.insert(key);
             }
         }
-        rows.retain(|row| keys.contains(&row.key));
-        rows
+        keys
     }
 }
 
@@ -208,15 +173,7 @@ pub(super) async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId,
 }
 
 /// Refuses a file whose rows were imported under another `--zone` and then erased. That zone may have put them all on another day.
-pub(super) async fn check_other_zones(
-    cluster: &Cluster<'_>,
-    tenant: &TenantId,
-    rows: &Rows,
-    overlap: &Overlap,
-) -> Result<(), Failure> {
-    if !overlap.certain.is_empty() || !overlap.likely.is_empty() {
-        return Ok(());
-    }
+pub(super) async fn check_other_zones(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
     let zones = rows.keys_in_other_zones();
     let keys = Vec::from_iter(zones.iter().flat_map(|(_, keys)| keys));
     let taken = cluster.client.taken_keys_with_erased(tenant, &keys).await?;

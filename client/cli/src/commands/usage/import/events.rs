@@ -35,7 +35,7 @@ impl Source {
     /// The line and the JSON of the next event.
     pub fn next(&mut self) -> io::Result<Option<Result<(u64, String), BadLine>>> {
         match self {
-            Self::Csv(rows) => rows.next().map(|it| it.map(|it| it.map(|event| (event.line, event.json)))),
+            Self::Csv(rows) => rows.next(),
             Self::Json(lines) => lines.text().map(|it| it.map(|it| it.map(|(line, text)| (line, text.to_owned())))),
         }
     }

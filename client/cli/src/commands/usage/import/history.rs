@@ -9,8 +9,7 @@ use super::missing::SOURCE;
 use super::overlap::{Comparison, Counted, DAY, MAX_ZONE_SHIFT, Overlap, SECOND, Survey, each_row, hash, source};
 use super::restated::Earlier;
 use super::reversal::Reversed;
-use super::rezoned::{self, Rezoned};
-use super::{Import, concurrent};
+use super::{Import, concurrent, rezoned};
 use crate::commands::usage::counted::{self, Parts};
 use crate::declared::Cluster;
 use crate::exit::Failure;
@@ -41,7 +40,6 @@ pub(super) struct History<'a> {
     pub margin: u128,
     parts: Parts,
     erased: Erased,
-    has_erased: bool,
 }
 
 pub(super) struct Event {
@@ -65,26 +63,14 @@ impl<'a> History<'a> {
         tenant: &'a TenantId,
         open: &'a dyn Fn() -> Result<Source, Failure>,
     ) -> Result<Self, Failure> {
-        let (meters, events, reversed, side_by_side, margin, parts, erased, has_erased) = Default::default();
+        let (meters, events, reversed, side_by_side, margin, parts, erased) = Default::default();
         let survey = Survey::of(open()?, tenant)?;
-        Ok(Self {
-            command,
-            tenant,
-            open,
-            survey,
-            meters,
-            events,
-            reversed,
-            side_by_side,
-            margin,
-            parts,
-            erased,
-            has_erased,
-        })
+        Ok(Self { command, tenant, open, survey, meters, events, reversed, side_by_side, margin, parts, erased })
     }
 
-    /// Compares the file before it is sent.
+    /// Compares the file before it is sent. Recently submitted usage is counted first, so that it is found too.
     pub async fn first_comparison(&mut self, cluster: &Cluster<'_>, file: &Source) -> Result<Overlap, Failure> {
+        cluster.client.count_usage().await?;
         match self.read(cluster, 0).await {
             Err(Error::Refused(problem)) if problem.code == "not_found" && !self.command.replace => {
                 return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
@@ -122,7 +108,6 @@ impl<'a> History<'a> {
         let parts = Parts::of(&cluster.client, tenant, &self.survey.days(margin)).await?.without(&self.parts);
         let read = parts.read(&cluster.client, tenant, false, |page| {
             self.erased.add(&days, &page);
-            self.has_erased |= page.erased > 0;
             self.meters = page.meters;
             counted::contents(tenant, page.events).for_each(|event| self.add(event));
         });
@@ -176,9 +161,7 @@ impl<'a> History<'a> {
         }
         loop {
             let mut overlap = self.repeated_rows()?;
-            let reversed = overlap.reversed.clone();
-            let open = || Ok((self.open)()?.after(&reversed));
-            self.erased.clone().compare(cluster, self.tenant, open, how.replaces, &mut overlap).await?;
+            self.erased.clone().compare(cluster, self, how.replaces, &mut overlap).await?;
             self.find_collisions(how, &mut overlap)?;
             let Some(margin) = margins.next().filter(|_| overlap.has_other_labels) else { return Ok(overlap) };
             self.read(cluster, margin).await?;
@@ -188,27 +171,26 @@ impl<'a> History<'a> {
     }
 
     pub fn repeated_rows(&mut self) -> Result<Overlap, Failure> {
-        let (Rezoned { is_reread, others, undecided }, mut reversed) = (rezoned::compare(self)?, self.reversed.clone());
-        others.iter().for_each(|key| reversed.reserve(key));
-        let open = self.open;
-        if !reversed.is_empty() {
-            self.survey = Survey { file: self.survey.file, ..Survey::of(open()?.after(&reversed), self.tenant)? };
+        let (open, mut overlap) = (self.open, Overlap { reversed: self.reversed.clone(), ..Overlap::default() });
+        (overlap.is_compared, overlap.is_incomplete) = (true, self.erased.exists);
+        rezoned::compare(self, &mut overlap)?;
+        if !overlap.reversed.is_empty() {
+            let survey = Survey::of(open()?.after(&overlap.reversed), self.tenant)?;
+            self.survey = Survey { file: self.survey.file, ..survey };
         }
-        let (mut counted, mut sent) = (Counted::default(), HashSet::new());
+        let mut counted = Counted::default();
         (counted.meters, counted.side_by_side) = (self.meters.clone(), self.side_by_side.clone());
         for event in self.counted().filter(|it| self.survey.may_repeat(it)) {
             if event.is_raced && self.survey.has_row(event) {
-                sent.insert(event.key);
-            } else if !reversed.is_reserved(event.entry.key.source(), event.entry.key.id()) {
+                overlap.sent.insert(event.key);
+            } else if !overlap.reversed.is_reserved(event.entry.key.source(), event.entry.key.id()) {
                 counted.add(&self.survey, event.read(&self.meters));
             }
         }
-        let found = if counted.is_empty() {
-            Overlap::default()
-        } else {
-            counted.compare(open()?.after(&reversed), self.tenant)?
-        };
-        Ok(Overlap { is_incomplete: self.has_erased, is_compared: true, is_reread, reversed, sent, undecided, ..found })
+        if !counted.is_empty() {
+            counted.compare(open()?.after(&overlap.reversed), self.tenant, &mut overlap)?;
+        }
+        Ok(overlap)
     }
 
     pub fn find_collisions(&self, how: Comparison<'_>, overlap: &mut Overlap) -> Result<(), Failure> {

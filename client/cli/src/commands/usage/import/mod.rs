@@ -154,19 +154,23 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     }
     let reopen = || open(&Arc::default());
     let mut history = History::new(&command, &tenant, &reopen)?;
-    let mut overlap = match meters.as_ref().is_some_and(Vec::is_empty) {
-        true if command.replace => {
-            return Err(Failure::new(
-                REFUSED,
-                "--replace needs a meter in this tenant, and the operator right on the tenant",
-            ));
-        }
-        true => Overlap { is_incomplete: true, ..Overlap::default() },
-        false => overlap(&cluster, &mut history, &source).await?,
-    };
+    let mut overlap = Overlap { is_incomplete: true, ..Overlap::default() };
+    if !meters.as_ref().is_some_and(Vec::is_empty) {
+        let comparison = history.first_comparison(&cluster, &source);
+        let found = with_spinner("comparing the rows with the usage that is counted", comparison).await;
+        overlap = found.map_err(|mut failure| {
+            failure.message += "\nnothing was imported, because the rows could not be compared with the counted usage";
+            failure
+        })?;
+    } else if command.replace {
+        let why = "--replace needs a meter in this tenant, and the operator right on the tenant";
+        return Err(Failure::new(REFUSED, why));
+    }
     if let (Source::Csv(rows), true) = (&source, overlap.is_incomplete && !command.count_again) {
         erased::check_added_fields(&cluster, &tenant, rows).await?;
-        erased::check_other_zones(&cluster, &tenant, rows, &overlap).await?;
+        if overlap.certain.is_empty() && overlap.likely.is_empty() {
+            erased::check_other_zones(&cluster, &tenant, rows).await?;
+        }
     }
     let counted = decision::left_out(&command, &overlap)?;
     let (csv, event_type) = match &source {
@@ -231,17 +235,13 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
 
 fn verdict(report: &Report) -> Result<(), Failure> {
     let verb = if report.dry_run { "would be" } else { "were" };
-    match report.failed {
-        0 => Ok(()),
-        failed if failed == report.total => Err(Failure::new(REFUSED, "no row could be imported; see the lines above")),
-        failed => Err(Failure::new(
-            REFUSED,
-            format!(
-                "{failed} of {} rows {verb} rejected and the others imported; correct them and import the file again",
-                report.total
-            ),
-        )),
-    }
+    let (Report { failed, total, .. }, advice) = (report, "correct them and import the file again");
+    let why = match failed {
+        0 => return Ok(()),
+        _ if failed == total => "no row could be imported; see the lines above".into(),
+        _ => format!("{failed} of {total} rows {verb} rejected and the others imported; {advice}"),
+    };
+    Err(Failure::new(REFUSED, why))
 }
 
 /// The tenant's meters. `None` if this account may not read them.
@@ -277,28 +277,19 @@ fn open(
         return Ok(Source::Json(Lines::new(input.text(command.spelling.encoding, Some(position))?, tenant.clone())));
     }
     let bar = bar(Some(input.length)).with_message("checking how numbers and dates are written");
-    let surveyed = Arc::new({
-        let bar = bar.clone();
-        move |bytes| bar.set_position(bytes)
-    });
+    let shown = bar.clone();
+    let surveyed = Arc::new(move |bytes| shown.set_position(bytes));
     let rows = Rows::open(input, &command.mapping, &command.spelling, meters, [Some(surveyed), Some(position)]);
     bar.finish_and_clear();
     Ok(Source::Csv(Box::new(rows?)))
 }
 
-/// Finds the rows that are counted already. Recently submitted usage is counted first, so that it is found too.
-async fn overlap(cluster: &Cluster<'_>, history: &mut History<'_>, file: &Source) -> Result<Overlap, Failure> {
-    let bar = bar(None).with_message("comparing the rows with the usage that is counted");
+async fn with_spinner<T>(message: &'static str, work: impl Future<Output = T>) -> T {
+    let bar = bar(None).with_message(message);
     bar.enable_steady_tick(REDRAW);
-    let found = match cluster.client.count_usage().await {
-        Ok(_) => history.first_comparison(cluster, file).await,
-        Err(error) => Err(error.into()),
-    };
+    let done = work.await;
     bar.finish_and_clear();
-    found.map_err(|mut failure| {
-        failure.message += "\nnothing was imported, because the rows could not be compared with the counted usage";
-        failure
-    })
+    done
 }
 
 /// Sends the reversals and the marks, and returns what the import changes in closed months. They go before the file's `rows`, so that an
@@ -448,10 +439,7 @@ async fn rehearse(
 
 /// Waits until the imported events are counted, and returns the cut that holds them.
 async fn count(cluster: &Cluster<'_>) -> Result<u64, Failure> {
-    let bar = bar(None).with_message("waiting until the rows are counted");
-    bar.enable_steady_tick(REDRAW);
-    let cut = cluster.client.count_usage().await.map(|cut| *cut);
-    bar.finish_and_clear();
+    let cut = with_spinner("waiting until the rows are counted", cluster.client.count_usage()).await.map(|cut| *cut);
     let stored = "the rows are stored, and will be counted without another import";
     cut.map_err(|error| Failure::new(WAITING, format!("{error}\n{stored}")))
 }

@@ -63,7 +63,7 @@ pub struct Overlap {
     pub reversed: Reversed,
     /// The lines that equal an earlier row with another written time, and may or may not be that row.
     pub undecided: Vec<u64>,
-    /// An earlier import read the file's times in another zone.
+    /// An earlier import read the file's times in another zone, so only the written times are comparable.
     pub is_reread: bool,
     /// Some of the overlap differs in a text column, and so may be another export.
     pub has_other_labels: bool,
@@ -157,7 +157,7 @@ pub(super) fn each_row(
 }
 
 impl Survey {
-    pub(super) fn of(source: Source, tenant: &TenantId) -> Result<Self, Failure> {
+    pub fn of(source: Source, tenant: &TenantId) -> Result<Self, Failure> {
         let mut survey = Self { is_csv: matches!(source, Source::Csv(_)), ..Self::default() };
         each_row(source, tenant, |_, _, content, row| {
             let key = hash(&row.key);
@@ -217,7 +217,7 @@ impl Counted {
         self.same_key.is_empty() && self.events.is_empty()
     }
 
-    pub(super) fn add(&mut self, survey: &Survey, event: Entry) {
+    pub fn add(&mut self, survey: &Survey, event: Entry) {
         if event.time.is_multiple_of(DAY) {
             *self.at_midnight.entry((event.series(), event.time)).or_default() += 1;
         }
@@ -239,9 +239,8 @@ impl Counted {
 
     /// Matches the file's rows against the counted events. Two busy servers produce some equal rows by chance, so a
     /// doubtful match counts only if half of the rows match, or a consecutive run does, as when two exports overlap.
-    pub(super) fn compare(mut self, source: Source, tenant: &TenantId) -> Result<Overlap, Failure> {
-        let (mut overlap, mut doubtful, mut matches) = (Overlap::default(), Overlap::default(), Vec::new());
-        let mut first_rows = HashMap::new();
+    pub fn compare(mut self, source: Source, tenant: &TenantId, overlap: &mut Overlap) -> Result<(), Failure> {
+        let (mut doubtful, mut matches, mut first_rows) = (Overlap::default(), Vec::new(), HashMap::new());
         each_row(source, tenant, |number, line, content, row| {
             let row = row.read(content, &self.meters);
             let values = hash(&(row.kind, row.time, &row.readings));
@@ -275,7 +274,7 @@ impl Counted {
             // Two systems' exports share small counts by chance. An event with an ID may be the row's request, sent directly.
             let is_other_system = !row.has_id && !event.has_id && row.dimensions[0] != event.dimensions[0];
             let is_doubtful = !has_same_id && (differs || has_ids || is_other_system);
-            let found = if is_doubtful { &mut doubtful } else { &mut overlap };
+            let found = if is_doubtful { &mut doubtful } else { &mut *overlap };
             found.likely.insert(number);
             found.pairs.insert(number, hash(&event.key));
             if !is_zero && found.examples.len() < MAX_EXAMPLES {
@@ -290,7 +289,7 @@ impl Counted {
             overlap.examples.extend(doubtful.examples);
             overlap.examples.truncate(MAX_EXAMPLES);
         }
-        Ok(overlap)
+        Ok(())
     }
 
     fn take_match(&mut self, row: &Entry) -> Option<Entry> {

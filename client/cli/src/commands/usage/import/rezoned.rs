@@ -3,28 +3,17 @@
 
 use super::entry::Entry;
 use super::history::History;
-use super::overlap::{MINUTE, each_row, hash};
+use super::overlap::{MINUTE, Overlap, each_row, hash};
 use crate::exit::Failure;
 use std::collections::{HashMap, HashSet};
-use tercet_core::ids::EventKey;
 
-#[derive(Default)]
-pub(super) struct Rezoned {
-    /// An earlier import read the file's times in another zone, so only the written times are comparable.
-    pub is_reread: bool,
-    /// The keys of the earlier rows that no row of the file repeats, even if it is equal.
-    pub others: Vec<EventKey>,
-    /// The lines that may or may not be the earlier row which they equal.
-    pub undecided: Vec<u64>,
-}
-
-pub(super) fn compare(history: &History<'_>) -> Result<Rezoned, Failure> {
+pub(super) fn compare(history: &History<'_>, overlap: &mut Overlap) -> Result<(), Failure> {
     let History { command, meters, survey, .. } = history;
     // Reversed rows are included, so that an interrupted import can continue.
     let earlier = history.events.iter().filter(|it| !it.entry.has_id && survey.has_slot(&it.entry));
     let earlier = Vec::from_iter(earlier.filter(|it| command.has_source(&it.content)).map(|it| it.read(meters)));
     if earlier.iter().all(|it| it.written.is_none()) {
-        return Ok(Rezoned::default());
+        return Ok(());
     }
     let series =
         |it: &Entry| if command.was.values.is_empty() { hash(&(it.kind, &it.dimensions[1..])) } else { it.kind };
@@ -73,8 +62,9 @@ pub(super) fn compare(history: &History<'_>) -> Result<Rezoned, Failure> {
     let is_reread = is_reread || is_open && command.count_again;
     // If the file's own row is counted beside an equal one, an earlier import has already told the two apart.
     let is_other = |it: &&Entry| is_reread && it.written.is_some() || settled.contains(&values(it, it.time));
-    let others =
-        Vec::from_iter(counted().filter(|it| !places.contains(&place(it))).filter(is_other).map(|it| it.key.clone()));
-    let undecided = equal.iter().filter(|_| is_open && !is_reread).map(|(line, ..)| *line).collect();
-    Ok(Rezoned { is_reread: is_reread || !others.is_empty(), others, undecided })
+    let others = Vec::from_iter(counted().filter(|it| !places.contains(&place(it))).filter(is_other));
+    others.iter().for_each(|it| overlap.reversed.reserve(&it.key));
+    overlap.undecided.extend(equal.iter().filter(|_| is_open && !is_reread).map(|(line, ..)| *line));
+    overlap.is_reread = is_reread || !others.is_empty();
+    Ok(())
 }

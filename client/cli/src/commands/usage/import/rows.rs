@@ -68,12 +68,6 @@ pub struct Layout {
     pub skipped: Skipped,
 }
 
-/// A converted row.
-pub struct Event {
-    pub line: u64,
-    pub json: String,
-}
-
 #[derive(Debug, Clone, Copy)]
 struct Style {
     mark: Option<Mark>,
@@ -191,11 +185,11 @@ impl Rows {
         Ok(())
     }
 
-    pub fn next(&mut self) -> io::Result<Option<Result<Event, BadLine>>> {
+    /// The line and the event of the next row.
+    pub fn next(&mut self) -> io::Result<Option<Result<(u64, String), BadLine>>> {
         Ok(self.sheet.next(self.columns.time[0])?.map(|row| {
             let row = row?;
-            let json = self.convert(&row).map_err(|why| BadLine { line: row.line, why })?;
-            Ok(Event { line: row.line, json })
+            Ok((row.line, self.convert(&row).map_err(|why| BadLine { line: row.line, why })?))
         }))
     }
 

@@ -21,7 +21,7 @@ fn read(text: &str, mapping: &Mapping, meters: &[(String, MeterSpec)]) -> Result
     let input = Input::of(Path::new("f.csv"), text.as_bytes());
     let mut rows = Rows::open(&input, mapping, &Spelling::default(), meters, [None, None]).map_err(|it| it.message)?;
     let rows = std::iter::from_fn(|| rows.next().unwrap()).map(|row| match row {
-        Ok(event) => serde_json::from_str(&event.json).unwrap(),
+        Ok((_, event)) => serde_json::from_str(&event).unwrap(),
         Err(bad) => format!("{}: {}", bad.line, bad.why).into(),
     });
     Ok(rows.collect())
@@ -122,7 +122,9 @@ fn overlap_of(first: &[Value], second: &str) -> overlap::Overlap {
         let event = tercet_core::cloudevents::from_structured(&tenant, event.to_string().as_bytes()).unwrap();
         counted.add(&survey, entry::Entry::of(&event).unwrap().read(&event, &counted.meters));
     }
-    counted.compare(open(), &tenant).unwrap()
+    let mut found = Overlap::default();
+    counted.compare(open(), &tenant, &mut found).unwrap();
+    found
 }
 
 #[test]
@@ -215,6 +217,6 @@ fn a_zone_does_not_move_a_date_without_a_time() {
     let input = Input::of(Path::new("f.csv"), b"time,tokens\n2024-06-01,1\n2024-06-01 00:00,1\n");
     let mut rows = Rows::open(&input, &mapping(), &spelling, &[meter()], [None, None]).unwrap();
     for time in ["2024-06-01T00:00:00Z", "2024-05-31T22:00:00Z"] {
-        assert!(rows.next().unwrap().unwrap().unwrap().json.contains(time), "{time}");
+        assert!(rows.next().unwrap().unwrap().unwrap().1.contains(time), "{time}");
     }
 }
