@@ -30,7 +30,7 @@ use tercet_core::content::Content;
 use tercet_core::declared::ObjectId;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, Tag, TenantId};
-use tercet_core::quote::shown;
+use tercet_core::quote::{Command, shown};
 use tercet_core::rejection::Code;
 use tercet_core::signature::PublicKey;
 use tercet_core::tenants::TenantSpec;
@@ -170,7 +170,13 @@ impl Reviewer {
             return Ok(());
         }
         let why = format!("{account} does not confirm events of tenant {tenant} at {cloud}");
-        Err(Error::Refused(problem(Code::Forbidden, format!("{why}; `tercet get confirmers` says who does"))))
+        Err(Error::Refused(problem(
+            Code::Forbidden,
+            format!(
+                "{why}; `{}` says who does",
+                Command::new("tercet get confirmers").arg(format!("{tenant}/{cloud}"))
+            ),
+        )))
     }
 
     /// Has this cloud vote as the choices say, and returns a result for each. Repeating a choice is safe.

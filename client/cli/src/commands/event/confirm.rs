@@ -98,7 +98,7 @@ pub async fn run(globals: &Globals, answer: &AnswerArgs, verdict: Verdict) -> Re
     let is_pending =
         view.as_ref().believe("it only chooses a hint about the level that is printed").level == Level::Pending;
     get::show(globals, args, view)?;
-    match standing.awaited(globals, &args.tenant, &key) {
+    match standing.awaited(&tenant, &key) {
         Some(awaited) if is_pending => globals.tell(&format!("{key} is PENDING; {awaited}")),
         None if is_pending && is_decided => {
             globals.tell("enough clouds have voted, but they have not audited each other yet; see `tercet status`");

@@ -13,7 +13,8 @@ use tercet_core::signature::PublicKey;
 
 pub fn parse_confirmer(text: &str) -> Result<(CloudId, PublicKey), String> {
     let (cloud, key) = text.split_once('=').ok_or("write CLOUD=KEY, with the key that `tercet whoami` shows")?;
-    let key = serde_json::from_value(key.trim().to_lowercase().into()).map_err(|_| "a public key has 64 hexadecimal digits")?;
+    let key = serde_json::from_value(key.trim().to_lowercase().into())
+        .map_err(|_| "a public key has 64 hexadecimal digits")?;
     Ok((CloudId::new(cloud.trim()).map_err(|error| error.to_string())?, key))
 }
 

@@ -132,7 +132,7 @@ async fn missed(
         return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, args, "tercet event get", key)));
     }
     let end = if level == Level::Final { "which needs all three clouds" } else { "when the timeout expired" };
-    let awaited = standing::Standing::read(client, tenant, key).await.awaited(globals, args, key);
+    let awaited = standing::Standing::read(client, tenant, key).await.awaited(tenant, key);
     let advice = awaited.filter(|_| level == Level::Pending).unwrap_or_else(|| "see `tercet status`".into());
     let (level, wanted) = (tercet::events::level_name(level), wait.as_str().to_uppercase());
     Failure::new(TIMED_OUT, format!("the event was accepted but is {level}, not {wanted}, {end}; {advice}"))

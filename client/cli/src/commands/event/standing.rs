@@ -1,13 +1,13 @@
 //! Which clouds have decided an event of a manual tenant, and whose confirmation is missing.
 
 use crate::output;
-use crate::session::{Globals, TenantArgs};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::confirmers::EventAnswer;
 use tercet::{Agreed, Client, OneCloud};
 use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
+use tercet_core::quote::Command;
 use tercet_core::transparency::Verdict;
 
 /// How long the clouds may take to answer, and the last one after the other two.
@@ -50,7 +50,7 @@ impl<'a> Standing<'a> {
     }
 
     /// Says whose confirmation an undecided event needs. It is `None` if the clouds confirm the event by themselves.
-    pub fn awaited(&self, globals: &Globals, tenant: &TenantArgs, key: &EventKey) -> Option<String> {
+    pub fn awaited(&self, tenant: &TenantId, key: &EventKey) -> Option<String> {
         let confirmers = self.confirmers.as_ref().filter(|_| !self.is_decided())?;
         let who = |cloud: &CloudId| match confirmers.get(cloud).map(String::as_str) {
             None => cloud.to_string(),
@@ -61,7 +61,10 @@ impl<'a> Standing<'a> {
             true => format!("a confirmation at {}", output::listed(self.silent().map(who), " or ")),
             false => format!("confirmations at two of {}", output::listed(self.silent().map(who), ", ")),
         };
-        let confirm = super::command(globals, tenant, "tercet event confirm", key).words("--cloud CLOUD");
+        // Somebody else runs it, with another context.
+        let source = Some(key.source()).filter(|source| !source.is_empty());
+        let confirm = Command::new("tercet event confirm").arg(key.id()).options("--source", source);
+        let confirm = confirm.option("--tenant", tenant).words("--cloud CLOUD");
         Some(format!("it waits for {clouds}: `{confirm}`"))
     }
 

@@ -82,7 +82,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
             globals.show(receipt, draw)?;
             if said == Level::Pending {
                 globals.tell(&format!(
-                    "PENDING is one copy, at {cloud}; add `--wait final` to wait until two clouds confirm it"
+                    "PENDING promises one copy, at {cloud}; add `--wait final` to wait until two clouds confirm it"
                 ));
             }
             return Ok(());
