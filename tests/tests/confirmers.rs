@@ -1,10 +1,12 @@
 //! Tenants with confirmers, from the command line.
 
 use serde_json::{Value, json};
+use std::process::Command;
 use std::time::Duration;
 use tercet_tests::cli::Cli;
+use tercet_tests::process::Process;
 use tercet_tests::wait::check;
-use tercet_tests::{CLOUDS, Cluster, eventually};
+use tercet_tests::{CLOUDS, Cluster, eventually, programs};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -18,6 +20,10 @@ fn declare(cluster: &Cluster) -> (Cli, [Cli; 3]) {
     };
     let confirmers = CLOUDS.map(|cloud| account(&format!("at-{cloud}"), "--confirms", &format!("pay/{cloud}")));
     (account("shop", "--right", "pay=operator"), confirmers)
+}
+
+fn decision_at_aws(reader: &Cli, id: &str) -> Value {
+    reader.json(&["event", "get", id, "--cloud", "aws"])["confirmation"]["decisions"][0]["decision"].clone()
 }
 
 #[test]
@@ -84,15 +90,13 @@ fn a_program_decides_each_event_and_its_failures_decide_and_block_nothing() {
     let mended = cluster.scratch().join("mended");
     let program = format!(
         "read -r event; [ -e {} ] || case $event in *is-hangs*) sleep 1000;; *is-crashes*) kill -SEGV $$;; *is-fails*) exit 1;; \
-         *is-bad*) printf 'too \\033[1mmuch\\nmore'; exit 113;; esac",
+         *is-good*) setsid sleep 5 2>&- & sleep 0.2;; *is-bad*) printf 'too \\033[1mmuch\\nmore'; exit 113;; esac",
         mended.display()
     );
     let review = |more: &[&'static str]| {
         [&["event", "review", "--cloud", "aws", "--time-limit", "2s"], more, &["--", "sh", "-c", &program]].concat()
     };
-    let decision = |id: &str| {
-        shop.json(&["event", "get", id, "--cloud", "aws"])["confirmation"]["decisions"][0]["decision"].clone()
-    };
+    let decision = |id: &str| decision_at_aws(&shop, id);
     assert!(shop.run(&review(&["--once"])).expect(3).stderr.contains("does not confirm"));
     let once = confirmers[0].run(&review(&["--once"])).expect(7);
     assert!(once.stderr.contains("3 events stayed undecided") && !once.text().contains('\x1b'), "{}", once.stderr);
@@ -114,4 +118,36 @@ fn a_program_decides_each_event_and_its_failures_decide_and_block_nothing() {
     shop.run(&["event", "submit", "--id", "late", "--payload", "1", "--at", "aws"]).ok();
     assert_eq!(copies[1].wait(LIMIT).code(), Some(3), "{}", copies[1].output());
     assert_eq!(decision("late"), Value::Null);
+}
+
+#[test]
+fn at_the_terminal_a_line_that_was_typed_ahead_decides_no_later_event() {
+    if tercet_needs::Need::Python.lacks("python3") {
+        return;
+    }
+    let cluster = Cluster::small();
+    let (shop, _) = declare(&cluster);
+    for id in ["first", "second"] {
+        shop.run(&["event", "submit", "--id", id, "--payload", id, "--content-type", "text/plain", "--at", "aws"]).ok();
+    }
+    let person = r#"
+import os, pty, sys
+pid, terminal = pty.fork()
+if pid == 0:
+    os.execv(sys.argv[1], sys.argv[1:])
+for shown, typed in [(b"first", b"c fine\nc\n"), (b"second", b"r unknown payee\n"), (b"no event left", b"")]:
+    seen = b""
+    while shown not in seen or (typed and b"may follow" not in seen.split(shown)[-1]):
+        seen += os.read(terminal, 4096)
+    os.write(terminal, typed)
+"#;
+    let mut python = Command::new("python3");
+    python.args(["-c", person]).arg(programs::tercet()).args(["event", "review", "--cloud", "aws", "--context"]);
+    python.arg(cluster.scratch().join("at-aws.toml"));
+    let mut python = Process::start(python);
+    assert!(python.wait(LIMIT).success(), "{}", python.output());
+    for (id, said) in [("first", ["confirm", "fine"]), ("second", ["reject", "unknown payee"])] {
+        let decision = decision_at_aws(&shop, id);
+        assert_eq!([&decision["verdict"], &decision["reason"]], said);
+    }
 }

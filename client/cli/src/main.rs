@@ -12,7 +12,6 @@ mod exit;
 mod output;
 mod session;
 mod sheet;
-mod signals;
 mod signers;
 mod stdin;
 

@@ -33,6 +33,13 @@ pub fn is_piped() -> bool {
     }
 }
 
+/// Reads away the lines that wait at the terminal.
+pub fn discard_typed_lines() {
+    let stdin = std::io::stdin();
+    let has_line = || poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1);
+    while has_line() && stdin.read_line(&mut String::new()).is_ok_and(|bytes| bytes > 0) {}
+}
+
 /// Whether another process writes its stdout into this pipe, as Linux tells (`/proc`).
 fn is_output_of_a_command() -> bool {
     let Ok(pipe) = std::fs::read_link("/proc/self/fd/0") else { return false };

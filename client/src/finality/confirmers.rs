@@ -100,6 +100,11 @@ pub struct Choice {
 }
 
 impl WaitingEvent {
+    /// A payload that is not JSON, if it is UTF-8.
+    pub fn text(&self) -> Option<String> {
+        String::from_utf8(BASE64_STANDARD.decode(self.payload_base64.as_ref()?).ok()?).ok()
+    }
+
     /// A verdict on exactly this content.
     pub fn choice(&self, verdict: Verdict, reason: impl Into<String>) -> Choice {
         let (event, tag, content_hash) = (self.key.clone(), self.tag, self.content_hash);
@@ -165,7 +170,7 @@ impl Reviewer {
     /// Fails if the tenant has confirmers, and the author is not among this cloud's.
     pub async fn expect_confirmer(&self) -> Result<(), Error> {
         let Some(named) = self.page(u64::MAX, 1).await?.confirmers else { return Ok(()) };
-        let (account, tenant, cloud) = (self.account().await?, &self.tenant, self.cloud.first());
+        let (account, tenant, cloud) = (self.find_account().await?, &self.tenant, self.cloud.first());
         if named.iter().any(|name| name.as_str() == account) {
             return Ok(());
         }
@@ -198,10 +203,11 @@ impl Reviewer {
     }
 
     async fn decide_signed(&self, choices: &[Choice]) -> Result<Vec<Result<(), Error>>, Error> {
-        let (author, account, cloud) = (self.author.clone()?, self.account().await?, self.cloud.first());
+        let (author, account, cloud) =
+            (self.author.clone()?, self.account.get_or_try_init(|| self.find_account()).await?, self.cloud.first());
         let (mut decisions, mut results) = (Vec::new(), Vec::new());
         for Choice { event, tag, content_hash, verdict, reason } in choices.iter().cloned() {
-            let (cloud, account, at) = (cloud.clone(), account.to_owned(), crate::clock::now());
+            let (cloud, account, at) = (cloud.clone(), account.clone(), crate::clock::now());
             let decision = Decision { event, tag, content_hash, cloud, verdict, reason, account, at };
             results.push(author.sign_decision(&self.tenant, decision).map(|signed| decisions.push(signed)));
         }
@@ -227,15 +233,12 @@ impl Reviewer {
     }
 
     /// The account that has the author's key.
-    async fn account(&self) -> Result<&str, Error> {
-        let find = async || {
-            let key = self.author.clone()?.public();
-            let accounts = self.cloud.client().agreed_specs::<Account>(ACCOUNT).await?;
-            let own = accounts.into_iter().find(|(_, account)| account.keys.contains(&key));
-            let unknown = || format!("key {key} is not a key of your account; use a confirmer's access file");
-            own.map(|(name, _)| name).ok_or_else(|| Error::Refused(problem(Code::Forbidden, unknown())))
-        };
-        self.account.get_or_try_init(find).await.map(String::as_str)
+    async fn find_account(&self) -> Result<String, Error> {
+        let key = self.author.clone()?.public();
+        let accounts = self.cloud.client().agreed_specs::<Account>(ACCOUNT).await?;
+        let own = accounts.into_iter().find(|(_, account)| account.keys.contains(&key));
+        let unknown = || format!("key {key} is not a key of your account; use a confirmer's access file");
+        own.map(|(name, _)| name).ok_or_else(|| Error::Refused(problem(Code::Forbidden, unknown())))
     }
 
     /// Checks one content of an event: `wanted`, or else the first. The outer error is about the tenant's keys.

@@ -6,7 +6,6 @@ use super::progress::Progress;
 use crate::declared::AccountArgs;
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::session::Globals;
-use crate::signals::interruption;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -28,6 +27,7 @@ use tercet_core::ids::{CloudId, FedId};
 use tercet_core::quote::abridge;
 use tercet_core::register::RULES;
 use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 /// The file name prefix of a backup that is still being written.
@@ -248,6 +248,17 @@ impl Job<'_> {
         described.json[ANSWERED_BY] = json!(sender);
         Ok(Taken { bytes, described: is_file.then_some(described) })
     }
+}
+
+/// Resolves on Ctrl-C or SIGTERM, so that the unfinished file can be removed.
+fn interruption() -> io::Result<impl Future<Output = ()>> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }
 
 /// A private file beside the target. Dropping it removes it.

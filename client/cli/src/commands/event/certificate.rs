@@ -44,7 +44,9 @@ pub async fn run(globals: &Globals, command: Certificate) -> Result<(), Failure>
     let (tenant, key) = (command.key.tenant.tenant(&context)?, command.key.key()?);
     if command.decisions {
         let export = client.export_decisions(&context.trust_bundle()?, &tenant, &key).await?;
-        return write_proof(&export.bytes(), false, command.out.as_deref());
+        write_proof(&export.bytes(), false, command.out.as_deref())?;
+        globals.tell("to verify it, add --confirmer CLOUD=KEY for each confirmer, with the key that they give you");
+        return Ok(());
     }
     let bytes = fetch_proof(globals, &context, &client, &Route::Any, Proof::Certificate(&tenant, &key)).await?;
     write_proof(&bytes, command.text, command.out.as_deref())

@@ -11,7 +11,7 @@ use tercet::confirmers::Confirmation;
 use tercet::events::{EventView, VoteView, Wait};
 use tercet::{Error, Unverified};
 use tercet_core::confirmers::Decision;
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, Hash};
 use tercet_core::transparency;
 
 /// The key under which an ANCHORED event lists its receipts.
@@ -74,13 +74,17 @@ pub async fn run(globals: &Globals, command: Get) -> Result<(), Failure> {
 
 pub fn show(globals: &Globals, asked: &KeyArgs, view: Unverified<EventView>) -> Result<(), Failure> {
     let contents = super::command(globals, &asked.tenant, "tercet event contents", &asked.key()?);
-    let hint = view.as_ref().map(|view| match view.marks.conflict && !globals.is_json() {
+    let hint = view.as_ref().map(|view| match has_several_contents(view) && !globals.is_json() {
         true => format!("to see which cloud voted for which content: `{contents}`"),
         false => String::new(),
     });
     globals.show(view, draw)?;
     super::hint(globals, hint);
     Ok(())
+}
+
+fn has_several_contents(view: &EventView) -> bool {
+    view.marks.conflict || view.votes.iter().any(|vote| !other_content(view, vote.content_hash).is_empty())
 }
 
 fn draw(view: &EventView) -> String {
@@ -126,13 +130,21 @@ fn decisions(view: &EventView) -> Option<String> {
             })
         };
         let said = match (confirmation.decisions.iter().map(|signed| &signed.decision).find(backs), vote) {
-            (Some(decision), _) => return decision_row(decision),
+            (Some(decision), _) => {
+                let mut row = decision_row(decision);
+                row[1] += other_content(view, Some(decision.content_hash));
+                return row;
+            }
             (None, Some(_)) => [paint(Colour::Red, "voted without a known decision"), String::new()],
             (None, None) => ["none".into(), output::listed(accounts, " or ")],
         };
         [vec![cloud.to_string()], said.into(), vec![String::new(); 2]].concat()
     });
     Some(format!("\n\n{}", output::table(DECISION_COLUMNS, rows)))
+}
+
+fn other_content(view: &EventView, voted: Option<Hash>) -> &'static str {
+    if voted.zip(view.content_hash).is_some_and(|(voted, shown)| voted != shown) { " (another content)" } else { "" }
 }
 
 pub const DECISION_COLUMNS: &[&str] = &["cloud", "decision", "confirmer", "at", "reason"];

@@ -4,12 +4,12 @@ mod checker;
 mod terminal;
 
 use super::confirm::reviewer;
+use crate::commands::role::stop::stop_signal;
 use crate::declared::AccountArgs;
-use crate::exit::{Failure, OTHER, WAITING};
+use crate::exit::{Failure, WAITING};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs, parse_duration};
-use crate::signals::interruption;
-use checker::Checker;
+use checker::{Checker, NoVerdict};
 use clap::Args;
 use futures::channel::mpsc;
 use futures::future::try_join;
@@ -18,12 +18,13 @@ use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::confirmers::{Choice, MAX_WAITING_PAGE, Reviewer, Verdict, WaitingEvent};
 use tercet::terminal::plural;
-use tercet_core::ids::Tag;
+use tercet_core::ids::{EventKey, Tag};
 use tercet_core::quote::escape;
 use tercet_core::rejection::Code;
 use tokio::time::{Instant, sleep};
@@ -42,7 +43,7 @@ const START_OVER: Duration = Duration::from_secs(30);
 #[command(after_help = "Examples:
   tercet event review --tenant pay --cloud aws                  (asks you)
   tercet event review --tenant pay --cloud aws -- ./check       (runs until it is stopped)
-  tercet --context olga.toml event review --cloud aws --once -- sh -c 'jq -e \".payload.amount < 1000\" >&2 || exit 113'
+  tercet --context olga.toml event review --cloud aws --once -- ./check --limit 1000
 
 The program gets each waiting event as JSON on stdin. Exit code 0 confirms it, and 113 rejects it; the first line on stdout is the reason. Any \
 other end decides nothing, and the event is tried again later. The program may see an event more than once.")]
@@ -76,12 +77,13 @@ pub async fn run(globals: &Globals, command: &Review) -> Result<(), Failure> {
     let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(DEFAULT_TIMEOUT)))?;
     let reviewer = reviewer((&context, &client), command.tenant.tenant(&context)?, cloud, &command.account)?;
     let (is_once, undecided) = (command.once || command.program.is_empty(), RefCell::default());
-    let session = Session { globals, reviewer, is_once, undecided, refused: Cell::new(0) };
+    let most_slow = usize::from(command.jobs).div_ceil(4);
+    let session = Session { globals, reviewer, is_once, most_slow, undecided, refused: Cell::new(0) };
     session.persist(async || session.reviewer.expect_confirmer().await).await?;
     if command.program.is_empty() {
         return terminal::ask(&session).await;
     }
-    let stopped = interruption().map_err(|error| Failure::new(OTHER, format!("cannot handle signals: {error}")))?;
+    let stopped = stop_signal();
     let checker = Checker { program: &command.program, limit: command.time_limit };
     let (sender, choices) = mpsc::channel(MAX_WAITING_PAGE);
     let check = async {
@@ -89,7 +91,7 @@ pub async fn run(globals: &Globals, command: &Review) -> Result<(), Failure> {
         let check = async |event: WaitingEvent| {
             match checker.check(&event).await {
                 Ok(choice) => drop(sender.clone().send(choice).await),
-                Err(why) => session.put_off(event.tag, &format!("{} is not decided: {why}", event.key)),
+                Err(why) => session.put_off((event.tag, &event.key), &why, matches!(why, NoVerdict::TimedOut)),
             }
             Ok(())
         };
@@ -100,7 +102,7 @@ pub async fn run(globals: &Globals, command: &Review) -> Result<(), Failure> {
     tokio::select! {
         ended = try_join(check, decide) => drop(ended?),
         // The programs have their own process groups, which only an orderly end kills.
-        () = stopped => {
+        _ = stopped => {
             return if is_once { Err(Failure::new(WAITING, "stopped before all events were tried")) } else { Ok(()) };
         }
     }
@@ -117,12 +119,16 @@ struct Undecided {
     pause: Duration,
     /// Whether the list has had it since it was last read from its start.
     is_listed: bool,
+    /// Whether its last check ran into the time limit.
+    is_slow: bool,
 }
 
 struct Session<'a> {
     globals: &'a Globals,
     reviewer: Reviewer,
     is_once: bool,
+    /// How many slow events are tried again at a time, so that they leave most jobs to the others.
+    most_slow: usize,
     undecided: RefCell<BTreeMap<Tag, Undecided>>,
     /// How often the cloud has shown an event that its tenant did not sign.
     refused: Cell<usize>,
@@ -163,7 +169,7 @@ impl Session<'_> {
                 Ok(page) => {
                     page.refused.iter().for_each(|refusal| tercet::tell!("warning: {refusal}"));
                     self.refused.set(self.refused.get() + page.refused.len());
-                    let events = page.events.into_iter().filter(|event| self.take_up(event.tag)).map(Ok);
+                    let events = self.take_up(page.events).into_iter().map(Ok);
                     (Vec::from_iter(events), (page.next, page.has_more, begun))
                 }
                 Err(failure) => (vec![Err(failure)], (after, false, begun)),
@@ -172,18 +178,28 @@ impl Session<'_> {
         pages.flat_map(stream::iter)
     }
 
-    fn take_up(&self, tag: Tag) -> bool {
+    /// The events of a page that are to be checked now.
+    fn take_up(&self, mut events: Vec<WaitingEvent>) -> Vec<WaitingEvent> {
         let (mut undecided, now) = (self.undecided.borrow_mut(), Instant::now());
-        let event = undecided.entry(tag).or_insert(Undecided { due: Some(now), pause: FIRST_RETRY, is_listed: true });
-        event.is_listed = true;
-        event.due.take_if(|due| *due <= now).is_some()
+        let mut slow = undecided.values().filter(|it| it.is_slow && it.due.is_none()).count();
+        events.retain(|event| {
+            let new = Undecided { due: Some(now), pause: FIRST_RETRY, is_listed: true, is_slow: false };
+            let event = undecided.entry(event.tag).or_insert(new);
+            event.is_listed = true;
+            let has_room = !event.is_slow || slow < self.most_slow;
+            let is_taken = event.due.take_if(|due| *due <= now && has_room).is_some();
+            slow += usize::from(is_taken && event.is_slow);
+            is_taken
+        });
+        events
     }
 
-    fn put_off(&self, tag: Tag, why: &str) {
+    fn put_off(&self, (tag, key): (Tag, &EventKey), why: &dyn Display, is_slow: bool) {
         if let Some(event) = self.undecided.borrow_mut().get_mut(&tag) {
             (event.due, event.pause) = (Some(Instant::now() + event.pause), LAST_RETRY.min(2 * event.pause));
+            event.is_slow = is_slow;
         }
-        tercet::tell!("warning: {why}");
+        tercet::tell!("warning: {key} is not decided: {why}");
     }
 
     /// Sends the choices, and prints those that are now this cloud's votes.
@@ -205,7 +221,7 @@ impl Session<'_> {
                             return Err(error.into());
                         }
                     }
-                    self.put_off(choice.tag, &format!("{} is not decided: {error}", choice.event));
+                    self.put_off((choice.tag, &choice.event), &error, false);
                     continue;
                 }
             }

@@ -7,7 +7,7 @@ mod list;
 mod period;
 mod run;
 mod show;
-mod stop;
+pub mod stop;
 pub mod verify;
 
 pub use run::default_candidate;

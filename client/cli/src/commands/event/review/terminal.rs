@@ -13,6 +13,8 @@ pub async fn ask(session: &Session<'_>) -> Result<(), Failure> {
     let (mut events, has_reasons) = (std::pin::pin!(session.events()), session.reviewer.has_confirmers().await?);
     while let Some(event) = events.next().await {
         let event = event?;
+        // A line that was typed earlier must not decide this event.
+        crate::stdin::discard_typed_lines();
         output::print(&format!("\n{}\n", draw(&event)))?;
         loop {
             output::part(if has_reasons {
@@ -43,7 +45,7 @@ pub async fn ask(session: &Session<'_>) -> Result<(), Failure> {
 fn draw(event: &WaitingEvent) -> String {
     let payload = match (&event.payload, &event.payload_base64) {
         (Some(json), _) => json.get().to_owned(),
-        (None, Some(encoded)) => format!("base64 {encoded}"),
+        (None, Some(encoded)) => event.text().unwrap_or_else(|| format!("base64 {encoded}")),
         (None, None) => "none".into(),
     };
     let mut rows = vec![
@@ -55,5 +57,18 @@ fn draw(event: &WaitingEvent) -> String {
     rows.extend(event.attributes.iter().map(|(name, value)| ("attribute", format!("{name}={value}"))));
     rows.extend([("content type", event.content_type.clone()), ("content hash", event.content_hash.to_string())]);
     rows.push(("payload", payload));
-    output::fields(&rows)
+    output::fields(&Vec::from_iter(rows.into_iter().map(|(name, text)| (name, visible(&text)))))
+}
+
+/// Escapes the characters without a shape, such as a zero-width space, by which two payees could look alike.
+fn visible(text: &str) -> String {
+    // A combining mark is escaped only at the start of a text.
+    let escaped = |c: char| format!(" {c}").escape_debug().skip(1).collect::<String>();
+    text.chars().map(|c| if c.is_ascii() { c.to_string() } else { escaped(c) }).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn characters_without_a_shape_are_shown_and_other_scripts_stay() {
+    assert_eq!(visible("\"b\u{200b}ob\u{e0041}\" Zoë हिंदी"), "\"b\\u{200b}ob\\u{e0041}\" Zoë हिंदी");
 }
