@@ -1,6 +1,7 @@
 //! What all routes share: the client, the user's keys, and verification. An event is verified by its certificate. Anything else that is
 //! verified needs the same answer from a quorum of clouds, so that one cloud alone cannot make it up.
 
+use crate::confirmers::Reviewers;
 use crate::drain::Drain;
 use crate::error::Failure;
 use crate::lock;
@@ -39,6 +40,7 @@ pub struct Cluster {
     pub timeout: Duration,
     pub drain: Drain,
     pub(crate) queues: OpenQueues,
+    pub(crate) reviewers: Reviewers,
     account_key: Option<PathBuf>,
     /// From the context's trust bundle. Nothing that a cloud sends can replace it.
     genesis: Genesis,
@@ -96,6 +98,7 @@ impl Cluster {
             timeout,
             drain: Drain::default(),
             queues: OpenQueues::default(),
+            reviewers: Reviewers::default(),
             account_key,
             genesis: trust.genesis.clone(),
             trust: Mutex::new(Arc::new(trust)),

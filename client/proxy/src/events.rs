@@ -17,6 +17,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tercet::client::{Patience, Route};
+use tercet::confirmers::Confirmation;
 use tercet::events::{Accepted, BatchItem, MAX_BATCH_EVENTS, Receipt, Wait, level_name};
 use tercet::http::Call;
 use tercet::import::Prepared;
@@ -278,6 +279,9 @@ struct ReadSearch {
     #[serde(default)]
     source: String,
     verify: Option<bool>,
+    /// Whether to add who decided. That takes a quorum of clouds, so a plain read leaves it out.
+    #[serde(default)]
+    decisions: bool,
 }
 
 /// An event as its certificate proves it.
@@ -300,6 +304,8 @@ struct Proven {
     origin_cloud: CloudId,
     created_at: String,
     voters: Vec<CloudId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirmation: Option<Confirmation>,
 }
 
 impl From<Verified> for Proven {
@@ -324,6 +330,7 @@ impl From<Verified> for Proven {
             origin_cloud: envelope.origin_cloud,
             created_at: envelope.created_at.to_rfc3339(),
             voters,
+            confirmation: None,
         }
     }
 }
@@ -338,7 +345,15 @@ async fn read(
         let call = Call::get(&["v1", "tenants", tenant.as_str(), "events", key.id()]);
         return relay(&cluster, &call.query_unless_empty("source", key.source())).await;
     }
-    Ok(Proof::Certificate.json(Proven::from(cluster.certificate(&tenant, &key).await?.0)))
+    let (proven, tenant, key) = (Proven::from(cluster.certificate(&tenant, &key).await?.0), &tenant, &key);
+    if !search.decisions {
+        return Ok(Proof::Certificate.json(proven));
+    }
+    let read = |cloud: OneCloud| async move {
+        Ok(cloud.event_with_confirmation(tenant, key).await?.map(|it| it.confirmation))
+    };
+    let confirmation = cluster.client.quorum(&format!("the decisions on {key}"), read).await?.into_inner();
+    Ok(Proof::Quorum.json(Proven { confirmation, ..proven }))
 }
 
 async fn certificate(
@@ -346,6 +361,11 @@ async fn certificate(
     Params((tenant, id)): Params<(TenantId, String)>,
     Search(search): Search<ReadSearch>,
 ) -> Result<Response, Failure> {
-    let (_, bytes) = cluster.certificate(&tenant, &EventKey::new(search.source, id)?).await?;
+    let key = EventKey::new(search.source, id)?;
+    if search.decisions {
+        let export = cluster.client.export_decisions(&cluster.trust(), &tenant, &key).await?;
+        return Ok(Proof::Quorum.of(export.bytes()));
+    }
+    let (_, bytes) = cluster.certificate(&tenant, &key).await?;
     Ok(Proof::Certificate.of(([(CONTENT_TYPE, "application/vnd.tercet.certificate")], bytes)))
 }

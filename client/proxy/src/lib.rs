@@ -9,6 +9,7 @@
 
 pub mod adapter;
 mod cluster;
+mod confirmers;
 mod drain;
 mod error;
 mod events;

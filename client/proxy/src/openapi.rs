@@ -16,8 +16,13 @@ const TENURE: &str = "session! fencingToken:integer! validForMs:integer! leaseMs
 #[rustfmt::skip]
 const OPERATIONS: &[Operation] = &[
     ["post", "/v1/tenants/{tenant}/events", "Submit an event, or an array of them", SUBMIT, EVENT, RECEIPT],
-    ["get", "/v1/tenants/{tenant}/events/{id}", "Read an event", "source verify:boolean", "", "id level payload:any"],
-    ["get", "/v1/tenants/{tenant}/events/{id}/certificate", "Get an event's certificate, as a binary file", "source", "", ""],
+    ["get", "/v1/tenants/{tenant}/events/{id}", "Read an event", "source verify:boolean decisions:boolean", "",
+        "id level payload:any confirmation:any"],
+    ["get", "/v1/tenants/{tenant}/events/{id}/certificate", "Get an event's certificate, as a binary file", "source decisions:boolean", "", ""],
+    ["get", "/v1/tenants/{tenant}/clouds/{cloud}/waiting", "List the events that wait for a cloud's decision", "after:integer limit:integer", "",
+        "events:array! withheld:array! next:integer! hasMore:boolean!"],
+    ["post", "/v1/tenants/{tenant}/clouds/{cloud}/decisions", "Confirm or reject an event at a cloud, or an array of them", "",
+        "id! source tag! contentHash! verdict! reason", "id source verdict"],
     ["post", "/v1/tenants/{tenant}/usage", "Report usage", SUBMIT, "id! subject! type! time! source data:any", RECEIPT],
     ["get", "/v1/objects/{kind}/{name}", "Read an object", "verify:boolean", "", "kind name version:integer spec:any"],
     ["put", "/v1/objects/{kind}/{name}", "Create or update an object; the body has its fields", CHANGE, "*", "changes:array"],

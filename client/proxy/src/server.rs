@@ -8,7 +8,10 @@ use crate::monitoring::Metrics;
 use crate::request::{buffer, discard};
 use crate::roles::Roles;
 use crate::sessions::Sessions;
-use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, sessions, statuses, usage, values};
+use crate::{
+    confirmers, events, monitoring, objects, openapi, provision, queues, reads, roles, sessions, statuses, usage,
+    values,
+};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
@@ -97,6 +100,7 @@ impl Proxy {
         let (cluster, roles, metrics) = (&self.cluster, Roles::new(&self.cluster), Metrics::new());
         let router = Router::new()
             .merge(events::routes())
+            .merge(confirmers::routes())
             .merge(objects::routes())
             .merge(provision::routes())
             .merge(reads::routes())

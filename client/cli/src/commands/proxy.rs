@@ -36,6 +36,8 @@ after --grace. Ctrl-C ends that wait.
 Routes:
   POST /v1/tenants/TENANT/events                 submit an event or a list of them
   GET  /v1/tenants/TENANT/events/ID              read an event; add /certificate for its proof
+  GET  /v1/tenants/TENANT/clouds/CLOUD/waiting   the events that wait for that cloud's decision
+  POST /v1/tenants/TENANT/clouds/CLOUD/decisions confirm or reject them
   POST /v1/tenants/TENANT/usage                  report usage
   GET  /v1/customers/NAME/allowance              check a customer's budget; also /usage
   GET, PUT, DELETE /v1/objects/KIND/NAME         read or change an object; ?plan=true changes nothing
