@@ -29,6 +29,7 @@ from tercet.verify.certificates import (
     verify_certificate,
     verify_change,
 )
+from tercet.verify.confirmers import verify_decisions
 from tercet.verify.ed25519 import ed25519_verify
 from tercet.verify.encoding import Reader, Refused, domain, lp, read_json, require, sha256, u32, u64
 from tercet.verify.evidence import verify_evidence
@@ -332,6 +333,19 @@ def check_root_updates(vectors, before):
     return len(messages) + len(valid) + len(refusals)
 
 
+def check_decisions(vectors, trust):
+    keys = [tuple(pair.split("=")) for pair in vectors["confirmers"]]
+    for case in vectors["valid"]:
+        data = bytes.fromhex(case["bytes"])
+        proven = verify_decisions(data, trust, keys)
+        require(all(proven[name] == case[name] for name in ("kind", "level", "ignored")), case["why"] + " differs")
+        if not case["ignored"]:
+            refuses_changes(data, lambda changed: verify_decisions(changed, trust, keys), 97)
+    for case in vectors["invalid"]:
+        refuses(case["why"], verify_decisions, bytes.fromhex(case["bytes"]), trust, keys)
+    return len(vectors["valid"]) + len(vectors["invalid"])
+
+
 def check_vectors():
     folder = pathlib.Path(__file__).resolve().parent
     load = lambda name: json.loads((folder / name).read_text(encoding="utf-8"))
@@ -352,6 +366,7 @@ def check_vectors():
         ("claims, releases, reports", check_signed(load("leases.json"), trust)),
         ("changes, links, objects, passes", check_register(load("register.json"), trust)),
         ("snapshots and bundles", check_bundles(load("bundles.json"), trust)),
+        ("confirmers' decisions", check_decisions(load("decisions.json"), trust)),
     ]
     for name, count in checks:
         print("ok  %3d %s" % (count, name))

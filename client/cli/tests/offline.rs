@@ -518,3 +518,22 @@ fn verify_says_why_it_does_not_recognise_a_file() {
     let (_, err) = run(folder.path(), &["verify", &hello, &empty, "--trust", &trust], USAGE);
     assert!(err.contains("pass one file"), "{err}");
 }
+
+#[test]
+fn published_decisions_get_the_verdicts_of_the_independent_verifier() {
+    let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
+    let keys = vector_list("decisions.json", "confirmers");
+    for (list, code) in [("valid", OK), ("invalid", REFUSED)] {
+        for vector in vector_list("decisions.json", list) {
+            let name = vector["why"].as_str().unwrap();
+            let file = write(folder.path(), name, &hex::decode(vector["bytes"].as_str().unwrap()).unwrap());
+            let mut args = vec!["verify", &file, "--trust", &trust, "-o", "json"];
+            args.extend(keys.iter().flat_map(|key| ["--confirmer", key.as_str().unwrap()]));
+            let (out, _) = run(folder.path(), &args, code);
+            if code == OK {
+                let shown: serde_json::Value = serde_json::from_str(&out).unwrap();
+                assert!(["kind", "level", "ignored"].iter().all(|it| shown[it] == vector[it]), "{name}: {out}");
+            }
+        }
+    }
+}

@@ -6,15 +6,19 @@ It shares no code with the Rust implementation, so that the two can catch each o
 from __future__ import annotations
 
 import os
+import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 from .armor import binary_certificate
 from .certificates import read_certificate, verify_certificate
+from .confirmers import verify_decisions
 from .encoding import Refused, read_json
 from .trust import Trust
 
-__all__ = ["Certified", "Refused", "Trust", "certificate", "load_trust"]
+__all__ = ["Certified", "Outcome", "Refused", "SignedDecision", "Trust", "certificate", "decisions", "load_trust"]
 
 
 @dataclass(frozen=True)
@@ -29,6 +33,37 @@ class Certified:
     attributes: dict[str, str]
     payload: bytes
     voters: list[str]
+
+
+@dataclass(frozen=True)
+class SignedDecision:
+    """Only `key` identifies the confirmer. The account and `at`, in Unix milliseconds, are what that key has signed."""
+
+    cloud: str
+    verdict: Literal["confirm", "reject"]
+    reason: str
+    account: str
+    at: int
+    key: str
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """What confirmers have decided. Check `kind`, and that the tenant, source and id are those that you expect.
+
+    `level` is None for a rejected event. `ignored` counts the decisions by other keys.
+    """
+
+    kind: Literal["confirmed", "rejected"]
+    tenant: str
+    source: str
+    id: str
+    level: str | None
+    content_type: str
+    attributes: dict[str, str]
+    payload: bytes
+    decisions: list[SignedDecision]
+    ignored: int
 
 
 def load_trust(path: str | os.PathLike[str]) -> Trust:
@@ -49,4 +84,30 @@ def certificate(data: bytes | str, trust: Trust) -> Certified:
         attributes=dict(content["attributes"]),
         payload=content["payload"],
         voters=proven["voters"],
+    )
+
+
+def decisions(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]]) -> Outcome:
+    """Verifies a file of `tercet event certificate --decisions`, or raises `Refused`.
+
+    `confirmers` has pairs of a cloud and a public key in hexadecimal. Do not take them from the file's sender.
+    """
+    keys = {(cloud.strip(), key.strip().lower()) for cloud, key in confirmers}
+    if not keys or not all(cloud in trust.weights and re.fullmatch("[0-9a-f]{64}", key) for cloud, key in keys):
+        raise ValueError(f"name each confirmer by a cloud ({', '.join(trust.weights)}) and 64 hexadecimal digits")
+    proven = verify_decisions(data, trust, keys)
+    content, signed = proven["content"], [(it["decision"], it["key"]) for it in proven["decisions"]]
+    return Outcome(
+        kind=proven["kind"],
+        tenant=content["tenant"],
+        source=content["key"][0],
+        id=content["key"][1],
+        level=proven["level"],
+        content_type=content["content_type"],
+        attributes=dict(content["attributes"]),
+        payload=content["payload"],
+        decisions=[
+            SignedDecision(it["cloud"], it["verdict"], it["reason"], it["account"], it["at"], key) for it, key in signed
+        ],
+        ignored=proven["ignored"],
     )

@@ -50,16 +50,21 @@ def salted(plain: bytes, salt: bytes) -> bytes:
     return sha256(domain(b"salted") + plain + salt)
 
 
-def read_certificate(data: bytes) -> tuple[str, Record, Record, list[bytes], list[Note], list[Record]]:
-    require(len(data) <= 1 << 20, "a certificate is too long")
-    r = Reader(data, b"certificate")
-    level = r.u8()
-    require(level in (1, 2), "no level has this number")
+def read_content(r: Reader) -> Record:
     content: Record = {"tenant": check_name(r.text(64), 64), "key": check_key(r.text(256), r.text(256))}
     content["attributes"] = [(r.text(64), r.text(1024)) for _ in r.count(32)]
     content["content_type"] = r.text(1024)
     content["supersedes"] = check_key(r.text(256), r.text(256)) if r.option() else None
     content["payload"] = r.lp(262144)
+    return content
+
+
+def read_certificate(data: bytes) -> tuple[str, Record, Record, list[bytes], list[Note], list[Record]]:
+    require(len(data) <= 1 << 20, "a certificate is too long")
+    r = Reader(data, b"certificate")
+    level = r.u8()
+    require(level in (1, 2), "no level has this number")
+    content = read_content(r)
     envelope = {"origin_cloud": check_name(r.text(32), 32), "logical_clock": r.u64()}
     envelope["region"], envelope["created_at"] = r.text(1024), r.u64()
     salts = [r.hash() for _ in range(3)]

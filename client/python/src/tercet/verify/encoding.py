@@ -29,7 +29,7 @@ def read_json(text: str) -> Any:
 
     try:
         return json.loads(text, object_pairs_hook=members)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise Refused(f"not JSON: {error}") from None
 
 
