@@ -32,13 +32,14 @@ def eventually(condition: Callable[[], object]) -> None:
 
 
 class Proxy:
-    def __init__(self, folder: Path, *options: str) -> None:
+    def __init__(self, folder: Path, *options: str, context: str | None = None) -> None:
+        self.context = context or os.environ["TERCET_CONTEXT"]
         self.socket, self.log = str(folder / "proxy.sock"), folder / "proxy.log"
         self.options = options or ("--socket", self.socket)
         self.start()
 
     def start(self) -> None:
-        command = ["tercet", "--context", os.environ["TERCET_CONTEXT"], "proxy", *self.options]
+        command = ["tercet", "--context", self.context, "proxy", *self.options]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log)
         eventually(lambda: "listening" in self.log.read_text() or self.process.poll() is not None)

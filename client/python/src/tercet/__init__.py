@@ -1,6 +1,7 @@
 """A client of `tercet proxy`. Start with `Client`; `tercet.verify` checks certificates offline."""
 
 from .client import Client
+from .confirmers import Decided, Decision, Reviewer, WaitingEvent
 from .events import Event, Events, Receipt
 from .queues import DeadLetter, Message, Queue
 from .roles import Leader, Role, Session, Status, Statuses, Tenure
@@ -11,6 +12,8 @@ __all__ = [
     "Client",
     "Conflict",
     "DeadLetter",
+    "Decided",
+    "Decision",
     "Error",
     "Event",
     "Events",
@@ -18,6 +21,7 @@ __all__ = [
     "Message",
     "Queue",
     "Receipt",
+    "Reviewer",
     "Role",
     "Session",
     "Status",
@@ -25,4 +29,5 @@ __all__ = [
     "Tenure",
     "Value",
     "Values",
+    "WaitingEvent",
 ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from .confirmers import Reviewer
 from .events import Events
 from .queues import Queue
 from .roles import Role
@@ -40,6 +41,10 @@ class Client:
 
     def queue(self, name: str) -> Queue:
         return Queue(self._transport, self.tenant, name)
+
+    def reviewer(self, cloud: str) -> Reviewer:
+        """Decides the tenant's events at this cloud, as the proxy's account."""
+        return Reviewer(self._transport, self.tenant, cloud)
 
     def with_timeout(self, timeout: float) -> Client:
         """A copy whose requests have another timeout."""

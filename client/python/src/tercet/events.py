@@ -42,3 +42,7 @@ class Events:
     def certificate(self, id: str, *, source: str | None = None) -> bytes:
         """The proof of an event, for `tercet.verify.certificate` or the command `tercet verify`."""
         return self._transport.send("GET", route(*self._path, id, "certificate", source=source))
+
+    def decisions(self, id: str, *, source: str | None = None) -> bytes:
+        """The proof of who confirmed or rejected an event, for `tercet.verify.decisions` or `tercet verify`."""
+        return self._transport.send("GET", route(*self._path, id, "certificate", source=source, decisions="true"))

@@ -101,12 +101,15 @@ class Transport:
 
     def _error(self, status: int, answer: bytes) -> Error:
         try:
-            problem = json.loads(answer)
-            kind = Conflict if problem["code"] == "change_conflict" else Error
-            return kind(problem["code"], problem["detail"], problem["retryable"], problem["outcome"] != "none")
+            return error_of(json.loads(answer))
         except (ValueError, KeyError, TypeError):
             detail = f"{self.address} answered HTTP {status} without a problem document; is it `tercet proxy`?"
             return Error("proxy_unreachable", detail, outcome_unknown=True)
+
+
+def error_of(problem: dict[str, Any]) -> Error:
+    kind = Conflict if problem["code"] == "change_conflict" else Error
+    return kind(problem["code"], problem["detail"], problem["retryable"], problem["outcome"] != "none")
 
 
 def route(*segments: str, **query: object) -> str:
