@@ -34,6 +34,12 @@ pub fn relative(unix_ms: u64, now_ms: u64) -> String {
     }
 }
 
+/// The start of a payload, for a row of a list.
+pub fn preview(payload: &str) -> String {
+    const MAX_CHARS: usize = 160;
+    payload.char_indices().nth(MAX_CHARS).map_or_else(|| payload.to_owned(), |(end, _)| format!("{}…", &payload[..end]))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use crate::reads::Observers;
 use crate::server::App;
 use crate::sources::{Fetch, Value, is_refusal};
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use serde::de::DeserializeOwned;
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use tercet::status::{ClusterAlerts, ClusterStatus};
 use tercet::{Context, Error};
 use tercet_api::alerts::Alert;
 use tercet_api::objects::Objects;
-use tercet_api::tenants::Tenants;
+use tercet_api::tenants::{Tenant, Tenants};
 use tercet_core::ids::TenantId;
 use tercet_core::time::WallMillis;
 use tokio::time::Instant;
@@ -214,6 +214,29 @@ impl View {
         Reads::new(slots, self.observers.clone())
     }
 
+    /// What only this cloud can answer, from the shared cache, with its age if it is not current. The page names the cloud.
+    pub async fn read_at<T, Fut>(
+        &self,
+        cloud: &CloudId,
+        key: String,
+        fetch: impl Fn() -> Fut + Send + Sync + 'static,
+    ) -> Result<(Arc<T>, Option<Duration>), Failure>
+    where
+        T: Send + Sync + 'static,
+        Fut: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let fetch: Fetch = Arc::new(move |_| fetch().map_ok(|value| Arc::new(value) as Value).boxed());
+        let (key, expected) = ((format!("{key} at {cloud}"), TypeId::of::<T>()), [!self.is_lost(cloud)]);
+        let slot = self.app.sources.read(key, EVERY, fetch, &expected, &[true], self.deadline).await.remove(0);
+        let age = slot.answered.filter(|_| !slot.is_current()).map(|at| at.elapsed());
+        lock(&self.observers).insert(cloud.clone());
+        match (slot.value.and_then(|value| value.downcast().ok()), slot.error) {
+            (Some(value), _) => Ok((value, age)),
+            (None, Some(error)) if expected[0] => Err(error.into()),
+            (None, _) => Err(Failure::unavailable(format!("Cloud {cloud} does not answer."))),
+        }
+    }
+
     /// Reads one route.
     pub async fn get<T: DeserializeOwned + Send + Sync + 'static>(&self, call: Call) -> Reads<T> {
         let key = format!("{:?} {:?}", call.path, call.query);
@@ -294,10 +317,14 @@ impl View {
 
     /// The tenants that the token may read, without those of the cluster itself.
     pub async fn tenants(&self) -> Vec<TenantId> {
+        self.known_tenants().await.into_iter().map(|tenant| tenant.id).collect()
+    }
+
+    /// The same with their settings.
+    pub async fn known_tenants(&self) -> Vec<Tenant> {
         let known = self.get::<Tenants>(Call::get(&["v1", "tenants"])).await;
         let known = known.best_by(|it| known.support(it, Tenants::clone));
-        let ids = known.iter().flat_map(|known| &known.tenants).map(|tenant| tenant.id.clone());
-        ids.filter(|id| !id.is_reserved()).collect()
+        known.iter().flat_map(|known| &known.tenants).filter(|tenant| !tenant.id.is_reserved()).cloned().collect()
     }
 
     /// The active alerts of all clouds, the most severe first. One that no second cloud confirms names its cloud, and no node.

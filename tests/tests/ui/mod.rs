@@ -8,6 +8,7 @@ mod domains;
 mod evidence;
 mod one_cloud;
 mod tour;
+mod waiting;
 
 use std::time::Duration;
 

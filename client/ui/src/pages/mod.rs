@@ -36,6 +36,7 @@ pub async fn plan(view: &View, action: &str) -> Result<Plan, Failure> {
     match action {
         "acknowledge" => alerts::plan_acknowledge(view).await,
         "roll-back" => changes::plan_roll_back(view).await,
+        "decide" => events::plan_decide(view).await,
         "control" => overview::plan_control(view),
 
         "handover" => leaders::plan_handover(view).await,

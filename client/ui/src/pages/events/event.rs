@@ -1,12 +1,17 @@
-//! One event: its level, each cloud's vote, its contents, and its certificate and bundle as files.
+//! One event: its level, each cloud's vote and decision, its contents, and its certificate and bundle as files.
 
 use super::{href, level_badges, look_up};
 use crate::health::State;
 use crate::prelude::*;
+use crate::view::EVERY;
 use serde_json::Value;
+use std::collections::BTreeSet;
+use tercet::confirmers::EventAnswer;
 use tercet::exports::Proof;
 use tercet_api::events::{Envelope, Event, EventVote, is_final, level_name};
 use tercet_api::reason::Reason;
+use tercet_core::accounts::AccountId;
+use tercet_core::confirmers::SignedDecision;
 use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::time::WallMillis;
@@ -18,8 +23,12 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
     if let Some(what) = view.param("download") {
         return download(view, tenant, &key, what).await;
     }
-    let call = Call::get(&["v1", "tenants", tenant.as_str(), "events", id]).query_unless_empty("source", source);
-    let reads = view.get::<Event>(call).await;
+    let owned = (tenant.clone(), key);
+    let fetch = move |cloud: OneCloud| {
+        let (tenant, key) = owned.clone();
+        async move { cloud.event_with_confirmation(&tenant, &key).await }
+    };
+    let reads = view.read(format!("event {tenant} {source:?} {id:?}"), EVERY, fetch).await;
     let page = |body| Page::new(id, body).parent("Events", Href::to("events").with("tenant", tenant));
     if reads.is_refused("unknown_event") {
         if let Some(refusal) = reads.best().err().filter(|_| reads.refusal_reason() == Some(Reason::Erased)) {
@@ -29,8 +38,12 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
         let missing = format!("No cloud has an event with this id {with}. It appears here as soon as one accepts it.");
         return Ok(page(html! { (look_up(&view.tenants().await, tenant, id, source)) (none(missing)) }));
     }
-    let event = reads.best_by(|event| reads.support(event, |it| (it.level, it.content_hash)))?;
-    view.compare(&format!("event {id} of {tenant}"), &reads, |event| {
+    let answer = reads.best_by(|answer| {
+        let decided = reads.support(answer, |it| it.confirmation.clone());
+        (reads.support(answer, |it| (it.event.level, it.event.content_hash)), decided)
+    })?;
+    let event = &answer.event;
+    view.compare(&format!("event {id} of {tenant}"), &reads, |EventAnswer { event, .. }| {
         let content = event.content_hash.map(|hash| format!(" with content {:.12}", hash.to_string()));
         format!("{}{}", level_name(event.level), content.unwrap_or_default())
     });
@@ -42,9 +55,10 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
         }
     };
     let body = html! {
-        (warnings(&event))
+        (warnings(event))
         (card_with("Level", html! { span #level { (level_badges(event.level, event.marks)) } }, steps(event.level)))
-        (card("Votes", votes(view, &event, &reads)))
+        (card("Votes", votes(view, event, &reads)))
+        @if let Some(decisions) = decisions(view, &answer, &reads) { (card("Decisions", decisions)) }
         @for (index, envelope) in event.contents.iter().enumerate() {
             @let title = if event.contents.len() == 1 { "Content".to_owned() } else { format!("Content {}", index + 1) };
             (card(title, content(view, envelope)))
@@ -94,7 +108,7 @@ fn warnings(event: &Event) -> Markup {
 }
 
 /// One row for each vote, and one for each cloud that has none.
-fn votes(view: &View, event: &Event, reads: &Reads<Event>) -> Markup {
+fn votes(view: &View, event: &Event, reads: &Reads<EventAnswer>) -> Markup {
     let row = |cloud: &CloudId, vote: Option<&EventVote>, own: Option<&Event>| {
         html! {
             tr {
@@ -103,14 +117,14 @@ fn votes(view: &View, event: &Event, reads: &Reads<Event>) -> Markup {
                     @if view.state_of(cloud) == Some(State::Convicted) { " " (badge(Tone::Bad, "convicted")) }
                 }
                 @if let Some(vote) = vote {
-                    td { @if vote.verdict == Verdict::Confirm { span.dot.ok.nowrap { "confirmed" } } @else { span.dot.bad.nowrap { "rejected" } } }
+                    td { (verdict(vote)) }
                     td { @if let Some(content) = vote.content_hash { (hash(content)) } }
                     td.nowrap {
                         @if vote.audited_by.is_empty() { span.muted { "nobody yet" } }
                         (vote.audited_by.iter().map(CloudId::as_str).collect::<Vec<_>>().join(", "))
                     }
                     td.num { (number(vote.index)) }
-                } @else { td colspan="4" { span.dot.neutral { "no vote yet" } } }
+                } @else { td colspan="3" { span.dot.neutral { "no vote yet" } } td.num {} }
                 td.nowrap {
                     @match own {
                         Some(own) => (level_badges(own.level, own.marks)),
@@ -123,12 +137,58 @@ fn votes(view: &View, event: &Event, reads: &Reads<Event>) -> Markup {
     };
     let rows = html! {
         @for (cloud, own) in reads.each() {
+            @let own = own.map(|own| &own.event);
             @let votes: Vec<_> = event.votes.iter().filter(|vote| vote.cloud == *cloud).collect();
             @if votes.is_empty() { (row(cloud, None, own)) }
             @for vote in votes { (row(cloud, Some(vote), own)) }
         }
     };
     table("Votes", &["Cloud", "Vote", "Content hash", "Audited by", ">Log index", "Level at this cloud"], rows)
+}
+
+/// Who has decided for each cloud, in a tenant with confirmers.
+fn decisions(view: &View, answer: &EventAnswer, reads: &Reads<EventAnswer>) -> Option<Markup> {
+    let confirmation = answer.confirmation.as_ref()?;
+    let confirmers = confirmation.confirmers.as_ref()?;
+    let is_agreed = |signed: &SignedDecision| {
+        let holds = |other: &EventAnswer| other.confirmation.iter().any(|it| it.decisions.contains(signed));
+        view.app.reader.is_quorum(reads.credible_by_cloud().filter(|(_, other)| holds(other)).map(|(cloud, _)| cloud))
+    };
+    let backs = |SignedDecision { decision, .. }: &SignedDecision, vote: &EventVote| {
+        (&decision.cloud, decision.verdict.into(), Some(decision.content_hash))
+            == (&vote.cloud, vote.verdict, vote.content_hash)
+    };
+    let rows = html! {
+        @for cloud in &view.app.clouds {
+            @let vote = answer.event.votes.iter().find(|vote| vote.cloud == *cloud);
+            tr {
+                th scope="row" { (cloud.as_str()) }
+                @match vote.map(|vote| (vote, confirmation.decisions.iter().find(|it| backs(it, vote)))) {
+                    Some((vote, Some(signed))) => {
+                        td { (verdict(vote)) @if !is_agreed(signed) { " " (badge(Tone::Warn, "only one cloud shows it")) } }
+                        td { (text(&signed.decision.account)) }
+                        td { (view.ago(signed.decision.at)) }
+                        td.prose { (text(&signed.decision.reason)) }
+                    }
+                    Some((_, None)) => td colspan="4" { (badge(Tone::Bad, "voted without a known decision")) },
+                    None => {
+                        td { span.dot.neutral.nowrap { "none" } }
+                        td.muted colspan="3" { (text(confirmers_of(confirmers.get(cloud)))) }
+                    }
+                }
+            }
+        }
+    };
+    Some(table("Decisions", &["Cloud", "Decision", "Confirmer", "When", "Reason"], rows))
+}
+
+pub fn confirmers_of(accounts: Option<&BTreeSet<AccountId>>) -> String {
+    let names = Vec::from_iter(accounts.into_iter().flatten().map(AccountId::as_str));
+    if names.is_empty() { "no confirmer".into() } else { names.join(" or ") }
+}
+
+fn verdict(vote: &EventVote) -> Markup {
+    html! { @if vote.verdict == Verdict::Confirm { span.dot.ok.nowrap { "confirmed" } } @else { span.dot.bad.nowrap { "rejected" } } }
 }
 
 fn content(view: &View, envelope: &Envelope) -> Markup {

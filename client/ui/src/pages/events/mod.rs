@@ -1,14 +1,19 @@
-//! The Events page: a tenant's latest events and the look-up by id. `event` shows one event, and `evidence` the proofs of lies.
+//! The Events page: a tenant's latest events and the look-up by id. `event` shows one event, `waiting` those that wait for a
+//! decision, and `evidence` the proofs of lies.
 
 mod event;
 mod evidence;
 mod latest;
+mod waiting;
+
+pub use waiting::plan_decide;
 
 use crate::prelude::*;
 use crate::view::EVERY;
 use tercet_api::events::{EventPage, EventSummary, level_name};
 use tercet_core::events::{Level, Marks};
 use tercet_core::ids::TenantId;
+use tercet_core::tenants::Confirm;
 
 const LEVELS: [Level; 3] = [Level::Pending, Level::Final, Level::Quarantined];
 
@@ -28,12 +33,18 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         LEVELS.into_iter().find(|known| level.is_some_and(|level| level.eq_ignore_ascii_case(level_name(*known))));
     let base = Href::to("events").with("tenant", view.param("tenant").unwrap_or_default());
     let by_level = LEVELS.map(|it| (level_name(it), base.clone().with("level", level_name(it)), level == Some(it)));
-    let all_tabs = [("Latest", base.clone(), level.is_none() && !is_evidence)].into_iter().chain(by_level);
+    let is_manual =
+        view.known_tenants().await.iter().any(|it| Some(&it.id) == tenant.as_ref() && it.confirm == Confirm::Manual);
+    let is_waiting = is_manual && view.param("tab") == Some("waiting");
+    let waiting = is_manual.then(|| ("Waiting", base.clone().with("tab", "waiting"), is_waiting));
+    let latest = ("Latest", base.clone(), level.is_none() && !is_evidence && !is_waiting);
+    let all_tabs = [latest].into_iter().chain(waiting).chain(by_level);
     let body = html! {
         @if let Some(tenant) = &tenant { (look_up(&tenants, tenant, "", "")) }
         (tabs(all_tabs.chain([("Evidence", base.with("tab", "evidence"), is_evidence)])))
         @match (&tenant, level) {
             _ if is_evidence => (evidence::list(view).await?),
+            (Some(tenant), _) if is_waiting => (waiting::list(view, tenant).await?),
             (Some(tenant), Some(level)) => (at_level(view, tenant, level).await?),
             (Some(tenant), None) => (newest(view, tenant).await?),
             (None, _) => (empty("There is no tenant that you may read.", "tercet tenant create NAME")),

@@ -10,7 +10,6 @@ use tercet_core::accounts::Right;
 
 const PEEK_EVERY: Duration = Duration::from_secs(2);
 const MAX_LETTERS: usize = 20;
-const MAX_PREVIEW_CHARS: usize = 160;
 
 struct DeadLetter {
     id: String,
@@ -128,9 +127,7 @@ async fn dead_letters(view: &View, named: &QueueName, queue: &QueueStats) -> Mar
 fn previews(Messages { messages }: Messages) -> Vec<DeadLetter> {
     let letters = messages.into_iter().map(|message| {
         let payload = message.payload.as_ref().map_or("(binary or empty)", |json| json.get());
-        let mut preview: String = payload.chars().take(MAX_PREVIEW_CHARS).collect();
-        preview += if preview.len() < payload.len() { "…" } else { "" };
-        DeadLetter { id: message.id, deliveries: message.deliveries, preview }
+        DeadLetter { id: message.id, deliveries: message.deliveries, preview: preview(payload) }
     });
     letters.collect()
 }

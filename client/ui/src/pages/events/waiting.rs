@@ -1,0 +1,235 @@
+//! The events of a manual tenant that wait for one cloud's vote, and the action that decides one. The `Reviewer` checks each content
+//! against its hash and the tenant's signature, and a plan decides the content that it has shown.
+
+use super::event::confirmers_of;
+use super::{href, listing_cloud};
+use crate::prelude::*;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet::Error;
+use tercet::client::Patience;
+use tercet::confirmers::{Choice, EventAnswer, Reviewer, Verdict, WaitingEvent, WaitingPage};
+use tercet::events::Wait;
+use tercet::objects::{Author, parse_spec};
+use tercet_api::events::{is_final, level_name};
+use tercet_api::objects::Objects;
+use tercet_core::accounts::{Account, Right};
+use tercet_core::confirmers::{CONFIRMERS, ConfirmersSpec, confirmers_id};
+use tercet_core::events::Level;
+use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::quote::{escape_lines, inert};
+use tercet_core::time::WallMillis;
+
+/// How often the list reads who may decide. A plan reads it again.
+const RIGHTS_EVERY: Duration = Duration::from_secs(10);
+/// How long the clouds may take to say what a vote has caused, and the last one after the other two.
+const LOOK: Duration = Duration::from_secs(2);
+const GRACE: Duration = Duration::from_millis(500);
+/// How long the clouds may take to audit the deciding vote.
+const AUDITED: Duration = Duration::from_secs(5);
+
+/// Where the user may decide a tenant's events.
+#[derive(Clone, Default, PartialEq)]
+struct Access {
+    clouds: Vec<CloudId>,
+    has_confirmers: bool,
+}
+
+async fn access(cloud: OneCloud, token: String, tenant: TenantId, clouds: Vec<CloudId>) -> Reply<Access> {
+    let (account, lists) = futures::try_join!(cloud.limited_account(&token), cloud.objects(Some(CONFIRMERS), true))?;
+    let access = |(account, lists): (Option<(String, Account)>, Objects)| {
+        let list = |cloud: &CloudId| lists.objects.iter().find(|it| it.name == confirmers_id(&tenant, cloud).name);
+        let has_confirmers = clouds.iter().any(|cloud| list(cloud).is_some());
+        let may_decide = |cloud: &&CloudId| match &account {
+            None => !has_confirmers,
+            Some((_, rights)) if !has_confirmers => rights.right(&tenant) >= Some(Right::Operator),
+            Some((name, _)) => list(cloud)
+                .and_then(|list| parse_spec::<ConfirmersSpec>(list).ok())
+                .is_some_and(|spec| spec.accounts.iter().any(|named| named.as_str() == name)),
+        };
+        Access { clouds: clouds.iter().filter(may_decide).cloned().collect(), has_confirmers }
+    };
+    Ok(account.zip(lists).map(access))
+}
+
+pub async fn list(view: &View, tenant: &TenantId) -> Result<Markup, Failure> {
+    let (token, owned, clouds) = (view.context().token().map_err(Error::from)?, tenant.clone(), view.clouds());
+    let fetch = move |cloud| access(cloud, token.clone(), owned.clone(), clouds.clone());
+    let reads = view.read(format!("deciders of {tenant}"), RIGHTS_EVERY, fetch).await;
+    let access = reads.best_by(|it| reads.support(it, Access::clone))?;
+    let own = access.clouds.first().filter(|_| access.has_confirmers).cloned();
+    let reachable = || view.clouds().into_iter().find(|cloud| !view.is_lost(cloud));
+    let cloud = listing_cloud(view).or(own).or_else(reachable).unwrap_or_else(|| view.app.clouds[0].clone());
+
+    let after = view.parsed::<u64>("after")?.unwrap_or(0);
+    let reviewer = reviewer(view, &view.app.reader, tenant, &cloud, None)?;
+    let fetch = move || {
+        let reviewer = reviewer.clone();
+        async move { reviewer.waiting(after, ROWS).await }
+    };
+    let list = match view.read_at(&cloud, format!("waiting {tenant} {after}"), fetch).await {
+        Err(failure) => none(reported(&failure.message)),
+        Ok((page, age)) => {
+            let first = (after > 0).then(|| ("First page", view.here().without("after")));
+            let next = page.has_more.then(|| ("Next", view.here().with("cloud", &cloud).with("after", page.next)));
+            let may_decide = view.may_act() && access.clouds.contains(&cloud);
+            html! {
+                @if let Some(age) = age { (notice(Tone::Warn, format!("Cloud {cloud} gave this list {} ago.", span(age.as_millis() as u64)))) }
+                @if !page.refused.is_empty() {
+                    (notice(Tone::Bad, format!("Cloud {cloud} also shows {} that the tenant did not submit.", plural(page.refused.len() as u64, "event"))))
+                }
+                @if !page.events.is_empty() { (rows(view, &cloud, &page, may_decide)) }
+                @else if first.is_some() || next.is_some() { (none("No event in this part of the log waits.")) }
+                @else { (none(format!("No event waits at {cloud}."))) }
+                (page_links("", first, next))
+            }
+        }
+    };
+    let tab = |it: &CloudId| (text(it), view.here().without("after").with("cloud", it), *it == cloud);
+    let title = html! { "Events of " (text(tenant)) " that wait at " (cloud.as_str()) };
+    Ok(card_with(title, tabs(view.app.clouds.iter().map(tab)), list))
+}
+
+fn reviewer(
+    view: &View,
+    client: &Client,
+    tenant: &TenantId,
+    cloud: &CloudId,
+    author: Option<Author>,
+) -> Result<Arc<Reviewer>, Failure> {
+    let fed = view.context().trust_bundle().map_err(Error::from)?.genesis.fed_id();
+    let author =
+        author.map(Arc::new).ok_or_else(|| Error::Invalid(format!("only {cloud} says that {tenant} has confirmers")));
+    Ok(Arc::new(Reviewer::new(client, fed, tenant.clone(), cloud, author)))
+}
+
+fn rows(view: &View, cloud: &CloudId, page: &WaitingPage, may_decide: bool) -> Markup {
+    let button = |event: &WaitingEvent, verdict, label| {
+        let (tenant, content) = (event.tenant.as_str(), event.content_hash.to_string());
+        let event = [("tenant", tenant), ("id", event.key.id()), ("source", event.key.source()), ("content", &content)];
+        view.action("decide", &[&event[..], &[("cloud", cloud.as_str()), ("verdict", verdict)]].concat(), label)
+    };
+    let rows = html! {
+        @for event in page.events.iter().take(ROWS) {
+            tr {
+                td {
+                    (link(href(&event.tenant, event.key.id(), event.key.source()), event.key.id()))
+                    @if !event.key.source().is_empty() { div.muted { (name(event.key.source())) } }
+                }
+                td { @if let Some(time) = WallMillis::from_rfc3339(&event.created_at) { (view.ago(time)) } }
+                td.mono.small.prose { (text(preview(&payload(event).1))) }
+                @if may_decide { td.nowrap { (button(event, "confirm", "Confirm")) " " (button(event, "reject", "Reject")) } }
+            }
+        }
+    };
+    table("Waiting events", &["Id", "Accepted", "Payload", ""][..if may_decide { 4 } else { 3 }], rows)
+}
+
+/// The payload's label, and its exact text.
+fn payload(event: &WaitingEvent) -> (&'static str, String) {
+    match (&event.payload, &event.payload_base64) {
+        (Some(json), _) => ("Payload", json.get().to_owned()),
+        (None, Some(encoded)) => {
+            event.text().map_or_else(|| ("Binary payload, in Base64", encoded.clone()), |it| ("Payload", it))
+        }
+        (None, None) => ("No payload", String::new()),
+    }
+}
+
+pub async fn plan_decide(view: &View) -> Result<Plan, Failure> {
+    let tenant = TenantId::new(view.required("tenant")?).map_err(Failure::invalid)?;
+    let cloud = listing_cloud(view).ok_or_else(|| Failure::invalid("`cloud` must name a cloud."))?;
+    let [source, id] = ["source", "id"].map(|name| view.exact(name).unwrap_or_default());
+    let key = EventKey::new(source, id).map_err(Failure::invalid)?;
+    let (verdict, verb, done) = match view.required("verdict")? {
+        "confirm" => (Verdict::Confirm, "Confirm", "confirmed"),
+        "reject" => (Verdict::Reject, "Reject", "rejected"),
+        _ => return Err(Failure::invalid("`verdict` must be confirm or reject.")),
+    };
+    let (client, token) = (view.client().clone(), view.context().token().map_err(Error::from)?);
+    let read = |cloud| access(cloud, token.clone(), tenant.clone(), view.clouds());
+    let Access { clouds, has_confirmers } = client.quorum("the rights of this account", read).await?.into_inner();
+    if !clouds.contains(&cloud) {
+        let who = if has_confirmers { "its confirmers" } else { "its operators" };
+        return Err(Failure::forbidden(format!("Only {who} decide events of tenant {tenant} at {cloud}.")));
+    }
+    if view.is_lost(&cloud) {
+        return Err(Failure::unavailable(format!(
+            "Cloud {cloud} does not answer. The other two can decide without it."
+        )));
+    }
+    let reviewer = reviewer(view, &client, &tenant, &cloud, has_confirmers.then(|| view.author()).transpose()?)?;
+    reviewer.expect_confirmer().await?;
+    let event = reviewer.event(&key, view.parsed("content")?).await?;
+    let body = html! {
+        p {
+            "Cloud " b { (cloud.as_str()) } @if verdict == Verdict::Confirm { " votes for" } @else { " votes against" }
+            " this content, and cannot withdraw its vote."
+            @if has_confirmers { " You sign the decision and its reason, and everybody who may read the tenant sees them." }
+        }
+        (content(&event))
+    };
+    let back = Href::to("events").with("tenant", &tenant).with("tab", "waiting").with("cloud", &cloud);
+    let (title, confirm, choice) = (format!("{verb} {id}"), format!("{verb} at {cloud}"), event.choice(verdict, ""));
+    let run = move |reason| async move {
+        let choice = Choice { reason, ..choice };
+        reviewer.decide(std::slice::from_ref(&choice)).await?.into_iter().collect::<Result<(), _>>()?;
+        let key = inert(&key.to_string());
+        Ok(format!("Cloud {cloud} reports that it has {done} {key}. {}", outcome(&client, &tenant, &choice).await))
+    };
+    let plan = Plan::new(title, body, confirm, run).back(back);
+    Ok(if has_confirmers { plan } else { plan.without_reason() })
+}
+
+/// Everything that the content hash covers, however long it is.
+fn content(event: &WaitingEvent) -> Markup {
+    let (label, payload) = payload(event);
+    let source = (!event.key.source().is_empty()).then(|| ("Source", name(event.key.source())));
+    let rows = [("Tenant", name(&event.tenant)), ("Id", name(event.key.id()))].into_iter().chain(source);
+    let rows = rows.chain([("Content type", name(&event.content_type)), ("Content hash", name(event.content_hash))]);
+    let rows = rows.chain(event.supersedes.iter().map(|key| ("Supersedes", name(key))));
+    let attributes = event.attributes.iter().map(|(attribute, value)| (name(attribute), text(value)));
+    html! {
+        (facts(rows.map(|(label, value)| (label.render(), value)).chain(attributes)))
+        h3 { (label) }
+        @if !payload.is_empty() { pre.whole dir="ltr" { (escape_lines(&payload)) } }
+    }
+}
+
+/// The level that a quorum reports after a vote, and the clouds whose votes a PENDING event lacks.
+async fn outcome(client: &Client, tenant: &TenantId, choice: &Choice) -> String {
+    let (key, client) = (&choice.event, client.with_patience(Patience::once(LOOK)));
+    let read = |cloud: OneCloud| async move { cloud.event_with_confirmation(tenant, key).await };
+    let answers = Vec::from_iter(client.each_cloud_within(GRACE, read).await.into_iter().flatten());
+    let vote_of = |cloud: &CloudId| {
+        let own = answers.iter().find(|answer| answer.cloud() == cloud)?.as_ref();
+        let votes = &own.believe("it is about this cloud's own vote, and a level still needs a quorum").event.votes;
+        votes.iter().find(|vote| vote.cloud == *cloud).map(|vote| vote.verdict)
+    };
+    let voters = |verdict| client.clouds().iter().map(|it| &it.name).filter(move |cloud| vote_of(cloud) == verdict);
+    let silent = Vec::from_iter(voters(None));
+    if silent.is_empty() || client.is_quorum(voters(Some(choice.verdict.into()))) {
+        drop(client.wait_for_quorum(tenant, key, None, (Wait::Final, AUDITED)).await);
+    }
+    let part = |EventAnswer { event, confirmation, .. }: &EventAnswer| {
+        let level = if is_final(event.level) { Level::Final } else { event.level };
+        let is_other = level == Level::Final && event.content_hash.is_some_and(|it| it != choice.content_hash);
+        Some((level, is_other, confirmation.as_ref().and_then(|it| it.confirmers.clone())))
+    };
+    let patient = client.with_patience(Patience::interactive(LOOK));
+    match patient.quorum_by("the level", read, part).await.map(|(agreed, _)| agreed.into_inner()) {
+        Err(_) => "No two clouds agree on its level now.".into(),
+        Ok((_, true, _)) => "Another content of it is FINAL.".into(),
+        Ok((Level::Pending, ..)) if silent.is_empty() => {
+            "It is PENDING until the clouds have audited each other.".into()
+        }
+        Ok((Level::Pending, _, confirmers)) => {
+            let who = |cloud: &&CloudId| match &confirmers {
+                Some(confirmers) => format!("{cloud} ({})", confirmers_of(confirmers.get(*cloud))),
+                None => cloud.to_string(),
+            };
+            format!("It is PENDING, and no vote is known from {}.", Vec::from_iter(silent.iter().map(who)).join(" or "))
+        }
+        Ok((level, ..)) => format!("It is {}.", level_name(level)),
+    }
+}
