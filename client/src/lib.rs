@@ -72,6 +72,8 @@ pub use billing::{what_if, what_if as books};
 #[doc(hidden)]
 pub use connection::certificates;
 #[doc(hidden)]
+pub use finality::standing;
+#[doc(hidden)]
 pub use process::{cgroup, descendants, program};
 #[doc(hidden)]
 pub use process::{supervised, supervised as kept};

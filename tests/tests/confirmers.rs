@@ -77,6 +77,8 @@ fn two_parties_decide_and_an_outsider_checks_who() {
         verify(&[]).expect(2);
     }
     confirmers[0].run(&["event", "certificate", "yes", "--out", file]).ok();
+    cluster.cli().run(&["delete", "account", "at-aws"]).ok();
+    assert_eq!(cluster.cli().json(&["get", "confirmers", "pay/aws"])["spec"]["accounts"], json!([]));
     verify(&["--confirmer", &keys[0], "--confirmer", &keys[1]]).expect(3);
 }
 

@@ -100,7 +100,10 @@ fn the_readme_submits_confirms_and_verifies_an_event_and_injects_the_faults_that
 
 #[test]
 fn the_guide_to_confirmers_runs_as_typed() {
-    let expected = ["waits for a confirmation", "matches invoice 17", "1,000 or more", "VERIFIED", "olga", "piet"];
+    if tercet_needs::Need::Python.lacks("python3") {
+        return;
+    }
+    let expected = ["waits for a confirmation", "matches invoice 17", "not below 1,000", "VERIFIED", "olga", "piet"];
     run(&script(&["docs/confirmers.md"]), &expected);
 }
 
@@ -166,6 +169,7 @@ fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
         "sending to ann@example.com",
         "version=2, text='Sale'",
         "proven: default order-1",
+        "pay-1 reject",
         "host-c leads with token",
         "host-d leads with token",
         "stop acting",

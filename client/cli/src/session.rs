@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet::client::{Client, Patience, Route};
-use tercet::context::{Context, read_signing_key};
+use tercet::context::{Context, ContextError, read_signing_key};
 use tercet::sign::Signer;
 use tercet::{OneCloud, Unverified};
 use tercet_api::unverified::ANSWERED_BY;
@@ -200,7 +200,13 @@ impl SignArgs {
         let tenant = self.tenant.tenant(context)?;
         let key = match &self.tenant_key {
             Some(path) => Some(read_signing_key(path)?),
-            None => context.signing_key(&tenant)?,
+            None => match context.signing_key(&tenant) {
+                Err(ContextError::NoTenantKey { .. }) if context.is_access_file() => {
+                    let advice = "a viewer or a confirmer cannot submit; use an operator's file, or pass --tenant-key";
+                    return Err(Failure::usage(format!("this access file has no key for tenant {tenant}: {advice}")));
+                }
+                key => key?,
+            },
         };
         let file = self.tenant_key.clone().unwrap_or_else(|| context.tenant_files(&tenant).0);
         Ok(Signer::new(context.trust_bundle()?.genesis.fed_id(), tenant, key).with_key_file(file))

@@ -23,6 +23,19 @@ pub fn plural(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
+/// Escapes the characters without a shape, such as a zero-width space, by which two payees could look alike.
+pub fn visible(text: &str) -> String {
+    // A combining mark is escaped only at the start of a text.
+    let escaped = |c: char| format!(" {c}").escape_debug().skip(1).collect::<String>();
+    text.chars().map(|c| if c.is_ascii() { c.to_string() } else { escaped(c) }).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn characters_without_a_shape_are_shown_and_other_scripts_stay() {
+    assert_eq!(visible("\"b\u{200b}ob\u{e0041}\" Zoë हिंदी"), "\"b\\u{200b}ob\\u{e0041}\" Zoë हिंदी");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

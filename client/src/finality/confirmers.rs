@@ -138,6 +138,9 @@ impl Reviewer {
     /// Reads the events that wait for this cloud's decision, from a position on. The first is 0.
     pub async fn waiting(&self, after: u64, limit: usize) -> Result<WaitingPage, Error> {
         let WaitingEvents { events, next, has_more, .. } = self.page(after, limit).await?;
+        if has_more && next <= after {
+            return Err(Error::protocol(self.cloud.first(), "its list of waiting events does not advance"));
+        }
         let mut page = WaitingPage { events: Vec::new(), refused: Vec::new(), next, has_more };
         let mut keys = None;
         for event in events {
@@ -155,7 +158,9 @@ impl Reviewer {
         let event = answer.believe("its content is checked against the tenant's signature").event;
         if let (None, [_, _, ..]) = (content, &event.contents[..]) {
             let hashes = Vec::from_iter(event.contents.iter().map(|it| it.content_hash.to_string())).join(", ");
-            return Err(Error::Invalid(format!("{key} has several contents; name one of {hashes} by its hash")));
+            return Err(Error::Invalid(format!(
+                "{key} has several contents; set the content hash (--content-hash) to one of {hashes}"
+            )));
         }
         let event = self.check(event, content, &mut None).await??;
         if event.key == *key { Ok(event) } else { Err(self.refusal(key.id(), "is another event")) }
@@ -376,7 +381,10 @@ impl Client {
                 (Subject::Confirmed(checked.bytes.to_vec()), checked.newer_trust)
             }
             None => {
-                return Err(Error::Refused(problem(Code::NotFinal, format!("the confirmers have not decided {key}"))));
+                return Err(Error::Refused(problem(
+                    Code::NotFinal,
+                    format!("{key} is still PENDING, so nothing is proven yet"),
+                )));
             }
         };
         // The file names the content that won, so a decision on another one proves nothing in it.

@@ -9,6 +9,7 @@ pub mod evidence;
 pub mod exports;
 pub mod import;
 pub mod sign;
+pub mod standing;
 pub mod verify;
 pub mod watch;
 mod window;

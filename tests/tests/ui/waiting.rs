@@ -41,7 +41,8 @@ fn confirmers_sign_what_the_plan_shows_and_nobody_else_may() {
     let plan = ui.get(&confirm).text;
     in_order(&plan, &[ESCAPED, &"x".repeat(70_000), "pay-one", "name=\"why\""]).unwrap();
     let done = ui.confirm(&confirm, MARKUP);
-    in_order(&done, &["It is PENDING, and no vote is known from aws (no confirmer) or azure (piet)."]).unwrap();
+    in_order(&done, &["It is PENDING, and waits for a confirmation at aws (which has no confirmer) or azure (piet)."])
+        .unwrap();
     ui.shows(WAITING, "No event waits at gcp");
     let event = "events?tenant=pay&id=%3Cimg+src%3Dx%3E";
     let decided = ui.shows_in_order(event, &["Decisions", "piet", "confirmed</span></td>", "olga", "<time", ESCAPED]);
@@ -80,6 +81,6 @@ fn an_operator_rejects_an_event_of_a_plain_manual_tenant() {
     let other = aws.replace("content=", &format!("content={}&was=", "07".repeat(32)));
     assert!(ui.get(&other).text.contains("lacks that content"));
     assert!(!ui.get(&aws).text.contains("name=\"why\""), "no reason is stored");
-    in_order(&ui.confirm(&aws, ""), &["has rejected", "no vote is known from azure or gcp."]).unwrap();
+    in_order(&ui.confirm(&aws, ""), &["has rejected", "waits for confirmations at two of azure, gcp."]).unwrap();
     in_order(&ui.confirm(&gcp, ""), &["It is QUARANTINED."]).unwrap();
 }

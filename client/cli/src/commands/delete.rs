@@ -5,13 +5,18 @@ use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
 use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
+use serde_json::json;
+use tercet::objects::parse_spec;
+use tercet_core::accounts::{ACCOUNT, AccountId};
+use tercet_core::confirmers::{CONFIRMERS, ConfirmersSpec};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet delete role shop/primary --plan
   tercet delete account ann --why 'she left'
 
-An object cannot be deleted while another one refers to it. `tercet rollback` restores a deleted object, except a secret. A tenant cannot be deleted, \
+An object cannot be deleted while another one refers to it, but an account is also taken off the lists of confirmers. \
+`tercet rollback` restores a deleted object, except a secret. A tenant cannot be deleted, \
 because its events refer to it; set `max_pending = 0` to stop it from accepting events.")]
 pub struct Delete {
     /// account, role, agent, ...
@@ -31,5 +36,21 @@ pub async fn run(globals: &Globals, command: &Delete) -> Result<(), Failure> {
     let Some(step) = Step::to(cluster.known(&id).await?, None) else {
         return Err(Failure::new(REFUSED, format!("{id} is already deleted")));
     };
-    carry_out(&cluster, &command.change, Plan { steps: vec![step], after, ..Plan::default() }).await
+    let mut steps = vec![step];
+    if id.kind == ACCOUNT {
+        steps.extend(without_confirmer(&cluster, &id.name).await?);
+    }
+    carry_out(&cluster, &command.change, Plan { steps, after, ..Plan::default() }).await
+}
+
+/// Takes an account off the lists of confirmers, so that one command revokes a leaked access file.
+async fn without_confirmer(cluster: &Cluster<'_>, account: &str) -> Result<Vec<Step>, Failure> {
+    let mut steps = Vec::new();
+    for list in cluster.client.agreed_objects(CONFIRMERS, false).await? {
+        let mut spec: ConfirmersSpec = parse_spec(&list)?;
+        if account.parse().is_ok_and(|account| spec.accounts.remove::<AccountId>(&account)) {
+            steps.extend(Step::to(list, json!(spec).as_object().cloned()));
+        }
+    }
+    Ok(steps)
 }

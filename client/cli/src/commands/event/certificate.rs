@@ -30,7 +30,7 @@ pub struct Certificate {
     /// Write a text form that survives e-mail and chat, instead of the binary form
     #[arg(long)]
     text: bool,
-    /// Add the confirmers' signed decisions. This also works for an event that they rejected
+    /// Add the confirmers' signed decisions. This also works for an event that they rejected, but has no text form
     #[arg(long, conflicts_with = "text")]
     decisions: bool,
 }

@@ -1,6 +1,5 @@
 //! `tercet event confirm`, and what it shares with `tercet event reject`.
 
-use super::standing::Standing;
 use super::{KeyArgs, get};
 use crate::declared::AccountArgs;
 use crate::exit::Failure;
@@ -11,14 +10,13 @@ use std::time::{Duration, Instant};
 use tercet::confirmers::{Reviewer, Verdict};
 use tercet::events::Wait;
 use tercet::objects::Author;
+use tercet::standing::{AUDITED, Standing};
 use tercet::{Client, Context};
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, Hash, TenantId};
 
 /// How long to wait for an unknown event, which another cloud may have just accepted.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
-/// How long the clouds may take to audit the deciding vote.
-const AUDITED: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -98,7 +96,7 @@ pub async fn run(globals: &Globals, answer: &AnswerArgs, verdict: Verdict) -> Re
     let is_pending =
         view.as_ref().believe("it only chooses a hint about the level that is printed").level == Level::Pending;
     get::show(globals, args, view)?;
-    match standing.awaited(&tenant, &key) {
+    match super::awaited(&standing, &tenant, &key) {
         Some(awaited) if is_pending => globals.tell(&format!("{key} is PENDING; {awaited}")),
         None if is_pending && is_decided => {
             globals.tell("enough clouds have voted, but they have not audited each other yet; see `tercet status`");

@@ -1,6 +1,6 @@
 //! What `tercet verify` does with the file of `tercet event certificate --decisions`.
 
-use super::get::{DECISION_COLUMNS, decision_row};
+use super::get::{DECISION_COLUMNS, decision_row, shortened};
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
@@ -37,6 +37,7 @@ pub fn verify(bytes: &[u8], trust: &TrustBundle, keys: &[(CloudId, PublicKey)]) 
 
 pub fn show(globals: &Globals, verified: &VerifiedExport, trust: &TrustBundle) -> Result<(), Failure> {
     let (content, level) = (&verified.content, verified.certificate.as_ref().map(|it| it.level));
+    let text = std::str::from_utf8(&content.payload).ok();
     if globals.is_json() {
         return output::json(&json!({
             "kind": if level.is_some() { "confirmed" } else { "rejected" },
@@ -45,6 +46,8 @@ pub fn show(globals: &Globals, verified: &VerifiedExport, trust: &TrustBundle) -
             "source": content.key.source(),
             "id": content.key.id(),
             "contentHash": content.hash(),
+            "contentType": content.content_type,
+            "payloadText": text,
             "decisions": verified.decisions,
             "ignored": verified.ignored,
             "fedId": trust.genesis.fed_id(),
@@ -62,7 +65,10 @@ pub fn show(globals: &Globals, verified: &VerifiedExport, trust: &TrustBundle) -
         ("event id", content.key.id().to_owned()),
         ("source", content.key.source().to_owned()),
         ("content hash", content.hash().to_string()),
-        ("payload", format!("{} bytes of {}", content.payload.len(), content.content_type)),
+        (
+            "payload",
+            text.map_or_else(|| format!("{} bytes of {}", content.payload.len(), content.content_type), shortened),
+        ),
         ("ignored", ignored.unwrap_or_default()),
         ("trust bundle", format!("version {}, federation {}", trust.version, trust.genesis.fed_id())),
     ]);

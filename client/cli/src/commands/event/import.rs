@@ -14,7 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::import::{BadLine, DEFAULT_BATCH, Ended, Options, Progress, Summary, import_naming_clouds};
+use tercet::{Client, OneCloud};
 use tercet_api::unverified::ANSWERED_BY;
+use tercet_core::ids::TenantId;
+use tercet_core::tenants::Confirm;
 
 /// How many bad lines are printed; all are counted.
 const MAX_SHOWN: u64 = 20;
@@ -73,7 +76,17 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     if supersedes.load(Relaxed) {
         warn_at_submission(globals, &client, &command.sign.tenant.tenant(&context)?).await;
     }
+    if ended.timed_out && is_manual(&client, &command.sign.tenant.tenant(&context)?).await {
+        globals.tell("note: this tenant's events become FINAL only when two clouds confirm them; see `tercet event review --help`");
+    }
     finish(globals, &command, ended, &output::listed(clouds, ", "), begun.elapsed())
+}
+
+/// Whether a quorum says in time that the tenant's events wait for operators or confirmers.
+async fn is_manual(client: &Client, tenant: &TenantId) -> bool {
+    let read = |cloud: OneCloud| async move { Ok(cloud.tenant(tenant).await?.map(|it| it.confirm)) };
+    let confirm = client.with_patience(Patience::once(Duration::from_secs(2))).quorum("the tenant", read).await;
+    confirm.is_ok_and(|confirm| *confirm == Confirm::Manual)
 }
 
 /// Notices whether the input names a superseded event, without parsing it a second time.

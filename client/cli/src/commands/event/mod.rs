@@ -12,7 +12,6 @@ pub mod import;
 mod list;
 mod reject;
 mod review;
-mod standing;
 mod submit;
 
 use crate::exit::{Failure, REFUSED, TIMED_OUT};
@@ -22,6 +21,7 @@ use std::time::Duration;
 use tercet::confirmers::Verdict;
 use tercet::events::{Draft, Wait};
 use tercet::sign::Signer;
+use tercet::standing::Standing;
 use tercet::{Client, Error, OneCloud};
 use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
@@ -132,11 +132,22 @@ async fn missed(
         return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, args, "tercet event get", key)));
     }
     let end = if level == Level::Final { "which needs all three clouds" } else { "when the timeout expired" };
-    let awaited = standing::Standing::read(client, tenant, key).await.awaited(tenant, key);
+    let awaited = awaited(&Standing::read(client, tenant, key).await, tenant, key);
     let advice = awaited.filter(|_| level == Level::Pending).unwrap_or_else(|| "see `tercet status`".into());
     let (level, wanted) = (tercet::events::level_name(level), wait.as_str().to_uppercase());
     Failure::new(TIMED_OUT, format!("the event was accepted but is {level}, not {wanted}, {end}; {advice}"))
         .with_key(key)
+}
+
+/// Says whose confirmation is missing, with a command for them. It has no context, because theirs is another.
+fn awaited(standing: &Standing<'_>, tenant: &TenantId, key: &EventKey) -> Option<String> {
+    let source = Some(key.source()).filter(|source| !source.is_empty());
+    let confirm = quote::Command::new("tercet event confirm").arg(key.id()).options("--source", source);
+    Some(format!(
+        "it waits for {}: `{}`",
+        standing.awaited()?,
+        confirm.option("--tenant", tenant).words("--cloud CLOUD")
+    ))
 }
 
 /// Waits for the level of an event that one cloud has accepted, and returns the one that a quorum reports in the end.

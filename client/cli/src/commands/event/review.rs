@@ -48,7 +48,7 @@ const START_OVER: Duration = Duration::from_secs(30);
 The program gets each waiting event as JSON on stdin. Exit code 0 confirms it, and 113 rejects it; the first line on stdout is the reason. Any \
 other end decides nothing, and the event is tried again later. The program may see an event more than once.")]
 pub struct Review {
-    /// Try each waiting event once, and exit with 7 if one stays undecided
+    /// Give each waiting event to the program once, and exit with 7 if one stays undecided
     #[arg(long, requires = "program")]
     once: bool,
     /// How many events the program checks at a time
@@ -208,16 +208,17 @@ impl Session<'_> {
             return Ok(());
         }
         let results = self.persist(async || self.reviewer.decide(choices).await).await?;
+        let has_confirmers = self.reviewer.has_confirmers().await?;
         for (choice, result) in choices.iter().zip(results) {
             let code = result.as_ref().err().and_then(|error| error.code()?.parse::<Code>().ok());
             match (result, code) {
-                (Ok(()), _) => self.print(choice)?,
+                (Ok(()), _) => self.print(choice, has_confirmers)?,
                 (_, Some(Code::AlreadyVoted)) => tercet::tell!("somebody else has decided {} otherwise", choice.event),
                 (Err(error), _) => {
                     // One event can be forbidden too, if this confirmer has decided it for another cloud.
                     if code == Some(Code::Forbidden) {
                         self.persist(async || self.reviewer.expect_confirmer().await).await?;
-                        if !self.reviewer.has_confirmers().await? {
+                        if !has_confirmers {
                             return Err(error.into());
                         }
                     }
@@ -230,7 +231,9 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn print(&self, Choice { event, verdict, reason, content_hash, .. }: &Choice) -> Result<(), Failure> {
+    fn print(&self, choice: &Choice, is_reason_stored: bool) -> Result<(), Failure> {
+        let Choice { event, verdict, content_hash, .. } = choice;
+        let reason = if is_reason_stored { choice.reason.as_str() } else { "" };
         if self.globals.is_json() {
             let (id, source) = (event.id(), event.source());
             let line = json!({ "id": id, "source": source, "contentHash": content_hash, "verdict": verdict, "reason": reason });

@@ -138,7 +138,7 @@ pub fn show(
     }
     let (key, _) = context.tenant_files(&tenant.id);
     let key = if tenant.unsigned { "none (unsigned)".into() } else { key.display().to_string() };
-    let confirm = format!("{:?}", tenant.confirm).to_lowercase();
+    let confirm = format!("{:?}{}", tenant.confirm, if has_confirmers { ", by confirmers" } else { "" }).to_lowercase();
     let mut rows = vec![("tenant", tenant.id.to_string()), ("confirm", confirm)];
     rows.extend([("key", key), ("max pending", tenant.max_pending.to_string())]);
     rows.extend(clouds.iter().map(|(cloud, state)| (cloud.as_str(), state.clone())));

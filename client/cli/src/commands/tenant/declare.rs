@@ -77,12 +77,14 @@ async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result
         }
         return Ok(steps);
     };
+    if command.confirmers && !has_confirmers(cluster, tenant).await? {
+        return Err(Failure::usage(format!(
+            "{id} was created without confirmers, and that never changes; choose another name"
+        )));
+    }
     let is = |name: &str, value: Value| spec.get(name) == Some(&value);
     let is_unsigned = is("unsigned", json!(true));
-    if (command.manual && !is("confirm", json!(Confirm::Manual)))
-        || (command.unsigned && !is_unsigned)
-        || (command.confirmers && !has_confirmers(cluster, tenant).await?)
-    {
+    if (command.manual && !is("confirm", json!(Confirm::Manual))) || (command.unsigned && !is_unsigned) {
         let get = command_for("tercet get", TENANT, &id.name);
         let why = format!("{id} exists with other settings; see `{get}`, or choose another name");
         return Err(Failure::usage(why));

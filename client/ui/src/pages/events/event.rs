@@ -182,7 +182,7 @@ fn decisions(view: &View, answer: &EventAnswer, reads: &Reads<EventAnswer>) -> O
     Some(table("Decisions", &["Cloud", "Decision", "Confirmer", "When", "Reason"], rows))
 }
 
-pub fn confirmers_of(accounts: Option<&BTreeSet<AccountId>>) -> String {
+fn confirmers_of(accounts: Option<&BTreeSet<AccountId>>) -> String {
     let names = Vec::from_iter(accounts.into_iter().flatten().map(AccountId::as_str));
     if names.is_empty() { "no confirmer".into() } else { names.join(" or ") }
 }

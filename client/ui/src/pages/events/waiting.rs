@@ -1,7 +1,6 @@
 //! The events of a manual tenant that wait for one cloud's vote, and the action that decides one. The `Reviewer` checks each content
 //! against its hash and the tenant's signature, and a plan decides the content that it has shown.
 
-use super::event::confirmers_of;
 use super::{href, listing_cloud};
 use crate::prelude::*;
 use std::sync::Arc;
@@ -11,6 +10,8 @@ use tercet::client::Patience;
 use tercet::confirmers::{Choice, EventAnswer, Reviewer, Verdict, WaitingEvent, WaitingPage};
 use tercet::events::Wait;
 use tercet::objects::{Author, parse_spec};
+use tercet::standing::{AUDITED, Standing};
+use tercet::terminal::visible;
 use tercet_api::events::{is_final, level_name};
 use tercet_api::objects::Objects;
 use tercet_core::accounts::{Account, Right};
@@ -22,11 +23,8 @@ use tercet_core::time::WallMillis;
 
 /// How often the list reads who may decide. A plan reads it again.
 const RIGHTS_EVERY: Duration = Duration::from_secs(10);
-/// How long the clouds may take to say what a vote has caused, and the last one after the other two.
+/// How long the clouds may take to say what a vote has caused.
 const LOOK: Duration = Duration::from_secs(2);
-const GRACE: Duration = Duration::from_millis(500);
-/// How long the clouds may take to audit the deciding vote.
-const AUDITED: Duration = Duration::from_secs(5);
 
 /// Where the user may decide a tenant's events.
 #[derive(Clone, Default, PartialEq)]
@@ -192,44 +190,30 @@ fn content(event: &WaitingEvent) -> Markup {
     html! {
         (facts(rows.map(|(label, value)| (label.render(), value)).chain(attributes)))
         h3 { (label) }
-        @if !payload.is_empty() { pre.whole dir="ltr" { (escape_lines(&payload)) } }
+        @if !payload.is_empty() { pre.whole dir="ltr" { (visible(&escape_lines(&payload))) } }
     }
 }
 
 /// The level that a quorum reports after a vote, and the clouds whose votes a PENDING event lacks.
 async fn outcome(client: &Client, tenant: &TenantId, choice: &Choice) -> String {
-    let (key, client) = (&choice.event, client.with_patience(Patience::once(LOOK)));
-    let read = |cloud: OneCloud| async move { cloud.event_with_confirmation(tenant, key).await };
-    let answers = Vec::from_iter(client.each_cloud_within(GRACE, read).await.into_iter().flatten());
-    let vote_of = |cloud: &CloudId| {
-        let own = answers.iter().find(|answer| answer.cloud() == cloud)?.as_ref();
-        let votes = &own.believe("it is about this cloud's own vote, and a level still needs a quorum").event.votes;
-        votes.iter().find(|vote| vote.cloud == *cloud).map(|vote| vote.verdict)
-    };
-    let voters = |verdict| client.clouds().iter().map(|it| &it.name).filter(move |cloud| vote_of(cloud) == verdict);
-    let silent = Vec::from_iter(voters(None));
-    if silent.is_empty() || client.is_quorum(voters(Some(choice.verdict.into()))) {
+    let (key, standing) = (&choice.event, Standing::read(client, tenant, &choice.event).await);
+    if standing.is_decided() {
         drop(client.wait_for_quorum(tenant, key, None, (Wait::Final, AUDITED)).await);
     }
-    let part = |EventAnswer { event, confirmation, .. }: &EventAnswer| {
+    let read = |cloud: OneCloud| async move { cloud.event_with_confirmation(tenant, key).await };
+    let part = |EventAnswer { event, .. }: &EventAnswer| {
         let level = if is_final(event.level) { Level::Final } else { event.level };
         let is_other = level == Level::Final && event.content_hash.is_some_and(|it| it != choice.content_hash);
-        Some((level, is_other, confirmation.as_ref().and_then(|it| it.confirmers.clone())))
+        Some((level, is_other))
     };
     let patient = client.with_patience(Patience::interactive(LOOK));
     match patient.quorum_by("the level", read, part).await.map(|(agreed, _)| agreed.into_inner()) {
         Err(_) => "No two clouds agree on its level now.".into(),
-        Ok((_, true, _)) => "Another content of it is FINAL.".into(),
-        Ok((Level::Pending, ..)) if silent.is_empty() => {
-            "It is PENDING until the clouds have audited each other.".into()
-        }
-        Ok((Level::Pending, _, confirmers)) => {
-            let who = |cloud: &&CloudId| match &confirmers {
-                Some(confirmers) => format!("{cloud} ({})", confirmers_of(confirmers.get(*cloud))),
-                None => cloud.to_string(),
-            };
-            format!("It is PENDING, and no vote is known from {}.", Vec::from_iter(silent.iter().map(who)).join(" or "))
-        }
-        Ok((level, ..)) => format!("It is {}.", level_name(level)),
+        Ok((_, true)) => "Another content of it is FINAL.".into(),
+        Ok((Level::Pending, _)) => match standing.awaited() {
+            Some(awaited) => format!("It is PENDING, and waits for {awaited}."),
+            None => "It is PENDING until the clouds have audited each other.".into(),
+        },
+        Ok((level, _)) => format!("It is {}.", level_name(level)),
     }
 }

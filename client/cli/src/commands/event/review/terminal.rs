@@ -5,7 +5,7 @@ use crate::exit::Failure;
 use crate::output;
 use futures::StreamExt;
 use tercet::confirmers::{Verdict, WaitingEvent};
-use tercet::terminal::plural;
+use tercet::terminal::{plural, visible};
 
 const QUESTION: &str = "Type c to confirm, r to reject, s to skip or q to quit. A reason may follow c or r: ";
 
@@ -58,17 +58,4 @@ fn draw(event: &WaitingEvent) -> String {
     rows.extend([("content type", event.content_type.clone()), ("content hash", event.content_hash.to_string())]);
     rows.push(("payload", payload));
     output::fields(&Vec::from_iter(rows.into_iter().map(|(name, text)| (name, visible(&text)))))
-}
-
-/// Escapes the characters without a shape, such as a zero-width space, by which two payees could look alike.
-fn visible(text: &str) -> String {
-    // A combining mark is escaped only at the start of a text.
-    let escaped = |c: char| format!(" {c}").escape_debug().skip(1).collect::<String>();
-    text.chars().map(|c| if c.is_ascii() { c.to_string() } else { escaped(c) }).collect()
-}
-
-#[cfg(test)]
-#[test]
-fn characters_without_a_shape_are_shown_and_other_scripts_stay() {
-    assert_eq!(visible("\"b\u{200b}ob\u{e0041}\" Zoë हिंदी"), "\"b\\u{200b}ob\\u{e0041}\" Zoë हिंदी");
 }

@@ -1,15 +1,17 @@
 //! Which clouds have decided an event of a manual tenant, and whose confirmation is missing.
 
-use crate::output;
-use std::collections::BTreeMap;
+use super::confirmers::EventAnswer;
+use crate::connection::agreed::Agreed;
+use crate::connection::client::{Client, Patience};
+use crate::connection::one_cloud::OneCloud;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tercet::client::Patience;
-use tercet::confirmers::EventAnswer;
-use tercet::{Agreed, Client, OneCloud};
+use tercet_core::accounts::AccountId;
 use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
-use tercet_core::quote::Command;
 use tercet_core::transparency::Verdict;
 
+/// How long the clouds may take to audit the deciding vote.
+pub const AUDITED: Duration = Duration::from_secs(5);
 /// How long the clouds may take to answer, and the last one after the other two.
 const LOOK: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(500);
@@ -19,17 +21,14 @@ pub struct Standing<'a> {
     /// Each cloud's vote as that cloud reports it, which may be before the others know of it.
     votes: BTreeMap<CloudId, (Verdict, Option<Hash>)>,
     /// Each cloud's confirmers, or no entry if operators decide. It is `None` unless a quorum calls the tenant manual.
-    confirmers: Option<BTreeMap<CloudId, String>>,
+    confirmers: Option<BTreeMap<CloudId, BTreeSet<AccountId>>>,
 }
 
 impl<'a> Standing<'a> {
     pub async fn read(client: &'a Client, tenant: &TenantId, key: &EventKey) -> Self {
         let read = |cloud: OneCloud| async move { cloud.event_with_confirmation(tenant, key).await };
         let answers = client.with_patience(Patience::once(LOOK)).each_cloud_within(GRACE, read).await;
-        let named = |answer: &EventAnswer| {
-            let confirmers = answer.confirmation.as_ref()?.confirmers.iter().flatten();
-            Some(confirmers.map(|(cloud, accounts)| (cloud.clone(), output::listed(accounts, " or "))).collect())
-        };
+        let named = |answer: &EventAnswer| Some(answer.confirmation.clone()?.confirmers.unwrap_or_default());
         let confirmers = client.agreed_among(answers.iter().flatten().map(|answer| answer.as_ref().map(named)));
         let votes = answers.into_iter().flatten().filter_map(|answer| {
             let cloud = answer.cloud().clone();
@@ -50,22 +49,20 @@ impl<'a> Standing<'a> {
     }
 
     /// Says whose confirmation an undecided event needs. It is `None` if the clouds confirm the event by themselves.
-    pub fn awaited(&self, tenant: &TenantId, key: &EventKey) -> Option<String> {
+    pub fn awaited(&self) -> Option<String> {
         let confirmers = self.confirmers.as_ref().filter(|_| !self.is_decided())?;
-        let who = |cloud: &CloudId| match confirmers.get(cloud).map(String::as_str) {
+        let who = |cloud: &CloudId| match confirmers.get(cloud) {
             None => cloud.to_string(),
-            Some("") => format!("{cloud} (which has no confirmer)"),
-            Some(accounts) => format!("{cloud} ({accounts})"),
+            Some(accounts) if accounts.is_empty() => format!("{cloud} (which has no confirmer)"),
+            Some(accounts) => {
+                format!("{cloud} ({})", Vec::from_iter(accounts.iter().map(AccountId::as_str)).join(" or "))
+            }
         };
-        let clouds = match self.votes.values().any(|(verdict, _)| *verdict == Verdict::Confirm) {
-            true => format!("a confirmation at {}", output::listed(self.silent().map(who), " or ")),
-            false => format!("confirmations at two of {}", output::listed(self.silent().map(who), ", ")),
-        };
-        // Somebody else runs it, with another context.
-        let source = Some(key.source()).filter(|source| !source.is_empty());
-        let confirm = Command::new("tercet event confirm").arg(key.id()).options("--source", source);
-        let confirm = confirm.option("--tenant", tenant).words("--cloud CLOUD");
-        Some(format!("it waits for {clouds}: `{confirm}`"))
+        let silent = Vec::from_iter(self.silent().map(who));
+        Some(match self.votes.values().any(|(verdict, _)| *verdict == Verdict::Confirm) {
+            true => format!("a confirmation at {}", silent.join(" or ")),
+            false => format!("confirmations at two of {}", silent.join(", ")),
+        })
     }
 
     fn silent(&self) -> impl Iterator<Item = &CloudId> {
