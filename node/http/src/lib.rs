@@ -271,18 +271,19 @@ impl Context {
             let latest = view.state.events(view.records, tenant, after, listing::READ_RUN)?;
             let sources: BTreeSet<&str> =
                 latest.iter().filter_map(|(_, event)| Some(event.key.as_ref()?.1.source())).collect();
+            let mut found = Vec::new();
             for other in sources.into_iter().filter_map(|source| EventKey::new(source, key.id()).ok()) {
                 if other != *key && view.state.level(view.records, tenant, &other)?.is_some() {
-                    return Ok(Some(other.source().to_owned()));
+                    found.push(shown(other.source()));
                 }
             }
-            Ok(None)
+            Ok(found)
         });
-        let Ok(Some(source)) = found else { return unknown() };
+        let Some(sources) = found.ok().filter(|sources| !sources.is_empty()) else { return unknown() };
         let detail = format!(
             "event {} has the source {}, which the request must name: add --source, or ?source= over HTTP",
             shown(key.id()),
-            shown(&source)
+            sources.join(" or ")
         );
         Problem::new(Code::UnknownEvent, detail)
     }

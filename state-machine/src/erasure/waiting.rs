@@ -68,7 +68,8 @@ pub enum Obstacle {
     #[error("it is a confirmer's decision, which is erased only with its event")]
     OfEvent,
     #[error(
-        "only confirmers reject events of its tenant; have those of two clouds confirm it, or those of all three decide"
+        "it is not FINAL, so the confirmers of all three clouds must decide it; `tercet event get` shows who has not, \
+         and they can use `tercet event reject`"
     )]
     Undecided,
 }

@@ -389,7 +389,7 @@ fn decide(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Has
     };
     if tx.ledger.has_confirmers(&tenant.id) && !mutant!(OperatorDecidesForConfirmers) {
         let what = format!("only a confirmer's signed decision confirms or rejects an event of tenant {}", tenant.id);
-        return refuse(Code::Forbidden, format!("{what}; `tercet get confirmers` names them"));
+        return refuse(Code::Forbidden, format!("{what}; `tercet event get` names the confirmers"));
     }
     if tenant.confirm != Confirm::Manual || tenant.is_written_by_clouds() {
         return Err(Rejection::NotManual(tenant.id.clone()).into());
