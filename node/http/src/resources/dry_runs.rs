@@ -59,6 +59,7 @@ pub async fn dry_run(
         judge(&shared, &caller, from_json(&bytes)?)
     };
     let (answer, unlearnt) = spawn_blocking(work).await.map_err(failed)??;
+    super::rules::expect_switched(unlearnt)?;
     if let Some(rules) = unlearnt
         && !context.api.federation.all_nodes_know(rules).await
     {

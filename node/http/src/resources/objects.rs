@@ -230,6 +230,8 @@ pub async fn submit_with(
     let _slot = submitted.admit(context).await?;
     let items = submitted.items;
     for item in &items {
+        let unlearnt = context.api.replica.read(|view| view.state.unlearnt_rules(view.records, &item.content))?;
+        super::rules::expect_switched(unlearnt)?;
         if !context.api.federation.knows_rules_of(&item.content).await? {
             let detail = format!(
                 "cloud {} has no leader, or a node that is too old for this change or has just stopped; retry, or finish the upgrade",

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use std::sync::Arc;
-use tercet_api::rules::Rules;
+use tercet_api::rules::{Rules, switch_command};
 use tercet_api::schemas;
 use tercet_core::register::switch::Switch;
 use tercet_core::rejection::Code;
@@ -21,6 +21,12 @@ use tercetd_federation::federation::switch;
 const MAX_BODY_BYTES: usize = 4 << 10;
 /// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "finish an upgrade";
+
+/// Refuses a change whose rules this cloud has not adopted, if only the switch starts them.
+pub fn expect_switched(unlearnt: Option<u32>) -> Result<(), Problem> {
+    let Some(rules) = unlearnt.filter(|rules| *rules > LAST_AUTOMATIC) else { return Ok(()) };
+    Err(Problem::invalid(format!("this change needs rules {rules}; start them with `{}`", switch_command(None))))
+}
 
 pub fn routes() -> Routes {
     routes![get(Account, LocalState): [Forbidden], put(Account): [BadSignature, ChangeConflict, Forbidden]]
