@@ -18,7 +18,8 @@ macro_rules! workloads {
 }
 
 workloads!(
-    events, leases, objects, values, statuses, audit, billing, placements, queues, traffic, rollouts, erasure, rotation
+    events, leases, objects, values, statuses, audit, billing, placements, queues, traffic, rollouts, erasure,
+    rotation, confirmers
 );
 
 /// What an operator does at a cloud that knows the tenants.

@@ -2,6 +2,7 @@
 //! They are one program, so that what they share is compiled and linked once.
 
 mod commands;
+mod confirmers;
 mod deletions;
 mod model;
 mod overload;

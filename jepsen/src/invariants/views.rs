@@ -91,12 +91,11 @@ impl CloudView {
         Ok(view)
     }
 
-    /// The same of every event that the cloud lists, of all tenants but the one whose events are erased.
+    /// The same of every event that the cloud lists, of all tenants but those whose events are erased.
     pub fn read_all(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<Self, Broken> {
         let mut view = Self::without_events(state, records, before)?;
-        for tenant in
-            state.tenants().into_iter().filter(|tenant| tenant.id.as_str() != crate::workload::erasure::TENANT)
-        {
+        let erasing = [crate::workload::erasure::TENANT, crate::workload::confirmers::TENANT];
+        for tenant in state.tenants().into_iter().filter(|tenant| !erasing.contains(&tenant.id.as_str())) {
             for (_, record) in state.events(records, &tenant.id, 0, usize::MAX)? {
                 let event = EventView::of(state, &tenant.id, &record);
                 view.events.extend(record.key.map(|key| (key, event)));

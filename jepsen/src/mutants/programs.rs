@@ -115,7 +115,10 @@ impl Programs {
     /// `jepsen sim`, with the campaign that can reach this bug. Without a bug, both campaigns must pass.
     pub(super) async fn sim(&self, mutant: Option<Mutant>, effort: &Effort) -> Result<(Work, Option<String>)> {
         if mutant.is_none_or(|mutant| !OF_PEERS.contains(&mutant.name())) {
-            let usual = self.campaign(mutant, effort, effort.seeds, &[]).await?;
+            // The first seeds with confirmers have no liar.
+            let needs_liar = mutant.is_some_and(|mutant| mutant.name() == "AnyKeySignsDecisions");
+            let liar: &[&str] = if needs_liar { &["--liar", "two-contents"] } else { &[] };
+            let usual = self.campaign(mutant, effort, effort.seeds, liar).await?;
             if mutant.is_some() || usual.1.is_some() {
                 return Ok(usual);
             }

@@ -191,7 +191,7 @@ async fn storm(nemesis: &Nemesis, world: &Arc<World>, workloads: &[Arc<dyn Workl
     let liar = nemesis.swarm.liar.as_ref().map(|(cloud, lie)| (Liar::new(nemesis, cloud, "t"), *lie));
     let lying = async {
         if let Some((liar, lie)) = &liar {
-            liar.run(*lie, until).await;
+            futures::future::join(liar.vote_without_confirmer(until), liar.run(*lie, until)).await;
         }
     };
     let replacing = async {

@@ -4,6 +4,7 @@
 mod accuse;
 mod branch;
 mod clients;
+mod confirmers;
 mod equivocate;
 mod foreign;
 mod forge;

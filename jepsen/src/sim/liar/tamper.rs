@@ -131,7 +131,8 @@ pub struct Tamperer {
 
 impl Tamper for Tamperer {
     fn sends(&mut self, lane: &Lane, frame: Bytes) -> Vec<(Duration, Bytes)> {
-        let Some(message) = Message::decode(lane, &frame) else { return vec![(Duration::ZERO, frame)] };
+        let Some(mut message) = Message::decode(lane, &frame) else { return vec![(Duration::ZERO, frame)] };
+        super::confirmers::forge(&self.hands, &mut message);
         let sent = self.lying.sends(&mut self.hands, lane, message);
         sent.into_iter().map(|(later, message)| (later, message.encode())).collect()
     }
