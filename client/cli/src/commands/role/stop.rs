@@ -36,8 +36,10 @@ pub async fn interrupted() {
 /// Returns a flag that turns true when this program is asked to stop. It then prints `what`.
 pub fn stopping(what: &'static str) -> watch::Receiver<bool> {
     let (stop, stopping) = watch::channel(false);
+    // Listen before the caller says that it runs.
+    let stopped = first_of(STOPS);
     tokio::spawn(async move {
-        stopped().await;
+        stopped.await;
         tercet::tell!("stopping: {what}");
         stop.send_replace(true);
     });
