@@ -40,7 +40,7 @@ pub struct Create {
     /// Each cloud votes on an event only when an operator confirms it. One account can do that at all clouds, also for its own events
     #[arg(long)]
     pub manual: bool,
-    /// Like --manual, but only named accounts confirm, each at one cloud. Add them with `tercet account create --confirms`. This never changes
+    /// Like --manual, but only named accounts confirm, each at one cloud. `tercet account create` adds one with --confirms. This never changes
     #[arg(long, conflicts_with = "unsigned")]
     pub confirmers: bool,
     /// Accept events without signatures: any one cloud can then take or block this tenant's ids
@@ -121,7 +121,7 @@ pub fn show(
     told: &Told,
 ) -> Result<(), Failure> {
     if has_confirmers {
-        let add = Command::new("tercet account create NAME --confirms").arg(format!("{}/CLOUD", tenant.id));
+        let add = Command::new("tercet account create NAME").option("--confirms", format!("{}/CLOUD", tenant.id));
         globals.tell(&format!(
             "only confirmers decide its events; add one for each cloud with `{add} --context-out FILE`"
         ));
