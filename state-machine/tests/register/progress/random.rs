@@ -2,7 +2,6 @@
 
 use super::*;
 use fastrand::Rng;
-use std::collections::BTreeSet;
 
 struct Attack {
     register: Register,
@@ -16,7 +15,8 @@ struct Attack {
     blocks: BTreeMap<Place, Link>,
     numbers: BTreeMap<tercet_core::ids::Tag, u64>,
     read: [u64; 2],
-    sealed: BTreeSet<(u64, Place)>,
+    /// By height: each sealed block, and the number of the block that sealed it, which may be a descendant.
+    sealed: BTreeMap<u64, (Place, u64)>,
 }
 
 impl Attack {
@@ -88,19 +88,23 @@ impl Attack {
         liar.show(register, if is_one_sided { pair[1 - target] } else { to });
     }
 
-    /// Neither cloud stops, is convicted, or executes past a block that either has sealed without including it.
+    /// Neither cloud stops or is convicted, and both seal the same blocks. A cloud may still be on the losing branch of
+    /// a fork, but only below the block that sealed the other branch.
     fn check_safety(&mut self) {
         for at in &self.pair {
             let (cloud, state) = &self.register.clouds.clouds[*at];
             assert_eq!(state.register().stopped(), None);
             assert!(self.pair.iter().all(|correct| !state.is_flagged(&id(correct))));
-            let (mut place, mut chain) = (state.register().head().place, BTreeSet::new());
+            let (mut place, mut chain) = (state.register().head().place, BTreeMap::new());
             let head = place.number;
             while let Some(block) = register::link_at(&cloud.records, &place).unwrap() {
-                chain.insert((block.height, std::mem::replace(&mut place, block.parent)));
+                chain.insert(block.height, std::mem::replace(&mut place, block.parent));
             }
-            self.sealed.extend(chain.iter().filter(|(height, _)| *height <= state.register().sealed()));
-            assert!(self.sealed.iter().all(|sealed| sealed.1.number > head || chain.contains(sealed)));
+            let sealed = state.register().sealed();
+            for (height, place) in chain.range(..=sealed) {
+                assert_eq!(self.sealed.entry(*height).or_insert((*place, chain[&sealed].number)).0, *place);
+            }
+            assert!(self.sealed.iter().all(|(height, (place, by))| *by > head || chain.get(height) == Some(place)));
         }
     }
 
@@ -153,6 +157,15 @@ proptest! {
     fn two_correct_clouds_execute_every_change_in_time_and_keep_what_is_sealed(seed: u64, rules in 10..=register::RULES) {
         prop_assert!(Attack::new(seed, rules).run(6, register::RULES));
     }
+}
+
+#[test]
+fn a_cloud_that_is_ahead_on_a_fork_joins_the_branch_that_the_other_has_sealed() {
+    let mut attack = Attack::new(17_857_141_960_773_857_617, 11);
+    assert!(attack.run(6, register::RULES));
+    let heads = Vec::from_iter(attack.pair.iter().map(|at| attack.register.at(at).register().head().place.number));
+    assert!(attack.sealed.values().any(|(place, by)| place.number < *by), "no descendant sealed a block");
+    assert!(attack.sealed.values().all(|(_, by)| heads.iter().all(|head| head >= by)));
 }
 
 #[test]
