@@ -84,7 +84,7 @@ pub fn show(globals: &Globals, asked: &KeyArgs, view: Unverified<EventView>) -> 
 }
 
 fn has_several_contents(view: &EventView) -> bool {
-    view.marks.conflict || view.votes.iter().any(|vote| !other_content(view, vote.content_hash).is_empty())
+    view.marks.conflict || view.votes.iter().any(|vote| is_other_content(view, vote.content_hash))
 }
 
 fn draw(view: &EventView) -> String {
@@ -132,7 +132,9 @@ fn decisions(view: &EventView) -> Option<String> {
         let said = match (confirmation.decisions.iter().map(|signed| &signed.decision).find(backs), vote) {
             (Some(decision), _) => {
                 let mut row = decision_row(decision);
-                row[1] += other_content(view, Some(decision.content_hash));
+                if is_other_content(view, Some(decision.content_hash)) {
+                    row[1] += " (another content)";
+                }
                 return row;
             }
             (None, Some(_)) => [paint(Colour::Red, "voted without a known decision"), String::new()],
@@ -143,8 +145,8 @@ fn decisions(view: &EventView) -> Option<String> {
     Some(format!("\n\n{}", output::table(DECISION_COLUMNS, rows)))
 }
 
-fn other_content(view: &EventView, voted: Option<Hash>) -> &'static str {
-    if voted.zip(view.content_hash).is_some_and(|(voted, shown)| voted != shown) { " (another content)" } else { "" }
+fn is_other_content(view: &EventView, voted: Option<Hash>) -> bool {
+    voted.zip(view.content_hash).is_some_and(|(voted, shown)| voted != shown)
 }
 
 pub const DECISION_COLUMNS: &[&str] = &["cloud", "decision", "confirmer", "at", "reason"];
