@@ -27,7 +27,6 @@ pub struct Confirmation {
 
 /// An event, and who decides it.
 #[derive(Debug, Clone, Serialize)]
-#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct EventAnswer {
     #[serde(flatten)]

@@ -266,7 +266,7 @@ pub struct EventSearch {
     get, path = "/v1/tenants/{tenant}/events/{id}", tag = "events",
     params(("tenant" = Name, Path), ("id" = EventId, Path), EventSearch),
     responses(
-        (status = 200, content((EventAnswer = "application/json"), (CloudEvent = "application/cloudevents+json"),
+        (status = 200, content((Event = "application/json"), (CloudEvent = "application/cloudevents+json"),
                                (Vec<CloudEvent> = "application/cloudevents-batch+json"))),
     ),
 )]

@@ -9,9 +9,11 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use tercet_api::Problem;
+use tercet_api::confirmers::Confirmation;
 use tercet_api::schemas::texts;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
-use utoipa::{Modify, OpenApi};
+use utoipa::openapi::{Ref, RefOr, Schema};
+use utoipa::{Modify, OpenApi, PartialSchema};
 
 /// The serialized OpenAPI document. It is built once, since it never changes while a node runs.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
@@ -35,7 +37,7 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
                        Errors are application/problem+json with a stable `code`.",
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
     ),
-    components(schemas(Problem)),
+    components(schemas(Problem, Confirmation)),
     modifiers(&Common),
 )]
 struct Frame;
@@ -55,7 +57,23 @@ impl Modify for Common {
 }
 
 pub fn document() -> utoipa::openapi::OpenApi {
-    Frame::openapi().merge_from(all_routes().document)
+    let mut document = Frame::openapi().merge_from(all_routes().document);
+    // A released Rust type cannot gain a field, and its schema cannot be renamed, because generated clients name a class after it.
+    let added = [
+        ("Event", "confirmation", Ref::from_schema_name("Confirmation").into()),
+        ("Messages", "alone", bool::schema()),
+        ("Settled", "alone", bool::schema()),
+        ("Moved", "alone", bool::schema()),
+        ("Moved", "upto", String::schema()),
+        ("Moved", "missing", Vec::<String>::schema()),
+    ];
+    for (name, field, schema) in added {
+        match document.components.as_mut().and_then(|components| components.schemas.get_mut(name)) {
+            Some(RefOr::T(Schema::Object(object))) => object.properties.insert(field.into(), schema),
+            _ => unreachable!("a route answers with the object {name}"),
+        };
+    }
+    document
 }
 
 pub fn routes() -> Routes {
