@@ -4,6 +4,7 @@
 mod counted;
 mod dead;
 mod publish;
+mod purge;
 mod receive;
 mod verify;
 
@@ -11,7 +12,8 @@ pub use dead::DeadReason;
 #[doc(hidden)]
 pub use dead::{ShownMessage, ShownMessages};
 pub use publish::{Accepted, Outgoing, Publishing};
-pub use receive::Received;
+pub use purge::Purged;
+pub use receive::{Received, Receiving};
 pub use tercet_api::queues::{Guarantee, Message, NewMessage, QueueStats, Stage};
 pub use tercet_core::queues::{MAX_BATCH, QueueName};
 
@@ -30,24 +32,21 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet_api::queues::{Messages, Moved, Purge, Queues, Redrive, Settle, Settled};
+use tercet_api::queues::{ANY_RECEIPT, Messages, NEVER_ALONE, OPTIONS_HEADER, Queues, Settle, Settled};
 use tercet_api::unverified::Unverified;
 use tercet_core::cloudevents::is_json;
 use tercet_core::ids::CloudId;
-use tercet_core::queues::MAX_HELD;
 
 const BATCHES: Limits = Limits { items: MAX_BATCH, bytes: usize::MAX, wait: Duration::MAX };
 /// How long the clouds have for their first answer about a queue. Each waits up to 2 s for the counts of a home that is down.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most requests of one redrive or purge.
-const MAX_MOVES: u64 = 2 * MAX_HELD / MAX_BATCH as u64;
 
 type Batched<Item, Done> = Arc<Batcher<Item, Result<Done, Error>>>;
 
 /// A handle to one queue. It is cheap to clone. Concurrent publishes, receives and acknowledgements of its clones are
 /// batched.
 #[derive(Debug, Clone)]
-pub struct Queue(Arc<Opened>, Arc<Checks>);
+pub struct Queue(Arc<Opened>, Arc<Checks>, Arc<Mode>);
 
 #[derive(Debug)]
 struct Opened {
@@ -62,9 +61,24 @@ struct Opened {
     signer: Result<Signer, Error>,
     /// While it is recent, each signed message is published alone.
     salt_refusal: SaltRefusal,
+}
+
+/// What a handle waits for. Only calls that agree on that share a batch.
+#[derive(Debug)]
+struct Mode {
+    /// Whether a change always or never waits for a second cloud. Otherwise it does if one is reachable.
+    copied: Option<bool>,
     publishing: Batched<Outgoing, Accepted>,
     receiving: Batched<usize, Vec<Message>>,
     acknowledging: Batched<String, ()>,
+}
+
+impl Mode {
+    fn new(copied: Option<bool>) -> Arc<Self> {
+        let (publishing, receiving, acknowledging) =
+            (Batcher::new(BATCHES), Batcher::new(BATCHES), Batcher::new(BATCHES));
+        Arc::new(Self { copied, publishing, receiving, acknowledging })
+    }
 }
 
 /// How a handle guards against a cloud that lies.
@@ -131,11 +145,8 @@ impl Client {
             fencing: fencing.into(),
             signer,
             salt_refusal: SaltRefusal::default(),
-            publishing: Batcher::new(BATCHES),
-            receiving: Batcher::new(BATCHES),
-            acknowledging: Batcher::new(BATCHES),
         };
-        Ok(Queue(Arc::new(opened), Arc::default()))
+        Ok(Queue(Arc::new(opened), Arc::default(), Mode::new(None)))
     }
 
     /// A queue's guarantee, its lease, whether it has targets, and its fencing token, from a quorum.
@@ -200,13 +211,26 @@ impl Queue {
     /// This handle, with each global-quorum message verified by its certificate. That costs one request per message.
     #[must_use]
     pub fn with_certificates(self) -> Self {
-        Self(self.0, Arc::new(Checks { needs_certificates: true, ..Checks::default() }))
+        Self(self.0, Arc::new(Checks { needs_certificates: true, ..Checks::default() }), self.2)
     }
 
     /// This handle as the successor of `earlier`: it verifies messages in the same way, and avoids the same cloud.
     #[must_use]
     pub fn succeeding(self, earlier: &Self) -> Self {
-        Self(self.0, earlier.1.clone())
+        Self(self.0, earlier.1.clone(), self.2)
+    }
+
+    /// This handle, with every call failing unless a second cloud has stored its change. Until an upgrade to rules 11 is finished,
+    /// that holds only for publishing.
+    #[must_use]
+    pub fn never_alone(self) -> Self {
+        Self(self.0, self.1, Mode::new(Some(true)))
+    }
+
+    /// This handle, with a message accepted once its home has it. If that cloud fails next, the message waits for its return.
+    #[must_use]
+    pub fn without_waiting(self) -> Self {
+        Self(self.0, self.1, Mode::new(Some(false)))
     }
 
     /// The clouds that settle this handle's deliveries, starting with the one that it receives from.
@@ -229,12 +253,18 @@ impl Queue {
                 .await?;
             Ok(receipts.iter().map(|receipt| taken(refused.get(receipt))).collect())
         };
-        self.0.acknowledging.call(message.receipt.clone(), send).await
+        self.2.acknowledging.call(message.receipt.clone(), send).await
     }
 
     /// Acknowledges up to 1,024 messages at once. Returns the receipts that were refused, each with the reason.
     pub async fn acknowledge_all(&self, messages: &[Message]) -> Result<BTreeMap<String, Problem>, Error> {
         self.settle("messages:acknowledge", receipts(messages)).await
+    }
+
+    /// Like `acknowledge_all`, but a receipt also counts after its lease has ended, even if another consumer holds the message.
+    pub async fn delete_all(&self, messages: &[Message]) -> Result<BTreeMap<String, Problem>, Error> {
+        let asked = receipts(messages);
+        self.settle_by(with_option(self.post("messages:acknowledge", &asked), ANY_RECEIPT, true), asked).await
     }
 
     /// Returns a message to the queue. It is delivered again after `delay`, or becomes a dead letter.
@@ -273,47 +303,29 @@ impl Queue {
         believed(self.discard(dead).await)
     }
 
-    /// Requeues the dead letters with these ids, or all of them. Returns how many were requeued.
-    pub async fn requeue(&self, ids: Option<Vec<String>>) -> Reply<u64> {
-        self.move_checked(true, ids.is_none(), &self.post("messages:redrive", &Redrive { ids })).await
-    }
-
-    /// Purges all dead letters if `dead` is set, and otherwise all other messages. Returns how many were purged.
-    pub async fn discard(&self, dead: bool) -> Reply<u64> {
-        self.move_checked(dead, true, &self.post("messages:purge", &Purge { dead })).await
-    }
-
-    /// Sends a redrive or purge of dead letters or of other messages. The first cloud could drop it, so a second one that still counts
-    /// such messages gets it too. Returns the higher count.
-    async fn move_checked(&self, dead: bool, goes_on: bool, call: &Call) -> Reply<u64> {
-        let is_meant = |stage: &Stage| Stage::HELD.contains(stage) && (*stage == Stage::Dead) == dead;
-        let has_some = |stats: QueueStats| stats.messages.iter().any(|(stage, count)| *count > 0 && is_meant(stage));
-        let cloud = if dead { self.consuming() } else { self.settling() };
-        let (first, mut count) = cloud.or_another(|cloud| move_all(cloud, goes_on, call)).await?;
-        if let Some(second) = self.second_cloud(count.cloud())
-            && let Ok(stats) = second.queue_stats(self.name()).await
-            && stats
-                .map(has_some)
-                .believe("it only decides whether this cloud is asked, which could drop the request anyway")
-            && let Ok((second, other)) = move_all(second, goes_on, call).await
-            && second > first
-        {
-            count = other;
-        }
-        Ok(count)
-    }
-
     fn post(&self, end: &str, body: &impl Serialize) -> Call {
-        call(Method::POST, self.name(), &[end]).json(body).avoiding_cut_off()
+        self.post_with(end, body, Call::avoiding_cut_off)
     }
 
-    async fn settle(&self, end: &str, mut asked: Settle) -> Result<BTreeMap<String, Problem>, Error> {
+    fn post_with(&self, end: &str, body: &impl Serialize, if_cut_off: fn(Call) -> Call) -> Call {
+        with_option(
+            if_cut_off(call(Method::POST, self.name(), &[end]).json(body)),
+            NEVER_ALONE,
+            self.2.copied == Some(true),
+        )
+    }
+
+    async fn settle(&self, end: &str, asked: Settle) -> Result<BTreeMap<String, Problem>, Error> {
+        self.settle_by(self.post(end, &asked), asked).await
+    }
+
+    async fn settle_by(&self, call: Call, mut asked: Settle) -> Result<BTreeMap<String, Problem>, Error> {
         let is_single = asked.receipts.len() == 1;
         let parse = move |answer: Answer| match answer.json::<Settled>()?.refused {
             refused if is_single && !refused.is_empty() => Err(Error::protocol(answer.node, "it hides a refusal")),
             refused => Ok(refused),
         };
-        let refused = match self.settling().parsed(&self.post(end, &asked), parse).await {
+        let refused = match self.settling().parsed(&call, parse).await {
             Ok(refused) => refused,
             Err(error) => match error.certain() {
                 Some(Error::Refused(problem)) if problem.code == "stale_receipt" => {
@@ -333,24 +345,9 @@ impl Queue {
     }
 }
 
-/// Sends a redrive or purge, repeatedly if asked, and returns the number of messages moved, for comparing and for showing. It stops at
-/// the smallest total that the cloud reported, so it ends even if new messages keep arriving.
-async fn move_all(mut cloud: OneCloud, goes_on: bool, call: &Call) -> Result<(u64, Unverified<u64>), ReplyError> {
-    let (mut moved, mut all) = (0_u64, u64::MAX);
-    for _ in 0..MAX_MOVES {
-        let answer = cloud.json::<Moved>(call).await?;
-        cloud = cloud.only(answer.cloud());
-        let Moved { count, left } = answer.believe("it only causes a bounded number of requests to the same cloud");
-        moved = moved.saturating_add(count);
-        all = all.min(moved.saturating_add(left));
-        if !goes_on || moved >= all {
-            return Ok((moved, Unverified::new(cloud.first(), moved)));
-        }
-        if count == 0 || left > MAX_HELD {
-            break;
-        }
-    }
-    Err(Unverified::new(cloud.first(), Error::protocol(cloud.first(), "it does not finish moving the messages")).into())
+fn with_option(mut call: Call, option: &str, is_set: bool) -> Call {
+    call.headers.extend(is_set.then(|| (OPTIONS_HEADER, option.into())));
+    call
 }
 
 /// One cloud's refusal of an item of a batch, with the name of that cloud.

@@ -250,6 +250,8 @@ planted! {
     RemovedConfirmerDecides, Simulation, "state-machine/src/confirmers/mod.rs", "a confirmer still decides after its removal";
     AnyKeySignsDecisions, Simulation, "node/federation/src/federation/verify.rs", "another cloud's decision is stored whoever signed it";
     ErasedUsageLost, Core, "state-machine/src/erasure/apply.rs", "a cloud that counts after an erasure misses that usage";
+    QueueFormerHomeConfirmed, Core, "state-machine/src/queues/fence.rs", "a cloud confirms the changes of a home that was replaced";
+    QueueLeasesNotCopied, Core, "state-machine/src/queues/stamps.rs", "a new home delivers the messages that are in flight";
     QueueForgetsUnread, Core, "state-machine/src/queues/forget.rs", "a queue forgets an id before the other clouds have read of its end";
     ScrubSkipsLog, Simulation, "node/raft/src/scrub.rs", "a node counts as clean while its Raft log has the payload";
     // ---- Bugs planted for mutation testing in backups ----

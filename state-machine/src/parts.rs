@@ -346,6 +346,7 @@ kinds! {
         values::ValueSpec;
         services::VolumeSpec;
         confirmers::ConfirmersSpec;
+        queues::QueuePolicySpec;
     }
 }
 

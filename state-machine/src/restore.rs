@@ -41,6 +41,7 @@ impl State {
         self.replies.clear();
         leases::drop_votes(records, self.now())?;
         self.domains.queues.drop_undecided(records);
+        self.domains.queues.drop_fence(records);
         reply(epochs::restore(&mut Tx::new(&mut self.ledger, records), note, updates, opening))
     }
 }

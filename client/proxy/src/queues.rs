@@ -8,7 +8,7 @@ use crate::lock;
 use crate::request::{Body, MAX_WAIT, Nothing, Params, Search};
 use axum::Router;
 use axum::extract::{MatchedPath, State};
-use axum::http::Method;
+use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 use axum::routing::post;
 use serde::{Deserialize, Serialize};
@@ -20,9 +20,9 @@ use tercet::Unverified;
 use tercet::client::Route;
 use tercet::http::Call;
 use tercet::queues::{
-    Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName, ShownMessage, ShownMessages,
+    Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName, Receiving, ShownMessage, ShownMessages,
 };
-use tercet_api::queues::{Messages, Receive, Redrive, Settle};
+use tercet_api::queues::{Extended, Messages, Receive, Redrive, Settle};
 use tercet_core::canonical;
 use tercet_core::rejection::Code;
 use tokio::time::Instant;
@@ -62,11 +62,23 @@ impl Cluster {
         wait: Duration,
         lease: Duration,
     ) -> Result<tercet::queues::Received, Failure> {
+        self.receive_with(queue, max, wait, lease, &Receiving::default()).await
+    }
+
+    /// Like `receive`, with options.
+    pub async fn receive_with(
+        &self,
+        queue: &Queue,
+        max: usize,
+        wait: Duration,
+        lease: Duration,
+        how: &Receiving,
+    ) -> Result<tercet::queues::Received, Failure> {
         self.drain.admit()?;
         let mut left = wait.min(MAX_WAIT);
         loop {
             let begun = Instant::now();
-            let received = queue.fetch(max, left.min(POLL_PART), lease).await?;
+            let received = queue.fetch_with(max, left.min(POLL_PART), lease, how).await?;
             for message in &received.messages {
                 self.drain.track(&delivery_key(queue.name(), &message.receipt), lease);
             }
@@ -113,8 +125,7 @@ fn proof(queue: &Queue) -> Proof {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PublishSearch {
-    #[serde(default)]
-    copied: bool,
+    copied: Option<bool>,
 }
 
 async fn publish(
@@ -129,7 +140,9 @@ async fn publish(
     for text in batch.unwrap_or_else(|| vec![&body.0]) {
         invalid.push(parse(&queue, text).map(|message| valid.push(message)).err());
     }
-    let results = queue.publish_each(&valid, Publishing { copied, ..Publishing::default() }).await?;
+    let queue = if copied == Some(false) { queue.without_waiting() } else { queue };
+    let results =
+        queue.publish_each(&valid, Publishing { copied: copied == Some(true), ..Publishing::default() }).await?;
     let cloud = results.iter().flatten().next().map(|accepted| accepted.cloud().clone());
     let plain = |it: Unverified<_>| it.believe("the response names the cloud, and the library has verified any quorum");
     let results = results.into_iter().map(|result| Ok(result.map(plain)?));
@@ -162,17 +175,20 @@ async fn receive(
     State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,
     _: Search<Nothing>,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
+    let mut how = Receiving::default();
+    how.attempt = headers.get("idempotency-key").map(|key| String::from_utf8_lossy(key.as_bytes()).into());
     let Receive { max, lease_ms, wait_ms } = body.parse()?;
     let queue = cluster.queue(&name).await?;
     let (wait, lease) =
         (Duration::from_millis(wait_ms.unwrap_or(0)), lease_ms.map_or(queue.lease(), Duration::from_millis));
-    let tercet::queues::Received { messages, cloud, withheld, .. } =
-        cluster.receive(&queue, max.unwrap_or(1), wait, lease).await?;
+    let tercet::queues::Received { messages, cloud, withheld, alone, .. } =
+        cluster.receive_with(&queue, max.unwrap_or(1), wait, lease, &how).await?;
     let id = |message: Unverified<Message>| message.believe("it only labels an error that names the cloud").id;
     let withheld = withheld.into_iter().map(|(message, why)| (id(message), why.into())).collect();
-    Ok(answered(Unverified::new(&cloud, proof(&queue).json(Received { messages, withheld }))))
+    Ok(answered(Unverified::new(&cloud, proof(&queue).json(Extended::new(Received { messages, withheld }, alone)))))
 }
 
 async fn settle(
@@ -206,7 +222,8 @@ async fn redrive(
     body: Body,
 ) -> Result<Response, Failure> {
     let Redrive { ids } = body.parse()?;
-    Ok(moved(cluster.queue(&name).await?.requeue(ids).await?))
+    let count = cluster.queue(&name).await?.requeue(ids).await?;
+    Ok(answered(count.map(|count| Proof::No.json(json!({ "count": count })))))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -229,11 +246,7 @@ async fn purge(
             "this permanently discards {what} of queue {name}; add \"confirm\": true"
         )));
     }
-    Ok(moved(cluster.queue(&name).await?.discard(dead).await?))
-}
-
-fn moved(count: Unverified<u64>) -> Response {
-    answered(count.map(|count| Proof::No.json(json!({ "count": count }))))
+    Ok(answered(cluster.queue(&name).await?.discard_all(dead).await?.map(|purged| Proof::No.json(purged))))
 }
 
 /// Adds `reason` to the dead letters in a node's JSON of a message, or of a list of them. Returns `None` for other JSON.

@@ -46,7 +46,8 @@ type Outcome = Result<Unverified<Accepted>, Error>;
 /// The options for publishing messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Publishing {
-    /// Whether a message counts as accepted only once a second cloud holds it.
+    /// Whether a message counts as accepted only once a second cloud holds it. Otherwise a home that reaches no other cloud
+    /// accepts it too, which `Accepted::held_by` shows.
     pub copied: bool,
     /// How many times a message may be forwarded from cloud to cloud.
     pub hops: Option<u8>,
@@ -81,7 +82,7 @@ impl Queue {
     pub async fn publish(&self, message: &NewMessage) -> Result<Accepted, Error> {
         let queue = self.clone();
         let send = |all: Vec<Outgoing>| async move { queue.publish_all(&all, Publishing::default()).await };
-        self.0.publishing.call(self.prepare(message)?, send).await
+        self.2.publishing.call(self.prepare(message)?, send).await
     }
 
     /// Checks a message and prepares it for [`Queue::publish_all`].
@@ -239,7 +240,7 @@ impl Queue {
         }
         let messages = batch.iter().map(|message| &*message.json).collect();
         let call = self.post("messages", &Body { messages, batch_signature }).attempt_timeout(limit);
-        let call = call.query_if("copied", how.copied.then_some(true)).query_if("hops", how.hops);
+        let call = call.query_if("copied", how.copied.then_some(true).or(self.2.copied)).query_if("hops", how.hops);
         let call = call.query_if("timeoutMs", how.quorum_timeout.map(millis));
         let count = batch.len();
         let parse = move |answer: Answer| match answer.json::<Published>()? {

@@ -1,19 +1,20 @@
 //! Receiving. One cloud delivers, and may lie: so its deliveries are checked, and now and then another cloud is asked.
 
 use super::verify::forged;
-use super::{Guarantee, MAX_BATCH, Message, Queue, Settle, call, millis, payload, receipts};
+use super::{Guarantee, MAX_BATCH, Message, Queue, Settle, millis, payload, receipts, with_option};
 use crate::connection::client::{Patience, Route};
 use crate::connection::error::Error;
 use crate::connection::http::{ATTEMPT_TIMEOUT, Answer, Call};
 use crate::connection::one_cloud::OneCloud;
 use crate::lock;
-use reqwest::Method;
+use serde::Deserialize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tercet_api::queues::{Messages, Receive};
+use tercet_api::queues::{Receive, WHOLE_GROUPS};
 use tercet_api::unverified::Unverified;
 use tercet_core::cloudevents::is_json;
 use tercet_core::ids::CloudId;
+use tercet_core::wire::sha256;
 use tokio::time::Instant;
 
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -40,6 +41,34 @@ pub struct Received {
     pub cloud: CloudId,
     /// The deliveries that failed a check, each with the reason. They may be forged, so they must not be processed.
     pub withheld: Vec<(Unverified<Message>, Error)>,
+    /// Whether the home reached no other cloud. Its successor may then deliver the same messages.
+    pub alone: bool,
+}
+
+/// The options of [`Queue::fetch_with`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Receiving {
+    /// A call with the same attempt ID gets the same deliveries while they are in flight, also from a new home. Default: random.
+    pub attempt: Option<String>,
+    /// Whether consecutive messages of a group may come together. The group then waits until none is in flight.
+    pub whole_groups: bool,
+}
+
+/// What all requests of one call ask for.
+struct Asked {
+    max: usize,
+    lease: Duration,
+    attempt: String,
+    whole_groups: bool,
+}
+
+/// `Extended<Messages>`, whose flattened payloads serde cannot read.
+#[derive(Deserialize)]
+struct Delivered {
+    messages: Vec<Message>,
+    #[serde(default)]
+    alone: bool,
 }
 
 /// Which cloud a consumer asks, and when it asks a second one.
@@ -101,7 +130,7 @@ impl Queue {
             let mut messages = queue.receive_for(all, Duration::ZERO, queue.lease()).await?.into_iter();
             Ok(shares.into_iter().map(|share| Ok(messages.by_ref().take(share).collect())).collect())
         };
-        match self.0.receiving.call(max.min(MAX_BATCH), fetch).await? {
+        match self.2.receiving.call(max.min(MAX_BATCH), fetch).await? {
             none if none.is_empty() => self.receive_for(max, wait, self.lease()).await,
             messages => Ok(messages),
         }
@@ -114,16 +143,29 @@ impl Queue {
 
     /// Like `receive_for`, and tells which cloud delivered, and what was withheld.
     pub async fn fetch(&self, max: usize, wait: Duration, lease: Duration) -> Result<Received, Error> {
+        self.fetch_with(max, wait, lease, &Receiving::default()).await
+    }
+
+    /// Like `fetch`, with options.
+    pub async fn fetch_with(
+        &self,
+        max: usize,
+        wait: Duration,
+        lease: Duration,
+        how: &Receiving,
+    ) -> Result<Received, Error> {
+        let attempt = hex::encode(how.attempt.as_ref().map_or_else(crate::random, |it| sha256(it.as_bytes()).0));
+        let asked = &Asked { max, lease, attempt, whole_groups: how.whole_groups };
         let (first, wait) = (self.consuming(), wait.min(MAX_WAIT));
         let deadline = Instant::now() + wait;
         let is_due = lock(&self.1.turns).is_due_while_busy();
         if is_due
             && let Some(second) = self.second_cloud(first.first())
-            && let Some(received) = self.fetch_second(&second, max, Duration::ZERO, lease).await
+            && let Some(received) = self.fetch_second(&second, asked, Duration::ZERO).await
         {
             return Ok(received);
         }
-        let mut received = self.fetch_at(&first, Call::avoiding_cut_off, max, deadline - Instant::now(), lease).await?;
+        let mut received = self.fetch_at(&first, Call::avoiding_cut_off, asked, deadline - Instant::now()).await?;
         let is_forged = !received.withheld.is_empty();
         let is_due = is_forged || (received.messages.is_empty() && lock(&self.1.turns).is_due_after_nothing());
         let Some(second) = is_due.then(|| self.second_cloud(&received.cloud)).flatten() else { return Ok(received) };
@@ -131,12 +173,12 @@ impl Queue {
             self.avoid(&received, &second).await;
         }
         if received.messages.is_empty()
-            && let Some(other) = self.fetch_second(&second, max, deadline - Instant::now(), lease).await
+            && let Some(other) = self.fetch_second(&second, asked, deadline - Instant::now()).await
         {
             if !is_forged {
                 lock(&self.1.turns).change_to(&other.cloud, AFTER_NOTHING);
             }
-            (received.messages, received.cloud) = (other.messages, other.cloud);
+            (received.messages, received.cloud, received.alone) = (other.messages, other.cloud, other.alone);
             received.withheld.extend(other.withheld);
         }
         Ok(received)
@@ -164,9 +206,9 @@ impl Queue {
     }
 
     /// What a second cloud delivers, if anything. Its failure does not matter, because another cloud answers.
-    async fn fetch_second(&self, cloud: &OneCloud, max: usize, wait: Duration, lease: Duration) -> Option<Received> {
+    async fn fetch_second(&self, cloud: &OneCloud, asked: &Asked, wait: Duration) -> Option<Received> {
         // A home that is cut off would deliver again what its successor delivers.
-        let received = Box::pin(self.fetch_at(cloud, Call::never_cut_off, max, wait, lease)).await.ok()?;
+        let received = Box::pin(self.fetch_at(cloud, Call::never_cut_off, asked, wait)).await.ok()?;
         if received.withheld.is_empty() {
             *lock(&self.1.witness) = Some(received.cloud.clone());
         }
@@ -177,28 +219,26 @@ impl Queue {
         &self,
         cloud: &OneCloud,
         if_cut_off: fn(Call) -> Call,
-        max: usize,
+        &Asked { max, lease, ref attempt, whole_groups }: &Asked,
         wait: Duration,
-        lease: Duration,
     ) -> Result<Received, Error> {
         let asked = Receive { max: Some(max), lease_ms: Some(millis(lease)), wait_ms: Some(millis(wait)) };
-        let call = if_cut_off(call(Method::POST, self.name(), &["messages:receive"]))
-            .json(&asked)
-            .attempt_timeout(ATTEMPT_TIMEOUT + wait);
+        let call = self.post_with("messages:receive", &asked, if_cut_off).attempt_timeout(ATTEMPT_TIMEOUT + wait);
+        let mut call = with_option(call, WHOLE_GROUPS, whole_groups);
+        call.headers.push(("idempotency-key", attempt.clone()));
         // Add twice the wait to the timeout, because one attempt gets only half of the remaining time.
         let patience = cloud.client().patience();
         let patience = Patience { total: patience.total.map(|total| total + 2 * wait), ..patience };
-        let parse = move |answer: Answer| match answer.json::<Messages>()?.messages {
-            messages if messages.len() > max => Err(Error::protocol(answer.node, "it delivered too many messages")),
-            messages if messages.iter().any(is_malformed) => {
-                Err(Error::protocol(answer.node, "a message is malformed"))
-            }
-            messages => Ok(messages),
+        let parse = move |answer: Answer| match answer.json::<Delivered>()? {
+            it if it.messages.len() > max => Err(Error::protocol(answer.node, "it delivered too many messages")),
+            it if it.messages.iter().any(is_malformed) => Err(Error::protocol(answer.node, "a message is malformed")),
+            it => Ok(it),
         };
         let delivered = cloud.with_patience(patience).parsed(&call, parse).await?;
-        let mut received = Received { messages: Vec::new(), cloud: delivered.cloud().clone(), withheld: Vec::new() };
-        let delivered =
+        let cloud = delivered.cloud().clone();
+        let Delivered { messages: delivered, alone } =
             delivered.believe("`check` follows, and only a global-quorum queue promises that no cloud adds messages");
+        let mut received = Received { messages: Vec::new(), cloud, withheld: Vec::new(), alone };
         let checked = Box::pin(self.check(&received.cloud, &delivered)).await;
         for (message, checked) in delivered.into_iter().zip(checked) {
             match checked {

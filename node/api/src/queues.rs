@@ -8,6 +8,38 @@ use std::collections::BTreeMap;
 use tercet_core::ids::CloudId;
 pub use tercet_core::queues::{Guarantee, Stage};
 
+/// The header with a request's options, separated by commas. Unlike a field of the body, earlier releases ignore it.
+pub const OPTIONS_HEADER: &str = "tercet-queue-options";
+/// Fail unless a second cloud stores the change.
+pub const NEVER_ALONE: &str = "never-alone";
+/// Receive consecutive messages of a group together.
+pub const WHOLE_GROUPS: &str = "whole-groups";
+/// Acknowledge a message by the receipt of any of its deliveries.
+pub const ANY_RECEIPT: &str = "any-receipt";
+
+/// An answer, with the fields that its released type cannot gain.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extended<T> {
+    #[serde(flatten)]
+    pub answer: T,
+    /// Whether the home served the request without a second cloud.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub alone: bool,
+    /// From the dry run of a purge: the position of the queue's latest message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upto: Option<String>,
+    /// The targets that a purge did not reach. They deliver their copies until it does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<CloudId>,
+}
+
+impl<T> Extended<T> {
+    pub fn new(answer: T, alone: bool) -> Self {
+        Self { answer, alone, upto: None, missing: Vec::new() }
+    }
+}
+
 /// A message in the plain form.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
@@ -89,7 +121,7 @@ pub struct Message {
     /// `voting`, `waiting`, `delayed`, `ready`, `in-flight`, `dead`, `elsewhere`; `acknowledged`, `expired`, `purged`, `timeout-exceeded`.
     #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub stage: Stage,
-    /// How many times this cloud has delivered it.
+    /// How many times it was delivered. Each target counts by itself.
     pub deliveries: u64,
     /// Set on a delivery. Use it to acknowledge, give back or extend that delivery.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -221,7 +253,7 @@ pub struct QueueStats {
     /// The current quorum timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// The cloud that the counts come from. A cloud that only holds copies counts in-flight messages as ready.
+    /// The cloud that the counts come from.
     #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub counted_at: CloudId,
     /// Message counts by stage.

@@ -26,6 +26,7 @@ mod older;
 mod overload;
 mod placement;
 mod pricing;
+mod queue_failover;
 mod queues;
 mod reading;
 mod refusals;

@@ -31,7 +31,7 @@ pub async fn declared(guarantee: &str) -> Clouds {
 }
 
 impl Clouds {
-    async fn messages(&self, node: &str, end: &str, body: Value) -> Answer {
+    pub async fn messages(&self, node: &str, end: &str, body: Value) -> Answer {
         self.post(node, &format!("{MESSAGES}{end}"), &body).await
     }
 
@@ -338,7 +338,7 @@ async fn in_a_full_queue_no_smaller_message_overtakes_one_of_its_group() {
 }
 
 impl Clouds {
-    async fn stage(&self, node: &str, id: &str) -> Value {
+    pub async fn stage(&self, node: &str, id: &str) -> Value {
         self.get(node, &format!("{MESSAGES}/{id}")).await.json()["stage"].clone()
     }
 

@@ -92,6 +92,8 @@ pub enum Prefix {
     /// The row that identifies the last page that was trimmed from this cloud's journal of queue operations.
     JournalTrimmed = b'P',
     QueueClock = b'K',
+    /// The row with the highest fencing token for which this cloud has merged another cloud's copies.
+    QueueFence = 0x90,
 
     // Audit log
     /// The table of the audit log's entries and their Merkle tree.

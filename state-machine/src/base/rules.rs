@@ -132,5 +132,8 @@ pub const LOCAL_DEAD_LETTERS_SINCE: u32 = 10;
 /// From this version of the register rules, a cloud acts only on input that it can pass on to the third cloud, and each
 /// other cloud has its own share of the bounded lists.
 pub const PEERS_SINCE: u32 = 11;
+/// From this version of the register rules, a queue's home answers only after a second cloud has stored the change, and copies
+/// carry leases. It also added the `queue-policy` kind.
+pub const FENCED_QUEUES_SINCE: u32 = 11;
 /// The version of the register rules that added the `confirmers` kind, and signed decisions.
 pub const CONFIRMERS_SINCE: u32 = 11;

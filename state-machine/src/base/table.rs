@@ -19,11 +19,17 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
 
     /// Decodes a row that was written in an earlier format, and converts it to the current type.
     fn read_earlier(format: u8, _fields: &[u8]) -> Result<Self, CodecError> {
-        Err(CodecError(format!(
-            "format {format}, this build reads {}; it may have been written by a newer version",
-            Self::FORMAT
-        )))
+        Err(unknown_format(format, Self::FORMAT))
     }
+}
+
+fn unknown_format(format: u8, known: u8) -> CodecError {
+    CodecError(format!("format {format}, this build reads {known}; it may have been written by a newer version"))
+}
+
+/// Decodes a row of [`Table::put_extended`].
+pub(crate) fn read_extended<R: Record, M: DeserializeOwned>(format: u8, fields: &[u8]) -> Result<(R, M), CodecError> {
+    if format == R::FORMAT + 1 { codec::decode_body(fields) } else { Err(unknown_format(format, R::FORMAT + 1)) }
 }
 
 /// A table of records whose keys start with one [`Prefix`]. No two tables share a prefix (`tests/house.rs` checks this).
@@ -77,6 +83,15 @@ impl<R: Record> Table<R> {
     pub fn put(&self, records: &mut dyn RecordsMut, key: &[u8], record: &R) {
         let (key, row) = self.row(key, record);
         records.put(key, row);
+    }
+
+    /// Stores a record with further fields, in the next format. Records without them keep the format that earlier releases read.
+    /// The type's `read_earlier` decodes both parts with [`read_extended`].
+    pub fn put_extended(&self, records: &mut dyn RecordsMut, key: &[u8], record: &R, more: Option<impl Serialize>) {
+        match more {
+            Some(more) => records.put(self.key(key), codec::encode_as(R::FORMAT + 1, &(record, more))),
+            None => self.put(records, key, record),
+        }
     }
 
     /// Encodes the key and value of a row. `record` may be any type that serializes exactly like `R`.

@@ -3,12 +3,13 @@
 //! A correct cloud relays whatever a faulty one made it store. A bad copy is therefore removed from its parcel: refusing the parcel
 //! would let the faulty cloud stop replication between the other two.
 
-use super::copies::{Copied, Parcel};
+use super::copies::{Copied, HeldCopy, Parcel};
 use super::declared::{QUEUE, QueueSpec};
 use super::line::Stage;
 use super::message::{Key, QueueName, size};
+use super::stamps::Delivery;
 use super::store::Queues;
-use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_HELD, MAX_TIME_MS};
+use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_HELD, MAX_LEASE_MS, MAX_TIME_MS};
 use crate::base::declared::{ObjectId, read_spec};
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::records::{Broken, Records};
@@ -30,6 +31,8 @@ pub enum Excess {
     Undeclared,
     /// The queue, or all queues together, hold more than correct clouds can have accepted.
     Full,
+    /// A copy names a fencing token that this cloud's register has not given.
+    UnknownToken,
 }
 
 impl Parcel {
@@ -39,8 +42,9 @@ impl Parcel {
             return true;
         }
         let all = || self.queues.iter().flat_map(|of| &of.copies);
-        let bytes = all().map(|it| if let Copied::Held { message, .. } = it { size(message) } else { 0 });
-        if all().count() > MAX_COPIES || bytes.sum::<usize>() > MAX_BATCH_BYTES {
+        let bytes: usize = all().filter_map(Copied::message).map(size).sum();
+        let tokens = self.queues.iter().filter(|of| matches!(of.copies.last(), Some(Copied::Token(_)))).count();
+        if all().count() > MAX_COPIES + tokens || bytes > MAX_BATCH_BYTES {
             return false;
         }
         for of in &mut self.queues {
@@ -52,18 +56,36 @@ impl Parcel {
 
 impl Copied {
     fn admit(&mut self, queue: &QueueName) -> bool {
-        let clouds = CloudSet::from_iter(0..CLOUDS);
         match self {
-            Self::Held { message, turns, targets, done, delay_ms, ttl_ms } => {
-                (*delay_ms, *ttl_ms) = (MAX_TIME_MS.min(*delay_ms), ttl_ms.map(|ms| ms.min(MAX_TIME_MS)));
-                (*turns == 0 || targets.is_empty())
-                    && clouds.holds_all(targets.union(*done))
-                    && queue.terms(message).is_ok()
-            }
+            Self::Held(copy) => copy.admit(queue),
             Self::Ended(_, ended) => {
-                ended.stage >= Stage::Acknowledged && clouds.holds_all(ended.reached.union(ended.missing))
+                ended.stage >= Stage::Acknowledged && are_clouds(ended.reached.union(ended.missing))
             }
+            Self::Stamped(copy, delivery) => copy.admit(queue) && delivery.admit(|| Key::of(copy.message.key.id())),
+            Self::State(key, delivery) => delivery.admit(|| *key),
+            Self::Token(_) => true,
         }
+    }
+}
+
+fn are_clouds(set: CloudSet) -> bool {
+    CloudSet::from_iter(0..CLOUDS).holds_all(set)
+}
+
+impl HeldCopy {
+    fn admit(&mut self, queue: &QueueName) -> bool {
+        (self.delay_ms, self.ttl_ms) = (MAX_TIME_MS.min(self.delay_ms), self.ttl_ms.map(|ms| ms.min(MAX_TIME_MS)));
+        (self.turns == 0 || self.targets.is_empty())
+            && are_clouds(self.targets.union(self.done))
+            && queue.terms(&self.message).is_ok()
+    }
+}
+
+impl Delivery {
+    fn admit(&mut self, key: impl FnOnce() -> Key) -> bool {
+        self.delay_ms = self.delay_ms.min(MAX_TIME_MS);
+        self.lease_ms = self.lease_ms.map(|(elapsed, left)| (elapsed, left.min(MAX_LEASE_MS)));
+        self.receipt.map_or(self.lease_ms.is_none(), |it| it.key == key() && usize::from(it.cloud) < CLOUDS)
     }
 }
 
@@ -86,18 +108,27 @@ impl Queues {
                 found.insert(name.clone(), Excess::Full);
             }
         }
+        for of in &parcel.queues {
+            if of.copies.iter().filter_map(Copied::token).max() > Some(self.token(&of.queue)) {
+                found.entry(of.queue.clone()).or_insert(Excess::UnknownToken);
+            }
+        }
         Ok(found)
     }
 
-    /// Removes the undeclared queues from a parcel, and the new messages of the full ones. That is safe only if this cloud's
+    /// Removes the undeclared queues from a parcel, the new messages of the full ones, and unknown tokens. That is safe only if this cloud's
     /// register is as far as the sender's, because a later block may declare or enlarge the queue.
     #[doc(hidden)]
     pub fn remove_excess(&self, parcel: &mut Parcel, excess: &BTreeMap<QueueName, Excess>) {
         parcel.queues.retain(|of| excess.get(&of.queue) != Some(&Excess::Undeclared));
         for of in parcel.queues.iter_mut().filter(|of| excess.contains_key(&of.queue)) {
-            of.copies.retain(|copied| match copied {
-                Copied::Held { message, .. } => self.stage(&of.queue, Key::of(message.key.id())).is_some(),
-                Copied::Ended(..) => true,
+            let (token, is_full) = (Some(self.token(&of.queue)), excess[&of.queue] == Excess::Full);
+            of.copies.retain_mut(|copied| {
+                if copied.token() > token {
+                    let Copied::Stamped(copy, _) = copied else { return false };
+                    *copied = Copied::Held(copy.clone());
+                }
+                !is_full || copied.message().is_none_or(|it| self.stage(&of.queue, Key::of(it.key.id())).is_some())
             });
         }
     }

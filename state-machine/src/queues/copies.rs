@@ -1,22 +1,21 @@
-//! Asynchronous replication between clouds. Each cloud appends the keys of changed messages to a **journal**, and sends the other
+//! Replication between clouds. Each cloud appends the keys of changed messages to a **journal**, and sends the other
 //! clouds **parcels** with the current state of the messages on the next journal pages. The receiver stores its read position, so a
 //! cloud that lost its state receives everything again, except the payloads of ended messages. It also appends what it receives to its
 //! own journal, which relays it to the third cloud.
 //!
 //! Pages that both other clouds have read are trimmed. A cloud that needs them again gets a scan of all messages (`catch_up.rs`).
 
-use super::line::{Held, Line, Stage};
+use super::MAX_BATCH;
+use super::line::{Held, Line};
 use super::message::{Key, QueueName};
 use super::recent::Recent;
+use super::stamps::Delivery;
 use super::tables::Ended;
-use super::work::Work;
-use super::{MAX_BATCH, forget};
-use crate::base::codec::list;
+use crate::base::codec::{CodecError, list};
 use crate::base::content::Content;
 use crate::base::genesis::{CLOUDS, CloudSet};
-use crate::base::ids::Hash;
 use crate::base::records::{Broken, ByHash, Records, RecordsMut};
-use crate::base::table::{Prefix, Record, Table};
+use crate::base::table::{Prefix, Record, Table, read_extended};
 use crate::base::time::{DAY_MS, Millis};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -43,7 +42,11 @@ pub const MAX_UNREAD_MS: u64 = 7 * DAY_MS;
 
 impl Record for Mark {}
 impl Record for Journal {}
-impl Record for Page {}
+impl Record for Page {
+    fn read_earlier(format: u8, fields: &[u8]) -> Result<Self, CodecError> {
+        read_extended(format, fields).map(|(page, ())| Self { states_only: true, ..page })
+    }
+}
 
 /// Identifies a page of a cloud's journal of changed queue messages. A cloud that was restored from a backup or renewed
 /// reuses page numbers, so a `Mark` also has the time of writing and the `session`, a number that identifies the Raft
@@ -77,6 +80,9 @@ struct Page {
     /// For a journal page that relays another cloud's updates of queue messages, the end of that cloud's journal when
     /// it sent them. A receiver that has read that journal this far does not need the page.
     known_by: Option<Mark>,
+    /// Whether earlier pages carry the contents of these messages.
+    #[serde(skip)]
+    states_only: bool,
 }
 
 /// A receiving cloud's read positions in the clouds' journals of changed queue messages. They are valid only under the
@@ -108,17 +114,25 @@ pub(super) struct Copies {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Copied {
-    /// A copy, for another cloud, of a message that is still in its queue. Its delay and TTL are the remaining
-    /// durations, because clouds share no clock.
-    Held {
-        message: Box<Content>,
-        turns: u32,
-        targets: CloudSet,
-        done: CloudSet,
-        delay_ms: u64,
-        ttl_ms: Option<u64>,
-    },
+    Held(HeldCopy),
     Ended(Key, Ended),
+    // The remaining variants exist from rules 11 on.
+    Stamped(HeldCopy, Delivery),
+    State(Key, Delivery),
+    /// The token under which the sender is the queue's home. It is the last of the queue's copies.
+    Token(u64),
+}
+
+/// A copy, for another cloud, of a message that is still in its queue. Its delay and TTL are the remaining
+/// durations, because clouds share no clock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HeldCopy {
+    pub message: Box<Content>,
+    pub turns: u32,
+    pub targets: CloudSet,
+    pub done: CloudSet,
+    pub delay_ms: u64,
+    pub ttl_ms: Option<u64>,
 }
 
 impl Has {
@@ -136,7 +150,7 @@ impl Has {
 
 impl Copied {
     pub fn held(message: Content, held: &Held, queue_time: Millis) -> Self {
-        Self::Held {
+        let copy = HeldCopy {
             message: Box::new(message),
             // A message that each of several target clouds delivers becomes a dead letter in each separately, so its
             // moves into and out of the dead letters (`turns`) are not replicated.
@@ -145,6 +159,23 @@ impl Copied {
             done: held.done,
             delay_ms: held.not_before.0.saturating_sub(queue_time.0),
             ttl_ms: held.expires.map(|expires| expires.0.saturating_sub(queue_time.0)),
+        };
+        if held.is_stamped() { Self::Stamped(copy, held.delivery(queue_time)) } else { Self::Held(copy) }
+    }
+
+    pub fn message(&self) -> Option<&Content> {
+        match self {
+            Self::Held(copy) | Self::Stamped(copy, _) => Some(&copy.message),
+            Self::Ended(..) | Self::State(..) | Self::Token(_) => None,
+        }
+    }
+
+    /// The highest token that it names.
+    pub fn token(&self) -> Option<u64> {
+        match self {
+            Self::Stamped(_, it) | Self::State(_, it) => Some(it.stamps.changed.max(it.stamps.placed).token),
+            Self::Token(token) => Some(*token),
+            Self::Held(_) | Self::Ended(..) => None,
         }
     }
 }
@@ -189,11 +220,12 @@ impl Journal {
     }
 
     /// Appends pages with the keys of a queue's changed messages (`news`) to the replication journal, in queue order.
+    /// It writes at least one page.
     pub fn write(
         &mut self,
         records: &mut dyn RecordsMut,
         (queue, line): (&QueueName, &Line),
-        news: &[Key],
+        (news, states_only): (&[Key], bool),
         known_by: Option<Mark>,
         at: Millis,
     ) {
@@ -202,19 +234,19 @@ impl Journal {
         news.sort_unstable();
         news.dedup();
         let mut news = news.into_iter().peekable();
-        while news.peek().is_some() {
+        loop {
             let (mut keys, mut bytes) = (Vec::new(), 0);
             while let Some((_, key, size)) = news.next_if(|_| keys.len() < MAX_BATCH && bytes < FULL_BYTES) {
                 keys.push(key);
-                bytes += size;
+                bytes += if states_only { 0 } else { size };
             }
             self.end = Mark { page: self.end.page + 1, session: self.session, at };
             self.own = known_by.map_or(self.end.page, |_| self.own);
-            PAGES.put(
-                records,
-                &self.end.page.to_be_bytes(),
-                &Page { mark: self.end, queue: queue.clone(), keys, known_by },
-            );
+            let page = Page { mark: self.end, queue: queue.clone(), keys, known_by, states_only };
+            PAGES.put_extended(records, &self.end.page.to_be_bytes(), &page, states_only.then_some(()));
+            if news.peek().is_none() {
+                return;
+            }
         }
     }
 
@@ -244,7 +276,7 @@ impl Journal {
         (after, has): (u64, &Has),
         (now, queue_time): (Millis, Millis),
     ) -> Result<Option<Parcel>, Broken> {
-        let mut queues = BTreeMap::<QueueName, (ByHash<Key, ()>, Vec<Copied>)>::new();
+        let mut queues = BTreeMap::<QueueName, (ByHash<Key, bool>, Vec<Copied>)>::new();
         let (mut upto, mut count, mut bytes) = (None, 0, 0);
         for number in (after + 1..=self.end.page).take(MAX_BATCH) {
             let page = PAGES.get(records, &number.to_be_bytes())?;
@@ -257,16 +289,23 @@ impl Journal {
                 continue;
             }
             let (packed, copies) = queues.entry(page.queue.clone()).or_default();
-            let new = page.keys.into_iter().filter(|key| packed.insert(*key, ()).is_none());
+            let new = page.keys.into_iter().filter(|key| {
+                let is_new = packed.get(key).is_none_or(|only_state| *only_state && !page.states_only);
+                packed.extend(is_new.then_some((*key, page.states_only)));
+                is_new
+            });
             let (line, tombstones) = (&lines[&page.queue], recent.tombstones(&page.queue));
             let find = |key| match line.find(key) {
                 Some(held) if held.is_local(records, &page.queue)? => Ok((key, None)),
                 held => Ok((key, held)),
             };
             let mut found = new.map(find).collect::<Result<Vec<_>, Broken>>()?;
-            fit_page(&mut found);
-            let held = Vec::from_iter(found.iter().filter_map(|(_, held)| *held));
-            let mut contents = page.queue.contents(records, recent, &held)?.into_iter();
+            let mut contents = Vec::new().into_iter();
+            if !page.states_only {
+                fit_page(&mut found);
+                let held = Vec::from_iter(found.iter().filter_map(|(_, held)| *held));
+                contents = page.queue.contents(records, recent, &held)?.into_iter();
+            }
             for (key, held) in found {
                 count += 1;
                 let Some(held) = held else {
@@ -275,8 +314,13 @@ impl Journal {
                     copies.extend(ended.map(|ended| Copied::Ended(key, ended)));
                     continue;
                 };
-                bytes += held.bytes;
-                copies.extend(contents.next().map(|content| Copied::held(content, held, queue_time)));
+                copies.push(match contents.next() {
+                    Some(content) => {
+                        bytes += held.bytes;
+                        Copied::held(content, held, queue_time)
+                    }
+                    None => Copied::State(key, held.delivery(queue_time)),
+                });
             }
         }
         let queues = queues.into_iter().map(|(queue, (_, copies))| Copies { queue, copies }).collect();
@@ -295,111 +339,5 @@ fn fit_page(found: &mut Vec<(Key, Option<&Held>)>) {
             return found.retain(|(_, held)| held.is_none_or(|it| it.seq < seq));
         }
         bytes += size;
-    }
-}
-
-impl Work<'_, '_> {
-    /// Merges another cloud's copy of a queue message with the local one, keeping the more advanced state. A timeout
-    /// while waiting for a quorum is the least advanced: it ends one publish request at one home, and the publisher's
-    /// retry may have succeeded at another home.
-    pub(super) fn merge(&mut self, copied: &Copied) -> Result<(), Broken> {
-        match copied {
-            Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.overrides(*key, ended)? => {}
-            Copied::Ended(key, ended) if self.is_reused(*key, || ended.content)? => {}
-            Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
-                Some(seq) if self.keep_despite(seq, ended)? => {}
-                Some(seq) => {
-                    let held = self.line.remove(seq);
-                    // A message that each of several target clouds delivers keeps this cloud's receipt rather than the
-                    // sender's, so that this cloud's consumer can repeat its acknowledgement.
-                    let receipt = if held.targets.is_empty() { ended.receipt } else { held.receipt };
-                    if ended.stage == Stage::Expired {
-                        self.tell(&held, Stage::Expired)?;
-                    }
-                    self.forget(&held);
-                    self.note_end(*key, &Ended { receipt, ..ended.clone() });
-                }
-                None if self.clear_for_copy(*key)? => self.note_end(*key, ended),
-                None => {}
-            },
-            Copied::Held { message, turns, targets, done, delay_ms, ttl_ms } => {
-                let (key, Ok(terms)) = (Key::of(message.key.id()), self.name.terms(message)) else { return Ok(()) };
-                if self.line.find(key).is_none() && self.is_reused(key, || message.hash())? {
-                    forget::remove(self.tx.records, self.name, key)?;
-                }
-                self.merge_backoff(key, *turns, *delay_ms);
-                let known = self.line.find(key);
-                let known = known
-                    .map(|it| (it.seq, it.stage != Stage::Voting && it.turns >= *turns && it.done.holds_all(*done)));
-                let mut held = match known {
-                    Some((seq, false)) => self.line.remove(seq),
-                    None if self.clear_for_copy(key)? => {
-                        let mut held = self.draft(key, message.hash(), message, &terms)?;
-                        (held.not_before, held.expires) = (self.after(*delay_ms), ttl_ms.map(|ms| self.after(ms)));
-                        held.targets = *targets;
-                        self.admit(&mut held, message);
-                        held
-                    }
-                    _ => return Ok(()),
-                };
-                held.done = held.done.union(*done);
-                let goes_on = held.stage != Stage::Voting && held.missing().contains(self.me);
-                if *turns > held.turns {
-                    self.turn(&mut held, *turns);
-                    if held.is_dead() {
-                        self.tell(&held, Stage::Dead)?;
-                    }
-                }
-                self.news.push(key);
-                if goes_on { self.keep(held) } else { self.place(held) }
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies to this cloud's copy of a message the retry backoff that began when a consumer returned the message at
-    /// the queue's home, so that the backoff survives a move of the home.
-    fn merge_backoff(&mut self, key: Key, turns: u32, delay_ms: u64) {
-        let is_copy = self.is_upgraded && !self.declared.is_some_and(|it| it.delivers_at(&self.tx.ledger.me));
-        let Some(held) = self.line.find(key).filter(|it| is_copy && it.targets.is_empty() && it.turns == turns) else {
-            return;
-        };
-        let is_later = delay_ms > held.not_before.0.saturating_sub(self.now.0).saturating_add(LOCAL_BACKOFF_MS);
-        if is_later && matches!(held.stage, Stage::Ready | Stage::Delayed) {
-            let mut held = self.line.remove(held.seq);
-            held.not_before = self.after(delay_ms);
-            self.news.push(key);
-            self.place(held);
-        }
-    }
-
-    /// Whether a message id has been reused: the queue has or had a retention, after which it forgets ids, and this
-    /// cloud knows a message with different content under this id.
-    fn is_reused(&self, key: Key, content: impl FnOnce() -> Hash) -> Result<bool, Broken> {
-        Ok(self.forgets_ids && self.known(key)?.is_some_and(|(_, known)| known != content()))
-    }
-
-    /// Whether this cloud ignores another cloud's report that a queue message has ended. A timeout while waiting for a
-    /// quorum never replaces a known message, and a message that is in flight here does not expire by another cloud's
-    /// clock.
-    fn overrides(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
-        Ok(match ended.stage {
-            Stage::TimeoutExceeded => self.known(key)?.is_some(),
-            Stage::Expired => self.line.find(key).is_some_and(|held| held.stage == Stage::InFlight),
-            _ => false,
-        })
-    }
-
-    /// Whether another cloud's copy of a message that is not in this cloud's queue may be stored. It may if this cloud
-    /// has no tombstone (record of an ended message) for it, or only one for a quorum timeout, which this deletes.
-    fn clear_for_copy(&mut self, key: Key) -> Result<bool, Broken> {
-        match self.name.ended(self.tx.records, key)?.map(|ended| ended.stage) {
-            Some(Stage::TimeoutExceeded) => {
-                forget::remove(self.tx.records, self.name, key)?;
-                self.line.counters.totals.timed_out -= 1;
-                Ok(true)
-            }
-            ended => Ok(ended.is_none()),
-        }
     }
 }

@@ -68,15 +68,23 @@ fn messages(step: &Step) -> Vec<(&QueueName, &Content)> {
                 found.extend(request.messages().into_iter().flatten().map(|message| (queue, message)));
             }
         }
-        Step::Copy { parcel, .. } => {
-            for of in &parcel.queues {
-                found.extend(of.copies.iter().filter_map(|copied| match copied {
-                    Copied::Held { message, .. } => Some((&of.queue, &**message)),
-                    Copied::Ended(..) => None,
-                }));
+        Step::Serve { requests, .. } => {
+            for (queue, request, _) in requests {
+                found.extend(request.messages().into_iter().flatten().map(|message| (queue, message)));
             }
         }
-        Step::Tick | Step::Upgrade | Step::Clocks { .. } | Step::Retarget { .. } | Step::Purge { .. } => {}
+        Step::Copy { parcel, .. } => {
+            for of in &parcel.queues {
+                found.extend(of.copies.iter().filter_map(Copied::message).map(|message| (&of.queue, message)));
+            }
+        }
+        Step::Tick
+        | Step::Upgrade
+        | Step::Clocks { .. }
+        | Step::Retarget { .. }
+        | Step::Purge { .. }
+        | Step::Merged { .. }
+        | Step::Moved { .. } => {}
     }
     found
 }

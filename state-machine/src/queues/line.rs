@@ -1,9 +1,11 @@
 //! The in-memory index of one queue in one cloud: message metadata without payloads. Every index is derived from the set of messages
 //! alone, so a restarted replica behaves exactly like the others.
 
+use super::MAX_BATCH;
 use super::declared::QueueSpec;
 use super::message::Key;
 use super::request::Receipt;
+use super::stamps::{Stamp, Stamps};
 use super::tables::Ended;
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
@@ -97,6 +99,9 @@ pub(super) struct Held {
     /// The number under which this replica has kept the content in memory (`recent.rs`).
     #[serde(skip)]
     pub recent: Option<u64>,
+    /// A row has them only from rules 11 on.
+    #[serde(skip)]
+    pub stamps: Stamps,
 }
 
 /// The numbers of ended messages since the queue was created, by outcome, as far as this cloud knows.
@@ -138,7 +143,10 @@ pub(super) struct Line {
     pub timers: BTreeSet<(Millis, u64)>,
     seqs: ByHash<Key, u64>,
     stages: [BTreeSet<u64>; Stage::HELD.len()],
-    groups: BTreeSet<(Key, u64)>,
+    groups: BTreeSet<(Key, (Stamp, u64))>,
+    /// The stamped messages in flight, by their group and by their attempt ID. Any of them blocks its group.
+    leased: BTreeSet<(Key, u64)>,
+    attempts: BTreeSet<(u64, u64)>,
     /// Which message waits for which: pairs of the key of a message named in an `after`, and the sequence number of the
     /// message that waits for it.
     effects: BTreeSet<(Key, u64)>,
@@ -195,7 +203,12 @@ impl Line {
 
     /// The number of messages that could be delivered now, within `max_in_flight`.
     pub fn deliverable(&self, spec: &QueueSpec) -> usize {
-        self.next.len().min((spec.max_in_flight as usize).saturating_sub(self.at(Stage::InFlight).len()))
+        self.next.len().min(self.room(spec))
+    }
+
+    /// How many more messages may be in flight.
+    pub fn room(&self, spec: &QueueSpec) -> usize {
+        (spec.max_in_flight as usize).saturating_sub(self.at(Stage::InFlight).len())
     }
 
     /// The message that a receipt names, if that delivery is still in flight and its lease has not expired.
@@ -258,11 +271,20 @@ impl Line {
         }
         held.due().into_iter().for_each(|due| mark(&mut self.timers, (due, held.seq), is_in));
         held.after.iter().for_each(|cause| mark(&mut self.effects, (*cause, held.seq), is_in));
+        let is_leased = held.stage == Stage::InFlight && held.follows_stamps();
+        if let Some(attempt) = held.stamps.attempt.filter(|_| held.stage == Stage::InFlight) {
+            mark(&mut self.attempts, (attempt, held.seq), is_in);
+        }
         match held.group.filter(|_| !held.stage.is_done() && !mutant!(QueueGroupsOvertake)) {
             Some(group) => {
                 self.first_of(group).into_iter().for_each(|first| mark(&mut self.next, first, false));
-                mark(&mut self.groups, (group, held.seq), is_in);
-                self.next.extend(self.first_of(group).filter(|first| self.at(Stage::Ready).contains(first)));
+                mark(&mut self.groups, (group, held.rank()), is_in);
+                if is_leased {
+                    mark(&mut self.leased, (group, held.seq), is_in);
+                }
+                if self.leased.range((group, 0)..=(group, u64::MAX)).next().is_none() {
+                    self.next.extend(self.first_of(group).filter(|first| self.at(Stage::Ready).contains(first)));
+                }
             }
             None if held.stage == Stage::Ready => mark(&mut self.next, held.seq, is_in),
             None => {}
@@ -270,6 +292,38 @@ impl Line {
     }
 
     fn first_of(&self, group: Key) -> Option<u64> {
-        self.groups.range((group, 0)..=(group, u64::MAX)).next().map(|(_, seq)| *seq)
+        self.seqs_of(group).next()
+    }
+
+    fn seqs_of(&self, group: Key) -> impl DoubleEndedIterator<Item = u64> {
+        let last = Stamp { token: u64::MAX, epoch: u32::MAX, position: u64::MAX };
+        self.groups.range((group, (Stamp::default(), 0))..=(group, (last, u64::MAX))).map(|(_, (_, seq))| *seq)
+    }
+
+    /// The messages of a group that are not done, in their order.
+    pub fn group(&self, group: Key) -> impl DoubleEndedIterator<Item = &Held> {
+        self.seqs_of(group).map(|seq| &*self.held[&seq])
+    }
+
+    /// The same for all groups, one after the other.
+    pub fn grouped(&self) -> impl DoubleEndedIterator<Item = &Held> {
+        self.groups.iter().map(|(_, (_, seq))| &*self.held[seq])
+    }
+
+    /// The messages that are in flight under an attempt ID, in their order. A new home may know only some leases of an attempt
+    /// that was not answered, so a message counts only together with those before it in its group.
+    pub fn attempted(&self, attempt: Option<u64>, max: usize) -> Vec<u64> {
+        let Some(id) = attempt else { return Vec::new() };
+        let is_leased = |held: &&Held| held.stage == Stage::InFlight && held.stamps.attempt == attempt;
+        let (mut seqs, mut groups) = (Vec::new(), BTreeSet::new());
+        for (_, seq) in self.attempts.range((id, 0)..=(id, u64::MAX)).take(MAX_BATCH) {
+            match self.held[seq].group {
+                Some(group) if !groups.insert(group) => {}
+                Some(group) => seqs.extend(self.group(group).take_while(is_leased).map(|held| held.seq)),
+                None => seqs.push(*seq),
+            }
+        }
+        seqs.truncate(max.min(MAX_BATCH));
+        seqs
     }
 }

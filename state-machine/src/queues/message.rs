@@ -23,6 +23,12 @@ pub const DELAY: &str = "delayms";
 pub const TTL: &str = "ttlms";
 /// The attribute that keeps a CloudEvent's own source, because the queue replaces the source with its own.
 pub const ORIGIN: &str = "originsource";
+/// The attribute that names the queue from which a dead letter has moved, without its tenant.
+pub const DEAD_SOURCE: &str = "deadsource";
+/// The attribute with the id that a moved dead letter had.
+pub const DEAD_ID: &str = "deadid";
+/// The attribute with the number of deliveries that a moved dead letter had.
+pub const DEAD_DELIVERIES: &str = "deaddeliveries";
 /// The CloudEvents `type` of a message that was published as plain JSON rather than as a CloudEvent.
 pub const PLAIN: &str = "tercet.message";
 /// The maximum number of messages that one message may wait for by naming them in its `after`.

@@ -1,8 +1,8 @@
 //! Message queues. A queue is an object in the register. Its **home** is the cloud that accepts, orders and delivers its messages
 //! (`serve.rs`). The other clouds forward requests to the home (`route.rs`) and hold **copies** (`copies.rs`), so either can take over.
 //!
-//! Clouds never need consensus on a queue's state. Replicated message state only moves forward, from held to ended, so copies may
-//! arrive late, twice, or from two homes at once. The worst outcome is a duplicate delivery.
+//! Copies may arrive late, twice, or from two homes at once: an ended message stays ended, and otherwise the later stamp wins
+//! (`stamps.rs`). A new home knows every change that its predecessors have confirmed (`fence.rs`).
 //!
 //! A message in a `global-quorum` queue is also an event, and waits until that event is FINAL (`quorum.rs`). Queues therefore depend
 //! on finality and on the register, and form a layer above both.
@@ -15,18 +15,23 @@ mod clock;
 pub mod copies;
 mod declared;
 mod erased;
+mod fence;
 #[doc(hidden)]
 pub mod forget;
 mod line;
+mod merge;
 pub mod message;
+mod policy;
 mod purge;
 mod quorum;
 mod read;
+mod receive;
 mod recent;
 mod request;
 #[doc(hidden)]
 pub mod route;
 mod serve;
+mod stamps;
 mod store;
 mod tables;
 mod targets;
@@ -36,8 +41,11 @@ pub use clock::Readings;
 pub use declared::{Declaration, Guarantee, HOME, HomeSpec, QUEUE, QueueSpec};
 pub use line::{Stage, Totals};
 pub use message::{QueueId, QueueName};
+pub use policy::{QUEUE_POLICY, QueuePolicySpec};
 pub use read::{Shown, Stats};
-pub use request::{Done, Receipt, Request, Settlement, Signed, lease_within_limits};
+pub use request::{Done, Options, Receipt, Request, Settlement, Signed, lease_within_limits};
+#[doc(hidden)]
+pub use stamps::Stamp;
 pub use store::Queues;
 
 use crate::base::declared::ObjectId;
@@ -59,9 +67,9 @@ pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
 const MIN_LEASE_MS: u64 = 100;
 /// The maximum delay, TTL or `max_wait` of a message: one year.
 pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
-/// The cluster's limit on queues that store messages. A queue counts from its first message on, even once it is empty.
+/// The cluster's limit on queues that store messages. A queue counts from its first message on, until it is deleted and empty.
 pub const MAX_QUEUES: usize = 10_000;
-/// The maximum number of messages that all queues together may hold. Each takes about 400 bytes of memory.
+/// The maximum number of messages that all queues together may hold. Each takes about 500 bytes of memory.
 pub const MAX_HELD: u64 = 4_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +103,13 @@ pub enum Step {
     /// Purges these messages, unless they have become dead letters: see [`Queues::purge_redriven`]. Such messages exist only under
     /// rules 10, so every node can read the step.
     Purge { queue: QueueName, seqs: Vec<u64> },
+    /// Like `Requests`, from rules 11 on.
+    Serve { at: WallMillis, requests: Vec<(QueueName, Request, Options)> },
+    /// Records that this cloud has stored the journal of a cloud whose register had reached the height `token`. With 0, it ends the
+    /// recovery of a renewed cloud.
+    Merged { token: u64 },
+    /// Removes the dead letters that two clouds hold in the dead-letter queue, unless they were redriven meanwhile.
+    Moved { queue: QueueName, seqs: Vec<u64> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

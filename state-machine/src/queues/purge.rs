@@ -5,7 +5,7 @@
 
 use super::line::{Held, Stage};
 use super::message::QueueName;
-use super::request::Done;
+use super::request::{Done, Options};
 use super::store::Queues;
 use super::tables::{ENDED, Ended};
 use super::work::Work;
@@ -13,6 +13,7 @@ use super::{MAX_BATCH, Step};
 use crate::base::learnt::learnt;
 use crate::base::records::{Broken, Records};
 use crate::base::rules::LOCAL_DEAD_LETTERS_SINCE;
+use std::collections::BTreeSet;
 
 impl Held {
     /// Whether this message is or was a dead letter here, and has ended for the other clouds.
@@ -35,20 +36,29 @@ impl Queues {
 
 impl Work<'_, '_> {
     /// Purges one batch of dead letters. In a queue with targets, that concerns only this cloud.
-    pub(super) fn purge_dead(&mut self) -> Done {
-        let batch = Vec::from_iter(self.line.at(Stage::Dead).iter().copied().take(MAX_BATCH));
+    pub(super) fn purge_dead(&mut self, options: &Options) -> Done {
+        let (batch, done) = self.purged(&[self.line.at(Stage::Dead)], options);
         batch.iter().for_each(|seq| self.finish(*seq, Stage::Purged));
-        Done::Moved { count: batch.len() as u64, left: self.line.at(Stage::Dead).len() as u64 }
+        done
+    }
+
+    /// The next batch of a purge, and its result. Until the last batch, `left` includes the messages that will be spared.
+    fn purged(&self, sets: &[&BTreeSet<u64>], options: &Options) -> (Vec<u64>, Done) {
+        let is_meant = |seq: &u64| options.upto.is_none_or(|upto| self.line.held[seq].stamps.placed <= upto);
+        let mut meant = sets.iter().copied().flatten().copied().filter(is_meant);
+        let batch = Vec::from_iter(meant.by_ref().take(if options.dry_run { 0 } else { MAX_BATCH }));
+        let left = meant.next().map_or(0, |_| sets.iter().map(|set| set.len()).sum::<usize>() - batch.len());
+        let done = Done::Moved { count: batch.len() as u64, left: left as u64 };
+        (batch, done)
     }
 
     /// Purges one batch of the messages that any cloud may still deliver. Messages that wait for others go first, because
     /// purging those others would make them deliverable.
-    pub(super) fn purge(&mut self) -> Result<Done, Broken> {
+    pub(super) fn purge(&mut self, options: &Options) -> Result<Done, Broken> {
         let stages = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
         let mut sets = Vec::from(stages.map(|stage| self.line.at(stage)));
         sets.extend(self.keeps_dead_letters()?.then_some(&self.line.dead_with_other_targets));
-        let all: usize = sets.iter().map(|set| set.len()).sum();
-        let batch = Vec::from_iter(sets.into_iter().flatten().copied().take(MAX_BATCH));
+        let (batch, done) = self.purged(&sets, options);
         for &seq in &batch {
             let held = self.line.remove(seq);
             if held.stage == Stage::Dead {
@@ -58,7 +68,7 @@ impl Work<'_, '_> {
                 self.end(&held, Stage::Purged);
             }
         }
-        Ok(Done::Moved { count: batch.len() as u64, left: (all - batch.len()) as u64 })
+        Ok(done)
     }
 
     /// Applies [`Step::Purge`].

@@ -5,6 +5,7 @@ use super::declared::Declaration;
 use super::line::{Held, Line, Stage, Totals};
 use super::message::{Key, QueueName};
 use super::request::{Receipt, Request};
+use super::stamps::Stamp;
 use super::store::Queues;
 use super::{MAX_BATCH, MAX_BATCH_BYTES, Step, catch_up, refusal};
 use crate::base::content::Content;
@@ -133,6 +134,24 @@ impl Queues {
     /// The number of messages that could be delivered now.
     pub fn deliverable(&self, name: &QueueName) -> usize {
         self.lines.get(name).zip(self.declared.get(name)).map_or(0, |(line, it)| line.deliverable(&it.spec))
+    }
+
+    /// Whether a receive with this attempt ID has messages in flight.
+    #[doc(hidden)]
+    pub fn was_attempted(&self, name: &QueueName, attempt: Option<u64>) -> bool {
+        self.lines.get(name).is_some_and(|line| !line.attempted(attempt, 1).is_empty())
+    }
+
+    /// The position of the queue's latest message, if this cloud is its home.
+    #[doc(hidden)]
+    pub fn position(&self, ledger: &Ledger, name: &QueueName) -> Option<Stamp> {
+        let epoch =
+            ledger.opening(ledger.me()).filter(|_| self.fence.is_some() && self.is_home(name, ledger.me()))?.number;
+        Some(Stamp {
+            token: self.token(name),
+            epoch,
+            position: self.lines.get(name).map_or(0, |line| line.counters.seq),
+        })
     }
 
     /// Whether the receipt's delivery is still in flight, with an unexpired lease.
@@ -264,10 +283,19 @@ impl Queues {
     /// The next batch of message copies for a cloud that has read `pages` pages of this cloud's replication journal;
     /// `None` if nothing is due.
     pub fn parcel(&self, records: &dyn Records, pages: u64, has: &Has, now: Millis) -> Result<Option<Parcel>, Broken> {
+        self.pack(records, (pages, has), (now, self.time(now)))
+    }
+
+    pub(super) fn pack(
+        &self,
+        records: &dyn Records,
+        (pages, has): (u64, &Has),
+        (now, queue_time): (Millis, Millis),
+    ) -> Result<Option<Parcel>, Broken> {
         if pages < self.journal.trimmed.page {
-            return catch_up::pack(records, (&self.journal, &self.lines), has, self.time(now)).map(Some);
+            return catch_up::pack(records, (&self.journal, &self.lines), has, queue_time).map(Some);
         }
-        self.journal.pack(records, (&self.lines, &self.recent), (pages, has), (now, self.time(now)))
+        self.journal.pack(records, (&self.lines, &self.recent), (pages, has), (now, queue_time))
     }
 
     fn show(&self, records: &dyn Records, name: &QueueName, all: &[&Held]) -> Result<Vec<Shown>, Broken> {

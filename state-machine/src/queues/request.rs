@@ -1,6 +1,7 @@
 //! Client requests to a queue, their results, and delivery receipts.
 
 use super::message::Key;
+use super::stamps::Stamp;
 use super::{MAX_LEASE_MS, MIN_LEASE_MS};
 use crate::base::content::Content;
 use crate::base::ids::Hash;
@@ -62,6 +63,26 @@ pub enum Request {
         /// As in `Publish`.
         timeout_ms: Option<u64>,
     },
+}
+
+/// The options of a request from rules 11 on.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Options {
+    /// Fail unless a second cloud stores the change.
+    pub never_alone: bool,
+    /// Answer a publish before a second cloud has it.
+    pub no_wait: bool,
+    /// The hash of a receive's attempt ID. A retry gets the same leases.
+    pub attempt: Option<u64>,
+    /// Deliver consecutive messages of a group together.
+    pub whole_groups: bool,
+    /// Acknowledge a message by the receipt of any of its deliveries.
+    pub any_receipt: bool,
+    /// Purge only the messages up to this position.
+    pub upto: Option<Stamp>,
+    /// Only count what a purge would discard.
+    pub dry_run: bool,
 }
 
 /// A tenant's public key, its signature of a batch of messages, and the batch's salt if it has one.

@@ -1,32 +1,36 @@
-//! Applies client requests (publish, receive, settle, redrive, purge) at the cloud that is responsible for them.
+//! Applies client requests at the cloud that is responsible for them. Consumers' requests are in `receive.rs`, and purges in `purge.rs`.
 
-use super::copies::LOCAL_BACKOFF_MS;
+use super::MAX_BATCH;
 use super::declared::{Declaration, Guarantee, QueueSpec};
 use super::line::{Held, Stage};
 use super::message::{GROUP, Key};
-use super::request::{Done, Receipt, Request, Settlement, Signed, lease_within_limits};
+use super::request::{Done, Options, Request, Settlement, Signed, lease_within_limits};
 use super::work::Work;
-use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_LEASE_MS, MAX_TIME_MS};
 use crate::base::consent::{BatchTree, TenantSignature};
 use crate::base::content::Content;
 use crate::base::ids::Hash;
 use crate::base::quote::shown;
 use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
-use crate::base::time::{Millis, WallMillis};
+use crate::base::time::WallMillis;
 use std::collections::BTreeMap;
 
 /// The maximum number of a `global-quorum` queue's messages that wait at once for their events to become FINAL. More
 /// would only cause each other to time out.
 const MAX_VOTING: usize = 8_192;
-/// The delay before trying again to deliver a `global-quorum` message that was copied from another cloud, and whose
-/// event is not yet FINAL in this cloud.
-const QUORUM_PAUSE_MS: u64 = 500;
 
 impl Work<'_, '_> {
-    pub fn serve(&mut self, declared: &Declaration, at: WallMillis, request: &Request) -> Answer<Done> {
+    pub fn serve(
+        &mut self,
+        declared: &Declaration,
+        at: WallMillis,
+        request: &Request,
+        options: &Options,
+    ) -> Answer<Done> {
         let spec = &declared.spec;
         self.pass_time(MAX_BATCH)?;
         request.expect_one_batch()?;
+        self.needs_page |=
+            self.stamp.is_some() && request.is_for_home(spec) && !matches!(request, Request::Receive { .. });
         match request {
             Request::Publish { messages, timeout_ms, .. } | Request::PublishSalted { messages, timeout_ms, .. } => {
                 let timeout_ms = timeout_ms.unwrap_or_else(|| self.line.timeout_ms(spec));
@@ -50,15 +54,18 @@ impl Work<'_, '_> {
                 Ok(Done::Published(each.collect::<Answer<_>>()?))
             }
             Request::Receive { max, lease_ms } => {
-                self.receive(declared, *max, lease_within_limits(lease_ms.unwrap_or(spec.lease_ms))?)
+                self.receive(declared, *max, lease_within_limits(lease_ms.unwrap_or(spec.lease_ms))?, options)
             }
             Request::Settle { receipts, settlement } => {
-                let each = receipts.iter().map(|receipt| reply(self.settle(declared, receipt, *settlement)));
+                let each = receipts.iter().map(|receipt| match settlement {
+                    Settlement::Acknowledge if options.any_receipt => reply(self.delete(declared, receipt)),
+                    _ => reply(self.settle(declared, receipt, *settlement)),
+                });
                 Ok(Done::Settled(each.collect::<Result<_, _>>()?))
             }
             Request::Redrive { keys } => Ok(self.redrive(keys.as_deref())),
-            Request::Purge { dead: true } => Ok(self.purge_dead()),
-            Request::Purge { dead: false } => Ok(self.purge()?),
+            Request::Purge { dead: true } => Ok(self.purge_dead(options)),
+            Request::Purge { dead: false } => Ok(self.purge(options)?),
         }
     }
 
@@ -73,7 +80,10 @@ impl Work<'_, '_> {
         let terms = self.name.terms(message).map_err(Rejection::InvalidContent)?;
         let key = Key::of(message.key.id());
         match self.known(key)?.filter(|(stage, _)| !(mutant!(QueueRepeatsAreNew) && *stage == Stage::Acknowledged)) {
-            Some((_, first)) if first == hash => return Ok(false),
+            Some((_, first)) if first == hash => {
+                self.stamp_again(key);
+                return Ok(false);
+            }
             Some(_) => {
                 let detail = format!(
                     "id {} is already used by a different message in queue {}; use a new id",
@@ -99,6 +109,7 @@ impl Work<'_, '_> {
         let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
         held.has_quorum = needs_quorum && self.submit(message, hash, signature, at)?;
         self.admit(&mut held, message);
+        self.stamp_place(&mut held);
         if needs_quorum && !held.has_quorum {
             held.until = Some(self.after(timeout_ms));
             self.keep(held);
@@ -149,93 +160,6 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    fn receive(&mut self, declared: &Declaration, max: usize, lease_ms: u64) -> Answer<Done> {
-        let (mut receipts, mut bytes) = (Vec::new(), 0);
-        for _ in 0..max.min(MAX_BATCH).min(self.line.deliverable(&declared.spec)) {
-            let Some(&seq) = self.line.next.first().filter(|_| bytes < MAX_BATCH_BYTES as u64) else { break };
-            let mut held = self.line.remove(seq);
-            if self.has_expired(&held) {
-                self.expire(&held)?;
-            } else if declared.spec.guarantee == Guarantee::GlobalQuorum && !self.has_quorum(&mut held)? {
-                held.not_before = self.after(QUORUM_PAUSE_MS);
-                self.place(held);
-            } else {
-                let delivery = held.receipt.map_or(0, |last| last.delivery) + 1;
-                let receipt = Receipt { key: held.key, delivery, fencing: declared.fencing, cloud: self.me as u8 };
-                (held.receipt, held.tries) = (Some(receipt), held.tries + 1);
-                held.enter(Stage::InFlight, self.now, Some(self.after(lease_ms)));
-                bytes += held.bytes;
-                receipts.push(receipt);
-                self.keep(held);
-            }
-        }
-        Ok(Done::Received(receipts))
-    }
-
-    fn settle(&mut self, declared: &Declaration, receipt: &Receipt, settlement: Settlement) -> Answer {
-        let Some(held) = self.line.leased(receipt, self.now) else {
-            return self.settle_late(declared, receipt, settlement);
-        };
-        let (seq, latest) = (held.seq, Millis(held.since.0 + MAX_LEASE_MS));
-        match settlement {
-            Settlement::Acknowledge => self.finish(seq, Stage::Acknowledged),
-            Settlement::GiveBack { delay_ms } => {
-                within("milliseconds of delay", delay_ms, MAX_TIME_MS)?;
-                let mut held = self.line.remove(seq);
-                held.not_before = self.after(delay_ms);
-                if self.is_upgraded && held.targets.is_empty() && delay_ms > LOCAL_BACKOFF_MS {
-                    self.news.push(held.key);
-                }
-                self.take_back(held)?;
-            }
-            Settlement::Extend { lease_ms } => {
-                let until = self.after(lease_within_limits(lease_ms.unwrap_or(declared.spec.lease_ms))?);
-                if until > latest {
-                    let left = latest.0 - self.now.0;
-                    let why =
-                        format!("a lease can be extended to 12 hours in total; this one has {left} ms of that left");
-                    return Err(Rejection::InvalidContent(why).into());
-                }
-                let mut held = self.line.remove(seq);
-                held.until = Some(until);
-                self.keep(held);
-            }
-        }
-        Ok(())
-    }
-
-    /// Handles a receipt whose delivery is no longer in flight. A repeated acknowledgement succeeds; anything else is
-    /// refused as stale, with the reason.
-    fn settle_late(&self, declared: &Declaration, receipt: &Receipt, settlement: Settlement) -> Answer {
-        let known = match self.line.find(receipt.key) {
-            Some(held) => Some((held.stage, held.receipt)),
-            None => self.name.ended(self.tx.records, receipt.key)?.map(|ended| (ended.stage, ended.receipt)),
-        };
-        let why = match known {
-            Some((Stage::Acknowledged | Stage::Elsewhere, last))
-                if last == Some(*receipt) && settlement == Settlement::Acknowledge =>
-            {
-                return Ok(());
-            }
-            _ if usize::from(receipt.cloud) != self.me => {
-                format!(
-                    "another cloud delivered it, and the home is now {} with fencing token {}",
-                    self.tx.ledger.me, declared.fencing
-                )
-            }
-            Some((Stage::InFlight, Some(last))) if last != *receipt => {
-                format!("delivery {} is in flight", last.delivery)
-            }
-            Some((stage, _)) => format!("its lease has expired, and the message is {}", stage.as_str()),
-            None => format!("queue {} has no such message", self.name),
-        };
-        let detail = format!(
-            "the receipt for delivery {} (fencing token {}) is stale: {why}",
-            receipt.delivery, receipt.fencing
-        );
-        refuse(Code::StaleReceipt, detail)
-    }
-
     /// Completes a message in this cloud. A message that each target cloud must deliver stays until the other targets
     /// have completed it too.
     pub(super) fn finish(&mut self, seq: u64, stage: Stage) {
@@ -257,7 +181,10 @@ impl Work<'_, '_> {
             let (seq, turns) = (dead.seq, dead.turns.wrapping_add(1));
             let mut held = self.line.remove(seq);
             self.turn(&mut held, turns);
-            self.news.push(key);
+            self.stamp_place(&mut held);
+            if !self.stamp(&mut held) {
+                self.news.push(key);
+            }
             self.place(held);
             count += 1;
         }
@@ -266,6 +193,12 @@ impl Work<'_, '_> {
 }
 
 impl Request {
+    /// Whether the queue's home serves it. Each target serves its own consumers and dead letters.
+    #[doc(hidden)]
+    pub fn is_for_home(&self, spec: &QueueSpec) -> bool {
+        !spec.fans_out() || self.messages().is_some() || *self == Self::Purge { dead: false }
+    }
+
     /// Refuses a request with more than [`MAX_BATCH`] items.
     pub fn expect_one_batch(&self) -> Result<(), Rejection> {
         let (what, count) = match self {
@@ -280,7 +213,7 @@ impl Request {
     }
 }
 
-fn within(what: &str, count: u64, most: u64) -> Result<(), Rejection> {
+pub(super) fn within(what: &str, count: u64, most: u64) -> Result<(), Rejection> {
     if count <= most {
         Ok(())
     } else {

@@ -5,15 +5,18 @@ use super::clock::{CLOCK, Clock, MAX_POSTPONED, Readings};
 use super::copies::{JOURNAL, Journal, Mark, Parcel};
 use super::declared::{Declaration, HOME, QUEUE};
 use super::erased::ERASED;
+use super::fence::{FENCE, Fence, read_token};
 use super::forget::{QUEUE_RETENTION, has_ever_forgotten};
 use super::line::{Line, Stage};
 use super::message::{Key, QueueName};
+use super::policy::{QUEUE_POLICY, QueuePolicySpec};
 use super::recent::Recent;
-use super::request::{Done, Request};
+use super::request::{Done, Options, Request};
+use super::stamps::Stamp;
 use super::tables::{CONTENTS, HELD, LINES};
 use super::work::Work;
 use super::{Command, Fact, MAX_BATCH, MAX_HELD, MAX_QUEUES, Step, refusal};
-use crate::base::declared::ObjectId;
+use crate::base::declared::{ObjectId, read_spec, set};
 use crate::base::ids::{CloudId, Tag};
 use crate::base::learnt::learnt;
 use crate::base::records::{Broken, Records, RecordsMut};
@@ -32,6 +35,10 @@ const MAX_TICKED: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub struct Queues {
     pub(super) declared: BTreeMap<QueueName, Declaration>,
+    pub(super) policies: BTreeMap<QueueName, QueuePolicySpec>,
+    /// The token of each queue that was ever declared (`fence.rs`).
+    pub(super) tokens: BTreeMap<QueueName, u64>,
+    pub(super) fence: Option<Fence>,
     /// The index of each queue that ever had a message.
     pub(super) lines: BTreeMap<QueueName, Line>,
     pub(super) journal: Journal,
@@ -57,8 +64,8 @@ impl Queues {
     pub(super) fn rebuild(records: &dyn Records) -> Result<Self, Broken> {
         let (journal, clock) = (Journal::load(records)?, CLOCK.get(records, &[])?);
         let erased = ERASED.all(records, usize::MAX)?.into_iter().collect();
-        let mut queues = Self { journal, clock, erased, ..Self::default() };
-        for kind in [QUEUE, QUEUE_RETENTION] {
+        let mut queues = Self { journal, clock, erased, fence: FENCE.get(records, &[])?, ..Self::default() };
+        for kind in [QUEUE, QUEUE_RETENTION, QUEUE_POLICY] {
             for (id, _) in objects(records, Some(kind), None, usize::MAX)? {
                 queues.declare(records, &id)?;
             }
@@ -83,8 +90,15 @@ impl Queues {
             && let Ok(name) = id.name.parse()
         {
             let declaration = Declaration::read(records, &name)?;
-            crate::base::declared::set(&mut self.declared, name.clone(), declaration);
+            set(&mut self.declared, name.clone(), declaration);
+            set(&mut self.tokens, name.clone(), read_token(records, &name)?);
             self.note_undeclared(records, &name)?;
+        }
+        if id.kind == QUEUE_POLICY
+            && let Ok(name) = id.name.parse()
+        {
+            let spec = object(records, id)?.and_then(|it| it.spec);
+            set(&mut self.policies, name, read_spec(spec.as_deref()).map_err(Broken)?);
         }
         if id.kind == QUEUE_RETENTION
             && let Ok(name) = id.name.parse()
@@ -139,9 +153,28 @@ impl Queues {
         match &command.step {
             Step::Requests { at, requests } => {
                 for (name, request) in requests {
-                    answers.push(reply(self.serve((tx, facts), name, *at, request))?);
+                    answers.push(reply(self.serve((tx, facts), name, *at, request, &Options::default()))?);
                 }
             }
+            Step::Serve { at, requests } => {
+                if self.fence.is_none() {
+                    FENCE.put(tx.records, &[], self.fence.insert(Fence::default()));
+                }
+                for (name, request, options) in requests {
+                    answers.push(reply(self.serve((tx, facts), name, *at, request, options))?);
+                }
+            }
+            Step::Merged { token } => {
+                let is_meant = |name: &&QueueName| self.token(name) <= *token && self.lines.contains_key(*name);
+                let names = Vec::from_iter(self.unmerged(&tx.ledger.me).filter(is_meant).cloned());
+                let fence = self.fence.get_or_insert_default();
+                fence.merged = fence.merged.max(Some(*token));
+                FENCE.put(tx.records, &[], fence);
+                for name in names {
+                    self.work((tx, facts), &name, None, |work| work.place_last(work.line.late_messages()));
+                }
+            }
+            Step::Moved { queue, seqs } => self.work((tx, facts), queue, None, |work| work.remove_moved(seqs)),
             Step::Copy { from, parcel } if *from == tx.ledger.me => {
                 self.journal.trim(tx.records, parcel.upto)?;
                 self.recent.drop_tombstones(self.journal.trimmed.page);
@@ -249,19 +282,23 @@ impl Queues {
         name: &QueueName,
         at: WallMillis,
         request: &Request,
+        options: &Options,
     ) -> Answer<Done> {
         let goal = self.goal(tx.ledger, name, Some(request))?;
-        if *goal != tx.ledger.me {
+        if *goal != tx.ledger.me || (options.never_alone && !self.has_merged(self.token(name))) {
             return refuse(Code::HomeUnreachable, format!("queue {name} has just moved to {goal}; try again"));
         }
         if request.messages().is_some() || !self.lines.contains_key(name) {
             self.expect_room(self.counted(tx.records)?, name, 1)?;
         }
-        self.work((tx, facts), name, None, |work| work.serve(work.declared.expect("it has a goal"), at, request))
+        self.work((tx, facts), name, None, |work| {
+            work.serve(work.declared.expect("it has a goal"), at, request, options)
+        })
     }
 
     fn unpack(&mut self, (tx, facts): Applying<'_, '_>, from: &CloudId, parcel: &Parcel) -> Answer {
         let Some(from) = tx.ledger.genesis.position(from) else { return Ok(()) };
+        self.expect_current(parcel)?;
         let counted = self.counted(tx.records)?;
         parcel.queues.iter().try_for_each(|of| self.expect_room(counted, &of.queue, COPIES_FACTOR))?;
         for of in &parcel.queues {
@@ -276,7 +313,12 @@ impl Queues {
     }
 
     fn expect_room(&self, (queues, held): (usize, usize), name: &QueueName, times: usize) -> Result<(), Rejection> {
-        let has_line = queues < times * MAX_QUEUES || self.lines.contains_key(name);
+        let is_gone = |(name, line): &(&QueueName, &Line)| {
+            line.held.is_empty() && !self.declared.contains_key(*name) && !self.undeclared.contains(*name)
+        };
+        let has_line = queues < times * MAX_QUEUES
+            || self.lines.contains_key(name)
+            || (self.fence.is_some() && queues < times * MAX_QUEUES + self.lines.iter().filter(is_gone).count());
         if has_line && held < times * MAX_HELD as usize {
             return Ok(());
         }
@@ -300,6 +342,8 @@ impl Queues {
         job: impl FnOnce(&mut Work<'_, '_>) -> T,
     ) -> T {
         let (now, is_upgraded) = (self.time(tx.ledger.now()), self.is_upgraded());
+        let stamp = self.position(tx.ledger, name).map(|at| Stamp { position: self.journal.end.page + 1, ..at });
+        let has_merged = stamp.is_some_and(|stamp| self.has_merged(stamp.token));
         let (line, declared) = (self.lines.entry(name.clone()).or_default(), self.declared.get(name));
         let me = tx.ledger.genesis.position(&tx.ledger.me).expect("a cloud is in its genesis");
         let (forgets_ids, recent) = (self.forgetting.contains(name), &mut self.recent);
@@ -318,15 +362,26 @@ impl Queues {
             forgets_ids,
             me,
             news,
+            states: Vec::new(),
+            needs_page: false,
+            stamp,
+            has_merged,
             tombstones,
             unblocking: None,
         };
         let done = job(&mut work);
-        let Work { news, tombstones, .. } = work;
+        let Work { news, states, needs_page, tombstones, .. } = work;
         self.held += line.held.len();
         LINES.put(tx.records, &name.row(&[]), &(name.clone(), line.counters));
+        let end = self.journal.end;
         if !news.is_empty() {
-            self.journal.write(tx.records, (name, line), &news, known_by, tx.ledger.now());
+            self.journal.write(tx.records, (name, line), (&news, false), known_by, tx.ledger.now());
+        }
+        if !states.is_empty() || (needs_page && news.is_empty()) {
+            let known_by = known_by.filter(|_| !needs_page);
+            self.journal.write(tx.records, (name, line), (&states, true), known_by, tx.ledger.now());
+        }
+        if self.journal.end != end {
             JOURNAL.put(tx.records, &[], &self.journal);
         }
         if let Some(tombstones) = tombstones.filter(|it| !it.is_empty()) {

@@ -9,7 +9,7 @@ use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
-use crate::base::table::{Prefix, Record, Table};
+use crate::base::table::{Prefix, Record, Table, read_extended};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -28,7 +28,11 @@ pub(super) const ENDED: Table<Ended> = Table::new(Prefix::FinishedMessages);
 const MIN_SCANNED: usize = 32;
 
 impl Record for (QueueName, Counters) {}
-impl Record for Held {}
+impl Record for Held {
+    fn read_earlier(format: u8, fields: &[u8]) -> Result<Self, codec::CodecError> {
+        read_extended(format, fields).map(|(held, stamps)| Self { stamps, ..held })
+    }
+}
 impl Record for Content {}
 impl Record for Ended {}
 

@@ -6,6 +6,7 @@ use super::declared::Declaration;
 use super::line::{Held, Line, Stage};
 use super::message::{Key, QueueName, Terms, size};
 use super::recent::Recent;
+use super::stamps::{Stamp, Stamps};
 use super::tables::{CONTENTS, ENDED, Ended, HELD};
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
@@ -39,6 +40,14 @@ pub(super) struct Work<'a, 't> {
     pub me: usize,
     /// The keys of the changed messages that must be replicated to the other clouds.
     pub news: Vec<Key>,
+    /// The same, for messages whose content the other clouds already get from an earlier journal page.
+    pub states: Vec<Key>,
+    /// Whether the journal needs a page that no cloud skips, even if nothing changed. Its copy confirms this home's token.
+    pub needs_page: bool,
+    /// The stamp of this command's changes, if this cloud is the home and stamps them.
+    pub stamp: Option<Stamp>,
+    /// Whether this cloud is the home, and knows all that its predecessors have confirmed.
+    pub has_merged: bool,
     /// The new tombstones, if they are to be kept in memory (`recent.rs`).
     pub tombstones: Option<Vec<(Key, Ended)>>,
     /// While dependents are being released: the causes that are done, each with a message that still waits for it.
@@ -85,6 +94,7 @@ impl Work<'_, '_> {
             targets: CloudSet::default(),
             done: CloudSet::default(),
             recent: None,
+            stamps: Stamps::default(),
         }))
     }
 
@@ -99,7 +109,8 @@ impl Work<'_, '_> {
     }
 
     pub fn keep(&mut self, held: Box<Held>) {
-        HELD.put(self.tx.records, &self.name.row(&held.slot.to_be_bytes()), &held);
+        let stamps = Some(&held.stamps).filter(|it| **it != Stamps::default());
+        HELD.put_extended(self.tx.records, &self.name.row(&held.slot.to_be_bytes()), &held, stamps);
         self.line.insert(held);
     }
 
@@ -169,17 +180,21 @@ impl Work<'_, '_> {
 
     /// Requeues a message whose delivery was not acknowledged, or makes it a dead letter after `max_deliveries`.
     pub fn take_back(&mut self, held: Box<Held>) -> Result<(), Broken> {
-        if self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries) {
+        // Any other cloud may have missed an extension. If it becomes the home, its next receive makes the dead letter.
+        let decides = self.has_merged || !held.follows_stamps();
+        if decides && self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries) {
             return self.dead_letter(held);
         }
         self.place(held);
         Ok(())
     }
 
-    fn dead_letter(&mut self, mut held: Box<Held>) -> Result<(), Broken> {
+    pub fn dead_letter(&mut self, mut held: Box<Held>) -> Result<(), Broken> {
         self.tell(&held, Stage::Dead)?;
         held.turns |= 1;
-        self.news.push(held.key);
+        if !self.stamp(&mut held) {
+            self.news.push(held.key);
+        }
         self.place(held);
         Ok(())
     }
@@ -238,6 +253,7 @@ impl Work<'_, '_> {
             cause.seq < held.seq || !is_held_up
         };
         self.declared.is_some_and(|it| it.delivers_at(&self.tx.ledger.me))
+            && (self.has_merged || !held.follows_stamps())
             && !held.after.iter().all(|cause| self.line.find(*cause).is_some_and(moves))
     }
 }

@@ -1,10 +1,10 @@
 //! Queues.
 
-use super::Type::{Choice, Duration, Integer, List, Name, Size};
-use super::{Field, Kind, Scope, Transition};
-use tercet_core::queues::{self, HomeSpec, QueueSpec};
+use super::Type::{Bool, Choice, Duration, Integer, List, Name, Size};
+use super::{Field, Kind, Scope};
+use tercet_core::queues::{self, HomeSpec, QueuePolicySpec, QueueSpec};
 
-pub const KINDS: &[Kind] = &[QUEUE, HOME];
+pub const KINDS: &[Kind] = &[QUEUE, POLICY, HOME];
 
 const QUEUE: Kind =
     Kind::of::<QueueSpec>(queues::QUEUE, Scope::Tenant, "A message queue that every cloud accepts messages for.")
@@ -28,18 +28,20 @@ const QUEUE: Kind =
             Field::new("max_bytes", Size, "The most payload that it holds.").default("1GiB"),
         ])
         .on_create("every cloud accepts its messages, and the clouds monitor each other")
-        .on_delete("messages that were not purged stay stored, and return if it is declared again")
-        .on_change(queue_effects);
+        .on_delete("messages that were not purged stay stored, and return if it is declared again");
 
 const HOME: Kind =
     Kind::of::<HomeSpec>(queues::HOME, Scope::Tenant, "The home of the queue of the same name, while its own is down.")
         .fields(&[Field::new("cloud", Name, "The cloud that stands in.").required()])
         .by_clouds();
 
-fn queue_effects(change: &Transition<'_>) -> Vec<String> {
-    change
-        .updated("home")
-        .map(|_| "messages in flight are delivered again at the new home".into())
-        .into_iter()
-        .collect()
-}
+const POLICY: Kind = Kind::of::<QueuePolicySpec>(
+    queues::QUEUE_POLICY,
+    Scope::Tenant,
+    "How the queue of the same name handles failures.",
+)
+.fields(&[
+    Field::new("serve_alone", Bool, "Whether a home that reaches no other cloud still serves.").default("true"),
+    Field::new("dead_letter_queue", Name, "The tenant's queue to which dead letters move.").example("failed"),
+])
+.on_delete("the queue keeps its dead letters, and its home may serve alone");

@@ -82,6 +82,7 @@ crate::topics::topics![
     topic::<ForwardedRequest>(),
     topic::<notifications::Exchange>(),
     topic::<queues::Copies>(),
+    topic::<queues::Promise>(),
     topic::<queues::PurgeRedriven>(),
     topic::<queues::ReadClock>(),
     topic::<audit::FetchPage>(),

@@ -7,7 +7,7 @@ use tercet_core::genesis::CloudSet;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::message::Key;
 use tercet_core::queues::route::Route;
-use tercet_core::queues::{self, Done, QueueName, Receipt, Request, Shown, Stage};
+use tercet_core::queues::{self, Done, Options, QueueName, Receipt, Request, Shown, Stage, Stamp};
 use tercet_core::records::Broken;
 use tercet_core::rejection::Rejection;
 use tercet_core::time::WallMillis;
@@ -32,8 +32,14 @@ pub struct ForwardedRequest {
 pub enum Task {
     Do(Request, Waiting),
     Show(Key),
-    Peek { stage: Option<Stage>, after: u64, limit: usize },
+    Peek {
+        stage: Option<Stage>,
+        after: u64,
+        limit: usize,
+    },
     Stats,
+    /// Like `Do`, from rules 11 on.
+    With(Request, Waiting, Options),
 }
 
 /// The conditions that a request waits for before it is answered.
@@ -72,6 +78,19 @@ pub enum Found {
     Probed {
         wall: WallMillis,
         height: u64,
+    },
+    // The remaining variants answer only `Task::With`.
+    /// Like `Received`, if no second cloud has stored the leases.
+    ReceivedAlone {
+        messages: Vec<(Receipt, Shown)>,
+        holding: Vec<Receipt>,
+    },
+    Changed {
+        done: Done,
+        is_alone: bool,
+        /// The position up to which a purge discards, and the targets that it did not reach.
+        upto: Option<Stamp>,
+        missing: CloudSet,
     },
 }
 

@@ -12,6 +12,7 @@ use crate::rights::Caller;
 use crate::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
+use axum::http::HeaderMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
@@ -20,14 +21,16 @@ use serde_json::value::to_raw_value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::queues::{Message, Messages, QueueStats, Queues};
+use tercet_api::queues::{
+    ANY_RECEIPT, Message, Messages, NEVER_ALONE, OPTIONS_HEADER, QueueStats, Queues, WHOLE_GROUPS,
+};
 use tercet_api::schemas::{EventId, Name};
 use tercet_core::cloudevents::is_json;
 use tercet_core::genesis::CloudSet;
 use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::queues::message::{Key, PLAIN};
 use tercet_core::queues::route::{HOPS, Route};
-use tercet_core::queues::{Declaration, Guarantee, QUEUE, QueueId, QueueName, Shown, Stage, Stats};
+use tercet_core::queues::{Declaration, Guarantee, Options, QUEUE, QueueId, QueueName, Shown, Stage, Stats};
 use tercet_core::quote::shown;
 use tercet_core::rejection::Code;
 use tercetd_federation::federation::queues::{Failed, ForwardedRequest, Found, Served, Task};
@@ -167,6 +170,28 @@ pub async fn get(
         .pop()
         .ok_or_else(|| Problem::new(Code::NotFound, format!("queue {name} has no message with id {}", shown(&id))))?;
     Ok(Json(Message { id, ..context.message(found) }))
+}
+
+fn options(headers: &HeaderMap) -> Result<Options, Problem> {
+    let mut options = Options::default();
+    for value in headers.get_all(OPTIONS_HEADER) {
+        for word in String::from_utf8_lossy(value.as_bytes()).to_lowercase().split([',', ' ']) {
+            match word {
+                "" => {}
+                NEVER_ALONE => options.never_alone = true,
+                WHOLE_GROUPS => options.whole_groups = true,
+                ANY_RECEIPT => options.any_receipt = true,
+                _ => {
+                    let known = format!("use {NEVER_ALONE}, {WHOLE_GROUPS} or {ANY_RECEIPT}");
+                    return Err(Problem::invalid(format!(
+                        "Tercet-Queue-Options has no option {}; {known}",
+                        shown(word)
+                    )));
+                }
+            }
+        }
+    }
+    Ok(options)
 }
 
 fn misfit() -> Problem {

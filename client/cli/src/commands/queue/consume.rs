@@ -165,7 +165,16 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    async fn handle(&self, Received { messages, cloud, .. }: &Received, asked_at: Duration) -> Result<(), Failure> {
+    async fn handle(
+        &self,
+        Received { messages, cloud, alone, .. }: &Received,
+        asked_at: Duration,
+    ) -> Result<(), Failure> {
+        if *alone {
+            tell!(
+                "warning: {cloud} says that the home reaches no other cloud, so these messages may be delivered again"
+            );
+        }
         if self.queue.guarantee() != Guarantee::GlobalQuorum {
             self.globals.showing(Unverified::new(cloud, String::new()));
         }

@@ -71,9 +71,12 @@ pub struct Publish {
     /// Expire the message after this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Wait until a second cloud has a copy
+    /// Fail unless a second cloud has a copy, even if the queue's home may serve alone
     #[arg(long)]
     copied: bool,
+    /// Do not wait for a copy in a second cloud. If the home fails next, the message waits for its return
+    #[arg(long, conflicts_with = "copied")]
+    no_wait: bool,
     /// How many times the request may be forwarded between clouds [default: 5]
     #[arg(long, value_name = "N")]
     hops: Option<u8>,
@@ -92,6 +95,7 @@ pub async fn run(globals: &Globals, command: &Publish) -> Result<(), Failure> {
         SignArgs { tenant: TenantArgs { tenant: Some(name.tenant.clone()) }, tenant_key: command.tenant_key.clone() };
     let signer = sign.signer(&context).map_err(|failure| tercet::Error::Invalid(failure.message));
     let queue = globals.interactive(&context, super::PATIENCE)?.queue_with(name, signer).await?;
+    let queue = if command.no_wait { queue.without_waiting() } else { queue };
     let how = Publishing { copied: command.copied, hops: command.hops, quorum_timeout: command.quorum_timeout };
     match &command.messages {
         Some(file) => many(globals, &queue, file, how).await,

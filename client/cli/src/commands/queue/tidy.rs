@@ -7,8 +7,8 @@ use crate::session::Globals;
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde::Serialize;
+use tercet::OneCloud;
 use tercet::queues::{Queue, Stage};
-use tercet::{OneCloud, Unverified};
 
 /// How many messages are looked up at a time.
 const AT_ONCE: usize = 16;
@@ -32,7 +32,7 @@ pub struct Redrive {
   tercet queue purge shop/jobs --yes
   tercet queue purge shop/jobs --dead --yes
 
-Messages that are published during the purge may be discarded too. Purged ids cannot be used again.
+Messages that are published after the purge has begun stay. Purged ids cannot be used again.
 Without --dead, the command fails unless a second cloud learns of the purge. A cloud that is cut off can still deliver its copies.")]
 pub struct Purge {
     #[command(flatten)]
@@ -45,6 +45,11 @@ pub struct Purge {
     yes: bool,
 }
 
+#[derive(Serialize)]
+struct Redriven {
+    count: u64,
+}
+
 pub async fn redrive(globals: &Globals, command: &Redrive) -> Result<(), Failure> {
     let ids = (!command.ids.is_empty()).then(|| command.ids.clone());
     let queue = command.named.open_at_cloud(globals).await?;
@@ -52,7 +57,7 @@ pub async fn redrive(globals: &Globals, command: &Redrive) -> Result<(), Failure
     let count = queue.requeue(ids).await?;
     let dead = dead
         .unwrap_or_else(|| count.clone().believe("each target has its own dead letters, and the user named this one"));
-    tell(globals, count, "redriven")?;
+    globals.show(count.map(|count| Redriven { count }), |it| format!("{} redriven", grouped(it.count)))?;
     match (command.ids.len() as u64).saturating_sub(dead) {
         0 => Ok(()),
         others => Err(Failure::new(
@@ -85,13 +90,8 @@ pub async fn purge(globals: &Globals, Purge { named, dead, yes }: &Purge) -> Res
             queue.name()
         )));
     }
-    tell(globals, queue.discard(*dead).await?, "purged")
-}
-
-fn tell(globals: &Globals, count: Unverified<u64>, what: &str) -> Result<(), Failure> {
-    #[derive(Serialize)]
-    struct Moved {
-        count: u64,
-    }
-    globals.show(count.map(|count| Moved { count }), |it| format!("{} {what}", grouped(it.count)))
+    globals.show(queue.discard_all(*dead).await?, |purged| {
+        let missed = |cloud| format!("\n{cloud} was not reached, and delivers its copies until it learns of the purge");
+        format!("{} purged{}", grouped(purged.count), String::from_iter(purged.missing.iter().map(missed)))
+    })
 }

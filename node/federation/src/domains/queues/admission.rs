@@ -30,7 +30,7 @@ pub(super) fn expect_forwardable(task: &Task) -> Result<(), Failed> {
 pub(super) fn request(request: &ForwardedRequest) -> Result<(), Refused> {
     require(request.route.path.len() <= CLOUDS, "a route visits a cloud twice")?;
     require(expect_forwardable(&request.task).is_ok(), "a queue request exceeds a batch")?;
-    let Task::Do(asked, waiting) = &request.task else { return Ok(()) };
+    let (Task::Do(asked, waiting) | Task::With(asked, waiting, _)) = &request.task else { return Ok(()) };
     require(waiting.holding.len() <= MAX_BATCH, "a consumer holds more than a batch")?;
     require(asked.messages().into_iter().flatten().all(|it| it.check().is_ok()), "a message is malformed")
 }
@@ -39,10 +39,12 @@ pub(super) fn served(served: &mut Served) -> Result<(), Refused> {
     require(served.path.len() <= CLOUDS, "a route visits a cloud twice")?;
     match &mut served.found {
         Found::Published { results: each, .. } => results(each),
-        Found::Done(Done::Settled(each)) => results(each),
-        Found::Done(Done::Moved { count: moved, left }) => count(moved).and(count(left)),
-        Found::Done(Done::Published(_) | Done::Received(_)) => require(false, "no queue request has this answer"),
-        Found::Received { messages: delivered, holding } => {
+        Found::Done(done) | Found::Changed { done, .. } => match done {
+            Done::Settled(each) => results(each),
+            Done::Moved { count: moved, left } => count(moved).and(count(left)),
+            Done::Published(_) | Done::Received(_) => require(false, "no queue request has this answer"),
+        },
+        Found::Received { messages: delivered, holding } | Found::ReceivedAlone { messages: delivered, holding } => {
             require(delivered.len() + holding.len() <= MAX_BATCH, "a consumer holds more than a batch")?;
             messages(delivered.iter().map(|(_, shown)| shown))
         }

@@ -1,7 +1,7 @@
 //! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, one at a time, and
 //! receives them.
 
-use super::{Failed, QueueLeader, admission, expect_honest, intake, upkeep};
+use super::{Failed, QueueLeader, admission, expect_honest, intake, takeover, upkeep};
 use crate::federation::admission::Refused;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::CloudRequest;
@@ -87,7 +87,8 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             shared.replica.read(|view| {
                 let queues = view.state.queues();
                 let has = if pages < queues.trimmed_pages() { has.only_of(me) } else { has };
-                queues.parcel(view.records, pages, &has, view.now)
+                let relays_now = *leader.urgent.borrow() > pages.max(queues.own_pages());
+                queues.parcel_from(&shared.me, view.records, (pages, &has), view.now, relays_now)
             })
         };
         let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
@@ -96,8 +97,15 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
         let is_behind =
             || shared.replica.read(|view| view.state.queues().is_overdue(view.records, pages, due(view.now)));
         let news = async {
-            while !has_news() && applied.changed().await.is_ok() {}
-            let _ = timeout(GATHER, urgent.wait_for(|page| *page > pages)).await;
+            let gathered = async {
+                while !has_news() && applied.changed().await.is_ok() {}
+                sleep(GATHER).await;
+            };
+            tokio::select! {
+                biased;
+                _ = urgent.wait_for(|page| *page > pages) => {}
+                () = gathered => {}
+            }
         };
         // After an idle period, send no parcel but ask again first: the other cloud will already have most copies from
         // the third.
@@ -133,7 +141,8 @@ impl CloudRequest for Copies {
         let leader = super::leading(shared)?;
         // A parcel that was packed for another leadership may leave gaps.
         if let Some(parcel) = self.0.filter(|parcel| parcel.session == leader.session) {
-            if !all_know(shared, QUEUES_SINCE).await {
+            if !all_know(shared, QUEUES_SINCE).await || (parcel.is_fenced() && !takeover::may_confirm(shared, &leader)?)
+            {
                 return Err(ProposeError::NoLeader.into());
             }
             intake::store(shared, &leader, from, *parcel).await?;

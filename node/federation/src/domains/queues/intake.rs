@@ -61,8 +61,9 @@ async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Opt
     let excess = |view: &View<'_>, parcel: &Parcel| view.state.queues().excess(view.records, parcel, MIN_COPIES_ROOM);
     let Some((name, _)) = shared.replica.read(|view| excess(&view, parcel))?.pop_first() else { return Ok(None) };
     let deferred = || {
-        let detail =
-            format!("queue {name} is unknown or full, and {from} may be ahead in the register; see `tercet status`");
+        let detail = format!(
+            "queue {name} is unknown, has moved or is full, and {from} may be ahead in the register; see `tercet status`"
+        );
         refusal(Code::UnknownQueue, detail)
     };
     let (_, theirs) = shared.request(from, ReadClock, PROBE_TIMEOUT).await.and_then(Result::ok).ok_or_else(deferred)?;
@@ -75,6 +76,7 @@ async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Opt
     })?;
     Ok(first.map(|(name, excess)| match excess {
         Excess::Undeclared => format!("queue {name} was never declared, so a faulty cloud has invented it"),
+        Excess::UnknownToken => format!("copies of queue {name} name a fencing token that the register never gave"),
         Excess::Full => format!("queue {name} or the cluster is far above its capacity; purge it, or raise its limits"),
     }))
 }

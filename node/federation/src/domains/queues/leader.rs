@@ -1,16 +1,17 @@
 //! A leader's state for queues. It batches waiting requests into Raft proposals, and proposes a `Tick` when a deadline is due. Nothing
 //! here runs until a queue is declared.
 
-use super::{Failed, copies, upkeep};
+use super::{Failed, copies, dead_letters, takeover, upkeep};
 use crate::federation::Shared;
 use futures::future::join_all;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::CloudId;
-use tercet_core::queues::{self, Done, MAX_BATCH, QueueName, Request, Step, message};
+use tercet_core::queues::{self, Done, MAX_BATCH, Options, QueueName, Request, Step, message};
 use tercet_core::records::Broken;
 use tercetd_host::mutex::lock;
 use tercetd_raft::ProposeError;
@@ -56,8 +57,13 @@ pub(super) struct QueueLeader {
     pub since: Instant,
     /// How many pages of this cloud's journal each cloud has.
     pub copied: watch::Sender<[u64; CLOUDS]>,
-    /// The highest journal page whose replication a publisher is waiting for.
+    /// The highest journal page whose replication a request is waiting for.
     pub urgent: watch::Sender<u64>,
+    /// The highest token for whose merge, and the highest page for whose copy, a request has waited in vain.
+    pub unmerged: AtomicU64,
+    pub unconfirmed: AtomicU64,
+    /// Whether this cloud, while it recovers, has reached the others' heights in the register.
+    pub knows_tokens: AtomicBool,
     /// A lock for each queue, so that only one of its long-polling consumers watches for messages at a time.
     pub lookouts: Mutex<BTreeMap<QueueName, Arc<tokio::sync::Mutex<()>>>>,
     /// A lock for each cloud, so that only one of its parcels or purges is processed at a time.
@@ -67,7 +73,7 @@ pub(super) struct QueueLeader {
 }
 
 struct Pending {
-    request: (QueueName, Request),
+    request: (QueueName, Request, Options),
     bytes: usize,
     answer: oneshot::Sender<Result<Done, Failed>>,
 }
@@ -77,9 +83,20 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
     shared.env.entropy.fill(&mut session);
     let (requests, pending) = mpsc::channel(MAX_WAITING);
     let (session, room) = (u64::from_be_bytes(session), Semaphore::new(MAX_WAITING_BYTES));
-    let (copied, urgent, lookouts, turns) = Default::default();
-    let leader =
-        Arc::new(QueueLeader { session, since: Instant::now(), copied, urgent, lookouts, turns, requests, room });
+    let (copied, urgent, unmerged, unconfirmed, knows_tokens, lookouts, turns) = Default::default();
+    let leader = Arc::new(QueueLeader {
+        session,
+        since: Instant::now(),
+        copied,
+        urgent,
+        unmerged,
+        unconfirmed,
+        knows_tokens,
+        lookouts,
+        turns,
+        requests,
+        room,
+    });
     *lock(&shared.domains().queues.0) = Some(leader.clone());
     let _leading = Leading(&shared.domains().queues);
     let mut agreed = shared.replica.agreed();
@@ -96,6 +113,8 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
         gather(&shared, &leader, pending),
         keep_time(&shared, &leader),
         copying,
+        takeover::run(&shared, &leader),
+        dead_letters::run(&shared, &leader),
         upkeep::run(&shared, &leader)
     );
 }
@@ -105,7 +124,12 @@ impl QueueLeader {
         &self.turns[shared.directory.genesis.position(cloud).expect("a cloud of the genesis")]
     }
 
-    pub(super) async fn request(&self, queue: &QueueName, request: Request) -> Result<Done, Failed> {
+    /// Has the journal sent up to `page` without delay.
+    pub(super) fn urge(&self, page: u64) {
+        self.urgent.send_if_modified(|urgent| std::mem::replace(urgent, page.max(*urgent)) < page);
+    }
+
+    pub(super) async fn request(&self, queue: &QueueName, request: Request, options: Options) -> Result<Done, Failed> {
         const LEAST: usize = FULL_BYTES / MAX_BATCH;
         let bytes = match &request {
             Request::Publish { messages, .. } | Request::PublishSalted { messages, .. } => {
@@ -119,7 +143,7 @@ impl QueueLeader {
         let takes = if request.messages().is_some() { bytes } else { 0 };
         let _room = self.room.try_acquire_many(takes as u32).map_err(|_| ProposeError::Overloaded)?;
         let (answer, answered) = oneshot::channel();
-        let pending = Pending { request: (queue.clone(), request), bytes, answer };
+        let pending = Pending { request: (queue.clone(), request, options), bytes, answer };
         self.requests.try_send(pending).map_err(|_| ProposeError::Overloaded)?;
         answered.await.map_err(|_| ProposeError::OutcomeUnknown)?
     }
@@ -139,7 +163,12 @@ async fn gather(shared: &Arc<Shared>, leader: &Arc<QueueLeader>, pending: mpsc::
 async fn propose_batch(shared: Arc<Shared>, leader: Arc<QueueLeader>, mut batch: Vec<Pending>) {
     batch.retain(|pending| !pending.answer.is_closed());
     let (requests, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.request, it.answer)).unzip();
-    let results = match leader.propose(&shared, Step::Requests { at: shared.env.wall.now(), requests }).await {
+    let at = shared.env.wall.now();
+    let step = match shared.replica.read(|view| Ok(takeover::is_fenced(view))) {
+        Ok(true) => Step::Serve { at, requests },
+        _ => Step::Requests { at, requests: requests.into_iter().map(|(name, request, _)| (name, request)).collect() },
+    };
+    let results = match leader.propose(&shared, step).await {
         Ok(Reply::Queued(results)) => results.into_iter().map(|result| Ok(result?)).collect(),
         Ok(_) => Vec::new(),
         Err(failed) => vec![Err(failed); answers.len()],

@@ -3,7 +3,9 @@
 //! clocks (`upkeep.rs`).
 
 mod admission;
+mod change;
 mod copies;
+mod dead_letters;
 pub(crate) mod homes;
 mod intake;
 mod leader;
@@ -11,6 +13,7 @@ pub mod older;
 mod purge;
 pub mod quorum;
 mod serve;
+mod takeover;
 mod trim;
 mod upkeep;
 
@@ -18,6 +21,7 @@ pub use copies::Copies;
 use leader::QueueLeader;
 pub(crate) use leader::{WhileLeading, lead};
 pub(crate) use purge::PurgeRedriven;
+pub(crate) use takeover::Promise;
 pub use upkeep::ReadClock;
 pub(crate) use upkeep::ask_others;
 
@@ -33,7 +37,7 @@ use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{QueueSpec, Request};
 use tercet_core::rejection::{Code, Rejection};
-use tercet_core::rules::{LOCAL_DEAD_LETTERS_SINCE, SALTED_BATCHES_SINCE};
+use tercet_core::rules::{FENCED_QUEUES_SINCE, LOCAL_DEAD_LETTERS_SINCE, SALTED_BATCHES_SINCE};
 use tercetd_host::peer::Method;
 use tercetd_raft::ProposeError;
 use tercetd_raft::leader::ForLeader;
@@ -62,21 +66,38 @@ async fn expect_readable(shared: &Shared, task: &Task) -> Result<(), Failed> {
     is_readable.then_some(()).ok_or_else(|| cannot_take_salt(&shared.me))
 }
 
+fn under_own_rules(shared: &Shared, task: Task) -> Result<Task, Failed> {
+    if shared.replica.read(|view| Ok(takeover::is_fenced(view)))? { Ok(task) } else { task.for_earlier_rules() }
+}
+
 impl Task {
     fn request(&self) -> Option<&Request> {
-        if let Self::Do(request, _) = self { Some(request) } else { None }
+        if let Self::Do(request, _) | Self::With(request, ..) = self { Some(request) } else { None }
     }
 
     fn is_salted(&self) -> bool {
-        matches!(self, Self::Do(Request::PublishSalted { .. }, _))
+        matches!(self.request(), Some(Request::PublishSalted { .. }))
+    }
+
+    /// The task for a cloud without rules 11, which serves it without its options.
+    fn for_earlier_rules(self) -> Result<Self, Failed> {
+        match self {
+            Self::With(_, _, options) if options.dry_run || options.upto.is_some() => {
+                Err(refusal(Code::InvalidRequest, "`dryRun` and `upto` need a finished upgrade; see `tercet status`"))
+            }
+            Self::With(request, waiting, options) => {
+                Ok(Self::Do(request, Waiting { copied: waiting.copied || options.never_alone, ..waiting }))
+            }
+            other => Ok(other),
+        }
     }
 
     fn limit(&self) -> Duration {
         match self {
-            Self::Do(request, _) if request.messages().is_some() => {
+            _ if self.request().and_then(Request::messages).is_some() => {
                 LIMIT + Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS)
             }
-            Self::Do(_, waiting) => CONSUMER_LIMIT + waiting.poll.min(MAX_POLL),
+            Self::Do(_, waiting) | Self::With(_, waiting, _) => CONSUMER_LIMIT + waiting.poll.min(MAX_POLL),
             _ => LIMIT,
         }
     }
@@ -98,7 +119,8 @@ impl ForLeader for ToLeader {
 
 impl Federation {
     /// Serves a queue request. Any node may call it.
-    pub async fn run(&self, request: ForwardedRequest) -> Result<Served, Failed> {
+    pub async fn run(&self, mut request: ForwardedRequest) -> Result<Served, Failed> {
+        request.task = under_own_rules(&self.shared, request.task)?;
         expect_readable(&self.shared, &request.task).await?;
         let limit = request.task.limit();
         self.shared.replica.ask(ToLeader(request), &self.shared, limit).await?
@@ -134,8 +156,9 @@ impl CloudRequest for ForwardedRequest {
         admission::answer(answer, admission::served)
     }
 
-    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+    async fn answer(mut self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
+        self.task = under_own_rules(shared, self.task)?;
         if self.task.request().and_then(Request::messages).is_some() {
             intake::expect_free_disk(shared)?;
         }
@@ -192,9 +215,12 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
             &stats.errands_without_way
         });
     })?;
-    if request.task.is_salted() && shared.rules_of(next, LIMIT).await.is_some_and(|rules| rules < SALTED_BATCHES_SINCE)
-    {
-        return Err(cannot_take_salt(next));
+    if request.task.is_salted() || matches!(request.task, Task::With(..)) {
+        match shared.rules_of(next, LIMIT).await {
+            Some(..SALTED_BATCHES_SINCE) if request.task.is_salted() => return Err(cannot_take_salt(next)),
+            Some(..FENCED_QUEUES_SINCE) => request.task = request.task.for_earlier_rules()?,
+            _ => {}
+        }
     }
     let (name, limit) = (request.queue.clone(), request.task.limit());
     let published = quorum::published(shared, &request)?;
@@ -218,7 +244,9 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
     })?;
     match &mut served.found {
         Found::Published { results, .. } => quorum::check_accepted(shared, &name, published, results).await?,
-        Found::Received { messages, .. } => quorum::keep_confirmed(shared, &name, messages).await?,
+        Found::Received { messages, .. } | Found::ReceivedAlone { messages, .. } => {
+            quorum::keep_confirmed(shared, &name, messages).await?
+        }
         _ => {}
     }
     Ok(served)

@@ -1,7 +1,7 @@
 //! Serves a purge or a redrive, and makes it take effect in the other clouds.
 
-use super::serve::await_copies;
-use super::{Failed, QueueLeader, admission, expect_honest, honest_clouds, leading, refusal};
+use super::change::Change;
+use super::{Failed, Found, admission, expect_honest, honest_clouds, leading, refusal};
 use crate::federation::Shared;
 use crate::federation::admission::Refused;
 use crate::federation::requests::CloudRequest;
@@ -9,6 +9,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::command::Reply;
+use tercet_core::genesis::CloudSet;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{Done, QueueName, Request};
 use tercet_core::rejection::Code;
@@ -17,24 +18,25 @@ use tercet_core::rejection::Code;
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Waits until a second cloud knows the result, because the queue's next home would otherwise undo it.
-pub(super) async fn purge_or_redrive(
-    shared: &Shared,
-    leader: &QueueLeader,
-    name: &QueueName,
-    request: Request,
-) -> Result<Done, Failed> {
-    let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
-    let purges_live = request == Request::Purge { dead: false };
-    let done = leader.request(name, request).await?;
-    // Each target has its own dead letters.
-    if spec.fans_out() && !purges_live {
-        return Ok(done);
+pub(super) async fn purge_or_redrive(mut change: Change<'_>, request: Request) -> Result<Found, Failed> {
+    let Change { shared, name, options, .. } = change;
+    let (is_for_home, purges_live) = (request.is_for_home(&change.spec), request == Request::Purge { dead: false });
+    let upto = shared.replica.read(|view| Ok(view.state.queues().position(view.state, name)))?;
+    let upto = upto.filter(|_| options.dry_run && is_for_home);
+    let done = change.apply(request).await?;
+    if !is_for_home {
+        return Ok(Found::Changed { done, is_alone: false, upto, missing: CloudSet::default() });
     }
-    let page = shared.replica.read(|view| Ok(view.state.queues().own_pages()))?;
-    let known_by = await_copies(shared, leader, &spec, page, !shared.connected_clouds().is_empty()).await;
+    let known_by = change.await_copies(change.own_pages()?, !shared.connected_clouds().is_empty()).await?;
+    let (Change { spec, is_alone, .. }, genesis) = (change, &shared.directory.genesis);
+    let missing = genesis.set(genesis.clouds().filter(|it| spec.is_target(it)));
+    let missing: CloudSet = missing.iter().filter(|cloud| !known_by.contains(*cloud)).collect();
     // Dead letters can wait for this cloud's return, but a delivery cannot be undone. Only the last batch fails, so that a cloud
     // that is alone can still empty its queue.
-    let (true, &Done::Moved { count, left: 0 }) = (purges_live, &done) else { return Ok(done) };
+    let (true, &Done::Moved { count, left: 0 }) = (purges_live && !options.dry_run, &done) else {
+        // A successor's messages would lie beyond this cloud's position.
+        return Ok(Found::Changed { done, is_alone, upto: upto.filter(|_| !is_alone), missing });
+    };
     if known_by.iter().count() == 1 {
         let detail = format!(
             "cloud {} purged the messages, but no other cloud knows that yet, so they may still be delivered there; try again",
@@ -46,7 +48,8 @@ pub(super) async fn purge_or_redrive(
     let ask = |cloud| async move { shared.request(&cloud, PurgeRedriven(name.clone()), TIMEOUT).await?.ok() };
     let redriven = join_all(targets.map(ask)).await.into_iter().flatten().max();
     // The clouds may have purged the same messages, so a sum could count one twice.
-    Ok(Done::Moved { count: redriven.filter(|_| count == 0).unwrap_or(count), left: 0 })
+    let done = Done::Moved { count: redriven.filter(|_| count == 0).unwrap_or(count), left: 0 };
+    Ok(Found::Changed { done, is_alone, upto, missing })
 }
 
 /// Asks a target to purge the redriven messages that it has kept despite their tombstones. The answer is their number.

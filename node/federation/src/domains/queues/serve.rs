@@ -1,14 +1,15 @@
 //! Serves a request at the responsible cloud: the checks before Raft, and the waits for a quorum, copies or messages after it.
 
+use super::change::Change;
 use super::purge::purge_or_redrive;
 use super::{Failed, Found, MAX_POLL, Published, QueueLeader, Task, Waiting, refusal, upkeep};
 use crate::federation::Shared;
 use std::time::Duration;
 use tercet_core::content::Content;
-use tercet_core::genesis::{CLOUDS, CloudSet};
+use tercet_core::genesis::CloudSet;
 use tercet_core::ids::Hash;
 use tercet_core::queues::message::Key;
-use tercet_core::queues::{Done, Guarantee, QueueName, QueueSpec, Request, Signed, Stage};
+use tercet_core::queues::{Done, Guarantee, Options, QueueName, Request, Signed, Stage};
 use tercet_core::records::Broken;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::BatchTree;
@@ -16,8 +17,6 @@ use tercetd_host::mutex::lock;
 use tercetd_raft::{ProposeError, View};
 use tokio::time::timeout;
 
-/// How long a request waits for other clouds to hold copies of the messages that it changed.
-const COPYING: Duration = Duration::from_secs(3);
 /// How long the next long-polling consumer waits, so that the previous one can take the messages that woke it.
 const HEAD_START: Duration = Duration::from_millis(10);
 
@@ -28,22 +27,29 @@ pub(super) async fn serve(
     task: Task,
 ) -> Result<Found, Failed> {
     let (replica, limit) = (&shared.replica, task.limit());
-    let signed = task.request().and_then(Request::signed);
+    let change = |request: Request, waiting: Waiting, options| async move {
+        let (mut change, signed) = (Change::begin((shared, leader), name, &request, options).await?, request.signed());
+        match request {
+            Request::Publish { messages, timeout_ms, .. } | Request::PublishSalted { messages, timeout_ms, .. } => {
+                let published = publish(change, (messages, signed, timeout_ms), waiting.copied);
+                timeout(limit, published).await.map_err(|_| ProposeError::OutcomeUnknown)?
+            }
+            Request::Receive { max, lease_ms } => receive(change, (max, lease_ms), waiting).await,
+            Request::Purge { .. } | Request::Redrive { .. } => purge_or_redrive(change, request).await,
+            Request::Settle { .. } => {
+                let done = change.apply(request).await?;
+                change.confirm().await?;
+                Ok(Found::Changed { done, is_alone: change.is_alone, upto: None, missing: CloudSet::default() })
+            }
+        }
+    };
     Ok(match task {
-        Task::Do(
-            Request::Publish { messages, timeout_ms, .. } | Request::PublishSalted { messages, timeout_ms, .. },
-            waiting,
-        ) => {
-            let published = publish(shared, leader, name, (messages, signed, timeout_ms), waiting.copied);
-            timeout(limit, published).await.map_err(|_| ProposeError::OutcomeUnknown)??
-        }
-        Task::Do(Request::Receive { max, lease_ms }, waiting) => {
-            receive(shared, leader, name, (max, lease_ms), waiting).await?
-        }
-        Task::Do(request @ (Request::Purge { .. } | Request::Redrive { .. }), _) => {
-            Found::Done(purge_or_redrive(shared, leader, name, request).await?)
-        }
-        Task::Do(request, _) => Found::Done(leader.request(name, request).await?),
+        Task::With(request, waiting, options) => change(request, waiting, options).await?,
+        Task::Do(request, waiting) => match change(request, waiting, Options::default()).await? {
+            Found::ReceivedAlone { messages, holding } => Found::Received { messages, holding },
+            Found::Changed { done, .. } => Found::Done(done),
+            found => found,
+        },
         Task::Show(key) => {
             Found::Messages(Vec::from_iter(replica.read(|view| view.state.queues().message(view.records, name, key))?))
         }
@@ -55,20 +61,19 @@ pub(super) async fn serve(
 }
 
 async fn publish(
-    shared: &Shared,
-    leader: &QueueLeader,
-    name: &QueueName,
+    mut change: Change<'_>,
     (messages, signature, timeout_ms): (Vec<Content>, Option<Signed>, Option<u64>),
     wants_copy: bool,
 ) -> Result<Found, Failed> {
-    let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
-    let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
+    let Change { shared, name, .. } = change;
+    let needs_quorum = change.spec.guarantee == Guarantee::GlobalQuorum;
     let signature = if needs_quorum { verified(shared, name, &messages, signature)? } else { None };
     let keys: Vec<Key> = messages.iter().filter(|_| needs_quorum).map(|it| Key::of(it.key.id())).collect();
-    let Done::Published(taken) = leader.request(name, Request::publish(messages, signature, timeout_ms)).await? else {
+    let Done::Published(taken) = change.apply(Request::publish(messages, signature, timeout_ms)).await? else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
-    let mut results: Vec<_> = taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
+    let mut results: Vec<Result<_, Rejection>> =
+        taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
     until(shared, |view| keys.iter().all(|key| view.state.queues().stage(name, *key) != Some(Stage::Voting))).await?;
     let page = shared.replica.read(|view| {
         let queues = view.state.queues();
@@ -86,12 +91,16 @@ async fn publish(
         Ok(if results.contains(&Ok(Published::Accepted { new: false })) { queues.pages() } else { queues.own_pages() })
     })?;
     if !results.iter().any(|result| matches!(result, Ok(Published::Accepted { .. }))) {
+        // Callers take this refusal to mean that the queue has a message with that id.
+        if !needs_quorum && results.iter().any(|result| result.as_ref().is_err_and(|it| it.code() == Code::IdReuse)) {
+            change.confirm().await?;
+        }
         return Ok(Found::Published { results, held_by: CloudSet::default() });
     }
     // A message with a quorum needs a copy, so that the next home knows that the quorum came in time. A broadcast does
     // not fail without copies: the answer tells its sender which clouds lack one.
     let needs_copy = wants_copy || needs_quorum;
-    let held_by = await_copies(shared, leader, &spec, page, needs_copy).await;
+    let held_by = change.await_copies(page, needs_copy).await?;
     if needs_copy && held_by.iter().count() == 1 {
         let detail = format!(
             "cloud {} accepted the messages, but no other cloud has a copy yet; retry with the same ids",
@@ -100,31 +109,6 @@ async fn publish(
         return Err(refusal(Code::OutcomeUnknown, detail));
     }
     Ok(Found::Published { results, held_by })
-}
-
-/// Waits at most [`COPYING`] until the queue's reachable targets, and with `needs_copy` any other cloud, have read the replication
-/// journal up to `page`. Returns the clouds that have, including this one.
-pub(super) async fn await_copies(
-    shared: &Shared,
-    leader: &QueueLeader,
-    spec: &QueueSpec,
-    page: u64,
-    needs_copy: bool,
-) -> CloudSet {
-    let genesis = &shared.directory.genesis;
-    let me = genesis.set([&shared.me]);
-    // A convicted cloud's copy never returns, because its parcels are refused.
-    let (connected, trusted) = (super::honest_clouds(shared), genesis.set(&shared.unconvicted_clouds()));
-    let targets =
-        genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud) && shared.stall_of(cloud).is_none()));
-    let holders = |copied: &[u64; CLOUDS]| me.union(trusted.iter().filter(|cloud| copied[*cloud] >= page).collect());
-    let is_enough =
-        |copied: &[u64; CLOUDS]| holders(copied).holds_all(targets) && (!needs_copy || holders(copied) != me);
-    if !is_enough(&leader.copied.borrow()) {
-        leader.urgent.send_modify(|urgent| *urgent = page.max(*urgent));
-        let _ = timeout(COPYING, leader.copied.subscribe().wait_for(is_enough)).await;
-    }
-    holders(&leader.copied.borrow())
 }
 
 /// Verifies the tenant's signature of a batch (PROTOCOL.md, "Tenant signatures"). The other clouds do not vote for a
@@ -155,19 +139,18 @@ fn verified(
 }
 
 async fn receive(
-    shared: &Shared,
-    leader: &QueueLeader,
-    name: &QueueName,
+    mut change: Change<'_>,
     (max, lease_ms): (usize, Option<u64>),
     Waiting { poll, mut holding, .. }: Waiting,
 ) -> Result<Found, Failed> {
+    let Change { shared, leader, name, options, .. } = change;
     if !upkeep::await_clocks(shared, leader, Some(name)).await? {
         return Ok(Found::Received { messages: Vec::new(), holding });
     }
     let has_some = |view: View<'_>| view.state.queues().deliverable(name) > 0;
     let is_ready = shared.replica.read(|view| {
         holding.retain(|receipt| view.state.queues().is_leased(name, receipt, view.now));
-        Ok(has_some(view))
+        Ok(has_some(view) || view.state.queues().was_attempted(name, options.attempt))
     })?;
     let max = max.saturating_sub(holding.len());
     if max == 0 || !is_ready {
@@ -189,11 +172,14 @@ async fn receive(
         timeout(poll.min(MAX_POLL), waiting).await.unwrap_or(Ok(()))?;
         return Ok(Found::Received { messages: Vec::new(), holding });
     }
-    let Done::Received(receipts) = leader.request(name, Request::Receive { max, lease_ms }).await? else {
+    let Done::Received(receipts) = change.apply(Request::Receive { max, lease_ms }).await? else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
     let messages = shared.replica.read(|view| view.state.queues().delivered(view.records, name, &receipts))?;
-    Ok(Found::Received { messages, holding })
+    if !messages.is_empty() {
+        change.confirm().await?;
+    }
+    Ok(if change.is_alone { Found::ReceivedAlone { messages, holding } } else { Found::Received { messages, holding } })
 }
 
 pub(super) async fn until(shared: &Shared, holds: impl Fn(View<'_>) -> bool) -> Result<(), Broken> {

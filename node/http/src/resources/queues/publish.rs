@@ -1,6 +1,6 @@
 //! The route that publishes one message or a batch, in the plain form or as CloudEvents.
 
-use super::misfit;
+use super::{misfit, options};
 use crate::Context;
 use crate::error::Problem;
 use crate::request::{Params, Search, from_json, idempotency_key, media_type, unsupported};
@@ -22,7 +22,7 @@ use tercet_core::canonical::{self, Json as Value};
 use tercet_core::content::Content;
 use tercet_core::genesis::CloudSet;
 use tercet_core::queues::route::HOPS;
-use tercet_core::queues::{Guarantee, MAX_BATCH, MAX_BATCH_BYTES, QueueName, Request};
+use tercet_core::queues::{Guarantee, MAX_BATCH, MAX_BATCH_BYTES, Options, QueueName, Request};
 use tercet_core::quote::{abridge, shown};
 use tercet_core::rejection::Code;
 use tercet_core::wire::sha256;
@@ -39,7 +39,7 @@ pub fn routes() -> Routes {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PublishSearch {
-    /// Respond only after a second cloud has a copy.
+    /// `true` fails without a copy in a second cloud, and `false` does not wait for one. Default: wait, unless no other cloud is reachable.
     copied: Option<bool>,
     /// How many times the request may be forwarded between clouds. Default: 5.
     hops: Option<u8>,
@@ -93,7 +93,9 @@ pub async fn publish(
     let signed =
         signature.filter(|_| spec.guarantee == Guarantee::GlobalQuorum).map(|it| (it.key, it.signature, it.salt));
     let waiting = Waiting { copied: search.copied.unwrap_or(false), ..Waiting::default() };
-    let task = Task::Do(Request::publish(valid, signed, search.timeout_ms), waiting);
+    let options = options(&headers)?;
+    let options = Options { no_wait: search.copied == Some(false) && !options.never_alone, ..options };
+    let task = Task::With(Request::publish(valid, signed, search.timeout_ms), waiting, options);
     let served = context.forward(&name, search.hops.unwrap_or(HOPS), task).await?;
     let Served { path, found: Found::Published { results, held_by } } = served else { return Err(misfit()) };
     let (mut told, mut results) = (Vec::with_capacity(ids.len()), results.into_iter());
