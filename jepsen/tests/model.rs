@@ -191,3 +191,11 @@ fn a_link_in_force_is_outranked_if_the_predecessor_and_the_successor_share_a_ran
     assert_violation("replace-ahead", "a link in force by honest clouds outranked", "B is link 102");
     assert_violation("replace-behind", "a link in force by honest clouds outranked", "A is link 1,");
 }
+
+#[test]
+fn a_queue_survives_two_moves_and_a_renewal_and_needs_each_of_its_rules() {
+    for config in jepsen::model::queues::CONFIGS {
+        let outcome = jepsen::model::queues::run(config, jepsen::model::Limits { threads: 1, depth: None }, |_| {});
+        assert!(outcome.is_green() && outcome.complete == config.flaw.is_none(), "{outcome:#?}");
+    }
+}

@@ -1,10 +1,10 @@
-//! `jepsen model`: explores every interleaving of finality, of votes on a lease, of the register's links, and of
-//! replacing a cloud, within bounds.
+//! `jepsen model`: explores every interleaving of finality, of votes on a lease, of the register's links, of
+//! replacing a cloud, and of moving a queue, within bounds.
 
 use super::{Output, not_shown};
 use anyhow::{Result, bail};
 use comfy_table::{Table, presets};
-use jepsen::model::{self, CONFIGS, Config, Limits, Outcome, Progress, leases, register, replacement};
+use jepsen::model::{self, CONFIGS, Config, Limits, Outcome, Progress, leases, queues, register, replacement};
 use serde_json::json;
 use std::io::{IsTerminal as _, Write as _};
 
@@ -72,7 +72,8 @@ pub fn run(args: &Args) -> Result<()> {
         let (losses, floor) = (args.losses.unwrap_or(config.losses), args.floor(config.floor));
         Chosen::Replacement(replacement::Config { losses, floor, ..config })
     });
-    let chosen: Vec<Chosen> = finality.chain(leases).chain(register).chain(replacement).collect();
+    let queues = queues::CONFIGS.into_iter().filter(|config| wanted(config.name)).map(Chosen::Queues);
+    let chosen: Vec<Chosen> = finality.chain(leases).chain(register).chain(replacement).chain(queues).collect();
     if chosen.is_empty() {
         bail!("there is no configuration {:?}; `jepsen model --list` shows all", args.config);
     }
@@ -83,6 +84,7 @@ pub fn run(args: &Args) -> Result<()> {
             Chosen::Finality(config) => model::run(*config, limits, |progress| show(config.name, progress)),
             Chosen::Lease(config) => leases::run(config, limits, |progress| show(config.name, progress)),
             Chosen::Register(config) => register::run(config, limits, |progress| show(config.name, progress)),
+            Chosen::Queues(config) => queues::run(config, limits, |progress| show(config.name, progress)),
             Chosen::Replacement(config) => replacement::run(config, limits, |progress| show(config.name, progress)),
         };
         clear();
@@ -119,7 +121,8 @@ fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     let leases = leases::CONFIGS.into_iter().map(|config| (config.name, config.about));
     let register = register::CONFIGS.into_iter().map(|config| (config.name, config.about));
     let replacement = replacement::CONFIGS.into_iter().map(|config| (config.name, config.about));
-    finality.chain(leases).chain(register).chain(replacement)
+    let queues = queues::CONFIGS.into_iter().map(|config| (config.name, config.about));
+    finality.chain(leases).chain(register).chain(replacement).chain(queues)
 }
 
 enum Chosen {
@@ -127,6 +130,7 @@ enum Chosen {
     Lease(leases::Config),
     Register(register::Config),
     Replacement(replacement::Config),
+    Queues(queues::Config),
 }
 
 impl Args {
@@ -185,7 +189,8 @@ fn table(outcomes: &[Outcome]) -> Table {
     table.set_header(["config", "states", "unique", "cloud states", "depth", "all", "restarts", "seconds", "outcome"]);
     for outcome in outcomes {
         let reached: Vec<String> = outcome.reached.iter().map(|(name, steps)| format!("{name} in {steps}")).collect();
-        let has_flaw = replacement::CONFIGS.iter().any(|config| config.name == outcome.config && config.flaw.is_some());
+        let has_flaw = replacement::CONFIGS.iter().any(|config| config.name == outcome.config && config.flaw.is_some())
+            || queues::CONFIGS.iter().any(|config| config.name == outcome.config && config.flaw.is_some());
         let verdict = match &outcome.counterexample {
             _ if outcome.is_green() && has_flaw => format!("fails as expected; {}", reached.join(", ")),
             _ if outcome.is_green() => format!("holds; {}", reached.join(", ")),

@@ -1,7 +1,7 @@
 //! Bounded model checking of the product's `State::apply` with `stateright`. A configuration names the Byzantine clouds
 //! and the possible actions. The shared invariants are evaluated in every reached state, and again after the honest
 //! clouds have exchanged all they know. `leases` models leader election, and `register` the ordering of links.
-//! `replacement` is an abstract model of replacing a cloud.
+//! `replacement` and `queues` are abstract models of replacing a cloud, and of moving a queue's home.
 
 mod clouds;
 mod config;
@@ -9,6 +9,7 @@ mod deliver;
 mod federation;
 mod finality;
 pub mod leases;
+pub mod queues;
 mod quiet;
 pub mod register;
 pub mod replacement;

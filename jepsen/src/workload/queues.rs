@@ -3,6 +3,7 @@
 //! by declaration.
 
 mod check;
+mod exact;
 
 pub use check::deliveries;
 
@@ -78,6 +79,7 @@ impl Workload for Post {
             actors.push(self.clone().publisher(world.clone(), (at.clone(), queue), batch, one).boxed());
             actors.push(self.clone().consumer(world.clone(), (at.clone(), queue), other).boxed());
         }
+        actors.extend(exact::actors(world));
         if has_queues(world) { actors } else { Vec::new() }
     }
 
@@ -86,10 +88,9 @@ impl Workload for Post {
         async move {
             let Some(first) = world.clouds.first().filter(|_| has_queues(world)) else { return Ok(()) };
             until(end, "no queue comes into force", || declare(world, first, 0)).await?;
-            join_all(QUEUES.map(|(queue, ..)| self.drain(world, end, queue)))
-                .await
-                .into_iter()
-                .collect::<Result<(), _>>()?;
+            let drained = join_all(QUEUES.map(|(queue, ..)| self.drain(world, end, queue)));
+            let (drained, exact) = futures::future::join(drained, exact::settle(world, end)).await;
+            drained.into_iter().chain([exact]).collect::<Result<(), _>>()?;
             until_ok(end, || clear(world, first)).await
         }
         .boxed()
@@ -101,6 +102,7 @@ impl Workload for Post {
             ("no message is delivered before its causes, or before its turn in its group", check::causes_come_first),
             ("no message is handed out before its quorum, or after its timeout", check::quorums_come_first),
             ("no request to a queue passes a cloud twice", check::no_loops),
+            ("a queue that never serves alone repeats, reorders and loses nothing", exact::check),
         ]
     }
 }
@@ -329,9 +331,10 @@ async fn clear(world: &World, at: &str) -> Result<(), String> {
         listed.make([&queues[..], &[listed.put("zone", ZONE, &Value::Null)]].concat(), &[]).await;
         return Err("the queues cannot be deleted".into());
     }
-    let homes = QUEUES.map(|(name, ..)| ("home", name.to_owned(), "away"));
+    let homes =
+        QUEUES.map(|(name, ..)| name).into_iter().chain(exact::QUEUES).map(|name| ("home", name.to_owned(), "away"));
     let outages = world.port.clouds().into_iter().map(|cloud| ("outage", cloud, "down"));
-    let objects = homes.into_iter().chain(outages);
+    let objects = homes.chain(outages);
     let mut objects =
         objects.flat_map(|(kind, name, alert)| [(kind, name.clone()), ("alert", format!("{name}.{alert}"))]);
     match objects.find(|(kind, name)| listed.spec(kind, name).is_some()) {
