@@ -159,3 +159,23 @@ async fn an_edit_that_keeps_the_home_fails_no_request() {
     tokio::select! { () = edits => {}, () = publishes => {} }
     assert_eq!(clouds.messages("gcp-1", "?copied=false", json!({})).await.json()["heldBy"], json!(["gcp"]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn overlapping_requests_each_wait_for_one_round_trip() {
+    let clouds = declared("at-least-once").await;
+    clouds.network.set_latency(Duration::from_millis(40));
+    // A new connection measures its round trip anew.
+    clouds.isolate("gcp");
+    sleep(Duration::from_millis(100)).await;
+    clouds.network.heal_all();
+    sleep(FAILOVER).await;
+    let clouds = &clouds;
+    let publish = |n: u64| async move {
+        sleep(Duration::from_millis(7 * n)).await;
+        let begun = Instant::now();
+        clouds.messages("gcp-1", "", json!({})).await.expect(200);
+        begun.elapsed().as_millis()
+    };
+    let waits = futures::future::join_all((0..40).map(publish)).await;
+    assert!(waits.iter().all(|ms| (80..=100).contains(ms)), "{waits:?}");
+}

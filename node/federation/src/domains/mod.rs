@@ -82,6 +82,7 @@ crate::topics::topics![
     topic::<ForwardedRequest>(),
     topic::<notifications::Exchange>(),
     topic::<queues::Copies>(),
+    topic::<queues::NextCopies>(),
     topic::<queues::Promise>(),
     topic::<queues::PurgeRedriven>(),
     topic::<queues::ReadClock>(),

@@ -1,11 +1,13 @@
-//! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, one at a time, and
-//! receives them.
+//! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, and receives them.
 
+use super::serve::until;
 use super::{Failed, QueueLeader, admission, expect_honest, intake, takeover, upkeep};
 use crate::federation::admission::Refused;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::CloudRequest;
 use crate::federation::{Shared, all_know};
+use futures::future::{Either, FutureExt};
+use futures::stream::{FuturesOrdered, StreamExt};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::genesis::CLOUDS;
@@ -15,7 +17,7 @@ use tercet_core::records::Broken;
 use tercet_core::rules::QUEUES_SINCE;
 use tercet_core::time::Millis;
 use tercetd_raft::ProposeError;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// While there is nothing to send, the other cloud is asked at this interval which copies it holds, because it may have
 /// lost some.
@@ -31,6 +33,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How much longer the third cloud's updates wait to be relayed, while the receiver keeps getting parcels from that cloud. After a burst
 /// it is seconds behind, and would get every message twice. The bound keeps a slow link or a faulty cloud from stopping the relay.
 const CATCH_UP_MS: u64 = 10_000;
+
+/// Over a long distance, this many parcels are in flight, evenly spaced, so that a request does not wait for an earlier parcel's
+/// round trip as well as its own. Closer spacing would only make the parcels smaller.
+const MAX_IN_FLIGHT: u32 = 8;
+const MIN_SPACING: Duration = Duration::from_millis(4);
 
 /// The receiver's position in the third cloud's journal, and when it last moved.
 #[derive(Default)]
@@ -49,6 +56,95 @@ impl Progress {
     }
 }
 
+/// The sending of this cloud's journal to one other cloud.
+struct Sender<'a> {
+    shared: &'a Shared,
+    leader: &'a QueueLeader,
+    to: &'a CloudId,
+    /// The positions of this cloud and of the receiver in the genesis.
+    me: usize,
+    there: usize,
+    /// The shortest round trip since the receiver connected.
+    round_trip: Option<Duration>,
+    /// The receiver's latest answer.
+    has: Option<Has>,
+}
+
+impl Sender<'_> {
+    fn pack(&self, pages: u64, has: Has) -> Result<Option<Box<Parcel>>, Broken> {
+        self.shared.replica.read(|view| {
+            let queues = view.state.queues();
+            let has = if pages < queues.trimmed_pages() { has.only_of(self.me) } else { has };
+            let relays_now = *self.leader.urgent.borrow() > pages.max(queues.own_pages());
+            Ok(queues.parcel_from(&self.shared.me, view.records, (pages, &has), view.now, relays_now)?.map(Box::new))
+        })
+    }
+
+    /// The parcel that follows one in flight. A scan of all messages has none.
+    fn pack_after(&self, after: Mark) -> Result<Option<NextCopies>, Broken> {
+        let can_follow = self.shared.replica.read(|view| {
+            let queues = view.state.queues();
+            let is_page =
+                queues.pages_upto(view.records, &after)? == after.page && after.page >= queues.trimmed_pages();
+            Ok(is_page && takeover::is_fenced(view))
+        })?;
+        match self.has {
+            Some(has) if can_follow && !self.shared.is_outdated()? => {
+                Ok(self.pack(after.page, has)?.map(|parcel| NextCopies { after, copies: Copies(Some(parcel)) }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Sends a parcel, and further ones while it is in flight. Returns the last answer, with the number of pages that the receiver has.
+    async fn exchange(&mut self, parcel: Option<Box<Parcel>>) -> Result<Option<Result<(Has, u64), Failed>>, Broken> {
+        let Self { shared, leader, to, me, there, .. } = *self;
+        let (begun, round_trip) = (Instant::now(), self.round_trip.unwrap_or_default());
+        let spacing = MIN_SPACING.max(round_trip / MAX_IN_FLIGHT);
+        let with = |upto: Option<Mark>| move |answer| (upto, answer);
+        let upto = parcel.as_ref().map(|parcel| parcel.upto);
+        let first = Either::Left(shared.request(to, Copies(parcel), TIMEOUT));
+        let mut flights = FuturesOrdered::from_iter([first.map(with(upto))]);
+        let (mut last, mut due) = (upto.or(self.has.map(|has| has.read[me])), begun + spacing);
+        loop {
+            let after = last.filter(|_| spacing * flights.len() as u32 <= round_trip);
+            let is_urgent = async move {
+                let after = after?;
+                sleep_until(due).await;
+                leader.urgent.subscribe().wait_for(|page| *page > after.page).await.ok().map(|_| after)
+            };
+            let (sent, answer) = tokio::select! {
+                biased;
+                Some(answered) = flights.next() => answered,
+                Some(after) = is_urgent => {
+                    let next = self.pack_after(after)?;
+                    (last, due) = (next.as_ref().and_then(|it| Some(it.copies.0.as_ref()?.upto)), Instant::now() + spacing);
+                    flights.extend(next.map(|next| Either::Right(shared.request(to, next, TIMEOUT)).map(with(last))));
+                    continue;
+                }
+            };
+            self.has = None;
+            let has: Has = match answer {
+                Some(Ok(has)) => has,
+                Some(Err(refused)) => return Ok(Some(Err(refused))),
+                None => return Ok(None),
+            };
+            self.has = Some(has);
+            self.round_trip = Some(begun.elapsed().min(self.round_trip.unwrap_or(Duration::MAX)));
+            let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
+            leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
+            // Otherwise a cloud that ignores parcels would have the same one packed again and again, at full speed.
+            let is_ignored = sent.is_some_and(|upto| upto != has.read[me] && pages <= upto.page);
+            if is_ignored {
+                sleep(PAUSE).await;
+            }
+            if is_ignored || flights.is_empty() {
+                return Ok(Some(Ok((has, pages))));
+            }
+        }
+    }
+}
+
 pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> Result<(), Broken> {
     let [me, there] =
         [&shared.me, &to].map(|it| shared.directory.genesis.position(it).expect("a cloud of the genesis"));
@@ -56,8 +152,10 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
         (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
     let third = (0..CLOUDS).find(|cloud| ![me, there].contains(cloud)).expect("there are three clouds");
     let (mut parcel, mut pause, mut progress) = (None::<Box<Parcel>>, PAUSE, Progress::default());
+    let mut sender = Sender { shared, leader, to: &to, me, there, round_trip: None, has: None };
     loop {
         if !shared.connected_clouds().contains(&to) {
+            sender.round_trip = None;
             intake::clear_alert(shared, &to);
             let _ = connections.changed().await;
             continue;
@@ -67,9 +165,8 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             sleep(PAUSE).await;
             continue;
         }
-        let sent = parcel.as_ref().map(|parcel| parcel.upto);
-        let has = match shared.request(&to, Copies(parcel.take()), TIMEOUT).await {
-            Some(Ok(has)) => has,
+        let (has, pages) = match sender.exchange(parcel.take()).await? {
+            Some(Ok(answer)) => answer,
             refused => {
                 sleep(if refused.is_some() { pause.min(QUIET) } else { pause }).await;
                 pause = MAX_PAUSE.min(2 * pause);
@@ -77,20 +174,6 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             }
         };
         pause = PAUSE;
-        // Otherwise a cloud that ignores parcels would have the same one packed again and again, at full speed.
-        if sent.is_some_and(|upto| upto != has.read[me]) {
-            sleep(PAUSE).await;
-        }
-        let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
-        leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
-        let pack = || {
-            shared.replica.read(|view| {
-                let queues = view.state.queues();
-                let has = if pages < queues.trimmed_pages() { has.only_of(me) } else { has };
-                let relays_now = *leader.urgent.borrow() > pages.max(queues.own_pages());
-                queues.parcel_from(&shared.me, view.records, (pages, &has), view.now, relays_now)
-            })
-        };
         let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
         let may_wait = progress.observe(has.read[third]) && !has_news() && *urgent.borrow() <= pages;
         let due = |now: Millis| if may_wait { Millis(now.0.saturating_sub(CATCH_UP_MS)) } else { now };
@@ -112,7 +195,7 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
         if is_behind()? || timeout(QUIET, news).await.is_ok() {
             // A parcel carries the remaining delays and TTLs, so downtime should be counted first.
             upkeep::await_clocks(shared, leader, None).await?;
-            parcel = pack()?.map(Box::new);
+            parcel = sender.pack(pages, has)?;
         }
     }
 }
@@ -156,6 +239,34 @@ impl CloudRequest for Copies {
 
     fn older_answer(answer: Answer) -> Option<Self::Answer> {
         if let Answer::Copies(has) = answer { Some(has) } else { None }
+    }
+}
+
+/// A parcel that is stored only after the one that ends at `after`, which may still be on its way.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NextCopies {
+    after: Mark,
+    copies: Copies,
+}
+
+impl CloudRequest for NextCopies {
+    const TOPIC: &'static str = "queues/next-copies";
+    type Answer = Result<Has, Failed>;
+
+    fn admit(&mut self) -> Result<(), Refused> {
+        self.copies.admit()
+    }
+
+    fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
+        Copies::admit_answer(answer)
+    }
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        let sender = shared.directory.genesis.position(from).expect("a cloud of the genesis");
+        let is_next = until(shared, |view| view.state.queues().has(0).read[sender] == self.after);
+        timeout(intake::MAX_WAIT, is_next).await.map_err(|_| ProposeError::Overloaded)??;
+        self.copies.answer(shared, from).await
     }
 }
 

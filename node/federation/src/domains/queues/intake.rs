@@ -18,7 +18,7 @@ use tercetd_raft::{ProposeError, View};
 use tokio::time::timeout;
 
 /// How long a parcel waits for its turn, and again for this cloud's register. Its sender then tries again.
-const MAX_WAIT: Duration = Duration::from_secs(2);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(2);
 /// The free disk space that other clouds' messages and tombstones must leave. On a small disk, it is one part in `RESERVE_PARTS`.
 const RESERVE_BYTES: u64 = 1 << 30;
 const RESERVE_PARTS: u64 = 20;

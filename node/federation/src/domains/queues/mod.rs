@@ -18,6 +18,7 @@ mod trim;
 mod upkeep;
 
 pub use copies::Copies;
+pub(crate) use copies::NextCopies;
 use leader::QueueLeader;
 pub(crate) use leader::{WhileLeading, lead};
 pub(crate) use purge::PurgeRedriven;
