@@ -11,7 +11,7 @@ use tercet_core::signature::PublicKey;
 
 /// The protections that wait for the switch to the newest rules.
 pub const PROTECTIONS: &str = "one faulty cloud can still stop changes, failovers and cuts, and use up the lists and disk space that \
-                               all clouds share";
+                               all clouds share; a queue that fails over also repeats its deliveries";
 
 /// The command that starts the newest rules, without waiting for this cloud.
 pub fn switch_command(without: Option<&CloudId>) -> Command {

@@ -75,7 +75,7 @@ impl Queues {
     /// Whether this cloud has stored a cloud's journal up to `end`, where it ended under the leadership `session`.
     pub fn has_read(&self, cloud: usize, end: Mark, session: u64) -> bool {
         let read = self.journal.read[cloud];
-        end.page == 0 || read == end || (read.session == session && read.page > end.page)
+        end.page == 0 || ([session, end.session].contains(&read.session) && read.page >= end.page)
     }
 
     /// Like [`Queues::parcel`], with the tokens of the queues whose home is the sender `me`. With `relays_now`, the third cloud's

@@ -25,7 +25,7 @@ pub const TTL: &str = "ttlms";
 pub const ORIGIN: &str = "originsource";
 /// The attribute that names the queue from which a dead letter has moved, without its tenant.
 pub const DEAD_SOURCE: &str = "deadsource";
-/// The attribute with the id that a moved dead letter had.
+/// The attribute with the id that a moved dead letter had in its first queue.
 pub const DEAD_ID: &str = "deadid";
 /// The attribute with the number of deliveries that a moved dead letter had.
 pub const DEAD_DELIVERIES: &str = "deaddeliveries";

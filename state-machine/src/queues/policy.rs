@@ -7,7 +7,7 @@ use super::message::{AFTER, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, QueueI
 use super::store::Queues;
 use super::work::Work;
 use crate::base::codec;
-use crate::base::content::Content;
+use crate::base::content::{Content, MAX_ATTRIBUTES};
 use crate::base::declared::{Declared, Needs, ObjectId, Others, other_spec};
 use crate::base::ids::{CloudId, EventKey};
 use crate::base::records::{Broken, Records};
@@ -100,15 +100,16 @@ impl Queues {
         for shown in self.peek(records, name, Some(Stage::Dead), after, usize::MAX)? {
             let Some((seq, mut message)) = shown.message else { continue };
             let held = &self.lines[name].held[&seq];
+            let first_id = message.attributes.iter().find(|(name, _)| name == DEAD_ID).map(|(_, id)| id.as_str());
             let added = [
                 (DEAD_SOURCE, name.queue.to_string()),
-                (DEAD_ID, message.key.id().to_owned()),
+                (DEAD_ID, first_id.unwrap_or(message.key.id()).to_owned()),
                 (DEAD_DELIVERIES, shown.deliveries.to_string()),
             ];
             let dropped = [AFTER, DELAY, TTL, DEAD_SOURCE, DEAD_ID, DEAD_DELIVERIES];
             message.attributes.retain(|(name, _)| !dropped.contains(&name.as_str()));
             // The message's own attributes come first, if there is no room for all.
-            let room = crate::base::content::MAX_ATTRIBUTES.saturating_sub(message.attributes.len());
+            let room = MAX_ATTRIBUTES.saturating_sub(message.attributes.len());
             message.attributes.extend(added.into_iter().take(room).map(|(name, value)| (name.to_owned(), value)));
             message.attributes.sort_unstable();
             let id = hex::encode(&sha256(&codec::encode(&(held.content, held.stamps.placed))).0[..16]);

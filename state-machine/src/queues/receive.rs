@@ -36,7 +36,8 @@ impl Work<'_, '_> {
             max.min(MAX_BATCH).min(if whole_groups { self.line.room(spec) } else { self.line.deliverable(spec) });
         let mut same_group = Vec::new().into_iter();
         for turn in 1..=most {
-            let next = same_group.next().or(self.line.next.first().copied());
+            let next =
+                same_group.find(|seq| self.line.at(Stage::Ready).contains(seq)).or(self.line.next.first().copied());
             let Some(seq) = next.filter(|_| bytes < MAX_BATCH_BYTES as u64) else { break };
             if let Some(group) = self.line.held[&seq].group.filter(|_| whole_groups && self.line.next.contains(&seq)) {
                 let ready = self.line.group(group).skip(1).take_while(|held| held.stage == Stage::Ready);

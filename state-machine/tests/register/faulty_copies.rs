@@ -9,7 +9,7 @@ use tercet_core::content::{Content, MAX_PAYLOAD_BYTES};
 use tercet_core::queues::admission::{Excess, MIN_COPIES_ROOM};
 use tercet_core::queues::copies::{MAX_UNREAD_MS, Parcel};
 use tercet_core::queues::message::Key;
-use tercet_core::queues::{self, MAX_BATCH, MAX_QUEUES, QueueName, Receipt, Request, Settlement, Stage, Step};
+use tercet_core::queues::{self, MAX_BATCH, MAX_QUEUES, Options, QueueName, Receipt, Request, Settlement, Stage, Step};
 use tercet_core::time::Millis;
 
 /// The encoding of a copy, with fields that a test may choose.
@@ -18,7 +18,12 @@ enum Copied {
     /// The message, its turns, its targets and those that are done, its delay and its TTL.
     Held(Content, u32, [u8; 2], u64, Option<u64>),
     Ended(Key, Stage, Hash, Option<Receipt>, [u8; 2]),
+    Stamped(Content, u32, [u8; 2], u64, Option<u64>, Delivery),
+    State(Key, Delivery),
 }
+
+/// Three stamps, the attempt, the receipt, the tries, the turns, the delay and the lease.
+type Delivery = ([(u64, u32, u64); 3], Option<u64>, Option<Receipt>, u64, u32, u64, Option<(u64, u64)>);
 
 fn recoded<T: serde::de::DeserializeOwned>(value: impl Serialize) -> T {
     codec::decode(&codec::encode(&value)).unwrap()
@@ -177,6 +182,37 @@ fn invented_queues_stop_counting_towards_the_limit_under_rules_11() {
 }
 
 #[test]
+fn a_deleted_queue_stops_counting_towards_the_limit_once_it_is_empty() {
+    let mut script = Script::plain();
+    let names = Vec::from_iter((0..MAX_QUEUES).map(|n| format!("post/q{n}")));
+    for (names, spec) in names.chunks(1_000).flat_map(|names| [(names, json!({ "home": "aws" })), (names, json!(null))])
+    {
+        let operations = Vec::from_iter(names.iter().map(|name| ("queue", name.as_str(), spec.clone())));
+        let change = script.register.change("ann", "aws", &operations);
+        script.register.submit("aws", "ann", &change);
+        script.register.settle(&NAMES);
+    }
+    for name in names.iter().map(|name| name.parse::<QueueName>().unwrap()) {
+        let copy = held(Content { key: EventKey::new(name.source(), "0").unwrap(), ..message(0, &[]) });
+        script.store("aws", "gcp", parcel_of(vec![(name, &[copy])]));
+    }
+    script.step("aws", Step::Merged { token: 0 });
+    let publish = Request::publish(vec![message(0, &[])], None, None);
+    assert!(script.ask("aws", publish.clone()).starts_with("queue_full"));
+    script.store("aws", "gcp", parcel_of(vec![("post/q0".parse().unwrap(), &[ended(key_of(0), Stage::Purged)])]));
+    assert_eq!(script.ask("aws", publish), "");
+}
+
+#[test]
+fn a_token_that_the_register_never_gave_is_removed_and_its_message_stays() {
+    let delivery = ([(u64::MAX, 0, 1); 3], None, None, 0, 0, 0, None);
+    let mut invented =
+        parcel(&[Copied::Stamped(message(0, &[]), 0, [0; 2], 0, None, delivery), Copied::State(key_of(1), delivery)]);
+    assert_eq!(Script::plain().excess(&mut invented, MIN_COPIES_ROOM), [Excess::UnknownToken]);
+    assert_eq!(invented, parcel(&[held(message(0, &[]))]));
+}
+
+#[test]
 fn a_page_whose_tombstones_became_large_messages_is_still_relayed() {
     let mut script = Script::plain();
     script.store("aws", "gcp", parcel(&Vec::from_iter((0..17).map(|n| ended(key_of(n), Stage::TimeoutExceeded)))));
@@ -238,12 +274,28 @@ fn any_receipt() -> impl Strategy<Value = Receipt> {
         .prop_map(|(n, delivery, fencing, cloud)| Receipt { key: key_of(n), delivery, fencing, cloud })
 }
 
+fn any_delivery() -> impl Strategy<Value = Delivery> {
+    use prop::option::of;
+    let stamps = prop::array::uniform3((number(), select(vec![0, u32::MAX]), number()));
+    (
+        stamps,
+        of(number()),
+        of(any_receipt()),
+        number(),
+        select(vec![0, 0, 1, 2, u32::MAX]),
+        number(),
+        of((number(), number())),
+    )
+}
+
 fn any_copy() -> impl Strategy<Value = Copied> {
     let sets = || prop::array::uniform2(select(vec![0, 0, 0, 1, 2, 6, 7, 8, u8::MAX]));
     let turns = select(vec![0, 0, 1, 2, u32::MAX - 1, u32::MAX]);
     prop_oneof![
         5 => (any_message(), turns, sets(), number(), prop::option::of(number()))
             .prop_map(|(message, turns, sets, delay, ttl)| Copied::Held(message, turns, sets, delay, ttl)),
+        3 => (any_message(), sets(), any_delivery()).prop_map(|(it, sets, delivery)| Copied::Stamped(it, 0, sets, 0, None, delivery)),
+        2 => (IDS, any_delivery()).prop_map(|(n, delivery)| Copied::State(key_of(n), delivery)),
         1 => (any_message(), 0..=Stage::TimeoutExceeded as u32, prop::option::of(any_receipt()), sets())
             .prop_map(|(it, stage, receipt, sets)| Copied::Ended(Key::of(it.key.id()), recoded(stage), it.hash(), receipt, sets)),
     ]
@@ -267,6 +319,11 @@ fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (prop::array::uniform7(number()), vec(any_copy(), 0..6))
             .prop_map(|(marks, copies)| Step::Copy { from: id("gcp"), parcel: recoded((marks, vec![(jobs(), copies)])) }),
+        1 => number().prop_map(|token| Step::Merged { token }),
+        2 => (request.clone(), of(number()), any::<[bool; 2]>()).prop_map(|(request, attempt, [whole_groups, any_receipt])| {
+            let options = Options { attempt, whole_groups, any_receipt, ..Options::default() };
+            Step::Serve { at: WallMillis(1), requests: vec![(jobs(), request, options)] }
+        }),
         4 => request.prop_map(|request| Step::Requests { at: WallMillis(1), requests: vec![(jobs(), request)] }),
         1 => prop::array::uniform3(of(number().prop_map(WallMillis))).prop_map(|readings| Step::Clocks { asked: Millis(0), readings }),
         1 => Just(Step::Tick),
@@ -274,7 +331,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(96))]
 
     /// `Script::step` also compares each result with that of a restarted replica.
     #[test]

@@ -9,7 +9,7 @@ use tercet_core::canonical;
 use tercet_core::queues::copies::Has;
 use tercet_core::queues::message::Key;
 use tercet_core::queues::route::Route;
-use tercet_core::queues::{self, Done, QueueName, Receipt, Request, Settlement, Shown, Step};
+use tercet_core::queues::{self, Done, Options, QueueName, Receipt, Request, Settlement, Shown, Step};
 use tercet_core::state::State;
 use tercet_core::time::Millis;
 
@@ -27,6 +27,8 @@ pub(super) struct Script {
     backup: Option<crate::clouds::Backup>,
     /// The rules that a declaration switches to, if not the latest.
     pub(super) rules: Option<u32>,
+    /// Whether requests are logged as they are from rules 11 on, which a script's first `merge` starts.
+    is_fenced: bool,
 }
 
 pub(super) fn jobs() -> QueueName {
@@ -67,7 +69,7 @@ impl Script {
         let replies = [at, "restarted"].map(|label| clouds.must(label, command.clone()));
         let rows = |label: &str| {
             Vec::from_iter(
-                clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJKP@\x85".contains(&key[0])),
+                clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJKP@\x85\x90".contains(&key[0])),
             )
         };
         assert_eq!((&replies[0], rows(at)), (&replies[1], rows("restarted")));
@@ -83,11 +85,12 @@ impl Script {
     }
 
     pub(super) fn ask(&mut self, at: &str, request: Request) -> String {
-        let Reply::Queued(mut answers) =
-            self.step(at, Step::Requests { at: WallMillis(1), requests: vec![(jobs(), request)] })
-        else {
-            unreachable!()
+        let options = Options { never_alone: true, ..Options::default() };
+        let step = match self.is_fenced {
+            true => Step::Serve { at: WallMillis(1), requests: vec![(jobs(), request, options)] },
+            false => Step::Requests { at: WallMillis(1), requests: vec![(jobs(), request)] },
         };
+        let Reply::Queued(mut answers) = self.step(at, step) else { unreachable!() };
         let said = answers.remove(0).and_then(|done| match done {
             Done::Published(mut results) => Ok(if results.remove(0)? { "" } else { "a repeat" }.to_owned()),
             Done::Settled(mut results) => results.remove(0).map(|()| String::new()),
@@ -142,7 +145,11 @@ impl Script {
                 .pages_upto(&cloud.records, &has.read[clouds.genesis.position(&id(from)).unwrap()])
                 .unwrap();
             let now = Millis(cloud.index + clouds.passed);
-            let Some(parcel) = state.queues().parcel(&cloud.records, pages, &has, now).unwrap() else { return };
+            let Some(parcel) =
+                state.queues().parcel_from(&id(from), &cloud.records, (pages, &has), now, false).unwrap()
+            else {
+                return;
+            };
             self.step(to, Step::Copy { from: id(from), parcel });
         }
     }
@@ -234,6 +241,29 @@ impl goldenscript::Runner for Script {
             // Votes, audits and evidence; no copies.
             ("exchange", clouds) => self.register.clouds.exchange(clouds),
             ("copy", [from, to]) => self.copy(from, to),
+            ("merge", [at, from]) => {
+                self.copy(from, at);
+                self.is_fenced = true;
+                self.step(at, Step::Merged { token: self.register.clouds.clouds[*at].1.queues().token(&jobs()) });
+            }
+            // Whether a cloud takes the other's whole journal.
+            ("offer", [from, to]) => {
+                let ((cloud, state), nothing) =
+                    (&self.register.clouds.clouds[*from], Has { session: 0, read: Default::default() });
+                let parcel = state.queues().parcel_from(&id(from), &cloud.records, (0, &nothing), state.now(), true)?;
+                let step = Step::Copy { from: id(from), parcel: parcel.ok_or("the journal is empty")? };
+                let command = Command::Queues(Box::new(queues::Command { session: self.session(to), step }));
+                said = self
+                    .register
+                    .clouds
+                    .apply(to, command)
+                    .0
+                    .map_or_else(|refused| refused.to_string(), |_| "stored".into());
+            }
+            ("must-recover", [at]) => {
+                let state = &self.register.clouds.clouds[*at].1;
+                said = state.queues().must_recover(state).to_string();
+            }
             ("trim", clouds) => clouds.iter().for_each(|at| self.trim(at)),
             // The queue gets a `queue-retention`.
             ("remember", [ms]) => {
@@ -437,6 +467,26 @@ fn a_catch_up_of_many_parcels_keeps_the_order_and_misses_no_change() {
     assert!((4096..7000).map(|n| place(n).unwrap()).is_sorted());
 }
 
+#[test]
+fn a_dead_letter_queue_must_be_another_at_least_once_queue() {
+    let mut script = Script::default();
+    script.declare(&NAMES, json!({ "home": "gcp" }).as_object().unwrap().clone());
+    let register = &mut script.register;
+    register.put("aws", "ann", "queue", "post/news", json!({ "home": "gcp", "guarantee": "broadcast" }));
+    register.settle(&NAMES);
+    for (name, target, why) in [
+        ("post/jobs", "jobs", "its own"),
+        ("post/jobs", "typo", "does not exist"),
+        ("post/jobs", "news", "is broadcast"),
+        ("post/news", "jobs", "is broadcast"),
+    ] {
+        let change = register.put("aws", "ann", "queue-policy", name, json!({ "deadLetterQueue": target }));
+        register.settle(&NAMES);
+        let refused = register.refusal("gcp", &change).unwrap().to_string();
+        assert!(refused.contains(why), "{refused}");
+    }
+}
+
 macro_rules! scripts {
     ($($name:ident),* $(,)?) => {
         $(#[test]
@@ -467,6 +517,7 @@ scripts!(
     limits_refuse_by_name,
     a_message_of_an_erased_event_causes_another_scrub,
     a_new_home_goes_on_from_its_copies,
+    a_new_home_keeps_leases_and_overrules_the_former_one,
     a_renewed_home_gets_its_messages_back,
     a_renewed_home_recovers_from_trimmed_journals,
     a_restored_home_does_not_decide_a_quorum_again,

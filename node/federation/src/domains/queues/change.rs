@@ -36,12 +36,11 @@ impl<'a> Change<'a> {
         mut options: Options,
     ) -> Result<Self, Failed> {
         let (unmerged, unconfirmed) = (leader.unmerged.load(Relaxed), leader.unconfirmed.load(Relaxed));
-        let (spec, token, has_merged, has_given_up) = shared.replica.read(|view| {
+        let (spec, token, has_merged) = shared.replica.read(|view| {
             let (queues, token) = (view.state.queues(), view.state.queues().token(name));
             options.never_alone |= !queues.may_serve_alone(name);
             let spec = queues.declaration(name).map(|it| it.spec.clone());
-            let has_given_up = unmerged > 0 && !queues.has_merged(unmerged);
-            Ok((spec, is_fenced(view).then_some(token), queues.has_merged(token), has_given_up))
+            Ok((spec, is_fenced(view).then_some(token), queues.has_merged(token)))
         })?;
         let spec = spec?;
         let token = token.filter(|_| request.is_for_home(&spec));
@@ -51,7 +50,7 @@ impl<'a> Change<'a> {
         let is_copied = |copied: &[u64; CLOUDS]| trusted.iter().any(|cloud| copied[cloud] >= unconfirmed);
         let is_reached = is_copied(&leader.copied.borrow());
         change.is_alone = !(has_merged && is_reached);
-        if change.is_alone && (options.never_alone || (is_reached && !has_given_up)) {
+        if change.is_alone && (options.never_alone || (is_reached && unmerged < token)) {
             let ready = async {
                 let _ = leader.copied.subscribe().wait_for(is_copied).await;
                 until(shared, |view| view.state.queues().has_merged(token)).await
