@@ -35,10 +35,10 @@ struct Rates {
 pub fn measure(cli: &Cli, runtime: &Runtime, report: &mut Report) -> Result<()> {
     let loads =
         [(format!("in batches of {}", BATCHES.1), BATCHES), (format!("one by one, {CLIENTS} clients"), (CLIENTS, 1))];
-    // JetStream answers when two of three disks have a message. So does a home of three nodes, and so do three clouds of one.
+    // JetStream answers when two of three disks have a message. So do three clouds of one node.
     let ours = [
-        ("at-least-once", [3, 1, 1], [1.0, 1.0], ["at_least_once_batched", "at_least_once_single"]),
-        ("global-quorum", [1, 1, 1], [0.8, 0.5], ["global_quorum_batched", "global_quorum_single"]),
+        ("at-least-once", [1.0, 1.0], ["at_least_once_batched", "at_least_once_single"]),
+        ("global-quorum", [0.8, 0.5], ["global_quorum_batched", "global_quorum_single"]),
     ];
     for (at, (how, load)) in loads.into_iter().enumerate() {
         progress(&format!("JetStream, {how}"));
@@ -46,9 +46,9 @@ pub fn measure(cli: &Cli, runtime: &Runtime, report: &mut Report) -> Result<()> 
             let nats = started("NATS", || runtime.block_on(Nats::start(false)).expect("NATS starts"))?;
             runtime.block_on(rates(cli, nats, load))?
         };
-        for (guarantee, nodes, goals, keys) in ours {
+        for (guarantee, goals, keys) in ours {
             progress(&format!("Tercet, {guarantee}, {how}"));
-            let cluster = started("Tercet", || Cluster::with_nodes(nodes))?;
+            let cluster = started("Tercet", || Cluster::with_nodes([1, 1, 1]))?;
             let ours = runtime.block_on(rates(cli, declare(&cluster, guarantee, runtime)?, load))?;
             let both = |it: &Rates| 1.0 / (1.0 / it.published + 1.0 / it.consumed);
             let what = format!("Queue, {guarantee}, {how}, against JetStream");
@@ -100,14 +100,14 @@ async fn all<T: Clone, F: Future<Output = Result<()>> + Send + 'static>(
     JoinSet::from_iter((0..clients).map(|_| client(shared.clone()))).join_all().await.into_iter().collect()
 }
 
-/// At the cloud that has most nodes.
 fn declare(cluster: &Cluster, guarantee: &str, runtime: &Runtime) -> Result<Queue> {
-    let home = ["aws", "azure", "gcp"].into_iter().max_by_key(|cloud| cluster.nodes(cloud).len()).unwrap_or_default();
+    let home = "aws";
     let file = cluster.scratch().join("bench.toml");
     let queue = format!(
         "name = 'bench/jobs'\nhome = '{home}'\nguarantee = '{guarantee}'\nmax_messages = 4000000\nmax_bytes = 68719476736"
     );
-    std::fs::write(&file, format!("[[tenant]]\nname = 'bench'\n[[queue]]\n{queue}\n"))?;
+    let policy = "[[queue-policy]]\nname = 'bench/jobs'\nserve_alone = false";
+    std::fs::write(&file, format!("[[tenant]]\nname = 'bench'\n[[queue]]\n{queue}\n{policy}\n"))?;
     cluster.cli().run(&["apply", "-f", &file.to_string_lossy()]).ok();
     // As JetStream's clients are at the leader of their stream.
     let (mut context, leader) = (Context::read(&cluster.data_dir().join("context.toml"))?, cluster.leader(home));

@@ -15,10 +15,13 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Message:
+    """With `alone`, the queue's home reached no other cloud, so its successor may deliver the message too."""
+
     id: str
     payload: Any
     deliveries: int
     receipt: str
+    alone: bool = False
 
 
 @dataclass(frozen=True)
@@ -55,7 +58,8 @@ class Queue:
         answer = self._transport.call("POST", self._path + ":receive", body, wait=wait)
         for id, problem in answer.get("withheld", {}).items():
             logger.warning("message %r failed verification and was withheld: %s", id, problem["detail"])
-        return [Message(it["id"], payloads.decode(it), it["deliveries"], it["receipt"]) for it in answer["messages"]]
+        messages, alone = answer["messages"], answer.get("alone", False)
+        return [Message(it["id"], payloads.decode(it), it["deliveries"], it["receipt"], alone) for it in messages]
 
     def acknowledge(self, message: Message) -> None:
         self._settle("acknowledge", message)
