@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 pub const MAX_READ_BYTES: usize = 1 << 20;
 /// The most names that one read of a prefix covers, including those of deleted values.
 pub const MAX_READ_NAMES: usize = 16_384;
+/// The start of the name of the value with a queue's SQS attributes. Whoever may see the queue may read it.
+pub const SQS_ATTRIBUTES: &str = "sqs/";
+/// The same for a queue's SQS tags.
+pub const SQS_TAGS: &str = "sqs-tags/";
 
 /// The current version of a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,12 +10,15 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tercet_api::values::{SQS_ATTRIBUTES, SQS_TAGS};
 use tercet_core::accounts::{self, ACCOUNT, ADMINISTRATORS, Account, AccountId, Right};
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::{Hash, TenantId};
+use tercet_core::ids::{EventKey, Hash, TenantId};
+use tercet_core::queues::{HOME, QUEUE, QUEUE_POLICY, QueueName};
 use tercet_core::register;
 use tercet_core::rejection::Code;
 use tercet_core::services::{Device, kind};
+use tercet_core::values::VALUE;
 
 /// The authenticated sender of a request.
 #[derive(Debug, Clone)]
@@ -32,7 +35,7 @@ pub enum Access {
     Public,
     /// Any account. The handler shows and changes only what the [`Caller`]'s rights allow.
     Account,
-    /// Accounts with at least this right in the `{tenant}` of the path, or on the role or the values that the request names.
+    /// Accounts with at least this right in the `{tenant}` of the path, or on the queue, the role or the values that the request names.
     Viewer,
     Operator,
     TenantAdmin,
@@ -50,9 +53,11 @@ struct TenantSearch {
 }
 
 #[derive(serde::Deserialize)]
-struct PrefixSearch {
+struct PartSearch {
     #[serde(default)]
     prefix: String,
+    #[serde(default)]
+    source: String,
 }
 
 /// The kind of state that a route's answer contains.
@@ -136,11 +141,17 @@ impl Policy {
         let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
         let below = Vec::from_iter(route.strip_prefix("/v1/tenants/{tenant}/").unwrap_or_default().split('/'));
         let object = |kind: &str, name: &str| Demand::Object(ObjectId::new(kind, format!("{tenant}/{name}")), right);
+        let search = || Query::<PartSearch>::try_from_uri(&parts.uri).ok();
         let narrow = match below[..] {
             _ if right > Right::Operator => None,
             ["roles" | "leases", "{name}", ..] => param("name").map(|name| object("role", name)),
             // A right that covers the prefix covers every name that begins with it.
-            ["values"] => Query::<PrefixSearch>::try_from_uri(&parts.uri).ok().map(|it| object("value", &it.prefix)),
+            ["values"] => search().map(|it| object(VALUE, &it.prefix)),
+            // A client verifies the messages of a global-quorum queue by their certificates.
+            ["events", "{id}", "certificate"] => search()
+                .and_then(|it| QueueName::of_event(&tenant, &EventKey::new(it.0.source, param("id")?).ok()?))
+                .map(|name| object(QUEUE, name.queue.as_str())),
+            _ if route.starts_with("/v1/queues/") => param("queue").map(|name| object(QUEUE, name)),
             _ => None,
         };
         Some(narrow.unwrap_or(Demand::Tenant(tenant, right)))
@@ -222,7 +233,7 @@ impl Caller {
             ADMINISTRATORS | kind::HARDWARE_ROOT => true,
             ACCOUNT => id.name == known.0.as_str(),
             "tenant" => TenantId::new(&id.name).is_ok_and(|tenant| self.may(&tenant, Right::Viewer)),
-            _ => self.may_on(id, Right::Viewer),
+            _ => self.may_on(id, Right::Viewer) || queue_of(id).is_some_and(|it| self.may_on(&it, Right::Viewer)),
         }
     }
 
@@ -240,6 +251,17 @@ impl Caller {
         let enrolment = ObjectId::new(kind::ENROLMENT, &id.name);
         Ok(context.api.replica.read(|view| register::delegates(view.records, &enrolment, &known.0))?)
     }
+}
+
+/// The queue that an object describes.
+fn queue_of(id: &ObjectId) -> Option<ObjectId> {
+    let (tenant, name) = id.in_tenant().ok()?;
+    let queue = match id.kind.as_str() {
+        HOME | QUEUE_POLICY => name,
+        VALUE => name.strip_prefix(SQS_ATTRIBUTES).or(name.strip_prefix(SQS_TAGS))?,
+        _ => return None,
+    };
+    Some(ObjectId::new(QUEUE, format!("{tenant}/{queue}")))
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Caller {

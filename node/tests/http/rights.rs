@@ -165,6 +165,41 @@ async fn nobody_reads_or_changes_what_they_may_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_right_on_a_queue_opens_only_that_queue() {
+    let clouds = Clouds::three(1).await;
+    declare(&clouds).await;
+    let queues = [("left", "jobs"), ("left", "jobs2"), ("right", "jobs")];
+    let mut objects = Vec::new();
+    for (tenant, queue) in queues {
+        objects.push(put("queue", &format!("{tenant}/{queue}"), &json!({ "home": "gcp" })));
+        objects.push(put("value", &format!("{tenant}/sqs/{queue}"), &json!({ "text": "{}" })));
+    }
+    for right in ["viewer", "operator"] {
+        let tokens = json!({ "now": { "hash": sha256(right.as_bytes()) } });
+        objects.push(put("account", right, &json!({ "tokens": tokens, "rights": { "queue:left/jobs": right } })));
+    }
+    make(&clouds, 3, objects, false, &[]).await;
+    let is_open = async |right: &str, method: &str, path: &str| {
+        let mut call = json_request(method, path, &json!({}));
+        call.headers_mut().insert("authorization", format!("Bearer {right}").parse().unwrap());
+        clouds.nodes["gcp-1"].router.clone().oneshot(call).await.unwrap().status() != StatusCode::FORBIDDEN
+    };
+    let mut routes = operations();
+    routes.retain(|(_, path)| path.contains("{tenant}"));
+    routes.push(("GET".into(), "/v1/tenants/{tenant}/events/x/certificate?source=/queues/{queue}".into()));
+    routes.push(("GET".into(), "/v1/objects/value/{tenant}%2Fsqs%2F{queue}".into()));
+    for right in ["viewer", "operator"] {
+        for ((method, path), (tenant, queue)) in routes.iter().flat_map(|route| queues.map(|queue| (route, queue))) {
+            let named = path.replace("{tenant}", tenant).replace("{queue}", queue).replace("{name}", queue);
+            let is_own = path.contains("{queue}") && (tenant, queue) == queues[0];
+            let is_allowed = is_own && (method == "GET" || right == "operator");
+            assert_eq!(is_open(right, method, &named).await, is_allowed, "{right}: {method} {named}");
+        }
+        assert!(!is_open(right, "GET", "/v1/tenants/left/values?prefix=sqs/jobs").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_health_metrics_the_api_description_and_signed_reports_need_no_token() {
     let clouds = Clouds::three(1).await;
     let document = serde_json::to_value(document()).unwrap();

@@ -131,10 +131,14 @@ async fn a_change_that_lacks_its_secret_or_a_second_cloud_is_not_called_stuck() 
 async fn a_change_that_needs_the_switch_is_refused_with_its_command_also_in_a_dry_run() {
     let clouds = Clouds::upgraded(1).await;
     name_administrator(&clouds).await;
-    let operations = vec![put("confirmers", "pay/aws", &json!({}))];
-    let dry_run = json!({ "changes": [operations] });
-    for (path, body) in [("/v1/dry-runs", dry_run), ("/v1/objects", signed(&clouds, 3, operations, false, &[]))] {
-        let refusal = clouds.post("aws-1", path, &body).await.expect(400).json();
-        assert!(refusal["detail"].as_str().unwrap().contains("`tercet member finish-upgrade`"), "{refusal}");
+    let worker = json!({ "rights": { "queue:pay/jobs": "operator" } });
+    for operation in [put("confirmers", "pay/aws", &json!({})), put("account", "worker", &worker)] {
+        let dry_run = json!({ "changes": [[&operation]] });
+        for (path, body) in
+            [("/v1/dry-runs", dry_run), ("/v1/objects", signed(&clouds, 3, vec![operation], false, &[]))]
+        {
+            let refusal = clouds.post("aws-1", path, &body).await.expect(400).json();
+            assert!(refusal["detail"].as_str().unwrap().contains("`tercet member finish-upgrade`"), "{refusal}");
+        }
     }
 }

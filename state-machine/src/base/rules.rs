@@ -135,5 +135,7 @@ pub const PEERS_SINCE: u32 = 11;
 /// From this version of the register rules, a queue's home answers only after a second cloud has stored the change, and copies
 /// carry leases. It also added the `queue-policy` kind.
 pub const FENCED_QUEUES_SINCE: u32 = 11;
+/// The version of the register rules that added an account's rights on one queue.
+pub const QUEUE_RIGHTS_SINCE: u32 = 11;
 /// The version of the register rules that added the `confirmers` kind, and signed decisions.
 pub const CONFIRMERS_SINCE: u32 = 11;

@@ -2,10 +2,10 @@
 //! all clouds have the same ones, and a grant or revocation takes effect at its position in the log.
 
 use super::tokens::{self, PublicToken};
-use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId};
+use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId, parse_spec};
 use crate::base::ids::{Hash, LeaseId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rules::OBJECT_RIGHTS_SINCE;
+use crate::base::rules::{OBJECT_RIGHTS_SINCE, QUEUE_RIGHTS_SINCE};
 use crate::base::signature::PublicKey;
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
@@ -23,6 +23,7 @@ pub const MAX_ADMINISTRATORS: usize = 64;
 pub const KEY_OF: &str = "key-of-";
 /// The wildcard that grants a right in all tenants.
 pub const ALL_TENANTS: &str = "*";
+const QUEUE: &str = "queue";
 const ROLE: &str = "role";
 const VALUE: &str = "value";
 
@@ -79,7 +80,7 @@ pub struct Token {
 pub struct Account {
     /// The keys that may sign the account's changes. A key belongs to only one account.
     pub keys: BTreeSet<PublicKey>,
-    /// The account's rights, by tenant name, [`ALL_TENANTS`], `role:TENANT/NAME` or `value:TENANT/PREFIX*`.
+    /// The account's rights, by tenant name, [`ALL_TENANTS`], `queue:TENANT/NAME`, `role:TENANT/NAME` or `value:TENANT/PREFIX*`.
     pub rights: BTreeMap<String, Right>,
     /// The account's tokens, by name. A token that is a signing key has a second entry, named [`KEY_OF`] plus the
     /// token's hash, whose `hash` field holds the public key. That entry counts only while the token exists. A separate
@@ -128,7 +129,7 @@ impl Account {
     /// The account's right on an object of a tenant: the higher of its right in that tenant, and one that names the object.
     pub fn right_on(&self, id: &ObjectId) -> Option<Right> {
         let in_tenant = self.right(&id.in_tenant().ok()?.0);
-        if ![ROLE, VALUE].contains(&id.kind.as_str()) {
+        if ![QUEUE, ROLE, VALUE].contains(&id.kind.as_str()) {
             return in_tenant;
         }
         let matches = |(kind, name): (&str, &str)| {
@@ -136,6 +137,14 @@ impl Account {
         };
         let named = self.rights.iter().filter(|(target, _)| target.split_once(':').is_some_and(matches));
         named.map(|(_, right)| *right).max().max(in_tenant)
+    }
+
+    /// The queues that the account's rights name, each with its right.
+    pub fn queues(&self) -> impl Iterator<Item = (ObjectId, Right)> {
+        self.rights.iter().filter_map(|(target, right)| match target.split_once(':') {
+            Some((QUEUE, name)) => Some((ObjectId::new(QUEUE, name), *right)),
+            _ => None,
+        })
     }
 
     /// Whether the account is at least an operator of one whole tenant.
@@ -194,7 +203,8 @@ impl Account {
         }
         let needed = |(target, right): (&String, &Right)| match target.split_once(':') {
             Some((kind, name)) if rules >= OBJECT_RIGHTS_SINCE => {
-                needed_by_right(ObjectId::new(kind, name), *right).map_err(|why| format!("rights: {target:?}: {why}"))
+                needed_by_right(ObjectId::new(kind, name), *right, rules)
+                    .map_err(|why| format!("rights: {target:?}: {why}"))
             }
             // Older programs take any text for the name of a tenant, and refuse it as missing.
             _ => Ok(ObjectId::new("tenant", target)),
@@ -208,10 +218,13 @@ impl Account {
     }
 }
 
-/// Checks a right on a role or on values, and returns the object that must exist for it.
-fn needed_by_right(target: ObjectId, right: Right) -> Result<ObjectId, String> {
+/// Checks a right on a queue, a role or values, and returns the object that must exist for it.
+fn needed_by_right(target: ObjectId, right: Right, rules: u32) -> Result<ObjectId, String> {
+    // A refusal is part of a block's results, so older rules keep their wording.
+    let has_queues = rules >= QUEUE_RIGHTS_SINCE;
+    let (on_queue, queue_form) = if has_queues { ("on a queue, ", "`queue:TENANT/NAME`, ") } else { ("", "") };
     if right > Right::Operator {
-        return Err("the right on a role or on values must be viewer or operator".into());
+        return Err(format!("the right {on_queue}on a role or on values must be viewer or operator"));
     }
     let (tenant, name) = target.in_tenant()?;
     let is_prefix = |text: &str| {
@@ -220,10 +233,19 @@ fn needed_by_right(target: ObjectId, right: Right) -> Result<ObjectId, String> {
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte))
     };
     match target.kind.as_str() {
+        QUEUE if has_queues && is_prefix(name) => Ok(target),
         ROLE if LeaseId::new(name).is_ok() => Ok(target),
         VALUE if name.strip_suffix('*').is_some_and(is_prefix) => Ok(ObjectId::new("tenant", tenant.as_str())),
-        _ => Err("write `role:TENANT/NAME`, or `value:TENANT/PREFIX*` with the beginning of a value's name".into()),
+        _ => Err(format!(
+            "write {queue_form}`role:TENANT/NAME`, or `value:TENANT/PREFIX*` with the beginning of a value's name"
+        )),
     }
+}
+
+/// The version of the register rules that an object needs, if it is an account with a right on a queue.
+pub(super) fn rights_since(kind: &str, spec: &[u8]) -> Option<u32> {
+    let account = (kind == ACCOUNT).then(|| parse_spec::<Account>(spec).ok())??;
+    account.queues().next().map(|_| QUEUE_RIGHTS_SINCE)
 }
 
 fn key_entry(token: &Hash) -> String {

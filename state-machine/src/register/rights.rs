@@ -188,7 +188,7 @@ impl Author {
         self.account.as_ref().is_some_and(|(_, account)| account.right(tenant) >= Some(right))
     }
 
-    /// Whether the author has `right` on this role or value, without having it in the whole tenant.
+    /// Whether the author has `right` on this queue, role or value, without having it in the whole tenant.
     fn has_only_on(&self, id: &ObjectId, right: Right) -> bool {
         self.account.as_ref().is_some_and(|(_, account)| account.right_on(id) >= Some(right))
             && tenant_of(id).is_some_and(|tenant| !self.has(&tenant, right))

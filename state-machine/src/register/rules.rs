@@ -9,6 +9,7 @@
 //! to an older program ([`needs_under`]). A cloud still votes for links of an older version unless their parent has a
 //! newer one, so clouds that are not upgraded can go on writing.
 
+use super::accounts::rights_since;
 use super::apply::{Register, content};
 use super::change::{self, Change};
 use super::motion::Motion;
@@ -130,8 +131,11 @@ pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Conten
     // know that the event is confidential, and would return it to any reader.
     let value = super::values::is_value(&change.key).then_some(crate::domains::secrets::SINCE);
     let operations = serde_json::from_slice::<Change>(&change.payload).into_iter().flat_map(|it| it.operations);
-    let zones = operations.filter_map(|it| records_since(&it.kind, it.spec?.get().as_bytes()));
-    Ok(of_change(kinds, change).chain(moved).chain(value).chain(zones).max().filter(|needed| *needed > known))
+    let fields = operations.filter_map(|it| {
+        let spec = it.spec.as_ref()?.get().as_bytes();
+        records_since(&it.kind, spec).or_else(|| rights_since(&it.kind, spec))
+    });
+    Ok(of_change(kinds, change).chain(moved).chain(value).chain(fields).max().filter(|needed| *needed > known))
 }
 
 impl Register {

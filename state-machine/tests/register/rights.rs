@@ -150,3 +150,24 @@ fn a_right_on_an_object_needs_rules_10_and_a_valid_target() {
     cluster.refuses("ann", &with("role:shop/typo", "operator"), Code::MissingReference, "role shop/typo");
     cluster.must("ann", &with("value:shop/*", "operator"));
 }
+
+#[test]
+fn a_right_on_a_queue_needs_rules_11_and_changes_no_object() {
+    let mut cluster = Cluster::before_upgrade();
+    let with = |target: &str, right: &str| [("account", "pg", account(&["pg"], &[], &json!({ target: right })))];
+    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 10));
+    cluster.must("ann", &[("queue", "shop/jobs", json!({"home": "aws"}))]);
+    cluster.refuses("ann", &with("queue:shop/jobs", "operator"), Code::InvalidRequest, "write `role:TENANT/NAME`, or");
+    cluster.upgrade();
+    cluster.refuses("ann", &with("queue:shop/*", "operator"), Code::InvalidRequest, "write `queue:TENANT/NAME`");
+    cluster.refuses("ann", &with("queue:shop/jobs", "tenant-admin"), Code::InvalidRequest, "viewer or operator");
+    cluster.refuses("ann", &with("queue:shop/typo", "operator"), Code::MissingReference, "queue shop/typo");
+    cluster.must("ann", &with("queue:shop/jobs", "operator"));
+    for put in [
+        ("queue", "shop/jobs", json!({"home": "gcp"})),
+        ("queue", "shop/jobs", Value::Null),
+        ("value", "shop/sqs/jobs", json!({"text": "{}"})),
+    ] {
+        cluster.refuses("pg", &[put], Code::Forbidden, "pg may not change");
+    }
+}

@@ -44,7 +44,7 @@ const ACCOUNT: Kind =
             Field::new(
                 "rights",
                 Map(&Choice(&["viewer", "operator", "tenant-admin"])),
-                "Its right in each tenant, in `*` for all, on `role:TENANT/NAME`, or on `value:TENANT/PREFIX*`.",
+                "Its right in each tenant, in `*` for all, or on `queue:TENANT/NAME`, `role:TENANT/NAME` or `value:TENANT/PREFIX*`.",
             ),
             Field::new("keys", List(&Text), "The public keys that sign its changes.").generated().example(KEY),
             Field::new("tokens", Map(&Table(TOKEN)), "Its bearer tokens, by name. `tercet token create` adds one."),

@@ -6,6 +6,7 @@ use std::path::Path;
 use tercet::context::{AccessFile, ContextError};
 use tercet_core::accounts::{ALL_TENANTS, Account, AccountId, Right};
 use tercet_core::ids::TenantId;
+use tercet_core::queues::Guarantee;
 use tercet_core::register::tokens::PublicToken;
 use tercet_core::time::WallMillis;
 
@@ -55,7 +56,8 @@ impl<'a> Output<'a> {
             && account.named_tokens().any(|(_, token)| token.hash == hash)
     }
 
-    /// Writes the file. It gets a tenant's signing key only if the account may submit that tenant's events.
+    /// Writes the file. It gets a tenant's signing key only if the account may submit that tenant's events, which
+    /// include the messages of a global-quorum queue.
     pub async fn write(
         &mut self,
         cluster: &Cluster<'_>,
@@ -70,7 +72,15 @@ impl<'a> Output<'a> {
             tenants.extend(context.tenant.clone());
         }
         file.tenant = file.tenant.take().or_else(|| tenants.first().cloned());
-        let may_submit = |tenant: &TenantId| administrates || account.right(tenant) >= Some(Right::Operator);
+        let mut publishes_in = Vec::new();
+        for (queue, _) in account.queues().filter(|(_, right)| *right >= Right::Operator) {
+            if cluster.spec(&queue).await?.is_some_and(|spec| spec["guarantee"] == Guarantee::GlobalQuorum.as_str()) {
+                publishes_in.extend(tenant_of(&queue.name));
+            }
+        }
+        let may_submit = |tenant: &TenantId| {
+            administrates || account.right(tenant) >= Some(Right::Operator) || publishes_in.contains(tenant)
+        };
         file.retain_tenant_keys(may_submit);
         for tenant in tenants.into_iter().filter(may_submit) {
             match context.signing_key(&tenant) {

@@ -24,6 +24,7 @@ use tercet_core::ids::{CloudId, TenantId};
   tercet account create auditor --right '*=viewer'
   tercet account create bob --administrator
   tercet account create pg --role shop/pg --values shop/patroni/pg/ --context-out pg.toml
+  tercet account create worker --queue shop/jobs --context-out worker.toml
   tercet account create olga --confirms pay/aws --context-out olga.toml
 
 The key is written to accounts/NAME.key next to the context. Give that file to its owner, who saves it as account.key next to their \
@@ -42,6 +43,9 @@ pub struct Create {
     /// Let it campaign for this role, and publish and read the role's statuses; may be repeated
     #[arg(long = "role", value_name = "TENANT/ROLE", conflicts_with = "administrator")]
     roles: Vec<String>,
+    /// Let it publish, consume, redrive and purge the messages of this queue; may be repeated
+    #[arg(long = "queue", value_name = "QUEUE", conflicts_with = "administrator")]
+    queues: Vec<String>,
     /// Let it read and write the values whose names begin with this; may be repeated
     #[arg(long, value_name = "TENANT/PREFIX", conflicts_with = "administrator")]
     values: Vec<String>,
@@ -138,8 +142,10 @@ impl Create {
         for (tenant, _) in &self.confirms {
             rights.entry(tenant.as_str()).or_insert(json!("viewer"));
         }
-        for role in &self.roles {
-            rights.insert(format!("role:{}", cluster.id("role", Some(role))?.name), json!("operator"));
+        for (kind, names) in [("role", &self.roles), ("queue", &self.queues)] {
+            for name in names {
+                rights.insert(format!("{kind}:{}", cluster.id(kind, Some(name))?.name), json!("operator"));
+            }
         }
         for prefix in &self.values {
             rights.insert(format!("value:{}*", prefix.trim_end_matches('*')), json!("operator"));

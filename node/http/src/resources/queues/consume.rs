@@ -24,9 +24,12 @@ use std::time::Duration;
 use tercet_api::queues::{Extended, Message, Messages, Moved, Receive, Redrive, Settle, Settled};
 use tercet_api::schemas::{IdempotencyKey, Name};
 use tercet_core::accounts::Right;
+use tercet_core::declared::ObjectId;
 use tercet_core::queues::message::Key;
 use tercet_core::queues::route::HOPS;
-use tercet_core::queues::{Done, MAX_BATCH, Options, QueueName, Receipt, Request, Settlement, lease_within_limits};
+use tercet_core::queues::{
+    Done, MAX_BATCH, Options, QUEUE, QueueName, Receipt, Request, Settlement, lease_within_limits,
+};
 use tercet_core::wire::sha256;
 use tercetd_federation::federation::queues::{Found, MAX_POLL, Task, Waiting};
 use tokio::sync::OwnedSemaphorePermit;
@@ -129,7 +132,8 @@ pub async fn stream(stopping: Stopping, headers: HeaderMap, asked: Asked<Receive
     let rest = unfold((Arc::new((asked, headers, seat)), holding), |(kept, mut holding)| async move {
         let (asked, headers, _) = &*kept;
         // The token is checked before each poll, so the stream ends when the caller loses the operator right.
-        Caller::of(&asked.context, bearer(headers)?).ok()?.filter(|it| it.may(&asked.name.tenant, Right::Operator))?;
+        let queue = ObjectId::new(QUEUE, asked.name.to_string());
+        Caller::of(&asked.context, bearer(headers)?).ok()?.filter(|it| it.may_on(&queue, Right::Operator))?;
         let text = match asked.poll(MAX_POLL, &mut holding).await {
             Ok(messages) => events(&messages),
             Err(problem) if problem.code.retryable() => {
