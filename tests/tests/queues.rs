@@ -55,6 +55,23 @@ fn what_gcp_took_is_consumed_at_aws_after_gcp_died_and_has_its_certificate() {
 }
 
 #[test]
+fn a_plan_counts_the_backlog_of_a_removed_target() {
+    let cluster = declared("guarantee = 'broadcast'");
+    let cli = cluster.cli();
+    cli.run(&["queue", "publish", "shop/jobs", "1"]).ok();
+    let causes = |verb: &str, targets: &str| {
+        let file = written(&cluster, "next.toml", &format!("[[queue]]\nname = 'shop/jobs'\ntargets = {targets}"));
+        cli.run(&[verb, "-f", &file, "-o", "json", "--cloud", "gcp"]).json()["objects"][0]["causes"].take()
+    };
+    let loses = |cloud: &str| format!("{cloud} loses its unacknowledged messages: 1, according to gcp");
+    assert_eq!(causes("apply", "['aws', 'gcp']"), json!(["the backlog of any other cloud is dropped", loses("azure")]));
+    assert_eq!(causes("diff", "['gcp']"), json!(["the backlog of aws is dropped", loses("aws")]));
+    for more in ["[]", "['aws', 'azure', 'gcp']"] {
+        assert_eq!(causes("diff", more), json!([]));
+    }
+}
+
+#[test]
 fn a_command_that_fails_sends_its_message_to_the_dead_letters_and_a_slow_one_keeps_it() {
     let cluster = declared("max_deliveries = 2");
     let cli = cluster.cli();

@@ -5,6 +5,7 @@
 
 pub mod accounts;
 mod adopt;
+pub mod backlog;
 pub mod credentials;
 mod dry_run;
 mod existing;

@@ -27,11 +27,13 @@ pub struct Step {
     pub line: usize,
     /// Fields that are missing in `after`: keys and secrets, which are made when this is applied.
     pub makes: Vec<&'static str>,
+    /// Consequences that depend on the cluster's state, and not only on the specs.
+    pub observed: Vec<String>,
 }
 
 impl From<Edit> for Step {
     fn from(edit: Edit) -> Self {
-        Self { edit, line: 0, makes: Vec::new() }
+        Self { edit, line: 0, makes: Vec::new(), observed: Vec::new() }
     }
 }
 
@@ -89,7 +91,7 @@ impl Step {
             entry.id.in_tenant().map_err(|why| Wrong { code: REFUSED, ..wrong(why) })?;
         }
         let (after, makes) = kinds::merged(entry, spec_of(before.as_deref()))?;
-        let step = Self { edit: Edit::new(entry.id.clone(), before, Some(after)), line: entry.line, makes };
+        let step = Self { line: entry.line, makes, ..Edit::new(entry.id.clone(), before, Some(after)).into() };
         Ok(step.changes().then_some(step))
     }
 
@@ -115,8 +117,12 @@ impl Step {
             replaces: self.before.as_ref().map(|before| before.version),
             fields: self.differences(),
             makes: self.makes.clone(),
-            causes: self.effects(),
+            causes: self.causes(),
         }
+    }
+
+    fn causes(&self) -> Vec<String> {
+        [self.effects(), self.observed.clone()].concat()
     }
 
     /// Formats the number of a set's members before and after. The plan lists the members themselves separately.
@@ -147,7 +153,7 @@ impl Step {
         for (name, value) in rows {
             out += &format!("\n    {name:width$}  {value}");
         }
-        for cause in self.effects() {
+        for cause in self.causes() {
             out += &format!("\n    {}", paint(Colour::Dim, &format!("so {cause}")));
         }
         out

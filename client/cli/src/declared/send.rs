@@ -62,6 +62,7 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
     let (globals, why) = (cluster.globals, args.why()?);
     let Plan { mut steps, unchanged, after, file, left, exposed_at } = plan;
     omit_unusable_agent_keys(cluster, &mut steps).await?;
+    super::backlog::count(cluster, &mut steps).await;
     let sender = Sender { cluster, why, after, file: file.as_ref(), begun: Instant::now() };
     let billing = sender.billing_effect(&steps).await.unwrap_or_else(|failure| {
         tercet::tell!("warning: cannot show the effect in money: {}", failure.message);

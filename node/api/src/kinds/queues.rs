@@ -1,7 +1,7 @@
 //! Queues.
 
 use super::Type::{Bool, Choice, Duration, Integer, List, Name, Size};
-use super::{Field, Kind, Scope};
+use super::{Field, Kind, Scope, Transition};
 use tercet_core::queues::{self, HomeSpec, QueuePolicySpec, QueueSpec};
 
 pub const KINDS: &[Kind] = &[QUEUE, POLICY, HOME];
@@ -28,7 +28,8 @@ const QUEUE: Kind =
             Field::new("max_bytes", Size, "The most payload that it holds.").default("1GiB"),
         ])
         .on_create("every cloud accepts its messages, and the clouds monitor each other")
-        .on_delete("messages that were not purged stay stored, and return if it is declared again");
+        .on_delete("messages that were not purged stay stored, and return if it is declared again")
+        .on_change(queue_effects);
 
 const HOME: Kind =
     Kind::of::<HomeSpec>(queues::HOME, Scope::Tenant, "The home of the queue of the same name, while its own is down.")
@@ -45,3 +46,16 @@ const POLICY: Kind = Kind::of::<QueuePolicySpec>(
     Field::new("dead_letter_queue", Name, "The tenant's queue to which dead letters move.").example("failed"),
 ])
 .on_delete("the queue keeps its dead letters, and its home may serve alone");
+
+fn queue_effects(change: &Transition<'_>) -> Vec<String> {
+    let is_broadcast = |spec: &super::Spec| spec.get("guarantee").is_some_and(|it| it == "broadcast");
+    let dropped = match change.updated("targets").and_then(|it| it.as_array()) {
+        // A queue that lists no targets may have all clouds as targets, and this function does not know their names.
+        Some(_) if change.before.is_some_and(|it| !it.contains_key("targets") && is_broadcast(it)) => {
+            Some("any other cloud".to_owned())
+        }
+        None if change.after.is_none_or(is_broadcast) => None,
+        _ => Some(change.removed("targets").join(" and ")).filter(|names| !names.is_empty()),
+    };
+    Vec::from_iter(dropped.map(|names| format!("the backlog of {names} is dropped")))
+}
