@@ -15,7 +15,8 @@ from typing import Any
 import boto3
 from botocore.config import Config
 
-os.environ.pop("AWS_PROFILE", None)
+for variable in [it for it in os.environ if it.startswith("AWS_")]:
+    del os.environ[variable]
 os.environ.update(
     AWS_EC2_METADATA_DISABLED="true",
     AWS_CONFIG_FILE=os.devnull,
@@ -33,6 +34,16 @@ class Proxy:
 
     def client(self, attempts: int = 1) -> Any:
         return client(self.url, self.secret, attempts)
+
+    def export(self) -> None:
+        """Points the AWS clients of this process and of its children at this proxy."""
+        os.environ.update(
+            AWS_ENDPOINT_URL=self.url,
+            AWS_REGION="us-east-1",
+            AWS_DEFAULT_REGION="us-east-1",
+            AWS_ACCESS_KEY_ID="tercet",
+            AWS_SECRET_ACCESS_KEY=self.secret,
+        )
 
 
 def client(url: str, secret: str, attempts: int = 1) -> Any:

@@ -1,18 +1,24 @@
-"""The Celery application of jobs.py."""
+"""The Celery and Dramatiq applications of jobs.py."""
 
 import os
 import time
 
+import dramatiq
 from celery import Celery
+from dramatiq_sqs import SQSBroker
 
-app = Celery(broker=os.environ["SQS_URL"].replace("http://", f"sqs://tercet:{os.environ['SQS_SECRET']}@"))
-app.conf.update(task_acks_late=True, broker_transport_options={"region": "us-east-1", "visibility_timeout": 15})
+URL, SECRET = os.environ["AWS_ENDPOINT_URL"], os.environ["AWS_SECRET_ACCESS_KEY"]
 
 
 def record(number: int) -> None:
-    time.sleep(0.02)
+    time.sleep(0.05)
     with open("done", "a") as done:
         done.write(f"{number}\n")
 
 
-job = app.task(record)
+app = Celery(broker=URL.replace("http://", f"sqs://tercet:{SECRET}@"))
+app.conf.update(task_acks_late=True, task_default_queue="jobs")
+task = app.task(record)
+
+dramatiq.set_broker(SQSBroker(endpoint_url=URL))
+actor = dramatiq.actor(record, queue_name="jobs")

@@ -19,6 +19,7 @@ from sidecar import Proxy, declare, tercet
 
 FIFO = {"FifoQueue": "true", "ContentBasedDeduplication": "true"}
 UNSUPPORTED = "AWS.SimpleQueueService.UnsupportedOperation"
+INVALID = "InvalidParameterValue"
 MISSING = "AWS.SimpleQueueService.NonExistentQueue"
 
 
@@ -46,6 +47,25 @@ def take(sqs: Any, url: str) -> Any:
         QueueUrl=url, WaitTimeSeconds=20, MessageAttributeNames=["All"], AttributeNames=["All"]
     )
     return answer["Messages"][0]
+
+
+def fail(sqs: Any, url: str) -> None:
+    sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=take(sqs, url)["ReceiptHandle"], VisibilityTimeout=0)
+
+
+def arn(name: str) -> str:
+    return f"arn:aws:sqs:us-east-1:default:{name}"
+
+
+def redrive_to(name: str) -> dict[str, str]:
+    return {"RedrivePolicy": json.dumps({"deadLetterTargetArn": arn(name), "maxReceiveCount": "1"})}
+
+
+def await_count(sqs: Any, url: str, count: int) -> None:
+    deadline = time.monotonic() + 60
+    while attribute(sqs, url) != str(count):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
 
 
 def refusal(action: Any, **parameters: Any) -> str:
@@ -79,18 +99,67 @@ def test_a_bad_entry_fails_alone_and_the_largest_body_fits(sqs: Any) -> None:
     for name, kind, text in [("a", "String", "x" * 30_000), ("AWS.a", "String", "x"), ("a", "Number", "x")]:
         entries.append({"MessageBody": "x", "MessageAttributes": {name: {"DataType": kind, "StringValue": text}}})
     answer = sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": str(at), **it} for at, it in enumerate(entries)])
-    invalid = "InvalidParameterValue"
     assert [it["Code"] for it in answer["Failed"]] == [
-        invalid,
+        INVALID,
         "InvalidMessageContents",
         "MissingParameter",
-        *[invalid] * 3,
+        *[INVALID] * 3,
     ]
     assert [it["Id"] for it in answer["Successful"]] == ["3"]
     assert take(sqs, url)["Body"] == largest
-    assert refusal(sqs.send_message, QueueUrl=url, MessageBody="x" * 5_000_000) == invalid
-    assert refusal(sqs.set_queue_attributes, QueueUrl=url, Attributes={"KmsMasterKeyId": "k"}) == UNSUPPORTED
-    assert refusal(sqs.tag_queue, QueueUrl=url, Tags={"a": "b"}) == UNSUPPORTED
+    assert refusal(sqs.send_message, QueueUrl=url, MessageBody="x" * 5_000_000) == INVALID
+
+
+def test_tools_read_back_what_they_set_and_can_set_nothing_that_is_not_enforced(sqs: Any) -> None:
+    tuned = {**FIFO, "DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perMessageGroupId"}
+    queue, begun = {"QueueName": "tuned.fifo", "Attributes": tuned}, int(time.time())
+    url = sqs.create_queue(**queue, tags={"a": "1", "b": "2"})["QueueUrl"]
+    sqs.tag_queue(QueueUrl=url, Tags={"a": "", "A": "é"})
+    sqs.untag_queue(QueueUrl=url, TagKeys=["b", "c"])
+    assert refusal(sqs.tag_queue, QueueUrl=url, Tags={str(it): "" for it in range(49)}) == INVALID
+    assert refusal(sqs.create_queue, **queue, tags={"a": "1"}) == "QueueAlreadyExists"
+    assert sqs.list_queue_tags(QueueUrl=url)["Tags"] == {"a": "", "A": "é"}
+    for name, on, off in [("KmsMasterKeyId", "k", ""), ("Policy", "{}", ""), ("SqsManagedSseEnabled", "true", "false")]:
+        assert refusal(sqs.set_queue_attributes, QueueUrl=url, Attributes={name: on}) == UNSUPPORTED
+        sqs.set_queue_attributes(QueueUrl=url, Attributes={name: off})
+    read = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]
+    created = int(read["CreatedTimestamp"])
+    assert tuned.items() <= read.items() and begun <= created <= time.time()
+    create(sqs, "tuned.fifo", **tuned, MessageRetentionPeriod=read["MessageRetentionPeriod"])
+    time.sleep(max(0, created + 1 - time.time()))
+    sqs.set_queue_attributes(QueueUrl=url, Attributes={"VisibilityTimeout": "5"})
+    assert created == int(attribute(sqs, url, "CreatedTimestamp")) < int(attribute(sqs, url, "LastModifiedTimestamp"))
+    sqs.delete_queue(QueueUrl=url)
+    sqs.create_queue(**queue)
+    assert "Tags" not in sqs.list_queue_tags(QueueUrl=url) and int(attribute(sqs, url, "CreatedTimestamp")) > created
+
+
+def test_a_fifo_receive_takes_several_of_a_group_and_can_be_repeated(sqs: Any) -> None:
+    url = create(sqs, "groups.fifo", **FIFO)
+    sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": it, "MessageBody": it, "MessageGroupId": "g"} for it in "abc"])
+    asked = {"QueueUrl": url, "MaxNumberOfMessages": 2, "ReceiveRequestAttemptId": "first"}
+    messages = sqs.receive_message(**asked)["Messages"]
+    assert [it["Body"] for it in messages] == ["a", "b"]
+    assert sqs.receive_message(**asked)["Messages"] == messages
+    for message in messages:
+        assert "Messages" not in sqs.receive_message(QueueUrl=url)
+        sqs.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+    [expired] = sqs.receive_message(QueueUrl=url, VisibilityTimeout=0)["Messages"]
+    [again] = sqs.receive_message(QueueUrl=url, AttributeNames=["All"])["Messages"]
+    assert again["Body"] == "c" and "ApproximateFirstReceiveTimestamp" in again["Attributes"]
+    assert refusal(sqs.delete_message, QueueUrl=url, ReceiptHandle=expired["ReceiptHandle"]) == INVALID
+
+
+def test_the_retry_of_an_sdk_gets_the_messages_of_the_lost_answer(proxy: Proxy) -> None:
+    sqs, answers = proxy.client(), []
+
+    def retry_once(response: Any, attempts: int, **_: Any) -> int | None:
+        answers.append(response[1]["Messages"])
+        return 0 if attempts == 1 else None
+
+    sqs.meta.events.register_first("needs-retry.sqs.ReceiveMessage", retry_once)
+    sqs.send_message(QueueUrl=create(sqs, "retried"), MessageBody="x")
+    assert [sqs.receive_message(QueueUrl="retried")["Messages"]] * 2 == answers
 
 
 def test_another_proxy_applies_the_attributes_and_takes_the_receipt(sqs: Any) -> None:
@@ -102,11 +171,10 @@ def test_another_proxy_applies_the_attributes_and_takes_the_receipt(sqs: Any) ->
         assert time.monotonic() - begun > 0.9
         second = take(client, url)
     late = {"QueueUrl": url, "ReceiptHandle": first["ReceiptHandle"]}
-    assert refusal(sqs.delete_message, **late) == "ReceiptHandleIsInvalid"
     assert refusal(sqs.change_message_visibility, **late, VisibilityTimeout=5).endswith("MessageNotInflight")
-    for _ in range(2):
-        sqs.delete_message(QueueUrl=url, ReceiptHandle=second["ReceiptHandle"])
-    assert attribute(sqs, url, "ApproximateNumberOfMessagesNotVisible") == "0"
+    for message in (first, second, second):
+        sqs.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+        assert attribute(sqs, url, "ApproximateNumberOfMessagesNotVisible") == "0"
 
 
 @pytest.mark.parametrize("guarantee", ["at-least-once", "global-quorum"])
@@ -152,27 +220,72 @@ def test_a_message_of_a_deleted_queue_is_no_duplicate_at_another_proxy(sqs: Any)
             sqs.delete_queue(QueueUrl=url)
 
 
-def test_a_dead_letter_queue_counts_redrives_and_purges(sqs: Any) -> None:
-    dead = create(sqs, "work-dead")
-    arn = attribute(sqs, dead, "QueueArn")
-    url = create(sqs, "work", RedrivePolicy=json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": "1"}))
+@pytest.mark.parametrize("end", ["", ".fifo"])
+def test_dead_letters_move_to_their_queue_and_back_to_each_source(sqs: Any, end: str) -> None:
+    kind, dead, sources = FIFO if end else {}, f"failed{end}", [f"Mail{end}", f"print{end}"]
+    create(sqs, dead, **kind)
+    urls = [create(sqs, name, **kind, **redrive_to(dead)) for name in sources]
+    assert sqs.list_dead_letter_source_queues(QueueUrl=dead)["queueUrls"] == urls
+    extra = {"k": {"DataType": "Binary", "BinaryValue": bytes(18_000)}}
+    for name in sources:
+        sent = sqs.send_message(QueueUrl=name, MessageBody=name, MessageGroupId="g", MessageAttributes=extra)
+        fail(sqs, name)
+        got = take(sqs, dead)
+        assert (got["MessageId"], got["Body"], got["MessageAttributes"]) == (sent["MessageId"], name, extra)
+        expected = {"DeadLetterQueueSourceArn": arn(name), "ApproximateReceiveCount": "2"}
+        assert expected.items() <= got["Attributes"].items()
+        sqs.delete_message(QueueUrl=dead, ReceiptHandle=got["ReceiptHandle"])
+    for name in sources:
+        sqs.send_message(QueueUrl=name, MessageBody=f"to {name}", MessageGroupId="g", MessageAttributes=extra)
+    for _ in range(2):
+        for name in sources:
+            fail(sqs, name)
+        await_count(sqs, dead, 2)
+        sqs.start_message_move_task(SourceArn=arn(dead))
+        assert attribute(sqs, dead) == attribute(sqs, dead, "ApproximateNumberOfMessagesNotVisible") == "0"
+    for name in sources:
+        got = take(sqs, name)
+        assert (got["Body"], got["MessageAttributes"]) == (f"to {name}", extra)
+        assert got["Attributes"]["ApproximateReceiveCount"] == "1"
+    sqs.set_queue_attributes(QueueUrl=sources[0], Attributes={"RedrivePolicy": ""})
+    sqs.delete_queue(QueueUrl=sources[1])
+    assert sqs.list_dead_letter_source_queues(QueueUrl=dead)["queueUrls"] == []
+
+
+def test_only_allowed_sources_use_a_dead_letter_queue_and_get_messages_back(sqs: Any) -> None:
+    allowed = {"redrivePermission": "byQueue", "sourceQueueArns": [arn("listed")]}
+    dead = create(sqs, "choosy", RedriveAllowPolicy=json.dumps(allowed))
+    assert json.loads(attribute(sqs, dead, "RedriveAllowPolicy")) == allowed
+    listed, other = create(sqs, "listed", **redrive_to("choosy")), create(sqs, "unlisted")
+    assert refusal(sqs.set_queue_attributes, QueueUrl=other, Attributes=redrive_to("choosy")) == INVALID
+    forged = {"specversion": "1.0", "id": "1", "source": "s", "type": "t", "deadsource": "unlisted", "data": [1]}
+    tercet("queue", "publish", "choosy", "--messages", "-", stdin=json.dumps(forged))
+    sqs.send_message(QueueUrl=listed, MessageBody="x")
+    fail(sqs, listed)
+    await_count(sqs, dead, 2)
+    assert refusal(sqs.start_message_move_task, SourceArn=arn("choosy")) == INVALID
+    assert [attribute(sqs, it) for it in (dead, listed, other)] == ["1", "1", "0"]
+    sqs.start_message_move_task(SourceArn=arn("choosy"), DestinationArn=arn("unlisted"))
+    assert take(sqs, other)["Body"] == "[1]"
+
+
+def test_a_dead_letter_queue_counts_redrives_and_purges_what_its_source_keeps(sqs: Any) -> None:
+    declare("default/work", "global-quorum")
+    url, dead, source = create(sqs, "work"), create(sqs, "work-dead"), arn("work-dead")
+    sqs.set_queue_attributes(QueueUrl=url, Attributes=redrive_to("work-dead"))
     assert sqs.list_dead_letter_source_queues(QueueUrl=dead)["queueUrls"] == [url]
     pages = sqs.get_paginator("list_queues").paginate(QueueNamePrefix="work", PaginationConfig={"PageSize": 1})
     assert [page["QueueUrls"] for page in pages] == [[url], [dead]]
-
-    def fail() -> None:
-        sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=take(sqs, url)["ReceiptHandle"], VisibilityTimeout=0)
-
     sqs.send_message(QueueUrl=url, MessageBody="x")
-    fail()
+    fail(sqs, url)
     sqs.purge_queue(QueueUrl=url)
     assert refusal(sqs.receive_message, QueueUrl=dead) == UNSUPPORTED
     assert refusal(sqs.delete_queue, QueueUrl=url) == UNSUPPORTED
-    assert refusal(sqs.start_message_move_task, SourceArn=arn, DestinationArn=arn) == UNSUPPORTED
+    assert refusal(sqs.start_message_move_task, SourceArn=source, DestinationArn=source) == UNSUPPORTED
     assert (attribute(sqs, url), attribute(sqs, dead)) == ("0", "1")
-    sqs.start_message_move_task(SourceArn=arn)
+    sqs.start_message_move_task(SourceArn=source)
     assert (attribute(sqs, url), attribute(sqs, dead)) == ("1", "0")
-    fail()
+    fail(sqs, url)
     sqs.purge_queue(QueueUrl=dead)
     assert "Messages" not in sqs.receive_message(QueueUrl=dead)
 
@@ -196,6 +309,7 @@ def test_a_caller_has_only_the_rights_of_the_proxy(sqs: Any, tmp_path: Path) -> 
             client = limited.client()
             assert refusal(client.send_message, QueueUrl=url, MessageBody="x") == "AccessDenied"
             assert refusal(client.create_queue, QueueName="new") == "AccessDenied"
+            assert refusal(client.tag_queue, QueueUrl=url, Tags={"a": "b"}) == "AccessDenied"
             for action in (client.receive_message, client.purge_queue, client.delete_queue):
                 assert refusal(action, QueueUrl=url) == "AccessDenied"
             if name == "viewer":
@@ -206,6 +320,27 @@ def test_a_caller_has_only_the_rights_of_the_proxy(sqs: Any, tmp_path: Path) -> 
         assert client.list_queues()["QueueUrls"] == [created]
         assert refusal(sqs.purge_queue, QueueUrl=created) == MISSING
     assert attribute(sqs, url) == "1"
+
+
+@pytest.mark.parametrize("guarantee", ["at-least-once", "global-quorum"])
+def test_an_account_can_be_limited_to_one_queue(sqs: Any, guarantee: str, tmp_path: Path) -> None:
+    own, other, context = f"own-{guarantee}", create(sqs, "foreign"), str(tmp_path / "context")
+    declare(f"default/{own}", guarantee)
+    sqs.set_queue_attributes(QueueUrl=own, Attributes={"MaximumMessageSize": "1024", **redrive_to("foreign")})
+    tercet("account", "create", own, "--queue", own, "--context-out", context)
+    with sidecar.proxy("--context", context) as limited:
+        client = limited.client()
+        assert client.list_queues()["QueueUrls"] == [create(client, own, **redrive_to("foreign"))]
+        assert attribute(client, own, "CreatedTimestamp") == attribute(sqs, own, "CreatedTimestamp")
+        assert refusal(client.send_message, QueueUrl=own, MessageBody="x" * 1025) == INVALID
+        for body in "ab":
+            client.send_message(QueueUrl=own, MessageBody=body)
+        client.delete_message(QueueUrl=own, ReceiptHandle=take(client, own)["ReceiptHandle"])
+        assert refusal(client.set_queue_attributes, QueueUrl=own, Attributes={"DelaySeconds": "1"}) == "AccessDenied"
+        assert refusal(client.delete_queue, QueueUrl=own) == "AccessDenied"
+        for action in (client.receive_message, client.purge_queue, client.list_queue_tags):
+            assert refusal(action, QueueUrl=other) == "AccessDenied"
+    assert tercet("--context", context, "queue", "consume", own, "--count", "1", "--", "cat") == "b"
 
 
 def test_an_operator_cannot_delete_a_queue_and_the_attempt_purges_nothing(sqs: Any, tmp_path: Path) -> None:

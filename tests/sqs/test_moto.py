@@ -121,7 +121,7 @@ def test_seeded_calls_get_the_same_answers(both: Both) -> None:
             answer = both(
                 "receive_message",
                 queue,
-                # SQS may return several messages of a group at once, and Tercet returns one.
+                # SQS and Tercet fill a batch group by group, and moto in the order of sending.
                 MaxNumberOfMessages=1 if queue.endswith(".fifo") else count,
                 MessageAttributeNames=rng.choice([["All"], ["a", "B"], []]),
                 MessageSystemAttributeNames=rng.sample(["ApproximateReceiveCount", "SentTimestamp", "SenderId"], 2),

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tercet_needs::Need;
+use tercet_tests::lab::Lab;
 use tercet_tests::process::{Process, faketime};
+use tercet_tests::proxy::Proxy;
 use tercet_tests::wait::check;
-use tercet_tests::{Cluster, eventually, programs};
+use tercet_tests::{CLOUDS, Cluster, config, eventually, programs};
 
 const LIMIT: Duration = Duration::from_secs(300);
 const JOBS: usize = 1000;
@@ -38,48 +40,124 @@ fn outage_of_one_cloud_allows_a_send_and_of_two_fails_it() {
 }
 
 #[test]
-fn outage_of_each_cloud_loses_no_job_of_celery() {
-    work_through_outages("celery");
+fn opentofu_creates_queues_plans_no_change_and_destroys_them() {
+    if lacks(Need::SqsClients, "sqs/tofu/bin/tofu") || Lab::enter_needing(&["ip"]).is_none() {
+        return;
+    }
+    let cluster = Cluster::small();
+    let mut tofu = command(&cluster, "sqs/bin/python3", "tofu.py");
+    tofu.arg(tool("sqs/tofu"));
+    succeed(tofu);
 }
 
 #[test]
-fn outage_of_each_cloud_loses_no_job_of_sqs_consumer() {
-    work_through_outages("sqs-consumer");
+fn outage_of_the_home_loses_and_repeats_no_job_of_celery() {
+    work_through_outages("celery", "jobs");
 }
 
-/// Kills each cloud while jobs are sent and done. It returns only after every job so far is done without it.
-fn work_through_outages(worker: &str) {
-    if lacks(Need::SqsClients, "sqs/bin/celery") || Need::SqsClients.lacks("node") {
+#[test]
+fn outage_of_the_home_loses_and_repeats_no_job_of_dramatiq() {
+    work_through_outages("dramatiq", "jobs");
+}
+
+#[test]
+fn outage_of_the_home_loses_and_repeats_no_job_of_sqs_consumer() {
+    work_through_outages("sqs-consumer", "jobs");
+}
+
+#[test]
+fn outage_of_the_home_reorders_no_fifo_group() {
+    work_through_outages("sqs-consumer", "jobs.fifo");
+}
+
+enum Fault {
+    Move,
+    /// Clients still reach the home.
+    CutOff,
+    Kill,
+}
+
+/// Harms the queue's current home while jobs are sent and done. A fault ends only after every job so far is done.
+fn work_through_outages(worker: &str, queue: &str) {
+    if lacks(Need::SqsClients, "sqs/bin/dramatiq")
+        || Need::SqsClients.lacks("node")
+        || Lab::enter_needing(&["ip"]).is_none()
+    {
         return;
     }
     let mut cluster = Cluster::small();
-    let folder = cluster.scratch();
+    let (links, folder, cli) = (link(&mut cluster), cluster.scratch(), cluster.cli());
     let allow = |count: usize| std::fs::write(folder.join("allowed"), count.to_string()).unwrap();
-    let done = || std::fs::read_to_string(folder.join("done")).unwrap_or_default();
     allow(0);
     let mut jobs = command(&cluster, "sqs/bin/python3", "jobs.py");
-    jobs.arg(worker).arg(tool("sqs/node_modules"));
+    jobs.args([worker, queue, &JOBS.to_string()]).env("NODE_PATH", tool("sqs/node_modules"));
     let mut jobs = Process::start(jobs);
     let mut await_first = |count: usize| {
         eventually("the jobs are done", LIMIT, || {
             assert!(jobs.has_ended().is_none(), "{}", jobs.output());
-            let done: BTreeSet<usize> = done().lines().filter_map(|line| line.parse().ok()).collect();
+            let done = std::fs::read_to_string(folder.join("done")).unwrap_or_default();
+            let done: BTreeSet<usize> = done.lines().filter_map(|line| line.parse().ok()).collect();
             let missing = Vec::from_iter((0..count).filter(|job| !done.contains(job)));
             check(missing.is_empty(), || format!("missing: {missing:?}\n{}", jobs.output()))
         });
     };
-    for (cloud, first) in [("aws", 0), ("azure", 300), ("gcp", 600)] {
-        allow(first + 200);
+    let name = format!("default/{}", queue.replace('.', "--"));
+    let home_at = |cluster: &Cluster, cloud: &str| {
+        let url = format!("{}/v1/queues/{name}", cluster.url(&format!("{cloud}-1")));
+        cluster.api().get(&url).send().ok()["home"].as_str().unwrap().to_owned()
+    };
+    let mut home = "aws".to_owned();
+    for (fault, first) in [(Fault::Move, 0), (Fault::CutOff, 225), (Fault::Kill, 450), (Fault::Kill, 675)] {
+        let own_links = || links.iter().filter(|(ends, _)| ends.contains(&home.as_str())).map(|(_, link)| link);
+        let other = CLOUDS.into_iter().find(|it| *it != home).unwrap();
+        allow(first + 175);
         await_first(first + 50);
-        cluster.kill_cloud(cloud);
-        allow(first + 300);
-        await_first(first + 300);
-        cluster.run_cloud(cloud);
+        match fault {
+            Fault::Move => {
+                let file = folder.join("move.toml");
+                std::fs::write(&file, format!("[[queue]]\nname = '{name}'\nhome = '{other}'")).unwrap();
+                cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+            }
+            Fault::CutOff => own_links().for_each(Proxy::silence),
+            Fault::Kill => cluster.kill_cloud(&home),
+        }
+        allow(first + 225);
+        await_first(first + 225);
+        let next = home_at(&cluster, other);
+        assert_ne!(next, home);
+        match fault {
+            Fault::Move => {}
+            Fault::CutOff => own_links().for_each(Proxy::heal),
+            Fault::Kill => cluster.run_with(&format!("{home}-1"), &linked_config(&cluster, &home)),
+        }
         cluster.equal_heads(LIMIT);
+        home = next;
     }
     allow(JOBS);
-    await_first(JOBS);
-    println!("{worker} did {JOBS} jobs in {} runs\n{}", done().lines().count(), jobs.output());
+    assert!(jobs.wait(LIMIT).success(), "{}", jobs.output());
+    println!("{}", jobs.output());
+}
+
+/// Restarts the clouds with a link from each to each other one.
+fn link(cluster: &mut Cluster) -> Vec<([&'static str; 2], Proxy)> {
+    cluster.stop();
+    let (text, mut links) = (std::fs::read_to_string(cluster.data_dir().join("cluster.toml")).unwrap(), Vec::new());
+    for from in CLOUDS {
+        let mut table: toml::Table = text.parse().unwrap();
+        for to in CLOUDS.into_iter().filter(|to| *to != from) {
+            let link = Proxy::start(config::address(&table, &format!("{to}-1"), "peer_addr"), false);
+            config::set(&mut table, &format!("{to}-1"), "peer_addr", &link.address.to_string());
+            links.push(([from, to], link));
+        }
+        std::fs::write(linked_config(cluster, from), table.to_string()).unwrap();
+        cluster.run_with(&format!("{from}-1"), &linked_config(cluster, from));
+    }
+    cluster.cli().run(&["event", "submit", "--id", "linked", "--payload", "{}", "--wait", "sealed"]).ok();
+    links
+}
+
+fn linked_config(cluster: &Cluster, cloud: &str) -> PathBuf {
+    cluster.data_dir().join(format!("{cloud}-linked.toml"))
 }
 
 /// Calls an action with curl, at the proxy that wrote `sqs.json` and `sqs.secret` in this folder.
@@ -104,19 +182,21 @@ fn lacks(need: Need, program: &str) -> bool {
 }
 
 fn command(cluster: &Cluster, program: &str, script: &str) -> Command {
-    let mut command = Command::new(tool(program));
+    let (mut command, scripts) = (Command::new(tool(program)), Path::new(env!("CARGO_MANIFEST_DIR")).join("sqs"));
     command
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("sqs").join(script))
+        .arg(scripts.join(script))
+        .env("PYTHONPATH", scripts)
         .current_dir(cluster.scratch())
         .env("PATH", format!("{}:{}", programs::folder().display(), std::env::var("PATH").unwrap()))
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("TERCET_CONTEXT", cluster.data_dir().join("context.toml"))
+        .env("XDG_STATE_HOME", cluster.scratch())
         .env_remove("TERCET_ACCOUNT_KEY");
     command
 }
 
 fn succeed(command: Command) {
     let mut process = Process::start(command);
-    let status = process.wait(LIMIT);
+    let status = process.wait(2 * LIMIT);
     assert!(status.success(), "{}", process.output());
 }

@@ -5,13 +5,12 @@ use crate::error::{Error, Kind, invalid};
 use crate::name::Name;
 use crate::receive::{MAX_VISIBILITY_SECONDS, MAX_WAIT_SECONDS, lease};
 use crate::send::{MAX_DELAY_SECONDS, MAX_MESSAGE_BYTES};
-use crate::settings::Settings;
+use crate::stored::Definition;
 use crate::{Answer, Call};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tercet::queues::{Queue, Stage};
-use tercet_core::queues::QueueSpec;
 use tercet_core::quote::shown;
 
 /// Without a redrive policy, SQS delivers a message any number of times. This is the most that Tercet allows.
@@ -22,23 +21,11 @@ const MAX_RETENTION_SECONDS: u64 = 14 * 86_400;
 const VISIBLE: &str = "ApproximateNumberOfMessages";
 const IN_FLIGHT: &str = "ApproximateNumberOfMessagesNotVisible";
 const DELAYED: &str = "ApproximateNumberOfMessagesDelayed";
-/// Attributes of SQS that no queue here has.
-const ABSENT: [&str; 6] = [
-    "CreatedTimestamp",
-    "KmsDataKeyReusePeriodSeconds",
-    "KmsMasterKeyId",
-    "LastModifiedTimestamp",
-    "Policy",
-    "RedriveAllowPolicy",
-];
+const CREATED: &str = "CreatedTimestamp";
+/// Attributes of SQS that no queue here has, each with the value that turns it off.
+const ABSENT: [(&str, &str); 3] = [("KmsDataKeyReusePeriodSeconds", "300"), ("KmsMasterKeyId", ""), ("Policy", "")];
 
 pub type Attributes = BTreeMap<String, String>;
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Definition {
-    pub spec: QueueSpec,
-    pub settings: Settings,
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -58,12 +45,16 @@ impl Call<'_> {
     pub(crate) async fn get_attributes(&self) -> Answer {
         let (name, asked) = (self.queue_name()?, self.parse::<Get>()?.attribute_names.unwrap_or_default());
         let is_asked = |attribute: &str| asked.iter().any(|it| it == attribute || it == "All");
-        let mut all = self.describe(&name, &self.sqs.stored(&name).await?.existing()?);
+        let stored = self.sqs.stored(&name).await?;
+        let mut all = self.describe(&name, &stored.existing()?);
+        let created_ms = if is_asked(CREATED) { self.sqs.created_ms(&stored).await? } else { None };
+        let times = [(CREATED, created_ms), ("LastModifiedTimestamp", stored.modified_ms())];
+        all.extend(times.map(|(attribute, ms)| (attribute, ms.map(|ms| (ms / 1000).to_string()))));
         if [VISIBLE, IN_FLIGHT, DELAYED].into_iter().any(is_asked) {
             let opened = self.sqs.open(name).await?;
             let own = counts(&opened.queue).await?;
             let mut visible = own(&[Stage::Ready]);
-            for (_, source) in self.sqs.sources(&opened).await? {
+            for (_, source) in self.sqs.keeping_sources(&opened).await? {
                 visible = visible.saturating_add(counts(&source).await?(&[Stage::Dead]));
             }
             let counted = [
@@ -82,13 +73,26 @@ impl Call<'_> {
         Ok(if all.is_empty() { json!({}) } else { json!({ "Attributes": all }) })
     }
 
+    /// Whether setting these attributes would leave the queue as clients read it.
+    pub(crate) fn has_attributes(
+        &self,
+        name: &Name,
+        queue: &Definition,
+        attributes: &Attributes,
+    ) -> Result<bool, Error> {
+        let mut changed = self.with_attributes(name, queue.clone(), attributes)?;
+        // Earlier releases accepted this attribute without storing it.
+        changed.settings.limits_per_group = queue.settings.limits_per_group.and(changed.settings.limits_per_group);
+        Ok(self.describe(name, &changed) == self.describe(name, queue))
+    }
+
     pub(crate) fn with_attributes(
         &self,
         name: &Name,
         queue: Definition,
         attributes: &Attributes,
     ) -> Result<Definition, Error> {
-        let Definition { mut spec, mut settings } = queue;
+        let Definition { mut spec, mut policy, mut settings, tags } = queue;
         for (attribute, text) in attributes {
             let wrong = |rule: String| {
                 Kind::InvalidAttributeValue.because(format!("{attribute} must be {rule}, but is {}", shown(text)))
@@ -109,8 +113,10 @@ impl Call<'_> {
                 }
                 "MessageRetentionPeriod" => spec.ttl_ms = Some(number(60, MAX_RETENTION_SECONDS)? * 1000),
                 "ReceiveMessageWaitTimeSeconds" => settings.wait_seconds = number(0, MAX_WAIT_SECONDS)?,
+                "RedriveAllowPolicy" => settings.allowed_sources = self.allow_policy(text)?,
                 "RedrivePolicy" => {
-                    (settings.dead_letter_queue, spec.max_deliveries) = self.redrive_policy(name, text)?
+                    (settings.dead_letter_queue, spec.max_deliveries) = self.redrive_policy(name, text)?;
+                    policy.dead_letter_queue = settings.dead_letter_queue.as_ref().map(Name::id);
                 }
                 "VisibilityTimeout" => spec.lease_ms = lease(number(0, MAX_VISIBILITY_SECONDS)?).as_millis() as u64,
                 "ContentBasedDeduplication" if name.is_fifo() => {
@@ -119,11 +125,14 @@ impl Call<'_> {
                 "DeduplicationScope" if name.is_fifo() => {
                     settings.deduplicates_per_group = choice("messageGroup", "queue")?
                 }
-                // There is no quota on throughput, so both choices hold.
-                "FifoThroughputLimit" if name.is_fifo() => _ = choice("perMessageGroupId", "perQueue")?,
+                "FifoThroughputLimit" if name.is_fifo() => {
+                    settings.limits_per_group = Some(choice("perMessageGroupId", "perQueue")?)
+                }
                 "FifoQueue" if choice("true", "false")? == name.is_fifo() => {}
+                "FifoQueue" if name.is_fifo() => return Err(wrong("true".into())),
                 "SqsManagedSseEnabled" if !choice("true", "false")? => {}
-                other if other == "SqsManagedSseEnabled" || ABSENT.contains(&other) => {
+                other if ABSENT.contains(&(other, text)) => {}
+                other if other == "SqsManagedSseEnabled" || ABSENT.iter().any(|it| it.0 == other) => {
                     return Err(
                         Kind::UnsupportedOperation.because(format!("Tercet's queues have no {other}; leave it out"))
                     );
@@ -134,7 +143,7 @@ impl Call<'_> {
                 }
             }
         }
-        Ok(Definition { spec, settings })
+        Ok(Definition { spec, policy, settings, tags })
     }
 
     /// The dead-letter queue and the most deliveries. An empty text removes the policy.
@@ -155,12 +164,10 @@ impl Call<'_> {
         Ok((Some(target), count))
     }
 
-    /// Every attribute but the counts, with `None` for those that this queue lacks.
-    fn describe(
-        &self,
-        name: &Name,
-        Definition { spec, settings }: &Definition,
-    ) -> BTreeMap<&'static str, Option<String>> {
+    /// Every attribute but the counts and times, with `None` for those that this queue lacks.
+    fn describe(&self, name: &Name, queue: &Definition) -> BTreeMap<&'static str, Option<String>> {
+        let Definition { spec, settings, .. } = queue;
+        let limit = if settings.limits_per_group == Some(true) { "perMessageGroupId" } else { "perQueue" };
         let number = |number: u64| Some(number.to_string());
         let if_fifo = |text: &str| name.is_fifo().then(|| text.to_owned());
         let policy = |target: &Name| {
@@ -171,16 +178,18 @@ impl Call<'_> {
             ("DeduplicationScope", if_fifo(if settings.deduplicates_per_group { "messageGroup" } else { "queue" })),
             ("DelaySeconds", number(settings.delay_seconds)),
             ("FifoQueue", if_fifo("true")),
-            ("FifoThroughputLimit", None),
+            ("FifoThroughputLimit", if_fifo(limit)),
             ("MaximumMessageSize", number(settings.max_message_bytes.unwrap_or(MAX_MESSAGE_BYTES))),
-            ("MessageRetentionPeriod", spec.ttl_ms.and_then(|ms| number(ms / 1000))),
+            // SQS has no value for unlimited retention, and tools require the attribute.
+            ("MessageRetentionPeriod", number(spec.ttl_ms.map_or(MAX_RETENTION_SECONDS, |ms| ms / 1000))),
             ("QueueArn", Some(self.arn(name))),
             ("ReceiveMessageWaitTimeSeconds", number(settings.wait_seconds)),
-            ("RedrivePolicy", settings.dead_letter_queue.as_ref().map(policy)),
+            ("RedriveAllowPolicy", settings.allowed_sources.as_ref().map(|it| json!(it).to_string())),
+            ("RedrivePolicy", queue.dead_letter_queue().as_ref().map(policy)),
             ("SqsManagedSseEnabled", Some("false".into())),
             ("VisibilityTimeout", number(spec.lease_ms / 1000)),
         ];
-        described.into_iter().chain(ABSENT.map(|attribute| (attribute, None))).collect()
+        described.into_iter().chain(ABSENT.map(|(attribute, _)| (attribute, None))).collect()
     }
 }
 

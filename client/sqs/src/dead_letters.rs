@@ -1,28 +1,45 @@
-//! Dead-letter queues. Tercet keeps a dead letter in its own queue, so the dead-letter queue of SQS only counts, purges and redrives the
-//! dead letters of its sources. An action that would need them to have moved is refused.
+//! Redrive policies. A queue's home moves its dead letters to the queue that its `queue-policy` names.
+//!
+//! Only at-least-once queues under rules 11 get that object. Any other source keeps its dead letters, and its dead-letter queue only
+//! counts, purges and redrives them. An action that would need them to have moved is refused.
 
-use crate::error::{Error, Kind, required};
+use crate::error::{Error, Kind, invalid};
 use crate::name::Name;
 use crate::settings::Opened;
-use crate::{Answer, Call, Sqs, uuid};
-use serde::Deserialize;
+use crate::stored::Definition;
+use crate::{Answer, Call, Sqs};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tercet::queues::{Queue, Stage};
-use tercet::{OneCloud, loopback};
+use tercet::queues::{Guarantee, Queue, Stage};
+use tercet::{OneCloud, http};
+use tercet_api::status::StatusWithReplaced;
 use tercet_core::quote::Command;
+use tercet_core::rules::FENCED_QUEUES_SINCE;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Move {
-    source_arn: Option<String>,
-    destination_arn: Option<String>,
-    max_number_of_messages_per_second: Option<i64>,
+const MAX_ALLOWED_SOURCES: usize = 10;
+
+/// A `RedriveAllowPolicy`. As in SQS, it is checked when a source gets its `RedrivePolicy`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AllowPolicy {
+    redrive_permission: Permission,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_queue_arns: Option<Vec<String>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Permission {
+    AllowAll,
+    ByQueue,
+    DenyAll,
 }
 
 impl Call<'_> {
     pub(crate) async fn list_sources(&self) -> Answer {
-        let sources = self.sqs.sources(&self.sqs.open_current(self.queue_name()?).await?).await?;
-        let mut page = self.page("queueUrls", sources.into_iter().map(|(name, _)| name).collect())?;
+        let opened = self.sqs.open_current(self.queue_name()?).await?;
+        let keeping = self.sqs.keeping_sources(&opened).await?.into_iter().map(|(name, _)| name);
+        let mut page = self.page("queueUrls", keeping.chain(opened.configured.moving_sources.clone()).collect())?;
         // Unlike other lists, this one is required.
         if page["queueUrls"].is_null() {
             page["queueUrls"] = json!([]);
@@ -30,41 +47,65 @@ impl Call<'_> {
         Ok(page)
     }
 
-    /// Redrives the dead letters of a dead-letter queue's sources, or those of any other queue itself.
-    pub(crate) async fn redrive(&self) -> Answer {
-        let Move { source_arn, destination_arn, max_number_of_messages_per_second } = self.parse()?;
-        if max_number_of_messages_per_second.is_some() {
-            let why = "dead letters return all at once; leave out MaxNumberOfMessagesPerSecond";
-            return Err(Kind::UnsupportedOperation.because(why));
+    /// An empty text removes the policy.
+    pub(crate) fn allow_policy(&self, text: &str) -> Result<Option<AllowPolicy>, Error> {
+        if text.is_empty() {
+            return Ok(None);
         }
-        let not_found = |error: Error| match error.kind {
-            Kind::QueueDoesNotExist => Kind::ResourceNotFoundException.because(error.message),
-            _ => error,
-        };
-        let name = self.name_in_arn(&required("SourceArn", source_arn)?).map_err(not_found)?;
-        let destination = destination_arn.filter(|it| !it.is_empty()).map(|it| self.name_in_arn(&it));
-        let destination = destination.transpose().map_err(not_found)?;
-        let opened = self.sqs.open_current(name).await.map_err(not_found)?;
-        let mut queues = self.sqs.sources(&opened).await?;
-        if queues.is_empty() {
-            queues.push((opened.name, opened.queue));
+        let wrong = |why: String| Kind::InvalidAttributeValue.because(format!("RedriveAllowPolicy: {why}"));
+        let policy: AllowPolicy = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
+        let arns = policy.source_queue_arns.as_deref().unwrap_or_default();
+        if arns.len() > MAX_ALLOWED_SOURCES || arns.is_empty() == (policy.redrive_permission == Permission::ByQueue) {
+            return Err(wrong(format!(
+                "byQueue needs 1 to {MAX_ALLOWED_SOURCES} sourceQueueArns, and the others take none"
+            )));
         }
-        if destination.is_some_and(|it| queues.iter().any(|(name, _)| *name != it)) {
-            let why = "dead letters can return only to their own queue; leave out DestinationArn";
-            return Err(Kind::UnsupportedOperation.because(why));
+        arns.iter().try_for_each(|arn| self.name_in_arn(arn).map(drop)).map_err(|error| wrong(error.message))?;
+        Ok(Some(policy))
+    }
+
+    /// Checks a queue's new dead-letter queue. If the dead letters cannot move there, only the settings keep its name.
+    pub(crate) async fn check_redrive_policy(
+        &self,
+        source: &Name,
+        before: Option<&Definition>,
+        after: &mut Definition,
+    ) -> Result<(), Error> {
+        let is_set = before.is_none_or(|it| it.policy != after.policy) && after.policy.dead_letter_queue.is_some();
+        let Some(name) = after.dead_letter_queue().filter(|_| is_set) else { return Ok(()) };
+        let target = self.sqs.stored(&name).await?.definition()?;
+        if before.and_then(Definition::dead_letter_queue).as_ref() != Some(&name) {
+            let wrong = |why: &str| invalid(format!("the dead-letter queue {} {why}", name.as_str()));
+            let target = target.as_ref().ok_or_else(|| wrong("does not exist; create it first"))?;
+            let is_source = |arn: &String| self.name_in_arn(arn).is_ok_and(|it| it == *source);
+            let allows = |it: &AllowPolicy| {
+                it.redrive_permission == Permission::AllowAll || it.source_queue_arns.iter().flatten().any(is_source)
+            };
+            if !target.settings.allowed_sources.as_ref().is_none_or(allows) {
+                return Err(wrong("does not allow this source; change its RedriveAllowPolicy"));
+            }
         }
-        for (_, queue) in queues {
-            let _ = queue.requeue(None).await?;
+        let is_plain = |queue: &Definition| queue.spec.guarantee == Guarantee::AtLeastOnce;
+        if !(is_plain(after) && target.as_ref().is_some_and(is_plain) && self.sqs.can_move_dead_letters().await?) {
+            after.policy.dead_letter_queue = None;
         }
-        Ok(json!({ "TaskHandle": uuid(&loopback::token()) }))
+        Ok(())
     }
 }
 
 impl Sqs {
-    /// The queues that have this dead-letter queue. Settings outlive a queue that was deleted through another API, and are skipped.
-    pub(crate) async fn sources(&self, opened: &Opened) -> Result<Vec<(Name, Queue)>, Error> {
+    async fn can_move_dead_letters(&self) -> Result<bool, Error> {
+        let read = |cloud: OneCloud| async move {
+            let status = cloud.json::<StatusWithReplaced>(&http::Call::get(&["v1", "status"])).await?;
+            Ok(status.map(|it| it.adopted_rules >= Some(FENCED_QUEUES_SINCE)))
+        };
+        Ok(*self.cluster.client.quorum("whether the upgrade is finished", read).await?)
+    }
+
+    /// The sources that keep their dead letters. Settings outlive a queue that was deleted through another API, and are skipped.
+    pub(crate) async fn keeping_sources(&self, opened: &Opened) -> Result<Vec<(Name, Queue)>, Error> {
         let mut sources = Vec::new();
-        for name in &opened.configured.sources {
+        for name in &opened.configured.keeping_sources {
             match self.queue(name).await {
                 Err(error) if error.kind == Kind::QueueDoesNotExist => {}
                 queue => sources.push((name.clone(), queue?)),
@@ -73,7 +114,7 @@ impl Sqs {
         Ok(sources)
     }
 
-    pub(crate) async fn expect_no_dead_letters(&self, source: &Queue) -> Result<(), Error> {
+    pub(crate) async fn expect_no_dead_letters(&self, source: &Queue, do_move: bool) -> Result<(), Error> {
         let name = source.name();
         let read = |cloud: OneCloud| async move {
             Ok(cloud.queue_stats(name).await?.map(|it| it.messages.get(&Stage::Dead).is_some_and(|count| *count > 0)))
@@ -82,9 +123,15 @@ impl Sqs {
             return Ok(());
         }
         let show = Command::new("tercet queue dead").arg(name);
+        if do_move {
+            let why = format!("the dead letters of queue {name} have not moved yet; try again, or see `{show}`");
+            return Err(Kind::ServiceUnavailable.because(why));
+        }
+        let finish = tercet_api::rules::switch_command(None);
         Err(Kind::UnsupportedOperation.because(format!(
             "queue {name} holds dead letters, which cannot move to its dead-letter queue; read them with \
-             `{show}`, then call StartMessageMoveTask or PurgeQueue on the dead-letter queue"
+             `{show}`, then call StartMessageMoveTask or PurgeQueue on the dead-letter queue. Between at-least-once \
+             queues they move if you set the RedrivePolicy again, after `{finish}`"
         )))
     }
 }

@@ -12,12 +12,15 @@ mod batch;
 mod dead_letters;
 pub mod error;
 mod message;
+mod moves;
 pub mod name;
 mod queues;
 mod receive;
 mod send;
 mod settings;
 pub mod signature;
+mod stored;
+mod tags;
 
 use axum::Router;
 use axum::body::Bytes;
@@ -54,6 +57,8 @@ struct Call<'a> {
     /// The host and the region that the client named. They appear in URLs and ARNs, and select nothing.
     host: &'a str,
     region: &'a str,
+    /// The id that an SDK gives to a call and to its retries. It may be empty.
+    invocation: &'a str,
     body: &'a str,
 }
 
@@ -85,7 +90,8 @@ async fn serve(State(sqs): State<Arc<Sqs>>, head: Parts, body: Bytes) -> Result<
         let why = "the proxy serves only the JSON protocol of SQS, and not the query protocol; upgrade the SDK";
         return Err(Kind::InvalidAction.because(why));
     };
-    let call = Call { sqs: &sqs, host: signature::header(&head.headers, "host"), region: authorization.region, body };
+    let [host, invocation] = ["host", "amz-sdk-invocation-id"].map(|name| signature::header(&head.headers, name));
+    let call = Call { sqs: &sqs, host, region: authorization.region, invocation, body };
     Ok(respond(&call.run(action).await?))
 }
 
@@ -101,6 +107,7 @@ impl Call<'_> {
             "GetQueueAttributes" => self.get_attributes().boxed(),
             "GetQueueUrl" => self.get_url().boxed(),
             "ListDeadLetterSourceQueues" => self.list_sources().boxed(),
+            "ListQueueTags" => self.list_tags().boxed(),
             "ListQueues" => self.list_queues().boxed(),
             "PurgeQueue" => self.purge().boxed(),
             "ReceiveMessage" => self.receive().boxed(),
@@ -108,6 +115,8 @@ impl Call<'_> {
             "SendMessageBatch" => self.send_batch().boxed(),
             "SetQueueAttributes" => self.set_attributes().boxed(),
             "StartMessageMoveTask" => self.redrive().boxed(),
+            "TagQueue" => self.tag().boxed(),
+            "UntagQueue" => self.untag().boxed(),
             _ => return Err(unsupported(action)),
         };
         running.await
@@ -123,7 +132,6 @@ fn unsupported(action: &str) -> Error {
     Kind::UnsupportedOperation.because(match action {
         "AddPermission" | "RemovePermission" => "queues have no policies; give rights to Tercet's accounts instead",
         "CancelMessageMoveTask" | "ListMessageMoveTasks" => "a move is complete when StartMessageMoveTask returns",
-        "ListQueueTags" | "TagQueue" | "UntagQueue" => "queues have no tags",
         _ => return Kind::InvalidAction.because(format!("{} is not an action of SQS", shown(action))),
     })
 }

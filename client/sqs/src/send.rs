@@ -24,7 +24,7 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The longest group id or deduplication id.
 const MAX_ID_BYTES: usize = 128;
 const DEDUPLICATION_MINUTES: u64 = 5;
-const COPIED: Publishing = Publishing { copied: true, hops: None, quorum_timeout: None };
+pub const COPIED: Publishing = Publishing { copied: true, hops: None, quorum_timeout: None };
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -67,7 +67,7 @@ impl Call<'_> {
         for (entry, stored) in entries.iter().zip(stored) {
             answers.push(stored.and_then(|stored| {
                 let id = ids.next().expect("each valid entry has an id");
-                valid.push(outgoing(queue, &id, &stored, &entry.message_body)?);
+                valid.push(outgoing(queue, &id, &stored, text(&entry.message_body))?);
                 Ok(entry.answer(id, stored.get(SENT).filter(|_| opened.name.is_fifo())))
             }));
         }
@@ -120,7 +120,7 @@ impl Sqs {
             // Publishing it again waits for the copy. A global-quorum message is FINAL by now, and the proxy must not sign a content
             // that only the home vouches for.
             Ok((stored, body)) if queue.guarantee() != Guarantee::GlobalQuorum => {
-                queue.publish_all(&[outgoing(queue, id, &stored, &body)?], COPIED).await?.remove(0)?;
+                queue.publish_all(&[outgoing(queue, id, &stored, text(&body))?], COPIED).await?.remove(0)?;
                 Ok(())
             }
             _ => Ok(()),
@@ -220,10 +220,16 @@ async fn if_accepted(queue: &Queue, id: String) -> Result<Option<String>, Error>
         .then_some(id))
 }
 
-fn outgoing(queue: &Queue, id: &str, stored: &Stored, body: &str) -> Result<Outgoing, Error> {
+/// The members of a CloudEvent that hold an SQS message's body.
+fn text(body: &str) -> [(&str, &str); 2] {
+    [("datacontenttype", "text/plain"), ("data", body)]
+}
+
+pub fn outgoing(queue: &Queue, id: &str, stored: &Stored, data: [(&str, &str); 2]) -> Result<Outgoing, Error> {
     let source = queue.name().source();
-    let mut event = BTreeMap::from_iter(stored.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-    event.extend([("specversion", "1.0"), ("id", id), ("source", &source), ("type", PLAIN)]);
-    event.extend([("datacontenttype", "text/plain"), ("data", body)]);
+    let mut event = BTreeMap::from([("type", PLAIN)]);
+    event.extend(stored.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    event.extend([("specversion", "1.0"), ("id", id), ("source", &source)]);
+    event.extend(data.into_iter().filter(|(_, value)| !value.is_empty()));
     Ok(queue.read(&serde_json::to_string(&event)?)?)
 }

@@ -63,7 +63,7 @@ needs! {
     Registry: "Install docker-registry (.ci/setup).",
     Root: "Run as root.",
     SharedData: "Set TERCET_TEST_DATA to the absolute path of the third-party data files.",
-    SqsClients: "Install Node.js, then Celery and sqs-consumer (tests/sqs/setup).",
+    SqsClients: "Install Node.js and micromamba, then the workers and OpenTofu (tests/sqs/setup).",
     Strace: "Install strace (jepsen/setup).",
 }
 
