@@ -58,12 +58,14 @@ pub(super) async fn run(shared: &Shared) {
         }
         sleep(PAUSE).await;
     }
+    // The time is stored before the node signs. Otherwise a cloud that has been working could restart into the same long stop.
+    shared.replica.store_last_run(shared.env.wall.now()).await;
     if had_doubt {
         end_doubt(shared);
     }
     loop {
-        shared.replica.store_last_run(shared.env.wall.now()).await;
         sleep(STORE_EVERY).await;
+        shared.replica.store_last_run(shared.env.wall.now()).await;
     }
 }
 

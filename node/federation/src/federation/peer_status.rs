@@ -289,10 +289,10 @@ impl PeerStatus {
     }
 
     /// Whether enough peers have shown what they hold of this cloud's log, since this process started, to detect an old
-    /// state.
+    /// state. After a long stop, `long_stop.rs` decides that first.
     pub fn is_vouched_for(&self) -> bool {
-        let is_one_enough = !self.may_be_copy.load(Ordering::SeqCst);
-        self.all_answered() || (is_one_enough && lock(&self.peers).values().any(|peer| peer.vouches))
+        !self.may_be_copy.load(Ordering::SeqCst)
+            && (self.all_answered() || lock(&self.peers).values().any(|peer| peer.vouches))
     }
 
     /// Whether another cloud has shown a note that this cloud signed and that the local state lacks.

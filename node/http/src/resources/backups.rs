@@ -231,6 +231,8 @@ pub async fn not_a_copy(
 ) -> Result<Json<NotACopy>, Problem> {
     caller.expect_administrator(ADMINISTRATION)?;
     expect_plain(&headers)?;
+    // The statement must outlast a restart that follows the answer.
+    context.api.replica.store_last_run(context.api.env.wall.now()).await;
     let was_waiting = context.api.federation.declare_not_a_copy();
     if was_waiting {
         tercetd_host::warn!("an administrator has stated that this cloud is not a copy");
