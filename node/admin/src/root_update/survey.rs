@@ -49,7 +49,7 @@ pub(super) struct Survey<'a> {
     silent: Vec<Address>,
     /// The answer of each cloud's leader.
     pub answers: Vec<Unverified<RootStatus>>,
-    /// For a replacement: the clouds against which evidence verifies.
+    /// The clouds against which evidence verifies.
     pub convicted: BTreeSet<CloudId>,
     /// The cloud whose answer alone counts, because the operator adopts its history.
     pub adopted: Option<CloudId>,
@@ -87,9 +87,7 @@ impl<'a> Survey<'a> {
         let (clouds, answers, convicted) = (clouds.collect(), Vec::new(), BTreeSet::new());
         let mut survey = Self { request, roots, access, token, clouds, silent, answers, convicted, adopted: None };
         survey.ask(survey.clouds.keys().cloned().collect()).await;
-        if request.replace {
-            survey.prove_convictions().await;
-        }
+        survey.prove_convictions().await;
         Ok(survey)
     }
 
@@ -237,9 +235,13 @@ impl<'a> Survey<'a> {
                 fatal.push(format!(
                     "the successor of {other} does not vote yet, and may lack data; start it, and wait for it"
                 ));
+            } else if answer.convicted.contains(other) && !self.convicted.contains(other) {
+                fatal.push(format!(
+                    "{by} does not count the votes of {other}, and shows no valid evidence against it; see `tercet status`"
+                ));
             } else if answer.convicted.contains(other) {
                 let replace = Command::new("tercetd renew --replace").option("--cloud", other);
-                fatal.push(format!("{other} is convicted, as {by} reports; replace it first, with `{replace}`"));
+                fatal.push(format!("{other} is convicted; replace it first, with `{replace}`"));
             } else if replace && self.answer_of(other).is_some() && !answer.connected.contains(other) {
                 fatal.push(format!(
                     "{by} has no connection to {other}, so nothing would become FINAL; see `tercet status`"

@@ -129,6 +129,25 @@ async fn an_adoption_is_advised_only_after_a_proven_conviction_and_needs_only_th
 }
 
 #[tokio::test]
+async fn a_replacement_is_advised_only_on_verified_evidence() {
+    let folder = Folder::new();
+    let (file, request) = (folder.file(), folder.request(false));
+    let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
+    for is_proven in [false, true] {
+        let answers = [&aws, &azure, &folder.gcp].map(|cloud| {
+            let mut answer = RootStatus::default();
+            answer.is_upgraded = true;
+            answer.convicted.extend((*cloud == aws).then(|| azure.clone()));
+            Unverified::new(cloud, answer)
+        });
+        let mut survey = Survey::of(&file, &request, answers.into());
+        survey.convicted.extend(is_proven.then(|| azure.clone()));
+        let warning = survey.objections().await.unwrap().warnings.concat();
+        assert_eq!((warning.contains("--replace"), warning.contains("no valid evidence")), (is_proven, !is_proven));
+    }
+}
+
+#[tokio::test]
 async fn an_adoption_needs_force_while_the_third_cloud_works() {
     let folder = Folder::new();
     let (file, request) = (folder.file(), folder.request(true));
