@@ -391,3 +391,25 @@ fn changes_of_holder_are_events_of_the_ledger_that_a_role_names() {
         );
     }
 }
+
+#[test]
+fn a_new_token_removes_only_the_expired_ones_and_any_version_can_be_read() {
+    let cluster = Cluster::small();
+    let cli = cluster.cli();
+    cli.run(&["account", "create", "ci"]).ok();
+    cli.run(&["token", "create", "always", "--account", "ci"]).ok();
+    for (name, valid) in [("month", "30d"), ("brief", "1ms"), ("brief", "1ms"), ("new", "1d")] {
+        cli.run(&["token", "create", name, "--account", "ci", "--expires", valid]).ok();
+    }
+    let column =
+        |list: &Value, field: &str| Value::from_iter(list.as_array().unwrap().iter().map(|it| it[field].clone()));
+    let tokens = cli.json(&["history", "account", "ci"])["objects"][0]["spec"].take();
+    let account: tercet_core::accounts::Account = serde_json::from_value(tokens).unwrap();
+    assert_eq!(Vec::from_iter(account.named_tokens().map(|(name, _)| name)), ["always", "month", "new"]);
+    let page = cli.json(&["history", "account", "ci", "--before", "5", "--limit", "2"]);
+    assert_eq!(column(&page["objects"], "version"), json!([4, 3]));
+    let out = write(&cluster, "first.cert", b"");
+    cli.run(&["history", "account", "ci", "--limit", "1", "--of-version", "1", "--certificate", &out]).ok();
+    let plan = cli.run(&["rollback", "account", "ci", "--to", "4", "--plan"]).ok();
+    assert!(plan.stderr.contains("\"brief\" was revoked and stays revoked"), "{plan:?}");
+}

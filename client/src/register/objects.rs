@@ -185,8 +185,18 @@ impl OneCloud {
 
     /// Lists the versions of an object, newest first. The list is empty if the object never existed.
     pub async fn object_history(&self, id: &ObjectId, limit: usize) -> Reply<Vec<Object>> {
-        let call = Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit.min(MAX_OBJECTS));
-        Ok(self.find::<Objects>(&call).await?.map(|found| found.map(|found| found.objects).unwrap_or_default()))
+        self.object_history_before(id, None, limit).await
+    }
+
+    /// Like [`OneCloud::object_history`], for the versions below `before`. A node before 0.4.0 has only the latest 1,000 to give.
+    pub async fn object_history_before(&self, id: &ObjectId, before: Option<u64>, limit: usize) -> Reply<Vec<Object>> {
+        let call = |limit: usize| Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit);
+        let mut found = self.find::<Objects>(&call(limit.min(MAX_OBJECTS)).query_if("before", before)).await;
+        if before.is_some() && found.as_ref().is_err_and(|error| error.final_code() == Some("invalid_request")) {
+            found = self.find(&call(MAX_OBJECTS)).await;
+        }
+        let is_wanted = |object: &Object| before.is_none_or(|before| object.version < before);
+        Ok(found?.map(|found| found.into_iter().flat_map(|it| it.objects).filter(is_wanted).take(limit).collect()))
     }
 
     /// Reads a change's outcome, and waits up to `limit` for it.
@@ -244,7 +254,23 @@ impl Client {
 
     /// Like [`OneCloud::object_history`], from a quorum of clouds.
     pub async fn agreed_history(&self, id: &ObjectId, limit: usize) -> Result<Agreed<Vec<Object>>, Error> {
-        self.quorum(&format!("the history of {id}"), |cloud| async move { cloud.object_history(id, limit).await }).await
+        self.agreed_history_before(id, None, limit).await
+    }
+
+    /// Like [`OneCloud::object_history_before`], from a quorum of clouds.
+    pub async fn agreed_history_before(
+        &self,
+        id: &ObjectId,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Agreed<Vec<Object>>, Error> {
+        let read = |cloud: OneCloud| async move { cloud.object_history_before(id, before, limit).await };
+        self.quorum(&format!("the history of {id}"), read).await
+    }
+
+    /// Reads one version of an object from a quorum of clouds.
+    pub async fn agreed_version(&self, id: &ObjectId, version: u64) -> Result<Option<Agreed<Object>>, Error> {
+        Ok(self.agreed_history_before(id, version.checked_add(1), 1).await?.each().find(|it| it.version == version))
     }
 
     /// Submits a change, and waits until a quorum of clouds has it in force. On a timeout the answer says that the

@@ -122,7 +122,7 @@ pub fn spec_of(object: Option<&Object>) -> Option<Spec> {
 }
 
 /// The fields that hold the credentials of an agent or a tenant. A rotation replaces them, perhaps because they have leaked.
-fn credential_fields(kind: &str) -> &'static [&'static str] {
+pub fn credential_fields(kind: &str) -> &'static [&'static str] {
     match kind {
         AGENT => &["secret", "key"],
         "tenant" => &["keys"],

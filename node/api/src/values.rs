@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The most text that one read of a prefix returns.
 pub const MAX_READ_BYTES: usize = 1 << 20;
-/// The most names that one read of a prefix covers, including those of deleted values.
+/// The most names that one read of a prefix covers. Only a tenant whose values are not indexed can reach it, with deleted ones.
 pub const MAX_READ_NAMES: usize = 16_384;
 /// The start of the name of the value with a queue's SQS attributes. Whoever may see the queue may read it.
 pub const SQS_ATTRIBUTES: &str = "sqs/";
@@ -30,6 +30,6 @@ pub struct StoredValue {
 pub struct Values {
     /// Sorted by name, without the deleted ones.
     pub values: Vec<StoredValue>,
-    /// The number of writes and deletions under the prefix so far. It tells a value that is not yet created from a deleted one.
+    /// Rises with each write and deletion under the prefix, and may rise with others. It tells a value that is not yet created from a deleted one.
     pub revision: u64,
 }

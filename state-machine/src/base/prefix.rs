@@ -51,6 +51,8 @@ pub enum Prefix {
     /// executed.
     Rules = b'G',
     ObjectCounts = b'O',
+    /// The table of the values that exist, and of the number of writes to each group of values.
+    ValueIndex = 0x93,
     /// The table of the event keys of the secret values that each register change names, by change id.
     SecretValues = b'S',
 

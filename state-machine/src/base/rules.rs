@@ -137,5 +137,7 @@ pub const PEERS_SINCE: u32 = 11;
 pub const FENCED_QUEUES_SINCE: u32 = 11;
 /// The version of the register rules that added an account's rights on one queue.
 pub const QUEUE_RIGHTS_SINCE: u32 = 11;
+/// From this version of the register rules, the values that exist are indexed.
+pub const VALUE_INDEX_SINCE: u32 = 11;
 /// The version of the register rules that added the `confirmers` kind, and signed decisions.
 pub const CONFIRMERS_SINCE: u32 = 11;

@@ -191,6 +191,14 @@ impl Account {
         existed
     }
 
+    /// Removes the tokens that have expired by `now`, so that they do not count towards [`MAX_CREDENTIALS`].
+    pub fn remove_expired_tokens(&mut self, now: WallMillis) {
+        let expired = self.named_tokens().filter(|(_, token)| (1..now.0).contains(&token.expires.0));
+        for name in Vec::from_iter(expired.map(|(name, _)| name.clone())) {
+            self.remove_token(&name);
+        }
+    }
+
     pub(super) fn needs(&self, rules: u32) -> Result<Needs, String> {
         let named = self.named_tokens().count();
         if self.keys.len().max(named).max(self.tokens.len() - named) > MAX_CREDENTIALS {

@@ -7,7 +7,7 @@ use super::link::Link;
 use super::motion::{self, Motion};
 use super::objects::{NEEDED, OBJECTS, Object, VERSIONS, key, key_of_need};
 use super::rights::Author;
-use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, tiers, values};
+use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, tiers, value_index, values};
 use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, parse_spec, singleton};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, Hash};
@@ -316,6 +316,7 @@ fn write(records: &mut dyn RecordsMut, id: &ObjectId, new: &Staged, at: &Context
         VERSIONS.put(records, &[key(id), before.version.to_be_bytes().to_vec()].concat(), before);
     }
     OBJECTS.put(records, &key(id), &new.object);
+    value_index::note(records, id, &new.object, at.rules)?;
     for needed in new.needed_before.objects.iter().filter(|needed| !new.needs.objects.contains(needed)) {
         NEEDED.remove(records, &key_of_need(needed, Some(id)));
     }

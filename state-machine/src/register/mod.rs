@@ -44,6 +44,7 @@ pub mod switch;
 mod tiers;
 pub mod tokens;
 mod turn;
+pub mod value_index;
 pub mod values;
 mod vote;
 pub mod waits;
@@ -58,7 +59,7 @@ pub use read::{
     why, written,
 };
 pub(crate) use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules, rules_of};
-pub use read::{object_at, objects_under};
+pub use read::{history_before, object_at, objects_under};
 pub use rights::{delegates, is_signed_by_roots};
 pub(crate) use round::Round;
 pub(crate) use rules::unlearnt;

@@ -268,8 +268,17 @@ pub fn object_at(records: &dyn Records, id: &ObjectId, height: u64) -> Result<Op
 
 /// The versions of an object, the newest first, at most `limit`.
 pub fn history(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec<Object>, Broken> {
-    let Some(newest) = object(records, id)? else { return Ok(Vec::new()) };
-    let mut versions = vec![newest];
+    history_before(records, id, u64::MAX, limit)
+}
+
+/// Like [`history`], for the versions below `before`.
+pub fn history_before(records: &dyn Records, id: &ObjectId, before: u64, limit: usize) -> Result<Vec<Object>, Broken> {
+    let first = match object(records, id)? {
+        Some(newest) if newest.version >= before => version(records, id, before.saturating_sub(1))?,
+        newest => newest,
+    };
+    let Some(first) = first else { return Ok(Vec::new()) };
+    let mut versions = vec![first];
     while versions.len() < limit && versions[versions.len() - 1].version > 1 {
         let version = versions[versions.len() - 1].version - 1;
         let before = VERSIONS.get(records, &[key(id), version.to_be_bytes().to_vec()].concat())?;

@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, Put, Value, account, learn};
 use super::*;
+use tercet_core::register::value_index;
 use tercet_core::rules::VALUES_SINCE;
 use tercet_core::values::{BURST, BURST_WINDOW_MS, MAX_TEXT_BYTES, THROTTLED_INTERVAL_MS};
 
@@ -25,6 +26,29 @@ fn operators_write_values_of_valid_names_and_sizes_once_the_rules_have_them() {
     for name in ["shop/", "shop/a//b", "shop/a/../b", "shop/a b", "shop/a\0"] {
         cluster.refuses("bob", &value(name, "a"), Code::InvalidRequest, "letters");
     }
+}
+
+#[test]
+fn the_index_skips_deleted_values_and_counts_their_writes_also_from_before_its_rules() {
+    let read = |cluster: &Cluster, prefix: &str| {
+        let records = &cluster.0.clouds.clouds["aws"].0.records;
+        let prefix = tercet_core::declared::ObjectId::new("value", prefix);
+        let existing = value_index::existing_under(records, &prefix, None, 9).unwrap();
+        let names = Vec::from_iter(existing.into_iter().map(|(id, _)| id.name)).join(" ");
+        value_index::writes(records, &prefix).unwrap().map(|writes| format!("{writes}: {names}"))
+    };
+    let mut cluster = Cluster::before_upgrade();
+    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, VALUES_SINCE));
+    ["shop/a/1", "shop/a/2", "shop/a/3"].iter().for_each(|name| cluster.must("ann", &value(name, "x")));
+    cluster.must("ann", &[("value", "shop/a/1", Value::Null)]);
+    assert_eq!(read(&cluster, "shop/a/"), None);
+    cluster.upgrade();
+    cluster.must("ann", &value("shop/b", "x"));
+    assert_eq!(read(&cluster, "shop/a/").unwrap(), "4: shop/a/2 shop/a/3");
+    cluster.must("ann", &[("value", "shop/a/2", Value::Null), ("value", "shop/a/1", json!({}))]);
+    assert_eq!(read(&cluster, "shop/").unwrap(), "7: shop/a/1 shop/a/3 shop/b");
+    assert_eq!(["shop/a/2", "shop/c/"].map(|prefix| read(&cluster, prefix).unwrap()), ["6: ", "0: "]);
+    assert_eq!(read(&cluster, "bank/"), None);
 }
 
 #[test]

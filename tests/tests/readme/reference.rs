@@ -77,7 +77,10 @@ fn the_page_of_limits_has_the_values_of_the_constants() {
             ("Name of a value, including its tenant", bytes(tercet_core::declared::MAX_NAME_BYTES)),
             ("Text of a value", bytes(values::MAX_TEXT_BYTES)),
             ("Text in one read of values", bytes(tercet_api::values::MAX_READ_BYTES)),
-            ("Names in that read, including deleted ones", count(tercet_api::values::MAX_READ_NAMES)),
+            (
+                "Names in that read; deleted ones count only in an unfinished upgrade",
+                count(tercet_api::values::MAX_READ_NAMES),
+            ),
             ("ACME challenges of a tenant", count(traffic::MAX_CHALLENGES)),
             ("Single erasures of a tenant; retention needs none", count(erasure::MAX_ERASURES)),
         ],

@@ -23,6 +23,7 @@ use tercet_core::services::rollout::{RevisionRef, RolloutSpec};
 #[command(after_help = "Examples:
   tercet history tenant shop
   tercet history account ann --limit 5
+  tercet history value shop/flags --before 2000
   tercet history role primary --tenant shop
   tercet history administrators -o json
   tercet history placement shop/checkout --certificate placed.cert
@@ -38,6 +39,9 @@ pub struct History {
     /// The maximum number of versions, newest first
     #[arg(long, value_name = "N", default_value_t = DEFAULT_OBJECTS)]
     limit: usize,
+    /// Show only the versions below this one
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(2..), conflicts_with = "certificate")]
+    before: Option<u64>,
     /// Write the certificate of the latest version's change to this file
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
@@ -52,24 +56,29 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     // One extra version is fetched, to compute the changes of the oldest version shown.
     let limit = command.limit.max(1);
     let asked = limit.saturating_add(1);
-    let agreed = async { Ok(cluster.client.agreed_history(&id, asked).await?.into_inner()) };
-    let versions = match command.certificate.is_some() && globals.cloud.is_none() {
-        // One cloud could name another change, whose certificate is valid too.
-        true => Read::Agreed(agreed.await?),
-        false => cluster.read(agreed, async |cloud| cloud.object_history(&id, asked).await).await?,
+    let read = async |before: Option<u64>, asked: usize| {
+        let agreed = async { Ok(cluster.client.agreed_history_before(&id, before, asked).await?.into_inner()) };
+        match command.certificate.is_some() && globals.cloud.is_none() {
+            // One cloud could name another change, whose certificate is valid too.
+            true => Ok(Read::Agreed(agreed.await?)),
+            false => cluster.read(agreed, async |cloud| cloud.object_history_before(&id, before, asked).await).await,
+        }
     };
+    let versions = read(command.before, asked).await?;
     let versions = versions.try_map(|all| if all.is_empty() { Err(never_declared(&id)) } else { Ok(all) })?;
     if let Some(out) = &command.certificate {
-        let versions = match &versions {
+        let named = match command.of_version {
+            Some(version) => Some(read(version.checked_add(1), 1).await?),
+            None => None,
+        };
+        let versions = match named.as_ref().unwrap_or(&versions) {
             Read::Agreed(versions) => versions,
             Read::Alone(answer) => answer
                 .as_ref()
                 .believe("the user named this cloud, and the certificate is verified and contains its change"),
         };
         let wanted = versions.iter().find(|object| command.of_version.is_none_or(|version| version == object.version));
-        let wanted = wanted.ok_or_else(|| {
-            Failure::usage(format!("that version is not among the latest {limit} of {id}; raise --limit"))
-        })?;
+        let wanted = wanted.ok_or_else(|| Failure::usage(format!("{id} has no such version; check --of-version")))?;
         let (tenant, source) = if by(wanted) == motion::BY { (LINKS, MOTIONS) } else { (SYSTEM, CHANGES) };
         let proof = Proof::Certificate(&tenant.parse()?, &change::key(source, &wanted.change));
         output::file(out, &fetch_proof(globals, &cluster.context, &cluster.client, &globals.reading(), proof).await?)?;

@@ -8,8 +8,10 @@ use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
 use std::collections::BTreeSet;
+use tercet::plan::credential_fields;
 use tercet_api::kinds;
-use tercet_api::objects::MAX_OBJECTS;
+use tercet_api::objects::{MAX_OBJECTS, Object};
+use tercet_core::accounts::ACCOUNT;
 use tercet_core::declared::ObjectId;
 use tercet_core::erasure::ERASURE;
 use tercet_core::quote::Command;
@@ -47,9 +49,7 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
         None if id.kind == SERVICE && now.version > 1 => last_working(&cluster, &id).await?,
         None => now.version.saturating_sub(1),
     };
-    let limit = usize::try_from(now.version.saturating_sub(to)).unwrap_or(usize::MAX).saturating_add(1);
-    let versions = cluster.client.agreed_history(&id, limit.min(MAX_OBJECTS)).await?;
-    let Some(wanted) = versions.iter().find(|object| object.version == to) else {
+    let Some(wanted) = cluster.client.agreed_version(&id, to).await? else {
         let why = match now.version {
             1 if id.kind == ERASURE => format!("{id} cannot be undone"),
             1 if kinds::find(&id.kind).is_some_and(|kind| kind.is_by_clouds) => format!("{id} has only one version"),
@@ -60,10 +60,27 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
         };
         return Err(Failure::new(REFUSED, why));
     };
-    let spec = rolled_back(wanted, &versions)?;
+    let spec = rolled_back(&wanted, &credential_versions(&cluster, &id, to, now.version).await?)?;
     let steps: Vec<Step> = Step::to(now, spec).into_iter().collect();
     let plan = Plan { unchanged: 1 - steps.len(), steps, after, ..Plan::default() };
     carry_out(&cluster, &command.change, plan).await
+}
+
+/// The versions from `latest` down to `first`, if the object has credentials that one of them may have taken away.
+async fn credential_versions(
+    cluster: &Cluster<'_>,
+    id: &ObjectId,
+    first: u64,
+    latest: u64,
+) -> Result<Vec<Object>, Failure> {
+    let mut versions = Vec::new();
+    if id.kind == ACCOUNT || !credential_fields(&id.kind).is_empty() {
+        for last in (first..=latest).rev().step_by(MAX_OBJECTS) {
+            let limit = usize::try_from(last - first + 1).unwrap_or(MAX_OBJECTS);
+            versions.extend(cluster.client.agreed_history_before(id, Some(last + 1), limit).await?.into_inner());
+        }
+    }
+    Ok(versions)
 }
 
 fn history(id: &ObjectId) -> Command {

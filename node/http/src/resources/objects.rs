@@ -45,6 +45,8 @@ use utoipa::IntoParams;
 
 /// The most secrets that come with one change.
 const MAX_SECRETS: usize = 1_024;
+/// How far back a tenant can read a route. All later versions must be read too, because the host may have had another owner.
+const MAX_ROUTE_VERSIONS: usize = 16_384;
 const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 
 pub fn routes() -> Routes {
@@ -158,6 +160,8 @@ pub struct ListSearch {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct HistorySearch {
+    /// List only the versions below this one.
+    before: Option<u64>,
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
 }
@@ -359,17 +363,21 @@ pub async fn history(
     let id = ObjectId::new(kind, name);
     values::prepare_read(&context, &caller, &id).await?;
     let (id, limit) = (expect_seen(&context, &caller, id)?, page_size(search.limit)?);
+    let before = search.before.unwrap_or(u64::MAX);
     let found = context.api.replica.read(|view| {
         let versions = match id.kind == ROUTE && !caller.sees(&id) {
-            true => own_route_versions(&view, &caller, &id, limit)?,
-            false => register::history(view.records, &id, limit)?,
+            true => {
+                let own = own_route_versions(&view, &caller, &id, search.before.map_or(limit, |_| MAX_ROUTE_VERSIONS))?;
+                own.into_iter().filter(|it| it.version < before).take(limit).collect()
+            }
+            false => register::history_before(view.records, &id, before, limit)?,
         };
         let mut whys = Whys::new();
         let objects =
             versions.into_iter().map(|object| shown(&view, &mut whys, &id, object)).collect::<Result<Vec<_>, _>>()?;
-        Ok(Objects { objects, height: height(&view), next: None })
+        Ok(register::object(view.records, &id)?.map(|_| Objects { objects, height: height(&view), next: None }))
     })?;
-    if found.objects.is_empty() { Err(unknown(&id)) } else { Ok(Json(found)) }
+    found.map(Json).ok_or_else(|| unknown(&id))
 }
 
 /// Refuses an object that the caller may not see, with the same error as for one that does not exist.

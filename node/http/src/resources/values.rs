@@ -14,7 +14,7 @@ use tercet_api::values::{MAX_READ_BYTES, MAX_READ_NAMES, StoredValue, Values};
 use tercet_core::declared::{MAX_NAME_BYTES, ObjectId};
 use tercet_core::ids::TenantId;
 use tercet_core::records::{Broken, Records};
-use tercet_core::register;
+use tercet_core::register::{self, value_index};
 use tercet_core::rejection::Code;
 use tercet_core::values::{VALUE, ValueSpec};
 use tercetd_federation::domains::values::read_barrier;
@@ -53,18 +53,23 @@ pub async fn list(
     }
     prepare_read(&context, &caller, &prefix).await?;
     context.api.replica.read(|view| snapshot(view.records, &prefix))?.map(Json).ok_or_else(|| {
-        let most = format!("{MAX_READ_BYTES} bytes of text and {MAX_READ_NAMES} names, including deleted ones");
-        Problem::new(Code::TooLarge, format!("one read of values covers at most {most}; use a longer prefix"))
+        let detail = format!(
+            "one read of values covers at most {MAX_READ_BYTES} bytes of text and {MAX_READ_NAMES} names; use a longer prefix. Deleted \
+             names count until the tenant's first write after `tercet member finish-upgrade`"
+        );
+        Problem::new(Code::TooLarge, detail)
     })
 }
 
 /// Returns `None` if the values exceed the limits of one read.
 fn snapshot(records: &dyn Records, prefix: &ObjectId) -> Result<Option<Values>, Broken> {
     let (mut found, mut after, mut names, mut bytes) = (Values::default(), None, 0, 0);
+    let writes = value_index::writes(records, prefix)?;
+    let read_page = if writes.is_some() { value_index::existing_under } else { register::objects_under };
     while names <= MAX_READ_NAMES && bytes <= MAX_READ_BYTES {
-        let page = register::objects_under(records, prefix, after.as_ref(), PAGE)?;
+        let page = read_page(records, prefix, after.as_ref(), PAGE)?;
         if page.is_empty() {
-            return Ok(Some(found));
+            return Ok(Some(Values { revision: writes.unwrap_or(found.revision), ..found }));
         }
         names += page.len();
         for (id, object) in page {

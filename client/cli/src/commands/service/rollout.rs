@@ -9,7 +9,7 @@ use clap::Args;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet::{OneCloud, Unverified};
 use tercet_api::logs::{LogLine, LogQuery};
-use tercet_api::objects::{MAX_OBJECTS, Object};
+use tercet_api::objects::Object;
 use tercet_api::rollouts::{Rollout, RolloutReplica, RolloutState};
 use tercet_api::services::Service;
 use tercet_core::alerts::{self, ALERT};
@@ -211,11 +211,7 @@ pub fn spec(rollout: &Object) -> Option<RolloutSpec> {
 }
 
 async fn definition(cluster: &Cluster<'_>, id: &ObjectId, version: u64) -> Result<ServiceDefinition, Failure> {
-    let later = cluster.known(id).await?.version.saturating_sub(version);
-    // Further versions may arrive between the two reads.
-    let limit = usize::try_from(later).unwrap_or(usize::MAX).saturating_add(4).min(MAX_OBJECTS);
-    let versions = cluster.client.agreed_history(id, limit).await?.into_inner();
-    let spec = versions.into_iter().find(|it| it.version == version).and_then(|it| it.spec);
+    let spec = cluster.client.agreed_version(id, version).await?.and_then(|it| it.into_inner().spec);
     let history = Command::new("tercet history service").arg(&id.name);
     let spec = spec.ok_or_else(|| Failure::new(REFUSED, format!("{id} has no version {version}; see `{history}`")))?;
     serde_json::from_value(spec)

@@ -19,7 +19,7 @@ use tercet_core::time::WallMillis;
   tercet token create report --account auditor
 
 The token is printed once; the clouds store only its hash and its public key. It authenticates API requests with the rights of its account. Put it in the \
-file that `token_file` in context.toml names. For curl or Prometheus, `tercet token show --cloud CLOUD` prints the value to send.")]
+file that `token_file` in context.toml names. For curl or Prometheus, `tercet token show --cloud CLOUD` prints the value to send. The same change removes the account's expired tokens.")]
 pub struct Create {
     /// The token's name, for `token list` and `token revoke`
     #[arg(value_name = "NAME")]
@@ -44,6 +44,7 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
     let until = |valid: Duration| clock::now().0.saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX));
     let expires = WallMillis(command.expires.map_or(0, until));
     let add = |account: &mut tercet_core::accounts::Account| {
+        account.remove_expired_tokens(clock::now());
         if account.tokens.contains_key(&command.name) {
             let why = format!("token {:?} already exists; revoke it first, or choose another name", command.name);
             return Err(Failure::new(REFUSED, why));

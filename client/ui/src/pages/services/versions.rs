@@ -2,7 +2,6 @@
 
 use crate::prelude::*;
 use tercet::plan::spec_of;
-use tercet_api::objects::MAX_OBJECTS;
 use tercet_api::rollouts::Rollout;
 use tercet_core::services::kind::SERVICE;
 
@@ -39,9 +38,7 @@ pub async fn plan_rollback(view: &View) -> Result<Plan, Failure> {
     let latest = view.client().agreed_object(&id).await?;
     let latest = latest.ok_or_else(|| Failure::not_found(format!("there is no {id}")))?;
     let to = view.parsed::<u64>("to")?.unwrap_or(latest.version - 1);
-    let needed = latest.version.saturating_sub(to).min(MAX_OBJECTS as u64) as usize + 1;
-    let versions = view.client().agreed_history(&id, needed).await?;
-    let spec = spec_of(versions.iter().find(|version| version.version == to));
+    let spec = spec_of(view.client().agreed_version(&id, to).await?.as_deref());
     let spec = spec.ok_or_else(|| {
         Failure::invalid(format!("{id} has no version {to} to return to; it is at version {}", latest.version))
     })?;
