@@ -8,6 +8,7 @@
 
 mod admission;
 mod auth;
+mod client_rules;
 mod error;
 mod freshness;
 mod older_clients;

@@ -1,7 +1,6 @@
 //! Remembers which clients from before version 0.2.3 have called this node, so that a plan can name those that it would break.
 
 use super::rights::Caller;
-use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -22,7 +21,7 @@ pub(crate) struct OlderClients(Mutex<BTreeMap<OlderClient, Instant>>);
 
 impl OlderClients {
     pub fn observe(&self, request: &Parts, caller: &Caller) {
-        let version = request.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()?.strip_prefix("tercet/"));
+        let version = super::client_rules::version(request);
         let Some(version) = version.filter(|version| OLDER_VERSIONS.contains(version)) else { return };
         let role = match request.uri.path().split('/').collect::<Vec<_>>()[..] {
             [_, "v1", "tenants", tenant, "leases", role, ..] => TenantId::new(tenant).ok().zip(LeaseId::new(role).ok()),

@@ -267,6 +267,13 @@ impl Clouds {
         self.call(node, request("GET", path).body(Body::empty()).unwrap()).await
     }
 
+    /// Calls `aws-1` as a client of this release does.
+    pub async fn call_from(&self, version: &str, method: &str, path: &str, body: &Value) -> Value {
+        let mut request = json_request(method, path, body);
+        request.headers_mut().insert("user-agent", format!("tercet/{version}").parse().unwrap());
+        self.call("aws-1", request).await.expect(200).json()
+    }
+
     pub async fn post(&self, node: &str, path: &str, body: &Value) -> Answer {
         self.call(node, json_request("POST", path, body)).await
     }

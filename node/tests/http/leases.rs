@@ -364,3 +364,16 @@ async fn a_node_names_the_older_clients_of_a_role() {
     let seen = clouds.get("aws-1", "/v1/diagnostics").await.json()["olderClients"].take();
     assert_eq!(seen, json!([{ "version": "0.1.0", "account": null, "role": "default/primary" }]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_older_client_reads_a_host_name_as_a_plain_one_and_cannot_store_that() {
+    let clouds = created("global", 1).await;
+    for name in ["pg_1", "_", &"A.".repeat(32)] {
+        let mut role = json!({ "scope": "global", "durationMs": LASTS_MS, "preferred": name });
+        put(&clouds, &role).await;
+        role["preferred"] = clouds.call_from("0.2.3", "GET", LEASE, &role).await["lease"]["preferredHolder"].take();
+        assert_ne!(HolderId::new(role["preferred"].as_str().unwrap()).unwrap().as_str(), "pg-1");
+        clouds.call_from("0.2.3", "PUT", LEASE, &role).await;
+        assert_eq!(clouds.call_from("0.3.0", "GET", LEASE, &role).await["lease"]["preferredHolder"], name);
+    }
+}

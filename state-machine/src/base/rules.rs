@@ -116,7 +116,7 @@ pub const VALUES_SINCE: u32 = 10;
 /// move to a new fencing token.
 pub const CLAIMS_SINCE: u32 = 10;
 /// The version of the register rules that added the `volume` kind, routes to a service's primary, a drain that abandons
-/// the volumes of some services, long variables, and the `STATEFUL_FIELDS` of a service.
+/// the volumes of some services, long variables, and further `ADDED_FIELDS` of a service.
 pub const STATEFUL_SINCE: u32 = 10;
 /// The version of the register rules that added cancellations of invoices, the hold on months after a restore, and the
 /// descriptions of meters.

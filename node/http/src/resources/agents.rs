@@ -4,6 +4,7 @@
 
 use super::view::timestamp;
 use crate::Context;
+use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, expect_type, from_json, read_body, read_json};
 use crate::rights::Caller;
@@ -262,19 +263,20 @@ pub async fn report(
 )]
 pub async fn leader(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Search(search): Search<LeaderSearch>,
 ) -> Result<Json<LeaderAnswer>, Problem> {
     let (tenant, lease) = match search {
         LeaderSearch { tenant, lease: None, after } => {
-            return Ok(Json(LeaderAnswer::List(leaders(&context, &caller, tenant, after).await?)));
+            return Ok(Json(LeaderAnswer::List(leaders(&context, client, &caller, tenant, after).await?)));
         }
         LeaderSearch { tenant: Some(tenant), lease: Some(lease), after: None } => (tenant, lease),
         _ => return Err(Problem::invalid("`lease` needs `tenant` and takes no `after`, as in ?tenant=shop&lease=db")),
     };
     let answer = context.api.federation.look_at_lease(tenant, lease, None).await;
     match answer.map_err(|error| context.refused(error))? {
-        LeaseAnswer::Status(status) => Ok(Json(LeaderAnswer::One(leader_of(*status)))),
+        LeaseAnswer::Status(status) => Ok(Json(LeaderAnswer::One(leader_of(*status, client)))),
         LeaseAnswer::Refused(rejection) => Err(rejection.into()),
         _ => Err(Problem::new(Code::Internal, "the cloud's leader sent an unexpected reply; retry the request")),
     }
@@ -282,6 +284,7 @@ pub async fn leader(
 
 async fn leaders(
     context: &Context,
+    client: ClientRules,
     caller: &Caller,
     only: Option<TenantId>,
     after: Option<TenantId>,
@@ -305,21 +308,21 @@ async fn leaders(
         asked += 1;
         for status in context.api.federation.list_leases(tenant).await.map_err(|error| context.refused(error))? {
             let scope = status.lease.spec.scope.clone();
-            page.leaders.push(ListedLeader::new(leader_of(status), scope));
+            page.leaders.push(ListedLeader::new(leader_of(status, client), scope));
         }
     }
     Ok(page)
 }
 
-fn leader_of(LeaseStatus { lease, look, election, holds }: LeaseStatus) -> Leader {
+fn leader_of(LeaseStatus { lease, look, election, holds }: LeaseStatus, client: ClientRules) -> Leader {
     let held = lease.vote.as_ref().filter(|_| holds);
     Leader {
-        leader: held.map(|vote| vote.claim.holder.clone()),
+        leader: held.map(|vote| client.holder(&vote.claim.holder)),
         fencing_token: held.map(|vote| vote.claim.token),
         cloud: look.cloud,
         lease_duration_ms: lease.spec.duration_ms,
         frozen: lease.spec.frozen,
-        preferred_holder: lease.spec.preferred,
+        preferred_holder: lease.spec.preferred.map(|name| client.holder(&name)),
         elected: election.leader().cloned(),
         candidates: election.candidates,
         tenant: lease.spec.tenant,

@@ -2,6 +2,7 @@
 
 use super::objects::{expect_seen, unknown};
 use crate::Context;
+use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::Params;
 use crate::rights::Caller;
@@ -20,7 +21,7 @@ use tercet_core::register;
 use tercet_core::services::kind::DEVICE;
 use tercet_core::services::status::{MAX_REPORTED_REPLICAS, SINCE, StatusReport};
 use tercet_core::services::{self, DeviceId};
-use tercetd_federation::domains::services::assignments::is_key;
+use tercetd_federation::domains::services::assignments::{assignments, is_key};
 
 const MAX_STATUS_BYTES: usize = 256 << 10;
 
@@ -38,6 +39,7 @@ pub fn routes() -> Routes {
 )]
 pub async fn status(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Params(device): Params<DeviceId>,
     headers: HeaderMap,
@@ -54,9 +56,19 @@ pub async fn status(
     if !status.replicas.keys().all(|name| is_key(name)) {
         return Err(Problem::invalid("each key of `replicas` must name a service, as TENANT/NAME"));
     }
+    if client.lacks_service_fields() {
+        client.report_withheld(replica.read(|view| assignments(view.records, &device))?, &mut status);
+    }
     status.shorten();
     let report = StatusReport::new(boot, sequence, status);
     let mark = || replica.read(|view| StatusReport::mark(view.records, &device, key.as_ref()));
+    // A device repeats its status with the same sequence while the withheld revisions change. A higher `boot` makes it send a new one.
+    let is_outdated = |stored: StatusReport| (stored.boot, stored.sequence) == (boot, sequence) && stored != report;
+    if client.lacks_service_fields()
+        && replica.read(|view| StatusReport::of(view.records, &device))?.is_some_and(is_outdated)
+    {
+        return Ok(Json(DeviceStatusAnswer::new(boot.saturating_add(1))));
+    }
     if mark()? < Some((boot, sequence)) {
         if !context.api.federation.all_nodes_know(SINCE).await {
             return Err(Problem::older_node());

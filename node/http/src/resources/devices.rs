@@ -2,6 +2,7 @@
 
 use super::objects::{expect_seen, height, unknown};
 use crate::Context;
+use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::rights::Caller;
@@ -56,6 +57,7 @@ pub struct DeviceSearch {
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Params(name): Params<DeviceId>,
     Search(search): Search<DeviceSearch>,
@@ -67,10 +69,19 @@ pub async fn get(
     }
     let (fleet, assignments, heights, attestation, height) = context.api.replica.read(|view| {
         let attestation = register::object(view.records, &ObjectId::new(ATTESTATION, name.as_str()))?;
-        let (assignments, mut heights) = (assignments(view.records, &name)?, BTreeMap::new());
+        let (mut assignments, mut heights) = (assignments(view.records, &name)?, BTreeMap::new());
         for service in assignments.keys().map(String::as_str).chain(removed.iter().copied()) {
             heights.insert(service.to_owned(), changed(view.records, &name, service)?);
         }
+        // A device neither starts nor stops a service for which it gets no height. `device_status.rs` reports the reason.
+        assignments.retain(|service, assignment| {
+            assignment.prepare.take_if(|revision| client.cannot_run(revision).is_some());
+            let is_withheld = client.cannot_run(&assignment.run).is_some();
+            if is_withheld {
+                heights.remove(service);
+            }
+            !is_withheld
+        });
         Ok((around_device(view.records, &name)?, assignments, heights, attestation, height(&view)))
     })?;
     let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;

@@ -4,6 +4,7 @@
 use super::metrics::{Measure, Number, Seconds};
 use super::view::timestamp;
 use crate::Context;
+use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::rights::Caller;
@@ -126,7 +127,7 @@ pub struct ReleaseSearch {
     abandoned: Option<bool>,
 }
 
-fn view(status: LeaseStatus) -> Lease {
+fn view(status: LeaseStatus, client: ClientRules) -> Lease {
     let LeaseStatus { lease, look, holds, .. } = status;
     let vote = lease.vote.as_ref();
     let held = vote.filter(|_| holds);
@@ -135,14 +136,14 @@ fn view(status: LeaseStatus) -> Lease {
         cloud: look.cloud,
         scope: lease.spec.scope,
         lease_duration_ms: lease.spec.duration_ms,
-        holder_identity: held.map(|vote| vote.claim.holder.clone()),
+        holder_identity: held.map(|vote| client.holder(&vote.claim.holder)),
         fencing_token: held.map(|vote| vote.claim.token),
         acquire_time: tenure.map(|tenure| timestamp(tenure.acquired_at)),
         renew_time: held.map(|vote| timestamp(vote.voted_at)),
         lease_transitions: lease.transitions,
         frozen: lease.spec.frozen,
         vote: vote.map(|vote| LeaseVote {
-            holder: vote.claim.holder.clone(),
+            holder: client.holder(&vote.claim.holder),
             token: vote.claim.token,
             renewal: vote.claim.renewal,
             voted_at: timestamp(vote.voted_at),
@@ -152,13 +153,14 @@ fn view(status: LeaseStatus) -> Lease {
         free_in_ms: look.free_in_ms,
         tenant: lease.spec.tenant,
         name: lease.spec.lease,
-        preferred_holder: lease.spec.preferred,
+        preferred_holder: lease.spec.preferred.map(|name| client.holder(&name)),
     }
 }
 
 impl Context {
     async fn lease(
         &self,
+        client: ClientRules,
         tenant: TenantId,
         lease: LeaseId,
         CandidateSearch { candidate, session }: CandidateSearch,
@@ -172,7 +174,7 @@ impl Context {
                 {
                     status.look.free_in_ms = Some(0);
                 }
-                Ok(Json(Answer { lease: view(*status) }))
+                Ok(Json(Answer { lease: view(*status, client) }))
             }
             other => Err(refusal(other)),
         }
@@ -211,6 +213,7 @@ fn refusal(answer: LeaseAnswer) -> Problem {
 )]
 pub async fn put(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     headers: HeaderMap,
@@ -218,14 +221,18 @@ pub async fn put(
 ) -> Result<Json<Answer>, Problem> {
     let request: LeaseRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
     context.expect_decodable(request.preferred.as_ref()).await?;
-    let spec = request.spec(tenant.clone(), name.clone());
+    let mut spec = request.spec(tenant.clone(), name.clone());
+    // To freeze a role, a client sends back the preferred holder under the name that it was shown.
+    let stored = context.api.replica.read(|view| view.state.lease(view.records, &tenant, &name))?;
+    let kept = stored.and_then(|it| it.spec.preferred).filter(|it| Some(client.holder(it)) == spec.preferred);
+    spec.preferred = kept.or(spec.preferred);
     // The request's unverified `by` is used only if the token belongs to no account.
     let by = caller.account(&context)?.map(|account| account.to_string()).or(request.by);
     let asked = Asked { by, why: request.why, at: context.api.env.wall.now() };
     asked.check().map_err(Problem::invalid)?;
     let request_id = context.request_id(&headers, ("lease", &tenant, &name), (&spec, &asked.by, &asked.why))?;
     context.commit(request_id, Command::Leases(Box::new(leases::Command::Put(spec, asked)))).await?;
-    context.lease(tenant, name, CandidateSearch::default()).await
+    context.lease(client, tenant, name, CandidateSearch::default()).await
 }
 
 /// Lists a tenant's roles on this cloud.
@@ -238,12 +245,13 @@ pub async fn put(
 )]
 pub async fn list(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     Params(tenant): Params<TenantId>,
 ) -> Result<Json<Leases>, Problem> {
     context.tenant(&tenant).await?;
     let answer = context.api.federation.list_leases(tenant).await;
     let listed = answer.map_err(|error| context.refused(error))?;
-    Ok(Json(Leases { leases: listed.into_iter().map(view).collect() }))
+    Ok(Json(Leases { leases: listed.into_iter().map(|status| view(status, client)).collect() }))
 }
 
 /// Returns one role, as this cloud's Raft leader knows it.
@@ -256,10 +264,11 @@ pub async fn list(
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     Search(search): Search<CandidateSearch>,
 ) -> Result<Json<Answer>, Problem> {
-    context.lease(tenant, name, search).await
+    context.lease(client, tenant, name, search).await
 }
 
 /// Returns a role's history, as far as this node has applied it.
@@ -353,6 +362,7 @@ pub async fn release(
 )]
 pub async fn show(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     headers: HeaderMap,
     body: Body,
@@ -373,5 +383,5 @@ pub async fn show(
         && context.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await;
     let command = if is_move { leases::Command::ShowMove } else { leases::Command::Show };
     context.commit(None, Command::Leases(Box::new(command(grant, context.api.env.wall.now())))).await?;
-    context.lease(tenant, name, CandidateSearch::default()).await
+    context.lease(client, tenant, name, CandidateSearch::default()).await
 }

@@ -7,6 +7,7 @@ use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::metrics::{Measure, Number};
 use super::traffic::own_route_versions;
 use super::values;
+use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::rights::Caller;
@@ -292,6 +293,7 @@ fn sees_change(view: &View<'_>, caller: &Caller, id: &Hash, progress: &Progress)
 )]
 pub async fn list(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Search(search): Search<ListSearch>,
 ) -> Result<Json<Objects>, Problem> {
@@ -317,6 +319,10 @@ pub async fn list(
         let has_more = found.len() > limit;
         if is_last || has_more {
             found.truncate(limit);
+            // A change is planned on a list with the deleted objects, and needs the exact specs.
+            if !search.deleted {
+                found.iter_mut().for_each(|object| client.omit_newer_fields(object));
+            }
             let next = found.last().filter(|_| has_more).map(|last| format!("{}/{}", last.kind, last.name));
             return Ok(Json(Objects { objects: found, height, next }));
         }

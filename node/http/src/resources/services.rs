@@ -3,6 +3,7 @@
 use super::alerts;
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::objects::{self, AfterSearch, TimeSearch, unknown};
+use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::rights::Caller;
@@ -55,12 +56,13 @@ pub fn routes() -> Routes {
 #[utoipa::path(get, path = "/v1/services", tag = "services", params(AfterSearch), responses((status = 200, body = ServiceList)))]
 pub async fn list(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<ServiceList>, Problem> {
     let (names, next) = search.page(&context, SERVICE, |id| caller.sees(id))?;
     let shown = names.iter().filter_map(|name| view(&context, &caller, name).transpose());
-    let services = shown.collect::<Result<_, _>>()?;
+    let services = shown.map(|found| found.map(|it| client.service(it))).collect::<Result<_, _>>()?;
     Ok(Json(ServiceList::new(services, next)))
 }
 
@@ -72,10 +74,11 @@ pub async fn list(
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
+    client: ClientRules,
     caller: Caller,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<ServiceDetails>, Problem> {
-    known(&context, &caller, &named).map(Json)
+    Ok(Json(client.service(known(&context, &caller, &named)?)))
 }
 
 /// Returns a service's latency, uptime, error rate and diversity, compared with its tier.

@@ -2,12 +2,13 @@
 
 use super::device::DeviceId;
 use super::identity::VolumeIdentity;
-use super::service::{LATER_FIELDS, STATEFUL_FIELDS, ServiceDefinition};
+use super::service::{ADDED_FIELDS, ServiceDefinition};
 use crate::base::ids::{CloudId, Hash};
 use crate::base::time::WallMillis;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 /// Replicas restart in turns. This is how long after the start of its turn a replica may still begin a restart.
@@ -33,16 +34,14 @@ pub struct Revision {
 }
 
 /// The JSON form of a service's revision. An older device rejects its whole list of services to run if one definition
-/// has an unknown field, so the fields added in versions 9 and 10 of the register rules are kept outside the definition.
+/// has an unknown field, so the [`ADDED_FIELDS`] are kept outside the definition.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SplitRevision {
     version: u64,
     definition: Map<String, Value>,
-    #[serde(default, skip_serializing_if = "Map::is_empty")]
-    later_fields: Map<String, Value>,
-    #[serde(default, skip_serializing_if = "Map::is_empty")]
-    stateful_fields: Map<String, Value>,
+    #[serde(flatten)]
+    added: Map<String, Value>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     secrets: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -51,14 +50,12 @@ struct SplitRevision {
 
 impl From<Revision> for SplitRevision {
     fn from(Revision { version, definition, secrets, value_ids }: Revision) -> Self {
-        let Ok(Value::Object(fields)) = serde_json::to_value(definition) else {
-            unreachable!("specs are JSON objects")
-        };
-        let (stateful_fields, fields): (_, Map<_, _>) =
-            fields.into_iter().partition(|(name, _)| STATEFUL_FIELDS.contains(&name.as_str()));
-        let (later_fields, definition) =
-            fields.into_iter().partition(|(name, _)| LATER_FIELDS.contains(&name.as_str()));
-        Self { version, definition, later_fields, stateful_fields, secrets, value_ids }
+        let (mut definition, mut added) = (definition.fields(), Map::new());
+        for group in &ADDED_FIELDS {
+            let fields = Map::from_iter(group.names.iter().filter_map(|name| definition.remove_entry(*name)));
+            added.extend((!fields.is_empty()).then(|| (group.member.to_owned(), fields.into())));
+        }
+        Self { version, definition, added, secrets, value_ids }
     }
 }
 
@@ -66,10 +63,11 @@ impl TryFrom<SplitRevision> for Revision {
     type Error = serde_json::Error;
 
     fn try_from(split: SplitRevision) -> Result<Self, Self::Error> {
-        let SplitRevision { version, definition, later_fields, stateful_fields, secrets, value_ids } = split;
-        let definition =
-            serde_json::from_value(definition.into_iter().chain(later_fields).chain(stateful_fields).collect())?;
-        Ok(Self { version, definition, secrets, value_ids })
+        let SplitRevision { version, mut definition, mut added, secrets, value_ids } = split;
+        for fields in ADDED_FIELDS.iter().filter_map(|group| added.remove(group.member)) {
+            definition.extend(Map::deserialize(fields)?);
+        }
+        Ok(Self { version, definition: serde_json::from_value(definition.into())?, secrets, value_ids })
     }
 }
 
@@ -87,19 +85,7 @@ impl Revision {
     /// Hashes the revision, without its version and the fields that only placement and rollouts read. The id has 48
     /// bits, so that a JSON number holds it exactly.
     pub fn id(&self) -> RevisionId {
-        let container = ServiceDefinition {
-            compliance_requirements: Default::default(),
-            tier: String::new(),
-            parallel: None,
-            min_healthy_ms: None,
-            deadline_ms: None,
-            disposable_volumes: Default::default(),
-            replicas: None,
-            deployers: Default::default(),
-            after: Default::default(),
-            ..self.definition.clone()
-        };
-        let json = serde_json::to_vec(&(container, &self.secrets)).expect("specs are plain JSON");
+        let json = serde_json::to_vec(&(self.definition.container(), &self.secrets)).expect("specs are plain JSON");
         RevisionId(sha256(&json).0[..6].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)))
     }
 }
@@ -109,6 +95,38 @@ impl ServiceDefinition {
     pub fn has_container_of(&self, other: &Self) -> bool {
         let id = |definition: &Self| Revision::new(0, definition.clone(), BTreeMap::new()).id();
         id(self) == id(other)
+    }
+
+    /// The JSON names of the fields that were added after these register rules.
+    pub fn fields_after(rules: u32) -> impl Iterator<Item = &'static str> {
+        ADDED_FIELDS.iter().filter(move |added| added.rules > rules).flat_map(|added| added.names).copied()
+    }
+
+    /// The fields without which a device that knows only these rules would start the container.
+    pub fn ignored_under(&self, rules: u32) -> Vec<&'static str> {
+        let fields = LazyCell::new(|| self.container().fields());
+        Self::fields_after(rules).filter(|name| fields.contains_key(*name)).collect()
+    }
+
+    /// This definition without the fields that only placement and rollouts read.
+    fn container(&self) -> Self {
+        Self {
+            compliance_requirements: Default::default(),
+            tier: String::new(),
+            parallel: None,
+            min_healthy_ms: None,
+            deadline_ms: None,
+            disposable_volumes: Default::default(),
+            replicas: None,
+            deployers: Default::default(),
+            after: Default::default(),
+            ..self.clone()
+        }
+    }
+
+    fn fields(&self) -> Map<String, Value> {
+        let Ok(Value::Object(fields)) = serde_json::to_value(self) else { unreachable!("specs are JSON objects") };
+        fields
     }
 }
 

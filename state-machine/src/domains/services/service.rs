@@ -13,28 +13,46 @@ use crate::base::wire::sha256;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The fields of a service that need version 9 of the register rules, by their names in JSON.
-pub(super) const LATER_FIELDS: [&str; 8] = [
-    "deployers",
-    "disposableVolumes",
-    "liveness",
-    "probeHost",
-    "release",
-    "replicas",
-    "secretFileMode",
-    "secretFileOwner",
-];
-/// The fields of a service that need version 10 of the register rules.
-pub(super) const STATEFUL_FIELDS: [&str; 9] = [
-    "after",
-    "campaign",
-    "entrypoint",
-    "files",
-    "positionCommand",
-    "probeCommand",
-    "releaseVolumes",
-    "shmSizeBytes",
-    "user",
+/// The fields that one version of the register rules added to a service.
+pub(super) struct AddedFields {
+    pub rules: u32,
+    /// The member that holds them in the JSON of a revision.
+    pub member: &'static str,
+    /// Their names in JSON.
+    pub names: &'static [&'static str],
+}
+
+/// The fields that were added after rollouts, oldest first. Validation, revisions and the answers to older clients follow this table.
+pub(super) const ADDED_FIELDS: [AddedFields; 2] = [
+    AddedFields {
+        rules: RELEASES_SINCE,
+        member: "laterFields",
+        names: &[
+            "deployers",
+            "disposableVolumes",
+            "liveness",
+            "probeHost",
+            "release",
+            "replicas",
+            "secretFileMode",
+            "secretFileOwner",
+        ],
+    },
+    AddedFields {
+        rules: STATEFUL_SINCE,
+        member: "statefulFields",
+        names: &[
+            "after",
+            "campaign",
+            "entrypoint",
+            "files",
+            "positionCommand",
+            "probeCommand",
+            "releaseVolumes",
+            "shmSizeBytes",
+            "user",
+        ],
+    },
 ];
 
 /// The spec of a service: a container that runs on several devices at once.
@@ -244,13 +262,8 @@ impl Declared for ServiceDefinition {
     const SINCE: u32 = SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        if has_any_field(spec, &STATEFUL_FIELDS) {
-            STATEFUL_SINCE
-        } else if has_any_field(spec, &LATER_FIELDS) {
-            RELEASES_SINCE
-        } else {
-            since_unless::<ServiceSpec>(spec, ROLLOUTS_SINCE)
-        }
+        let latest = ADDED_FIELDS.iter().rfind(|added| has_any_field(spec, added.names));
+        latest.map_or_else(|| since_unless::<ServiceSpec>(spec, ROLLOUTS_SINCE), |added| added.rules)
     }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
