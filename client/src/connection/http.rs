@@ -20,6 +20,7 @@ use tercet_api::authorities::ClientAuthorities;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::members::VERSIONS_HEADER;
 use tercet_api::problem::MEDIA_TYPE;
+use tercet_api::tolerant;
 use tercet_api::unverified::Unverified;
 use tercet_core::ids::{CloudId, FedId, NodeId};
 use tercet_core::quote::{abridge, inert};
@@ -181,10 +182,25 @@ impl Call {
 }
 
 impl Answer {
-    /// Parses the body as JSON.
+    /// Parses the body as JSON, and ignores unknown fields.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| Error::protocol(&self.node, inert(&abridge(error.to_string()))))
+        tolerant::from_slice(&self.body).map_err(|error| self.unreadable(&error))
+    }
+
+    /// Like [`Answer::json`], but leaves out a list's unreadable items with a warning. It is not for a log, which must have no gaps.
+    pub(crate) fn list<T: serde::de::DeserializeOwned>(self) -> Result<T, Error> {
+        let (page, left_out) = tolerant::page(&self.body).map_err(|error| self.unreadable(&error))?;
+        if left_out > 0 {
+            crate::tell!(
+                "warning: left out {left_out} of the items from {}, which this version cannot read",
+                self.node
+            );
+        }
+        Ok(page)
+    }
+
+    fn unreadable(&self, error: &serde_json::Error) -> Error {
+        Error::protocol(&self.node, inert(&abridge(error.to_string())))
     }
 }
 

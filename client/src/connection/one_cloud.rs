@@ -97,6 +97,14 @@ impl OneCloud {
         self.parsed(call, |answer| answer.json()).await
     }
 
+    /// Like [`OneCloud::json`], for a list. If no cloud's list can be read whole, its unreadable items are left out with a warning.
+    pub(crate) async fn json_list<T: DeserializeOwned>(&self, call: &Call) -> Reply<T> {
+        match self.json(call).await {
+            Err(failed) if matches!(failed.error, Error::Protocol { .. }) => self.parsed(call, Answer::list).await,
+            reply => reply,
+        }
+    }
+
     /// Like [`OneCloud::json`], but the refusal `not_found` becomes `None`.
     pub async fn find<T: DeserializeOwned>(&self, call: &Call) -> Reply<Option<T>> {
         let found = self.parsed(call, |answer| answer.json().map(Some)).await;

@@ -78,7 +78,7 @@ impl OneCloud {
         All: IntoIterator + FromIterator<All::Item>,
     {
         let fetch = move |cloud: Self, after: Option<String>| async move {
-            Ok(cloud.json(&call.clone().query_if("after", after)).await?.map(parts))
+            Ok(cloud.json_list(&call.clone().query_if("after", after)).await?.map(parts))
         };
         let pages = self.pages(fetch, |page: &(All, Option<String>)| page.1.clone()).await?;
         Ok(pages.map(|pages| pages.into_iter().flat_map(|page| page.0).collect()))

@@ -184,7 +184,7 @@ impl OneCloud {
         struct Tenants {
             tenants: Vec<Value>,
         }
-        Ok(self.json::<Tenants>(&Call::get(&["v1", "tenants"])).await?.map(|it| it.tenants))
+        Ok(self.json_list::<Tenants>(&Call::get(&["v1", "tenants"])).await?.map(|it| it.tenants))
     }
 }
 

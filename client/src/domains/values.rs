@@ -15,7 +15,7 @@ use crate::connection::client::{Client, Route};
 use crate::connection::error::{Error, Outcome, problem};
 use crate::connection::http::Call;
 use crate::connection::one_cloud::OneCloud;
-use crate::register::objects::{Author, Draft, parse_spec};
+use crate::register::objects::{Author, Draft, read_spec};
 use crate::register::plan::Edit;
 use futures::future::try_join;
 use serde::Serialize;
@@ -188,6 +188,6 @@ fn expect_name(id: &ObjectId) -> Result<(), Error> {
 
 fn existing(name: &str, stored: Option<&Object>) -> Result<Option<StoredValue>, Error> {
     let Some(object) = stored.filter(|object| object.spec.is_some()) else { return Ok(None) };
-    let ValueSpec { text, .. } = parse_spec::<ValueSpec>(object)?;
+    let ValueSpec { text, .. } = read_spec::<ValueSpec>(object)?;
     Ok(Some(StoredValue { name: name.to_owned(), version: object.version, text }))
 }

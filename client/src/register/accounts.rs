@@ -3,7 +3,7 @@
 use crate::connection::client::{Client, Route};
 use crate::connection::error::{Error, OperationError};
 use crate::connection::one_cloud::{OneCloud, Reply, believed};
-use crate::register::objects::parse_spec;
+use crate::register::objects::read_spec;
 use tercet_api::objects::{Object, Objects};
 use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, Account, CLUSTER};
 use tercet_core::declared::ObjectId;
@@ -17,7 +17,7 @@ impl OneCloud {
         let limited = |(accounts, administrators): (Objects, Option<Object>)| {
             let named = administrators.as_ref().and_then(|it| it.spec.as_ref()?["accounts"].as_array());
             for object in accounts.objects {
-                let account: Account = parse_spec(&object)?;
+                let account: Account = read_spec(&object)?;
                 if account.tokens.values().any(|token| token.hash == hash) {
                     let administrates = named.is_some_and(|named| named.iter().any(|name| *name == *object.name));
                     return Ok((!administrates).then_some((object.name, account)));

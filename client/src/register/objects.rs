@@ -145,9 +145,17 @@ pub fn key_path(context: &Context, given: Option<&Path>) -> PathBuf {
 
 /// Deserializes an object's spec. The error names the object.
 pub fn parse_spec<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
-    T::deserialize(object.spec.as_ref().unwrap_or(&serde_json::Value::Null)).map_err(|error| {
-        Error::protocol("the cluster", format!("cannot parse {} {} ({error})", object.kind, object.name))
-    })
+    T::deserialize(object.spec.as_ref().unwrap_or(&serde_json::Value::Null)).map_err(|error| unreadable(object, &error))
+}
+
+/// Like [`parse_spec`], but ignores the fields of later versions. Do not write the result back.
+pub fn read_spec<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
+    let spec = object.spec.as_ref().unwrap_or(&serde_json::Value::Null);
+    tercet_api::tolerant::from_value(spec).map_err(|error| unreadable(object, &error))
+}
+
+fn unreadable(object: &Object, error: &serde_json::Error) -> Error {
+    Error::protocol("the cluster", format!("cannot parse {} {} ({error})", object.kind, object.name))
 }
 
 impl OneCloud {
@@ -249,7 +257,7 @@ impl Client {
     /// The specs of all objects of a kind that this account may see, by name. One that does not parse is an error.
     pub async fn agreed_specs<T: DeserializeOwned>(&self, kind: &str) -> Result<BTreeMap<String, T>, Error> {
         let objects = self.agreed_objects(kind, false).await?;
-        objects.iter().map(|object| Ok((object.name.clone(), parse_spec(object)?))).collect()
+        objects.iter().map(|object| Ok((object.name.clone(), read_spec(object)?))).collect()
     }
 
     /// Like [`OneCloud::object_history`], from a quorum of clouds.

@@ -53,6 +53,9 @@ pub enum SystemStatus {
     Degraded,
     /// A service is down, a cloud is convicted, this node may be behind, or another critical alert is active.
     Critical,
+    /// How a client reads a state of a later version. No node sends it.
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +70,9 @@ pub enum CloudHealth {
     Down,
     /// Evidence proves that it signed contradictory statements.
     Convicted,
+    /// How a client reads a state of a later version. No node sends it.
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +148,9 @@ pub enum ServiceHealth {
     /// It has no image, or one of its devices has no agent, so not every replica is observed.
     #[default]
     Unmonitored,
+    /// How a client reads a state of a later version. No node sends it.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The most urgent state comes first.
@@ -157,6 +166,9 @@ pub enum DeviceHealth {
     Alive,
     /// It has no agent.
     Unmonitored,
+    /// How a client reads a state of a later version. No node sends it.
+    #[serde(other)]
+    Unknown,
 }
 
 /// A page of services: those that need attention first, then by name.
@@ -232,7 +244,7 @@ impl ServiceCounts {
             ServiceHealth::Degraded => &mut self.degraded,
             ServiceHealth::Starting => &mut self.starting,
             ServiceHealth::Healthy => &mut self.healthy,
-            ServiceHealth::Unmonitored => &mut self.unmonitored,
+            ServiceHealth::Unmonitored | ServiceHealth::Unknown => &mut self.unmonitored,
         } += 1;
     }
 }
@@ -244,25 +256,25 @@ impl DeviceCounts {
             DeviceHealth::Dead => &mut self.dead,
             DeviceHealth::Failing => &mut self.failing,
             DeviceHealth::Alive => &mut self.alive,
-            DeviceHealth::Unmonitored => &mut self.unmonitored,
+            DeviceHealth::Unmonitored | DeviceHealth::Unknown => &mut self.unmonitored,
         } += 1;
     }
 }
 
 impl SystemStatus {
     pub fn as_str(self) -> &'static str {
-        ["healthy", "degraded", "critical"][self as usize]
+        ["healthy", "degraded", "critical", "unknown"][self as usize]
     }
 }
 
 impl ServiceHealth {
     pub fn as_str(self) -> &'static str {
-        ["down", "unplaced", "degraded", "starting", "healthy", "unmonitored"][self as usize]
+        ["down", "unplaced", "degraded", "starting", "healthy", "unmonitored", "unknown"][self as usize]
     }
 }
 
 impl DeviceHealth {
     pub fn as_str(self) -> &'static str {
-        ["dead", "failing", "alive", "unmonitored"][self as usize]
+        ["dead", "failing", "alive", "unmonitored", "unknown"][self as usize]
     }
 }

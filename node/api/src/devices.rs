@@ -42,7 +42,7 @@ pub struct DeviceView {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct DeviceDetails {
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub view: DeviceView,
     /// By service: the revision to run, and the one to fetch for a rollout. It lists the same services as `services`, and a release
     /// command as `TENANT/NAME:release`. An older node leaves it out.

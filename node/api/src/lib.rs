@@ -62,6 +62,8 @@ pub mod status;
 #[doc(hidden)]
 pub mod statuses;
 pub mod tenants;
+#[doc(hidden)]
+pub mod tolerant;
 pub mod traffic;
 pub mod unverified;
 pub mod values;

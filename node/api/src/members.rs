@@ -264,6 +264,9 @@ pub enum MemberHealth {
     Healthy,
     CatchingUp,
     Unreachable,
+    /// How a client reads a state of a later version. No node sends it.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The wanted change. With both fields, it replaces nodes in one step.

@@ -53,6 +53,9 @@ pub enum RolloutState {
     Reverted,
     /// The first version failed, so there is nothing to revert to.
     Failed,
+    /// How a client reads a state of a later version. No node sends it.
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +110,7 @@ impl Rollout {
 
 impl RolloutState {
     pub fn as_str(self) -> &'static str {
-        ["pending", "rolling", "complete", "reverting", "reverted", "failed"][self as usize]
+        ["pending", "rolling", "complete", "reverting", "reverted", "failed", "unknown"][self as usize]
     }
 }
 

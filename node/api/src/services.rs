@@ -41,7 +41,7 @@ pub struct Service {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ServiceDetails {
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub summary: Service,
     /// All fields of the service, of which `service` has only the original ones. An older node leaves it out.
     #[serde(default)]
@@ -188,7 +188,7 @@ pub struct Provisioned {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct ProvisionDetails {
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub summary: Provisioned,
     /// For each `cloud` that has a replica: how many are `remaining` if it fails.
     #[serde(default)]
@@ -207,7 +207,7 @@ impl ProvisionDetails {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct TierList {
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub page: Tiers,
     /// By tier, if it has any: `minDistinct` and `maxDevices` for `network`, `vendor`, `powerRegion`, `country` and `cloud`, and
     /// `minConfidencePermille`.

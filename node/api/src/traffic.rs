@@ -39,7 +39,7 @@ pub struct HostRoute {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct WeightedRoutes {
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub routes: HostRoutes,
     /// The hosts with the adaptive policy, each with those of its endpoints whose weight is reduced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

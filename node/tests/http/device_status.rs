@@ -3,6 +3,9 @@
 use super::fixture::{CLOUDS, Clouds, json_request};
 use serde_json::{Value, json};
 use std::time::Duration;
+use tercet_api::rollouts::RolloutState;
+use tercet_api::services::ServiceList;
+use tercet_api::tolerant;
 use tercet_core::agents::{AgentSecret, Report, Standing};
 use tercet_core::ids::Hash;
 use tercet_core::register::change::secret_content;
@@ -141,4 +144,20 @@ async fn an_older_device_gets_no_revision_with_a_newer_field_and_its_status_says
     assert_eq!(error().await, "the agent on this device is too old for the service's user; upgrade it");
     report("0.3.0", 4).await;
     assert_eq!(error().await, Value::Null);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_reads_answers_with_unknown_fields_and_lists_with_an_unreadable_item() {
+    let list = placed().await.get("aws-1", "/v1/services").await.expect(200).json();
+    let (known, mut newer) = (serde_json::from_value::<ServiceList>(list.clone()).unwrap(), list);
+    for part in ["", "/service", "/definition", "/guarantees", "/devices/0/facts"] {
+        newer["services"][0].pointer_mut(part).unwrap()["later"] = json!({ "a": [1] });
+    }
+    assert_eq!(tolerant::from_value::<ServiceList>(&newer).unwrap(), known);
+    let mut unreadable = newer["services"][0].clone();
+    unreadable["replicas"] = json!({ "a": { "phase": "hibernating" } });
+    newer["services"].as_array_mut().unwrap().insert(0, unreadable);
+    assert!(tolerant::from_value::<ServiceList>(&newer).is_err());
+    assert_eq!(tolerant::page(newer.to_string().as_bytes()).unwrap(), (known, 1));
+    assert_eq!(tolerant::from_value::<RolloutState>(&json!("paused")).unwrap().as_str(), "unknown");
 }

@@ -5,7 +5,7 @@ use super::{Cluster, REFUSED};
 use crate::exit::Failure;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tercet::objects::{Author, parse_spec};
+use tercet::objects::{Author, parse_spec, read_spec};
 use tercet::plan::Edit;
 use tercet::{Agreed, Error, OneCloud, Reply};
 use tercet_api::objects::{ChangeAnswer, Object, Objects};
@@ -32,7 +32,7 @@ impl Cluster<'_> {
     }
 
     pub async fn accounts(&self) -> Result<Vec<Known>, Failure> {
-        self.client.agreed_objects(ACCOUNT, false).await?.iter().map(|object| Ok(known(object)?)).collect()
+        Ok(self.client.agreed_objects(ACCOUNT, false).await?.iter().filter_map(|object| listed(object)).collect())
     }
 
     pub async fn administrators(&self) -> Result<Vec<AccountId>, Failure> {
@@ -47,10 +47,7 @@ impl Cluster<'_> {
     /// The accounts and the administrators as one cloud has them, for commands that only list them.
     pub async fn listed_accounts(&self) -> Reply<(Vec<Known>, Vec<AccountId>)> {
         let parse = |(accounts, administrators): (Objects, Option<Object>)| {
-            Ok::<_, Error>((
-                accounts.objects.iter().map(known).collect::<Result<_, _>>()?,
-                named(administrators.as_ref())?,
-            ))
+            Ok::<_, Error>((accounts.objects.iter().filter_map(listed).collect(), named(administrators.as_ref())?))
         };
         let read = |cloud: OneCloud| async move {
             let accounts = cloud.objects(Some(ACCOUNT), false).await?;
@@ -104,9 +101,14 @@ impl Cluster<'_> {
     }
 }
 
+/// An account of a list, unless this version cannot read it.
+fn listed(object: &Object) -> Option<Known> {
+    known(object).inspect_err(|_| tercet::tell!("warning: left out an account that this version cannot read")).ok()
+}
+
 fn known(object: &Object) -> Result<Known, Error> {
     let id = AccountId::new(&object.name).map_err(|error| Error::Invalid(error.to_string()))?;
-    Ok(Known { id, account: parse_spec(object)? })
+    Ok(Known { id, account: read_spec(object)? })
 }
 
 fn named(administrators: Option<&Object>) -> Result<Vec<AccountId>, Error> {

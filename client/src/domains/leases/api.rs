@@ -64,7 +64,7 @@ impl OneCloud {
 
     /// A tenant's leases on one cloud.
     pub async fn leases(&self, tenant: &TenantId) -> Reply<Vec<LeaseView>> {
-        Ok(self.json(&call(Method::GET, tenant, &[])).await?.map(|answer: Leases| answer.leases))
+        Ok(self.list(&call(Method::GET, tenant, &[])).await?.map(|answer: Leases| answer.leases))
     }
 
     /// Reads a lease from one cloud's Raft leader, including the time until `candidate` may claim it. The result names this role and
@@ -104,7 +104,7 @@ impl OneCloud {
     /// The latest changes of a lease on one cloud, the newest first.
     pub async fn lease_history(&self, tenant: &TenantId, lease: &LeaseId, limit: u64) -> Reply<Vec<Change>> {
         let call = call(Method::GET, tenant, &[lease.as_str(), "history"]).query("limit", limit);
-        Ok(self.json(&call).await?.map(|answer: LeaseHistory| answer.changes))
+        Ok(self.list(&call).await?.map(|answer: LeaseHistory| answer.changes))
     }
 
     /// Asks one cloud for its vote. The vote is not verified here; `Campaign::hear` does that.

@@ -22,7 +22,7 @@ pub struct List {}
 
 pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let fleet = fleet::of(fleet::objects(&cluster).await?)?;
+    let fleet = fleet::listed(&cluster).await?;
     let reports = Reports::of(&cluster, &fleet).await;
     let services = |device: &Device| -> Vec<&str> {
         let placed = fleet.placements.iter().filter(|(_, devices)| devices.contains(&device.id));

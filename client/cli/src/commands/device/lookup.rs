@@ -50,7 +50,7 @@ pub struct Lookup {
 pub async fn run(globals: &Globals, command: &Lookup) -> Result<(), Failure> {
     let fleet = match &command.file {
         Some(file) => fleet::read(file)?,
-        None => fleet::of(fleet::objects(&Cluster::of(globals)?).await?)?,
+        None => fleet::listed(&Cluster::of(globals)?).await?,
     };
     let (addresses, cache) = (addresses(&fleet, &command.devices)?, cache_path(command)?);
     let token = std::env::var("IPINFO_TOKEN").ok().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty());

@@ -11,6 +11,7 @@ use std::path::Path;
 use tercet::OneCloud;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::{abridge, inert};
 use tercet_core::services::{Device, DeviceId, Fleet, NetworkSpec, kind};
 
 /// Reads a file, or stdin if it is called `-`. Other kinds are ignored, but a mistyped one is refused.
@@ -43,6 +44,17 @@ pub fn of(objects: Vec<Object>) -> Result<Fleet, Failure> {
     for object in objects {
         let Some(spec) = object.spec else { continue };
         add(&mut fleet, &ObjectId::new(object.kind, object.name), &spec).map_err(Failure::usage)?;
+    }
+    Ok(fleet)
+}
+
+/// Reads the fleet for display. An object that this version cannot read is left out, with a warning.
+pub async fn listed(cluster: &Cluster<'_>) -> Result<Fleet, Failure> {
+    let mut fleet = Fleet::default();
+    for Object { kind, name, spec, .. } in objects(cluster).await? {
+        if let Some(Err(why)) = spec.map(|spec| add(&mut fleet, &ObjectId::new(kind, name), &spec)) {
+            tercet::tell!("warning: left out {}; upgrade tercet", inert(&abridge(why)));
+        }
     }
     Ok(fleet)
 }
