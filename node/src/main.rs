@@ -51,6 +51,12 @@ enum Command {
     /// Recover a cloud that permanently lost its state, or replace one that is convicted or distrusted
     #[command(after_help = RENEW_HELP)]
     Renew(admin::Renew),
+    /// Write the keys and files that a restore needs besides a backup into one encrypted recovery file
+    #[command(after_help = PACK_HELP)]
+    Pack(admin::Pack),
+    /// Recreate a lost cluster folder from a recovery file
+    #[command(after_help = PACK_HELP)]
+    Unpack(admin::Pack),
     /// Manage the nodes' TLS certificates, which name each node's address and expire after ten years
     #[command(subcommand)]
     Certificates(Certificates),
@@ -180,6 +186,13 @@ Without --all, each step writes files next to cluster.toml, makes the nodes relo
 
 A root key that has leaked or is lost is replaced by a quorum of the root keys, and no node restarts. If the keys here are no quorum, the command writes root-update.json; their holders sign it with --sign, and you repeat the command with --signed. If the cloud's nodes cannot be trusted either, use `tercetd renew --replace`.";
 
+const PACK_HELP: &str = "\
+Examples:
+  tercetd pack cluster.recovery --passphrase-file backup.passphrase
+  tercetd unpack cluster.recovery --passphrase-file backup.passphrase --config federation/cluster.toml
+
+The file holds the root keys, so keep it and its passphrase away from the nodes. Pack again when a command says that it is out of date. `tercet backup verify` and `tercetd renew` take it as --recovery-file.";
+
 const CONTEXT_HELP: &str = "\
 Example:
   tercetd context --config federation/cluster.toml
@@ -192,6 +205,7 @@ Examples:
   tercetd renew --config federation/cluster.toml --cloud azure --plan
   tercetd renew --cloud azure --cancel
   tercetd renew --cloud aws --from-backup aws.backup
+  tercetd renew --cloud aws --from-backup aws.backup --recovery-file cluster.recovery --passphrase-file pass
   age -d -i key.txt aws.backup.age | tercetd renew --cloud aws --from-backup -
   tercetd renew --cloud gcp --replace --plan
   tercetd renew --cloud gcp --replace --node gcp-4=10.4.0.1:7100,10.4.0.1:7200
@@ -227,9 +241,13 @@ fn main() -> ExitCode {
                 }
                 Command::Join(join) => join.run().await,
                 Command::Renew(args) => args.run(&tercetd::env::Os).await.map(|text| admin::say(&text)),
+                Command::Pack(args) => args.pack(&tercetd::env::Os).await.map(|text| admin::say(&text)),
+                Command::Unpack(args) => args.unpack().map(|text| admin::say(&text)),
                 Command::Certificates(Certificates::Renew(args)) => {
                     admin::refresh_folder(&args.config).await?;
-                    admin::say(&admin::renew_certificates(&args.config)?);
+                    admin::say(
+                        &admin::watching(&args.config, async { admin::renew_certificates(&args.config) }).await?,
+                    );
                     Ok(())
                 }
                 Command::Rotate(args) => {

@@ -53,7 +53,11 @@ fn main() -> ExitCode {
         }
     };
     let globals = cli.globals().clone();
+    let watch = cli.watch_folder();
     let ended = runtime.block_on(commands::run(cli));
+    if let Some(note) = watch.and_then(|watch| watch.end()) {
+        globals.tell(note);
+    }
     // Do not wait for blocking threads, because one that reads stdin may never return.
     runtime.shutdown_background();
     match ended {

@@ -68,6 +68,13 @@ impl Globals {
         self.output == Format::Json
     }
 
+    /// The context's folder, unless the context comes from a pipe, which can be read only once.
+    pub fn context_folder(&self) -> Option<PathBuf> {
+        let named = self.context.clone().or_else(|| std::env::var_os(tercet::context::ENV).map(PathBuf::from));
+        let is_pipe = named.is_some_and(|path| path.exists() && !path.is_file());
+        Some((!is_pipe).then(|| self.context())?.ok()?.folder().to_owned())
+    }
+
     pub fn context(&self) -> Result<Context, Failure> {
         let here = std::env::current_dir()
             .map_err(|error| Failure::usage(format!("cannot read the working directory: {error}")))?;

@@ -24,7 +24,7 @@ use tercetd_host::config::{
 use tercetd_host::keys::admin_tokens::{self, PUBLIC_FILES};
 use tercetd_host::keys::{self, files, make_private_dir, write_private};
 
-const GENESIS_FILE: &str = "genesis.json";
+pub(super) const GENESIS_FILE: &str = "genesis.json";
 const AUTHORITIES: [&str; 2] = [keys::PEER_CA, keys::CLIENT_CA];
 /// The byte range of the magic string `ustar` in a tar archive.
 const MAGIC_AT: std::ops::Range<usize> = 257..262;

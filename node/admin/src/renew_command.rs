@@ -1,11 +1,12 @@
 //! The command `tercetd renew`. Before `renew.rs` writes anything, it asks all nodes whether the cloud is really lost, and shows a plan.
 
+use super::pack::{Pack, watching};
 use super::pending;
 use super::renew::{Renewal, section_of};
 use super::reports::{OUTDATED, Report, Reports};
 use super::restore::Backup;
 use super::root_update::{self, NewNode, Request};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::future::BoxFuture;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,6 +34,12 @@ pub struct Renew {
     /// The file with the passphrase of an encrypted backup
     #[arg(long, value_name = "FILE", requires = "from_backup")]
     passphrase_file: Option<PathBuf>,
+    /// First recreate the cluster folder from this file, which `tercetd pack` wrote
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["plan", "cancel"])]
+    recovery_file: Option<PathBuf>,
+    /// The file with the passphrase of the recovery file [default: --passphrase-file]
+    #[arg(long, value_name = "FILE", requires = "recovery_file")]
+    recovery_passphrase_file: Option<PathBuf>,
     /// Show the plan, or why the renewal is refused, and create no epoch
     #[arg(long, visible_alias = "dry-run")]
     plan: bool,
@@ -65,7 +72,14 @@ pub struct Renew {
 impl Renew {
     /// Runs the command, and returns the message for the operator.
     pub fn run<'a>(&'a self, entropy: &'a dyn Entropy) -> BoxFuture<'a, Result<String>> {
-        Box::pin(self.renew(entropy))
+        Box::pin(async move {
+            if let Some(file) = self.recovery_file.clone() {
+                let passphrase_file = self.recovery_passphrase_file.clone().or(self.passphrase_file.clone());
+                let passphrase_file = passphrase_file.context("--recovery-file needs --recovery-passphrase-file")?;
+                say!("{}\n", Pack { file, passphrase_file, config: self.config.clone() }.unpack()?);
+            }
+            watching(&self.config, self.renew(entropy)).await
+        })
     }
 
     async fn renew(&self, entropy: &dyn Entropy) -> Result<String> {

@@ -41,11 +41,7 @@ impl Backup {
     /// Opens and verifies a backup. It is read once for each node, so a pipe is first copied to a private, unnamed file
     /// in `scratch`.
     pub(super) fn verify_in(path: &Path, passphrase_file: Option<&Path>, scratch: &Path) -> Result<Self> {
-        // Permissions are checked only for a regular file, since those of a pipe are meaningless.
-        if let Some(file) = passphrase_file.filter(|file| file.is_file()) {
-            tercetd_host::keys::files::expect_private(file)?;
-        }
-        let passphrase = passphrase_file.map(Passphrase::read).transpose().map_err(|why| anyhow!(why))?;
+        let passphrase = passphrase_file.map(read_passphrase).transpose()?;
         let verify = || -> Result<(File, Summary)> {
             let file = seekable(path, scratch)?;
             let summary = open(&file, passphrase.as_ref(), "verifying".into())?.finish()?;
@@ -122,6 +118,14 @@ impl Backup {
         }
         Ok(drafts)
     }
+}
+
+pub(super) fn read_passphrase(file: &Path) -> Result<Passphrase> {
+    // Permissions are checked only for a regular file, since those of a pipe are meaningless.
+    if file.is_file() {
+        tercetd_host::keys::files::expect_private(file)?;
+    }
+    Passphrase::read(file).map_err(|why| anyhow!(why))
 }
 
 /// Removes the remains of an interrupted restore from a node's folder, since they hold payloads and secrets.

@@ -25,6 +25,8 @@ pub enum Kind {
     Abort = 4,
     /// Only in an envelope.
     Ciphertext = 5,
+    /// The only frame of a recovery file.
+    Folder = 6,
 }
 
 /// Whether this begins as a backup does.
@@ -127,7 +129,8 @@ impl<R: Read> FrameReader<R> {
         if self.cipher.as_mut().is_some_and(|cipher| !cipher.open(&mut payload)) {
             return Err(if is_first { Error::WrongPassphrase } else { self.damaged("a frame was altered") });
         }
-        let mut kinds = [Kind::Header, Kind::Rows, Kind::Trailer, Kind::Abort, Kind::Ciphertext].into_iter();
+        let mut kinds =
+            [Kind::Header, Kind::Rows, Kind::Trailer, Kind::Abort, Kind::Ciphertext, Kind::Folder].into_iter();
         let kind = kinds.find(|kind| payload.first() == Some(&(*kind as u8)));
         let kind = kind.ok_or_else(|| self.damaged("a frame is of an unknown kind"))?;
         payload.remove(0);

@@ -11,6 +11,8 @@ mod cipher;
 #[doc(hidden)]
 pub mod envelope;
 mod frames;
+#[doc(hidden)]
+pub mod recovery;
 
 pub use cipher::{Passphrase, SALT_BYTES};
 pub use frames::{is_age, is_backup};
@@ -169,9 +171,7 @@ impl<W: Write> Writer<W> {
     }
 
     pub fn rows(&mut self, rows: &[Row<'_>]) -> io::Result<()> {
-        let batch = wire::Writer::new(ROWS).u32(rows.len() as u32);
-        let batch = rows.iter().fold(batch, |batch, (key, value)| batch.lp(key).lp(value)).finish();
-        self.0.write(Kind::Rows, &lz4_flex::block::compress_prepend_size(&batch))
+        self.0.write(Kind::Rows, &compress(rows))
     }
 
     /// Ends the backup.
@@ -223,8 +223,12 @@ impl<R: Read> Reader<R> {
     /// Like `new`, but also reads a backup of newer rules, which can be copied and must not be restored.
     pub fn of_any_rules(input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
         let mut frames = FrameReader::new(input, passphrase)?;
-        let (Kind::Header, json) = frames.read()? else {
-            return Err(Error::Invalid("it does not begin with a header".into()));
+        let json = match frames.read()? {
+            (Kind::Header, json) => json,
+            (Kind::Folder, _) => {
+                return Err(Error::Invalid("it is a recovery file; pass it as --recovery-file".into()));
+            }
+            _ => return Err(Error::Invalid("it does not begin with a header".into())),
         };
         let mut header: Header = parse(&json, "header")?;
         let next = (header.rules == HEADER_RULES).then(|| frames.read()).transpose()?;
@@ -264,7 +268,9 @@ impl<R: Read> Reader<R> {
             }
             (Kind::Abort, why) => return Err(Error::Aborted(String::from_utf8_lossy(&why).into_owned())),
             (Kind::Header, _) => return Err(Error::Invalid("it has a second header".into())),
-            (Kind::Ciphertext, _) => return Err(Error::Invalid("it has a frame that no backup has".into())),
+            (Kind::Ciphertext | Kind::Folder, _) => {
+                return Err(Error::Invalid("it has a frame that no backup has".into()));
+            }
         }
         let rows = split(&self.batch).map_err(|error| Error::Invalid(format!("its rows cannot be read: {error}")))?;
         let kept = rows.iter().filter(|(key, _)| State::is_summary_key(key));
@@ -333,6 +339,12 @@ fn rules_in((kind, packed): &(Kind, Vec<u8>)) -> Option<u32> {
 
 fn parse<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<T, Error> {
     serde_json::from_slice(json).map_err(|error| Error::Invalid(format!("its {what} cannot be read: {error}")))
+}
+
+fn compress(rows: &[Row<'_>]) -> Vec<u8> {
+    let batch = wire::Writer::new(ROWS).u32(rows.len() as u32);
+    let batch = rows.iter().fold(batch, |batch, (key, value)| batch.lp(key).lp(value)).finish();
+    lz4_flex::block::compress_prepend_size(&batch)
 }
 
 fn decompress(packed: &[u8]) -> Result<Vec<u8>, Error> {

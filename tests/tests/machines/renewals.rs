@@ -94,3 +94,45 @@ fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
         assert_eq!(api.get(&url("azure-1")).send().status, 404, "{path}");
     }
 }
+
+#[test]
+fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
+    let example = |heading: &str| {
+        let section = include_str!("../../../docs/backup.md").split_once(&format!("## {heading}")).unwrap().1;
+        section.split("```").nth(1).unwrap().trim_start_matches("sh")
+    };
+    let mut machines = Machines::start(|_| {});
+    let (cli, root) = (machines.administer(), machines.root.path().to_owned());
+    let sh = |script: &str| shell(&root, &format!("unset TERCET_CONTEXT\n{script}"));
+    let refuses = |script: &str, why: &str| {
+        let text = sh(script).unwrap_err();
+        assert!(text.contains(why), "{text}");
+    };
+    seal(&cli, "before");
+    sh(&["mv made .tercet", example("What to keep")].concat()).unwrap();
+    for (command, outdates) in [
+        ("tercet account list", false),
+        ("tercet account create ben", true),
+        ("tercetd rotate root --cloud gcp --yes", true),
+    ] {
+        assert_eq!(sh(command).unwrap().contains("recovery file is out of date"), outdates, "{command}");
+    }
+    sh(example("Take a backup")).unwrap();
+    refuses(example("Verify a backup"), "lacks the current roots/gcp.key");
+    refuses("tercetd pack aws.backup --passphrase-file backup.passphrase", "is not replaced");
+    refuses("tercetd unpack cluster.recovery --passphrase-file .tercet/admin.token", "the passphrase is wrong");
+    sh("tercetd pack cluster.recovery --passphrase-file backup.passphrase").unwrap();
+
+    for node in &mut machines.nodes {
+        node.stop();
+    }
+    sh(&["rm -r .tercet aws azure gcp", example("Verify a backup"), example("Restore after a total loss")].concat())
+        .unwrap();
+    for cloud in CLOUDS {
+        sh(&format!("tercetd join export --node {cloud}-1 | tercetd join accept --data-dir {cloud}")).unwrap();
+    }
+    machines.nodes = CLOUDS.map(|cloud| run(&root.join(cloud), &format!("{cloud}-1")));
+    eventually("gcp has the backup's event", LIMIT, || sh("tercet --cloud gcp event get before"));
+    seal(&Cli::new(&root.join(".tercet")), "after");
+    sh("tercet get account ben; test -s .tercet/accounts/ben.key; tercet account create cyd").unwrap();
+}

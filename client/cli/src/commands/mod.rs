@@ -56,6 +56,7 @@ mod whoami;
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use tercet_backup::recovery::Watch;
 
 /// The client for Tercet, a control plane that spans three clouds: events, leader election, services, DNS and queues.
 #[derive(Debug, Parser)]
@@ -91,6 +92,18 @@ impl Cli {
         let mut command = Self::polished();
         let mut matches = grammar::parse(&mut command, words)?;
         Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    }
+
+    /// Watches the context's folder, if this command may write keys or lists there.
+    pub fn watch_folder(&self) -> Option<Watch> {
+        use Noun::{account, agent, device, member, rotate, secret, tenant};
+        match self.command {
+            Command::Apply(_)
+            | Command::Noun(account(_) | agent(_) | device(_) | member(_) | rotate(_) | secret(_) | tenant(_)) => {
+                Watch::begin(&self.globals.context_folder()?)
+            }
+            _ => None,
+        }
     }
 
     pub fn globals(&self) -> &Globals {

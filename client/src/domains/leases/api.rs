@@ -64,7 +64,7 @@ impl OneCloud {
 
     /// A tenant's leases on one cloud.
     pub async fn leases(&self, tenant: &TenantId) -> Reply<Vec<LeaseView>> {
-        Ok(self.list(&call(Method::GET, tenant, &[])).await?.map(|answer: Leases| answer.leases))
+        Ok(self.json_list(&call(Method::GET, tenant, &[])).await?.map(|answer: Leases| answer.leases))
     }
 
     /// Reads a lease from one cloud's Raft leader, including the time until `candidate` may claim it. The result names this role and
@@ -104,7 +104,7 @@ impl OneCloud {
     /// The latest changes of a lease on one cloud, the newest first.
     pub async fn lease_history(&self, tenant: &TenantId, lease: &LeaseId, limit: u64) -> Reply<Vec<Change>> {
         let call = call(Method::GET, tenant, &[lease.as_str(), "history"]).query("limit", limit);
-        Ok(self.list(&call).await?.map(|answer: LeaseHistory| answer.changes))
+        Ok(self.json_list(&call).await?.map(|answer: LeaseHistory| answer.changes))
     }
 
     /// Asks one cloud for its vote. The vote is not verified here; `Campaign::hear` does that.
@@ -178,7 +178,7 @@ impl OneCloud {
 
     /// A tenant's agents as one cloud knows them.
     pub async fn agents(&self, tenant: &TenantId) -> Reply<Vec<AgentView>> {
-        let answer = self.json(&Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
+        let answer = self.json_list(&Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
         Ok(answer.map(|Agents { mut agents, .. }| {
             for agent in &mut agents {
                 // An older node returns the reasons for not being ready inside `standing`, as the agent sent them.

@@ -171,7 +171,7 @@ enum Readiness {
 
 /// Takes one step, or shows the state, and returns what to tell the operator.
 pub fn rotate<'a>(args: &'a Rotate, entropy: &'a dyn Entropy) -> LocalBoxFuture<'a, Result<String>> {
-    Box::pin(take_step(args, entropy))
+    Box::pin(super::watching(&args.config, take_step(args, entropy)))
 }
 
 async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {

@@ -46,7 +46,7 @@ const EXTRA_BYTES: u64 = 64 << 20;
   tercet backup create nightly.backup.age --policy nightly --every-cloud
 
 The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --cloud NAME --from-backup FILE`. You also
-need the cluster folder for that, because a backup holds no root keys.
+need the file from `tercetd pack` for that, because a backup holds no root keys.
 
 A cloud that lies can spoil its own backup, so keep backups of at least two.
 Without --cloud or --every-cloud, the file's name decides which cloud is asked first.

@@ -1,0 +1,140 @@
+//! The recovery file: those files of the cluster folder that a restore needs besides a backup, in one encrypted frame.
+
+use crate::frames::{FrameReader, FrameWriter, Kind};
+use crate::{Error, Passphrase, SALT_BYTES, Summary, compress, decompress, parse, split};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use tercet_core::certificate::TrustBundle;
+use tercet_core::ids::Hash;
+use tercet_core::signature::SigningKey;
+
+/// This file marks a folder that has been packed, so that commands say when they outdate its recovery file.
+pub const MARKER: &str = ".packed";
+pub const TRUST: &str = "trust.json";
+/// No restore works without these, and the root keys.
+const REQUIRED: &[&str] = &[
+    "cluster.toml",
+    "genesis.json",
+    "openings.json",
+    "admin.token",
+    "ca/peer.key",
+    "ca/peer.pem",
+    "ca/client.key",
+    "ca/client.pem",
+];
+/// The other files and directories that are packed, if they exist.
+const OPTIONAL: &[&str] = &[
+    "account.key",
+    "accounts",
+    "admin.pub",
+    "admin.pub.next",
+    "admin.pub.previous",
+    "admin.token.next",
+    "admin.token.previous",
+    "agents",
+    "ca",
+    "context.toml",
+    "members.json",
+    "renewals",
+    "roots",
+    "sealing-keys.json",
+    "tenants",
+    TRUST,
+];
+/// The most that is packed, before compression. It leaves room in a frame for the names.
+const MAX_BYTES: u64 = 32 << 20;
+
+/// The contents of files, by their paths within the cluster folder.
+#[derive(Default, PartialEq, Eq)]
+pub struct Folder(pub BTreeMap<String, Vec<u8>>);
+
+impl Folder {
+    pub fn collect(root: &Path) -> io::Result<Self> {
+        let mut names = Vec::from_iter(REQUIRED.iter().chain(OPTIONAL).map(ToString::to_string));
+        let (mut folder, mut bytes) = (Self::default(), 0);
+        while let Some(name) = names.pop() {
+            let path = root.join(&name);
+            let named = |error: io::Error| io::Error::other(format!("{name}: {error}"));
+            let found = match path.metadata() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                found => found.map_err(named)?,
+            };
+            bytes += found.len();
+            if bytes > MAX_BYTES {
+                return Err(named(io::Error::other(format!("the files exceed the limit of {MAX_BYTES} bytes"))));
+            } else if found.is_dir() {
+                for entry in fs::read_dir(&path).map_err(named)? {
+                    names.push(format!("{name}/{}", entry?.file_name().to_string_lossy()));
+                }
+            } else if found.is_file() {
+                folder.0.insert(name.clone(), fs::read(&path).map_err(named)?);
+            }
+        }
+        Ok(folder)
+    }
+
+    /// The bytes of the recovery file. `salt` must be fresh and random.
+    pub fn seal(&self, passphrase: &Passphrase, salt: [u8; SALT_BYTES]) -> io::Result<Vec<u8>> {
+        let rows = Vec::from_iter(self.0.iter().map(|(name, bytes)| (name.as_bytes(), &bytes[..])));
+        let mut frames = FrameWriter::new(Vec::new(), Some((passphrase, salt)))?;
+        frames.write(Kind::Folder, &compress(&rows))?;
+        Ok(frames.out)
+    }
+
+    /// Reads a recovery file. No path in the result leads out of the folder.
+    pub fn open(path: &Path, passphrase: &Passphrase) -> Result<Self, Error> {
+        let other = || Error::Invalid("it is not a recovery file; pass one that `tercetd pack` wrote".into());
+        let mut frames = FrameReader::new(File::open(path)?, Some(passphrase)).map_err(|error| match error {
+            Error::NotABackup | Error::NotEncrypted | Error::Age => other(),
+            error => error,
+        })?;
+        let (Kind::Folder, packed) = frames.read()? else { return Err(other()) };
+        frames.expect_end()?;
+        let is_within = |name: &&str| Path::new(name).components().all(|it| matches!(it, Component::Normal(_)));
+        let mut folder = Self::default();
+        for (name, bytes) in split(&decompress(&packed)?).map_err(|_| other())? {
+            folder.0.insert(str::from_utf8(name).ok().filter(is_within).ok_or_else(other)?.into(), bytes.into());
+        }
+        Ok(folder)
+    }
+
+    /// Checks that these files suffice to renew every cloud, and to restore this backup if there is one.
+    pub fn check(&self, backup: Option<&Summary>) -> Result<(), Error> {
+        let mut trust: TrustBundle = parse(self.0.get(TRUST).map_or(&[], Vec::as_slice), TRUST)?;
+        if let Some(backup) = backup {
+            if backup.fed_id != trust.genesis.fed_id() {
+                return Err(Error::Invalid("they are of different clusters".into()));
+            }
+            backup.check_under(&trust)?;
+            trust.merge(backup.trailer.trust.openings.clone());
+        }
+        let mut missing =
+            Vec::from_iter(REQUIRED.iter().filter(|it| !self.0.contains_key(**it)).map(ToString::to_string));
+        for cloud in trust.genesis.clouds() {
+            let name = format!("roots/{cloud}.key");
+            let seed = self.0.get(&name).and_then(|text| str::from_utf8(text).ok()?.trim_end().parse::<Hash>().ok());
+            if seed.map(|seed| SigningKey::from_seed(&seed.0).public()) != trust.roots().key(cloud) {
+                missing.push(format!("the current {name}"));
+            }
+        }
+        if missing.is_empty() { Ok(()) } else { Err(Error::Invalid(format!("it lacks {}", missing.join(", ")))) }
+    }
+}
+
+/// A packed cluster folder as it was before a command.
+pub struct Watch(PathBuf, Folder);
+
+impl Watch {
+    pub fn begin(root: &Path) -> Option<Self> {
+        Some(Self(root.to_owned(), root.join(MARKER).exists().then(|| Folder::collect(root))?.ok()?))
+    }
+
+    /// The note for the operator, if the folder has changed.
+    pub fn end(self) -> Option<&'static str> {
+        let note =
+            "note: the cluster folder has changed, so its recovery file is out of date; run `tercetd pack` again";
+        (Folder::collect(&self.0).ok()? != self.1).then_some(note)
+    }
+}
