@@ -2,7 +2,7 @@
 
 use crate::base::content::Content;
 use crate::base::genesis::Genesis;
-use crate::base::ids::{CloudId, HolderId, LeaseId, RequestId, TenantId};
+use crate::base::ids::{CloudId, HolderId, LeaseId, RequestId, Tag, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut, Row};
 use crate::base::rejection::{Rejection, reply};
 use crate::base::table::{Prefix, Record, Table};
@@ -174,6 +174,11 @@ impl State {
         register::unlearnt(records, &Declarable, change)
     }
 
+    /// The missing bodies that this cloud needs next, while it is [far behind](register::Register::is_far_behind).
+    pub fn bodies_for_replay(&self, records: &dyn Records) -> Result<BTreeSet<Tag>, Broken> {
+        self.register().needed_bodies(self, records, &Declarable)
+    }
+
     /// The ids of the requests whose replies are cached to deduplicate retries, oldest first.
     pub fn request_ids(&self) -> impl Iterator<Item = &RequestId> {
         self.replies.iter().map(|(id, _)| id)
@@ -281,7 +286,7 @@ impl Phases<'_> {
 fn settle_levels(tx: &mut Tx<'_>, register: &mut Round<'_>) -> Result<bool, Broken> {
     let from = tx.facts.len();
     tx.settle()?;
-    register.take_motions(tx, &tx.facts[from..])
+    register.take_motions(tx, from)
 }
 
 /// The wall clock of the node that proposed this Raft command, if the command carries it. Only such a command can write

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::genesis::{CloudSet, Genesis};
 use tercet_core::ids::Hash;
 use tercet_core::register::link::Place;
-use tercet_core::register::order::{Known, in_force, in_force_with_locks, votable, votable_from_lock, votable_tip};
+use tercet_core::register::order::{
+    Known, in_force, in_force_with_locks, passed_over, votable, votable_from_lock, votable_tip,
+};
 
 fn place(number: u64) -> Place {
     Place { number, link: Hash([number as u8; 32]) }
@@ -144,4 +146,24 @@ fn no_order_of_votes_on_four_blocks_lets_a_liar_contradict_a_sealed_one() {
 fn a_block_that_locks_only_its_voters_must_not_be_sealed_by_audits_alone() {
     let genesis = Clouds::default().genesis;
     assert!(trees(2).iter().any(|tree| contradicts_a_seal(&genesis, tree, 0, &|_| false, &|_| true)));
+}
+
+proptest::proptest! {
+    #[test]
+    fn one_pass_finds_the_voters_of_all_higher_links_that_do_not_descend_from_a_link(
+        drawn in proptest::collection::btree_map((1..9_u64, 0..2_u8), (0..4_u64, 0..2_u8, 0..3_usize), 1..12),
+    ) {
+        let named = |number, hash| Place { number, link: Hash([hash; 32]) };
+        let known = Vec::from_iter(drawn.into_iter().map(|((number, hash), (back, of, voter))| {
+            let parent = (back > 0).then(|| named(number.saturating_sub(back), of));
+            Known { place: named(number, hash), parent, ..link(0, Place::default(), &[voter]) }
+        }));
+        let parent = |of: &Place| known.iter().find(|it| it.place == *of)?.parent;
+        for at in known.iter().map(|it| it.place) {
+            let descends = |from| std::iter::successors(Some(from), parent).any(|it| it == at);
+            let passing = known.iter().filter(|it| it.place.number > at.number && !descends(it.place));
+            let voters = passing.filter_map(|it| it.votes.iter().position(Option::is_some));
+            assert_eq!(passed_over(&known, at), voters.collect());
+        }
+    }
 }

@@ -45,8 +45,15 @@ pub enum Prefix {
     RegisterProgress = b'g',
     /// The row with the timers and budgets by which a cloud delays its votes on blocks.
     RegisterPace = 0x8c,
+    /// The row with the progress of a cloud that is far behind, and the table of the pages that it has yet to execute.
+    Replay = 0x96,
+    ReplayPages = 0x97,
+    /// The table of the waiting changes that have no room in memory.
+    DeferredChanges = 0x98,
     /// The table of the clouds' proposals, indexed by the hash of the proposed operation.
     Motions = b'M',
+    /// The keys of that index in the order of their arrival, by which old rows are deleted.
+    MotionArrivals = 0x99,
     /// The table of two versions of the register rules: the one that this cloud adopted, and the highest that it
     /// executed.
     Rules = b'G',

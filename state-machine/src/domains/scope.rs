@@ -69,7 +69,7 @@ impl<'a> Cloud<'a> {
     /// A lower bound for counters such as fencing tokens: the sum of all clouds' epoch numbers, times 2^32. It rises
     /// when a cloud that lost its data gets a new epoch, so a counter that continues above it cannot repeat a value
     /// that the cloud has forgotten.
-    pub(crate) fn renewals_floor(&self) -> u64 {
+    pub fn renewals_floor(&self) -> u64 {
         let renewals = self.genesis.clouds().filter_map(|cloud| self.opening(cloud)).map(|opening| opening.number);
         renewals.map(u64::from).sum::<u64>() << 32
     }

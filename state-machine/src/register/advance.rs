@@ -64,16 +64,17 @@ impl Register {
         let before = (self.head(), self.sealed);
         self.index.is_behind = false;
         if let Some(best) = best.filter(|best| order::goes_before(*best, self.head().place)) {
-            self.go_to(tx, best, kinds, facts, changed)?;
+            match self.is_far_behind() {
+                true => self.replay.push_page(tx, best),
+                false => self.go_to(tx, best, kinds, facts, changed)?,
+            }
         }
         if let Some(seen) = seen.and_then(|seen| self.recent.iter().find(|head| head.place == seen)).copied() {
-            self.seal(tx, seen)?;
+            self.seal(tx, seen.results.height);
         }
-        let first = self.first();
         if self.head() != before.0 {
-            Arc::make_mut(&mut self.index.tags).retain(|_, number| *number >= first);
+            self.index.forget_below(self.first());
         }
-        self.index.forget_below(first);
         Ok(before != (self.head(), self.sealed))
     }
 
@@ -85,7 +86,7 @@ impl Register {
 
     /// Makes `best` the last executed block: rolls back the executed blocks that are not its ancestors, then executes
     /// the blocks up to it.
-    fn go_to(
+    pub(super) fn go_to(
         &mut self,
         tx: &mut Tx<'_>,
         best: Place,
@@ -158,6 +159,9 @@ impl Register {
         while self.recent.front().is_some_and(|oldest| place.number >= oldest.place.number) {
             if let Some(executed) = self.recent.iter().rev().find(|executed| executed.place == place) {
                 return Ok(executed.results);
+            }
+            if place.number < self.replay.window_start {
+                break;
             }
             let Some(written) = LINKS.get(tx.records, &key_of_link(&place))? else { break };
             place = written.link.parent;
@@ -238,7 +242,6 @@ impl Register {
             facts.tell(Fact::ChangeDone { change: hash, height: link.height, refused: result.is_err() });
             let outcome = Outcome { place, height: link.height, time: link.time, result };
             OUTCOMES.put(&mut journal, &hash.0, &outcome);
-            self.waiting.remove(&hash);
             self.pace.refill();
         }
         if let Some(broken) = journal.failed {
@@ -246,6 +249,7 @@ impl Register {
         }
         let undo = Undo { before, rows: journal.before, changes: executed };
         UNDO.put(tx.records, &link.height.to_be_bytes(), &undo);
+        undo.changes.iter().try_for_each(|change| self.stop_waiting(tx, change))?;
         if self.recent.len() == MAX_RECENT {
             self.recent.pop_front();
         }
@@ -278,14 +282,13 @@ impl Register {
         Ok(())
     }
 
-    /// Marks the register as sealed up to the block `seen`. Sealed blocks are never rolled back, so their undo records
+    /// Marks the register as sealed up to this height. Sealed blocks are never rolled back, so their undo records
     /// are deleted.
-    fn seal(&mut self, tx: &mut Tx<'_>, seen: Head) -> Result<(), Broken> {
-        for height in self.sealed + 1..=seen.results.height {
+    pub(super) fn seal(&mut self, tx: &mut Tx<'_>, sealed: u64) {
+        for height in self.sealed + 1..=sealed {
             UNDO.remove(tx.records, &height.to_be_bytes());
         }
-        self.sealed = self.sealed.max(seen.results.height);
-        Ok(())
+        self.sealed = self.sealed.max(sealed);
     }
 }
 

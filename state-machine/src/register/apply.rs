@@ -4,11 +4,10 @@
 use super::change::{self, Change};
 use super::index::Index;
 use super::link::{Link, Place, Results};
-use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
+use super::objects::{LINKS as WRITTEN, Written, key_of_link};
 use super::pace::Pace;
-use super::{
-    CHANGES, Command, Fact, Kinds, LINKS, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE, motion, rules, values,
-};
+use super::replay::Replay;
+use super::{CHANGES, Command, Fact, Kinds, LINKS, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE, motion, rules};
 use crate::base::content::Content;
 use crate::base::ids::{CloudId, EventKey, Hash, TenantId};
 use crate::base::records::{Broken, Records, Row};
@@ -49,6 +48,9 @@ pub struct Register {
     /// Stored in its own row, which exists only from rules 11 on.
     #[serde(skip)]
     pub(super) pace: Pace,
+    /// Likewise.
+    #[serde(skip)]
+    pub(super) replay: Replay,
 }
 
 /// An executed block, and the hash of the outcomes of all changes up to and including that block.
@@ -83,12 +85,13 @@ impl Stateful for Register {
     type Reply = ();
 
     fn load(records: &dyn Records) -> Result<Self, Broken> {
-        Ok(Self { pace: Pace::load(records)?, ..REGISTER_ROW.get(records, &[])?.unwrap_or_default() })
+        let (pace, replay) = (Pace::load(records)?, Replay::load(records)?);
+        Ok(Self { pace, replay, ..REGISTER_ROW.get(records, &[])?.unwrap_or_default() })
     }
 
     fn apply(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, command: &Command) -> Answer {
         match command {
-            Command::Go { .. } => {}
+            Command::Go { .. } => self.index.is_tick = true,
             Command::Learn { rules } => {
                 self.index.has_work = true;
                 self.index.knows_more_kinds = *rules > rules::learnt(tx.records)?.max(VALIDATED_SINCE);
@@ -116,11 +119,11 @@ impl Register {
         self.recent.back().copied().unwrap_or_default()
     }
 
-    /// The lowest block number whose votes this cloud still tracks. It lies below the last executed block, because a
+    /// The lowest block number whose votes this cloud still tracks. It normally lies below the last executed block: a
     /// slower cloud's votes and audits may still arrive, and are needed to make executed blocks safe from rollback.
     pub(super) fn first(&self) -> u64 {
         let at = self.recent.len().saturating_sub(MAX_WATCHED);
-        self.recent.get(at).map_or(0, |head| head.place.number)
+        self.recent.get(at).map_or(0, |head| head.place.number).max(self.replay.window_start)
     }
 
     /// The height up to which every cloud has audited the register, so that no block can be rolled back.
@@ -130,10 +133,10 @@ impl Register {
 
     /// The number of changes and proposals that wait to be executed.
     pub fn waiting(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.replay.deferred
     }
 
-    /// The ids of the changes and proposals that wait to be executed.
+    /// The ids of the waiting changes and proposals that are in memory.
     pub fn waiting_ids(&self) -> impl Iterator<Item = &Hash> {
         self.waiting.keys()
     }
@@ -152,18 +155,6 @@ impl Register {
     /// clouds', or an unknown version of the register rules.
     pub fn stopped(&self) -> Option<&str> {
         self.index.stopped.as_deref()
-    }
-
-    /// Queues a proposal for the next block, if it is FINAL and has not been executed.
-    pub(super) fn take_motion(&mut self, tx: &Tx<'_>, id: Hash) -> Result<(), Broken> {
-        if !motion::is_carried(tx, &id)? || OUTCOMES.get(tx.records, &id.0)?.is_some() {
-            return Ok(());
-        }
-        if let Some(motion) = motion::held(tx, &id)? {
-            let bytes = motion.operation.spec.map_or(0, |spec| spec.get().len() as u32);
-            self.waiting.entry(id).or_insert(Waiting { since: tx.ledger.now(), bytes, secrets: Vec::new() });
-        }
-        Ok(())
     }
 
     /// Marks the register as having work if its timer is due, or if this cloud's right to vote, the number of convicted
@@ -198,7 +189,9 @@ impl Register {
             match (tenant.as_str(), key.source()) {
                 (LINKS, MOTIONS) => {
                     let Ok(id) = key.id().parse() else { continue };
-                    motion::hear(tx, id, content_hash)?;
+                    if !self.is_far_behind() {
+                        motion::hear(tx, id, content_hash)?;
+                    }
                     // A proposal can become FINAL before its body arrives here, because votes travel separately. Its
                     // level will not change again to announce it, so it is queued for the next block now. The register
                     // is woken too, since a block may have waited for this body.
@@ -227,17 +220,6 @@ impl Register {
         self.moved = self.moved.max(tx.ledger.now());
         self.index.has_work = true;
         WRITTEN.put(tx.records, &key_of_link(&place), &Written { link, by, since: tx.ledger.now() });
-        Ok(())
-    }
-
-    pub(super) fn take_change(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, key: &EventKey) -> Result<(), Broken> {
-        let Some((content, _)) = content(tx, SYSTEM, key, None)? else { return Ok(()) };
-        let (Ok(change), Ok(hash)) = (Change::read(&content), key.id().parse::<Hash>()) else { return Ok(()) };
-        let secrets = rules::secrets_of(kinds, &change, rules::learnt(tx.records)?);
-        let waiting = Waiting { since: tx.ledger.now(), bytes: content.payload.len() as u32, secrets };
-        self.waiting.insert(hash, waiting);
-        values::note(tx, &hash, &change)?;
-        self.index.has_work = true;
         Ok(())
     }
 }

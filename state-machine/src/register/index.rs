@@ -17,6 +17,10 @@ use crate::finality::ledger::Tx;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// From rules 11 on, the most backed numbers that a cloud watches above its last executed block. Beyond that it keeps
+/// the higher half. A correct cloud votes on at most `MAX_JUMP` numbers above its tip, so that half includes the tip.
+const WINDOW: usize = 4 * MAX_JUMP as usize;
+
 /// The register's in-memory index of blocks. It is not stored, but rebuilt from the stored rows after a start, and is
 /// empty until the first block arrives.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +43,8 @@ pub(super) struct Index {
     listening: BTreeMap<u64, u64>,
     /// Whether the current command may allow the register to write a block, vote on one or execute one.
     pub has_work: bool,
+    /// Whether the current command is the register's timer tick.
+    pub is_tick: bool,
     /// Whether the current command adopted newer register rules. Waiting changes may then contain objects that could
     /// not be parsed before, so the secrets that those changes refer to must be determined again.
     pub knows_more_kinds: bool,
@@ -57,9 +63,15 @@ impl Index {
 
     /// Stops watching the numbers below `first`.
     pub fn forget_below(&mut self, first: u64) {
+        Arc::make_mut(&mut self.tags).retain(|_, number| *number >= first);
         self.heard = self.heard.split_off(&first);
         self.backed = self.backed.split_off(&first);
         self.parents = self.parents.split_off(&Place { number: first, link: Hash([0; 32]) });
+    }
+
+    /// The highest stored blocks whose numbers are backed, in descending order.
+    pub fn backed_blocks(&self) -> impl Iterator<Item = &Place> {
+        self.parents.keys().rev().filter(|place| self.backed.contains(&place.number)).take(WINDOW)
     }
 
     /// Empties the window, which is then rebuilt as after a start.
@@ -87,7 +99,7 @@ impl Index {
 
 impl Register {
     /// Updates the window after the votes, audits and contents that this command has brought so far.
-    pub(super) fn follow_votes(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
+    pub(super) fn follow_votes(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
         if !self.index.has_peer_rules && has_peer_rules(tx.records)? {
             self.index.has_peer_rules = true;
             self.index.clear_window();
@@ -99,7 +111,23 @@ impl Register {
             self.index.read(tx, number, tag)?;
             self.index.has_work = true;
         }
-        self.listen(tx)
+        self.listen(tx)?;
+        self.slide_window(tx);
+        Ok(())
+    }
+
+    /// Stops watching the lower numbers of a window that has grown too long. Whether a block is in force depends only
+    /// on the votes at and above its number, and `replay.rs` finds its ancestors by their hashes.
+    fn slide_window(&mut self, tx: &mut Tx<'_>) {
+        let from_top = |count| self.index.backed.range(self.head().place.number..).nth_back(count).copied();
+        if self.index.has_peer_rules
+            && self.index.backed.len() > WINDOW
+            && let Some(start) = from_top(WINDOW).and(from_top(WINDOW / 2))
+        {
+            self.replay.window_start = start;
+            self.replay.store(tx);
+            self.index.forget_below(start);
+        }
     }
 
     /// Computes the event tags of the next `MAX_JUMP` block numbers, because a vote names only a tag, and records which

@@ -34,6 +34,7 @@ pub mod objects;
 pub mod order;
 mod pace;
 mod read;
+mod replay;
 pub(crate) mod restore;
 mod rights;
 pub mod roots;
@@ -47,6 +48,7 @@ mod turn;
 pub mod value_index;
 pub mod values;
 mod vote;
+mod waiting;
 pub mod waits;
 
 pub use crate::base::learnt::learnt as learnt_rules;

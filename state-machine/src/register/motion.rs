@@ -54,6 +54,11 @@ const MAX_PROPOSALS: usize = 8;
 /// computes and another only verifies ([`ADOPTED`]) are also indexed by kind and proposing cloud. From rules 11 on,
 /// all are also indexed by object change and voter, in the order of arrival, so that no cloud can hide another's.
 const HEARD: Table<Heard> = Table::new(Prefix::Motions);
+/// From rules 11 on, the rows of `HEARD` that expire, by their time and key. The empty key has the time up to which
+/// they are deleted, so that no scan has to pass their tombstones.
+const ARRIVALS: Table<Arrival> = Table::new(Prefix::MotionArrivals);
+/// The most expired rows that are deleted with each new one.
+const EXPIRED_AT_ONCE: usize = 4;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -91,7 +96,35 @@ struct Heard {
 
 impl Record for Heard {}
 
+#[derive(Serialize, Deserialize)]
+struct Arrival(Millis);
+
+impl Record for Arrival {}
+
 impl Heard {
+    /// Stores this row, which has just arrived, and deletes some that are older than [`LIFE_MS`].
+    fn store(&self, tx: &mut Tx<'_>, key: &[u8]) -> Result<(), Broken> {
+        HEARD.put(tx.records, key, self);
+        if !has_peer_rules(tx.records)? {
+            return Ok(());
+        }
+        ARRIVALS.put(tx.records, &[&self.since.0.to_be_bytes(), key].concat(), &Arrival(self.since));
+        let from = ARRIVALS.get(tx.records, &[])?.map_or(0, |Arrival(time)| time.0).to_be_bytes();
+        let to = self.since.0.saturating_sub(LIFE_MS).to_be_bytes();
+        if from >= to {
+            return Ok(());
+        }
+        for (row, arrival) in ARRIVALS.range(tx.records, &from, &to, EXPIRED_AT_ONCE)? {
+            let key = &row[from.len()..];
+            if HEARD.get(tx.records, key)?.is_some_and(|heard| heard.since == arrival.0) {
+                HEARD.remove(tx.records, key);
+            }
+            ARRIVALS.remove(tx.records, &row);
+            ARRIVALS.put(tx.records, &[], &arrival);
+        }
+        Ok(())
+    }
+
     /// The key under `prefix` by which the latest arrival sorts first.
     fn by_arrival(&self, prefix: Hash) -> Vec<u8> {
         [&prefix.0[..], &(u64::MAX >> 1).saturating_sub(self.since.0).to_be_bytes(), &self.id.0].concat()
@@ -240,7 +273,7 @@ fn relies_on(tx: &mut Tx<'_>, wish: &Wish, voted: Heard) -> Result<bool, Broken>
         return Ok(age(tx, first.since) < RELY_MS || is_carried(tx, &first.id)?);
     }
     if has_peer_rules(tx.records)? {
-        HEARD.put(tx.records, &key.0, &Heard { since: tx.ledger.now(), ..voted });
+        Heard { since: tx.ledger.now(), ..voted }.store(tx, &key.0)?;
     }
     Ok(true)
 }
@@ -273,7 +306,7 @@ pub(super) fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMill
         let heard = Heard { id: sha256(&new.payload), content: new.hash(), since: tx.ledger.now(), at: date };
         // Another cloud may have foreseen these bytes, and written them first.
         events::confirm(tx, &new.tenant, &new.key, &heard.content)?;
-        HEARD.put(tx.records, &written_at(wanted, date).0, &heard);
+        heard.store(tx, &written_at(wanted, date).0)?;
     }
     Ok(())
 }
@@ -283,7 +316,7 @@ pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broke
     let Some(motion) = held(tx, &id)? else { return Ok(()) };
     let heard = Heard { id, content, since: tx.ledger.now(), at: motion.at };
     if let Some((wanted, time)) = motion.row() {
-        HEARD.put(tx.records, &[&wanted.0[..], &time, &id.0].concat(), &heard);
+        heard.store(tx, &[&wanted.0[..], &time, &id.0].concat())?;
     }
     let kind = motion.operation.kind.as_str();
     if ADOPTED.contains(&kind) && !has_peer_rules(tx.records)? {
@@ -296,7 +329,8 @@ pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broke
 
 /// From rules 11 on, indexes proposals under each peer whose vote this command brought. The first voter need not be the
 /// writer, since a cloud can copy another's proposal. Returns each such peer's index, with the proposal's object.
-pub(super) fn index_voters(tx: &mut Tx<'_>) -> Result<Vec<(usize, ObjectId)>, Broken> {
+/// A cloud that `is_far_behind` agrees to no proposal, and only records that it has seen the votes.
+pub(super) fn index_voters(tx: &mut Tx<'_>, is_far_behind: bool) -> Result<Vec<(usize, ObjectId)>, Broken> {
     let mut votes = BTreeSet::new();
     for record in tx.changed.values() {
         if let Some((tenant, key)) = &record.key
@@ -316,12 +350,16 @@ pub(super) fn index_voters(tx: &mut Tx<'_>) -> Result<Vec<(usize, ObjectId)>, Br
         }
         let Some(motion) = held(tx, &id)? else { continue };
         let heard = Heard { id, content, since: tx.ledger.now(), at: motion.at };
+        // This row stays, or a late vote of the third cloud would make an old proposal this voter's latest.
         HEARD.put(tx.records, &done.0, &heard);
+        indexed.extend(tx.ledger.genesis.position(&voter).map(|peer| (peer, motion.operation.id())));
+        if is_far_behind {
+            continue;
+        }
         let kind = Some(motion.operation.kind.clone()).filter(|kind| ADOPTED.contains(&kind.as_str()));
         for subject in motion.row().map(|(wanted, _)| wanted.to_string()).into_iter().chain(kind) {
-            HEARD.put(tx.records, &heard.by_arrival(by_writer(&subject, Some(&voter))), &heard);
+            heard.store(tx, &heard.by_arrival(by_writer(&subject, Some(&voter))))?;
         }
-        indexed.extend(tx.ledger.genesis.position(&voter).map(|peer| (peer, motion.operation.id())));
     }
     Ok(indexed)
 }

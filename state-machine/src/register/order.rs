@@ -4,7 +4,7 @@
 use super::link::Place;
 use crate::base::genesis::{CLOUDS, CloudSet, Genesis};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// A block and the votes that this cloud knows for it. Votes may arrive before the block's content.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,32 +121,49 @@ pub fn votable_from_lock<'a>(
     known.iter().filter(|link| is_next(link.place.number) && link.parent.is_some_and(goes_on)).collect()
 }
 
-/// The clouds that passed over block `at`: they voted for a higher block that does not descend from it (ordering.md,
-/// rule 3). A vote for a block whose content has not arrived also counts, because its parent is unknown.
-pub(super) fn passed_over(known: &[Known], at: Place) -> CloudSet {
-    let mut higher: Vec<&Known> = known.iter().filter(|other| other.place.number > at.number).collect();
-    higher.sort_unstable_by_key(|link| link.place.number);
+/// The blocks in descending rank, each with the clouds that passed over it: they voted for a higher block that does not
+/// descend from it (ordering.md, rule 3). A vote for a block whose content has not arrived also counts, because its
+/// parent is unknown.
+fn with_passed_over(known: &[Known]) -> impl Iterator<Item = (&Known, CloudSet)> {
+    let mut ranked = Vec::from_iter(known);
+    ranked.sort_unstable_by_key(|link| Reverse(link.rank()));
     let is_latest = |of: usize, at: Place| {
         known.iter().filter(|link| link.votes[of].is_some()).all(|link| link.place.number <= at.number)
     };
-    let (mut line, mut passed) = (BTreeSet::from([at]), CloudSet::default());
-    for link in higher {
-        if link.parent.is_some_and(|parent| line.contains(&parent)) {
-            line.insert(link.place);
-        } else if mutant!(LatestVoteAlone) {
-            passed = passed.union(link.voters().iter().filter(|of| is_latest(*of, link.place)).collect());
-        } else {
-            passed = passed.union(link.voters());
+    // The voters of the blocks above the current number, by their first ancestor that is not above it. `None` stands
+    // for an unknown ancestor.
+    let (mut branches, mut above) = (BTreeMap::<Option<Place>, CloudSet>::new(), 0);
+    (0..ranked.len()).map(move |at| {
+        let link = ranked[at];
+        while ranked[above].place.number > link.place.number {
+            let higher = ranked[above];
+            let counts = |of: &usize| !mutant!(LatestVoteAlone) || is_latest(*of, higher.place);
+            let descendants = branches.remove(&Some(higher.place)).unwrap_or_default();
+            let voters = branches.entry(higher.parent).or_default();
+            *voters = voters.union(descendants).union(higher.voters().iter().filter(counts).collect());
+            above += 1;
         }
-    }
-    passed
+        while let Some(broken) =
+            branches.last_entry().filter(|it| it.key().is_some_and(|it| it.number > link.place.number))
+        {
+            let voters = broken.remove();
+            branches.entry(None).and_modify(|all| *all = all.union(voters)).or_insert(voters);
+        }
+        let others = branches.iter().filter(|(ancestor, _)| **ancestor != Some(link.place));
+        (link, others.fold(CloudSet::default(), |all, (_, voters)| all.union(*voters)))
+    })
+}
+
+/// The clouds that passed over the block `at`, which must be among the known ones.
+pub fn passed_over(known: &[Known], at: Place) -> CloudSet {
+    with_passed_over(known).find(|(link, _)| link.place == at).map(|(_, passed)| passed).unwrap_or_default()
 }
 
 /// Whether these clouds need no other's word for a block numbered `from` or higher: they voted for it, audited each
 /// other's votes, and have not passed it over.
 pub(super) fn is_shared(known: &[Known], clouds: CloudSet, from: u64) -> bool {
-    let mut audited = known.iter().rev().filter(|link| link.place.number >= from && link.is_audited(clouds, clouds));
-    audited.any(|link| passed_over(known, link.place).iter().all(|cloud| !clouds.contains(cloud)))
+    let mut higher = with_passed_over(known).take_while(|(link, _)| link.place.number >= from);
+    higher.any(|(link, passed)| link.is_audited(clouds, clouds) && passed.iter().all(|cloud| !clouds.contains(cloud)))
 }
 
 /// [`in_force_with_locks`] for blocks of rules 10 and older.
@@ -165,18 +182,13 @@ pub fn in_force_with_locks(
     convicted: CloudSet,
     locks_all: &dyn Fn(Place) -> bool,
 ) -> (Option<Place>, Option<Place>) {
-    let mut ranked: Vec<&Known> = known.iter().filter(|link| link.parent.is_some()).collect();
-    ranked.sort_unstable_by_key(|link| Reverse(link.rank()));
     let honest: CloudSet = genesis.everybody().iter().filter(|cloud| !convicted.contains(*cloud)).collect();
     let mut best = None;
-    for link in ranked {
-        if link.final_by(genesis).next().is_none() {
-            continue;
-        }
+    for (link, passed) in with_passed_over(known).filter(|(link, _)| link.parent.is_some()) {
         // Rule 3 of ordering.md: a block is not in force merely because it is FINAL. A voter that passed over this
         // block, by voting for a higher one that does not descend from it, may have helped a conflicting block to a
         // quorum, and clouds would then execute different changes.
-        let passed = if mutant!(PassedOverCounts) { CloudSet::default() } else { passed_over(known, link.place) };
+        let passed = if mutant!(PassedOverCounts) { CloudSet::default() } else { passed };
         let stays = |members: CloudSet| members.iter().all(|cloud| !passed.contains(cloud));
         if !link.final_by(genesis).any(&stays) {
             continue;

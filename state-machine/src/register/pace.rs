@@ -136,7 +136,7 @@ impl Pace {
 impl Register {
     /// Indexes the proposals that got a peer's vote in this command, and records those that report an overdue change.
     pub(super) fn take_proposers(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
-        for (peer, id) in motion::index_voters(tx)? {
+        for (peer, id) in motion::index_voters(tx, self.is_far_behind())? {
             let Some(change) = id.name.parse().ok().filter(|_| id.kind == OVERDUE && !self.is_unused()) else {
                 continue;
             };
@@ -183,7 +183,7 @@ impl Register {
     /// otherwise see no reason to follow a leader.
     pub(super) fn report_overdue(&mut self, tx: &mut Tx<'_>, at: WallMillis) -> Result<(), Broken> {
         let is_due = self.pace.following.is_some_and(|since| age(tx, since) >= TICK_MS);
-        if !is_due || tx.ledger.now() < self.pace.next_report || !tx.ledger.may_vote() {
+        if !is_due || tx.ledger.now() < self.pace.next_report || !self.may_vote(tx) {
             return Ok(());
         }
         let Some(change) = self.oldest_beyond(tx, OVERDUE_MS)? else { return Ok(()) };
@@ -239,7 +239,7 @@ impl Register {
 
     /// Whether a peer may need another block to execute a change that this cloud holds.
     fn may_wait_at(&self, tx: &Tx<'_>, peer: usize, change: &Hash) -> Result<bool, Broken> {
-        let Some(outcome) = OUTCOMES.get(tx.records, &change.0)? else { return Ok(self.is_waiting(change)) };
+        let Some(outcome) = OUTCOMES.get(tx.records, &change.0)? else { return self.waits(tx.records, change) };
         let pair = CloudSet::from_iter([position(tx), peer]);
         Ok(!order::is_shared(&self.known(tx)?, pair, outcome.place.number))
     }

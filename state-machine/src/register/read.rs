@@ -31,7 +31,7 @@ pub enum Progress {
 impl Register {
     /// The status of a change, or `None` if this cloud does not hold it.
     pub fn progress(&self, records: &dyn Records, change: &Hash) -> Result<Option<Progress>, Broken> {
-        if self.is_waiting(change) {
+        if self.waits(records, change)? {
             return Ok(Some(Progress::Waiting));
         }
         Ok(OUTCOMES.get(records, &change.0)?.map(|outcome| Progress::Done(outcome.into())))
@@ -58,7 +58,9 @@ impl Register {
 
     /// Whether this cloud has executed no block yet, or has heard of a higher one than it has executed.
     pub fn may_be_behind(&self) -> bool {
-        self.recent.is_empty() || self.index.heard.keys().next_back() > Some(&self.head().place.number)
+        self.recent.is_empty()
+            || self.is_far_behind()
+            || self.index.heard.keys().next_back() > Some(&self.head().place.number)
     }
 
     /// Whether this cloud may have executed more blocks before it was renewed than it has now (ordering.md, "Reads of values").

@@ -17,6 +17,10 @@ pub(crate) struct Round<'a> {
     /// How many of this command's facts (`tx.facts`) the register has already scanned for newly accepted events.
     noticed: usize,
     changed: Changed,
+    /// Whether this command may still replay a page. Only a tick does, so that other commands stay short.
+    may_replay: bool,
+    /// Whether that page lacks a body, or cannot be executed.
+    is_blocked: bool,
 }
 
 impl<'a> Round<'a> {
@@ -37,7 +41,8 @@ impl<'a> Round<'a> {
         register.notice(tx, kinds, &mut noticed)?;
         register.take_proposers(tx)?;
         register.wake_if_due(tx);
-        Ok(Self { register, kinds, wall, noticed, changed: Changed::new() })
+        let may_replay = std::mem::take(&mut register.index.is_tick);
+        Ok(Self { register, kinds, wall, noticed, changed: Changed::new(), may_replay, is_blocked: false })
     }
 
     /// Whether the command left the register with nothing to do.
@@ -61,12 +66,12 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Queues for the next block the proposals that became FINAL according to these facts. Returns whether any was
-    /// queued.
-    pub fn take_motions(&mut self, tx: &Tx<'_>, settled: &[ledger::Fact]) -> Result<bool, Broken> {
-        let waiting = self.register.waiting.len();
-        for fact in settled {
-            if let ledger::Fact::LevelChanged { tenant, key, .. } = fact
+    /// Queues for the next block the proposals that became FINAL according to the facts from position `from` on.
+    /// Returns whether any was queued.
+    pub fn take_motions(&mut self, tx: &mut Tx<'_>, from: usize) -> Result<bool, Broken> {
+        let waiting = self.register.waiting();
+        for at in from..tx.facts.len() {
+            if let ledger::Fact::LevelChanged { tenant, key, .. } = &tx.facts[at]
                 && key.source() == MOTIONS
                 && tenant.as_str() == LINKS
                 && let Ok(id) = key.id().parse()
@@ -74,18 +79,25 @@ impl<'a> Round<'a> {
                 self.register.take_motion(tx, id)?;
             }
         }
-        Ok(self.register.waiting.len() > waiting)
+        Ok(self.register.waiting() > waiting)
     }
 
     /// Executes the blocks that are in force. Returns whether the register advanced, which may let this cloud vote for
     /// more blocks.
     pub fn execute(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<bool, Broken> {
-        self.register.execute_in_force(tx, self.kinds, facts, &mut self.changed)
+        if !self.register.replay.is_running() {
+            return self.register.execute_in_force(tx, self.kinds, facts, &mut self.changed);
+        }
+        if std::mem::take(&mut self.may_replay) {
+            self.is_blocked = !self.register.replay_page(tx, self.kinds, facts, &mut self.changed)?;
+        }
+        Ok(!self.register.replay.is_running())
     }
 
     /// Schedules the register's next timer tick (`Command::Go`), and returns the objects that changed.
     pub fn finish(self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
-        let Self { register, kinds, wall, changed, .. } = self;
+        let Self { register, kinds, wall, changed, is_blocked, .. } = self;
+        register.take_deferred(tx, kinds)?;
         register.index.has_work = false;
         let expiry = register.expire(tx)?;
         let tick = register.store_pace(tx)?;
@@ -93,10 +105,15 @@ impl<'a> Round<'a> {
         let turn = register.turn(tx, &known)?.map(|turn| turn.from);
         // A vote on the first block after a restore needs the wall clock, which the next tick carries.
         let needs_clock = wall.is_none()
+            && register.may_vote(tx)
             && restore::follows(tx, register.head().place)?
             && !register.votable(tx, &register.counted(tx)?)?.is_empty();
-        let is_due = needs_clock || register.index.is_behind || register.has_to_learn(tx.records)?;
-        let at_once = is_due.then_some(tx.ledger.now());
+        let is_replaying = register.replay.is_running();
+        let is_behind = if is_replaying { !is_blocked } else { register.index.is_behind };
+        let is_due = needs_clock || is_behind || register.has_to_learn(tx.records)?;
+        // A time that moved with every command would keep restarting the node's timer.
+        let earlier = register.due.filter(|due| is_replaying && *due < tx.ledger.now());
+        let at_once = is_due.then_some(earlier.unwrap_or(tx.ledger.now()));
         register.due = [turn, register.held_back(tx, &known)?, at_once, expiry, tick].into_iter().flatten().min();
         changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
     }

@@ -106,7 +106,12 @@ impl Register {
 
     /// Whether this cloud may have to write a block or delay a vote.
     pub(super) fn may_need_block(&self, tx: &Tx<'_>) -> bool {
-        !self.waiting.is_empty() || self.pace.leader(tx).is_some() || self.may_write_to_seal(tx)
+        self.may_vote(tx) && (self.awaits_block() || self.pace.leader(tx).is_some() || self.may_write_to_seal(tx))
+    }
+
+    /// Whether this cloud needs a block to come into force.
+    fn awaits_block(&self) -> bool {
+        !self.waiting.is_empty() || self.is_far_behind()
     }
 
     /// Whether the last executed block awaits every cloud's vote, and this cloud may write an empty block to that end.
@@ -119,10 +124,14 @@ impl Register {
 
     /// Plans this cloud's next block. Returns `None` if there is nothing to write, or this cloud may not write now.
     pub(super) fn turn(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Turn>, Broken> {
-        if !self.may_need_block(tx) || !tx.ledger.may_vote() {
+        if !self.may_need_block(tx) {
             return Ok(None);
         }
         let tip = tip(&tx.ledger.genesis, known, self.head().place);
+        // The real tip, and this cloud's lock, may be among the numbers below the window (ordering.md, "Catching up").
+        if tip.number < self.replay.window_start {
+            return Ok(None);
+        }
         let Some(listed) = self.listed_up_to(tx, tip)? else { return Ok(None) };
         let (changes, oldest) = self.left_out(tx, &listed)?;
         let above: Vec<&Known> = known.iter().filter(|link| link.place.number > tip.number).collect();
@@ -149,7 +158,7 @@ impl Register {
     /// with a child. Likewise, only a child seals a block that this cloud passed over or could not vote for.
     fn needs_child(&self, tx: &Tx<'_>, known: &[Known], tip: Place) -> bool {
         if tip != self.head().place {
-            return !self.waiting.is_empty() || self.may_write_to_seal(tx);
+            return self.awaits_block() || self.may_write_to_seal(tx);
         }
         let me = position(tx);
         let has_voted = known.iter().any(|link| link.place == tip && link.votes[me].is_some());
@@ -365,11 +374,11 @@ impl Register {
         })
     }
 
-    /// The changes in the block `place` and in its ancestors after the last executed block. Returns `None` if one of
-    /// those blocks is missing.
+    /// The changes in the block `place` and in its watched ancestors after the last executed block. Returns `None` if
+    /// one of those blocks is missing.
     pub(super) fn listed_up_to(&self, tx: &Tx<'_>, mut place: Place) -> Result<Option<BTreeSet<Hash>>, Broken> {
         let mut listed = BTreeSet::new();
-        while place.number > self.head().place.number {
+        while place.number > self.head().place.number && place.number >= self.replay.window_start {
             let Some(written) = LINKS.get(tx.records, &key_of_link(&place))? else { return Ok(None) };
             listed.extend(written.link.changes);
             place = written.link.parent;

@@ -21,8 +21,16 @@ const VOTE_DELAY_MS: u64 = 2_000;
 const MAX_BEHIND_MS: u64 = 300_000;
 
 impl Register {
+    /// Whether this cloud writes blocks and votes on them now.
+    pub(super) fn may_vote(&self, tx: &Tx<'_>) -> bool {
+        tx.ledger.may_vote() && !self.replay.is_running()
+    }
+
     /// Votes for the first of the votable blocks that is valid and not delayed. Returns whether this cloud voted.
     pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, now: Option<WallMillis>) -> Result<bool, Broken> {
+        if !self.may_vote(tx) {
+            return Ok(false);
+        }
         let (known, has_peer_rules) = (self.counted(tx)?, has_peer_rules(tx.records)?);
         for (block, written) in self.votable(tx, &known)? {
             let (place, link) = (block.place, &written.link);
@@ -57,7 +65,7 @@ impl Register {
     /// The blocks that this cloud may vote for (ordering.md, rules 1 and 2), in the order of its preference.
     pub(super) fn votable<'a>(&self, tx: &Tx<'_>, known: &'a [Known]) -> Result<Vec<(&'a Known, Written)>, Broken> {
         let (genesis, head) = (&tx.ledger.genesis, self.head().place);
-        let Some(me) = genesis.position(&tx.ledger.me).filter(|_| tx.ledger.may_vote()) else {
+        let Some(me) = genesis.position(&tx.ledger.me).filter(|_| self.may_vote(tx)) else {
             return Ok(Vec::new());
         };
         // After a renewal, a cloud cannot rely on knowing what it or its predecessor voted for.
@@ -75,6 +83,8 @@ impl Register {
                 None => blocks.extend(order::votable_tip(genesis, known, head, me)),
             }
         }
+        // The lock may be among the numbers below the window, so only a parent within it is sure to respect rule 2.
+        blocks.retain(|block| block.parent.is_none_or(|parent| parent.number >= self.replay.window_start));
         let mut votable = Vec::new();
         for block in blocks {
             if self.is_open_to_me(tx, block.place.number)? {
@@ -165,7 +175,7 @@ impl Register {
     ) -> Result<bool, Broken> {
         for change in &link.changes {
             let waiting = self.waiting.get(change);
-            if waiting.is_none() {
+            if !self.waits(tx.records, change)? {
                 if OUTCOMES.get(tx.records, &change.0)?.is_some()
                     || (is_in_force && motion::held(tx, change)?.is_some())
                 {

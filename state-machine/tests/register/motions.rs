@@ -1,6 +1,7 @@
 //! Motions, and the rules version that links name.
 
 use super::*;
+use tercet_core::records::Prefix;
 use tercet_core::register::motion::Wish;
 
 fn down() -> serde_json::Value {
@@ -116,4 +117,21 @@ fn newer_rules_begin_with_what_needs_them_and_where_a_clouds_own_log_says_so() {
     assert_eq!((register.rules(), register.progress("gcp", &change)), (3, Some(Progress::Waiting)));
     register.settle(&NAMES);
     assert_eq!(register.refusal("gcp", &change), None);
+}
+
+#[test]
+fn the_index_forgets_proposals_after_five_minutes_from_rules_11_on() {
+    for (rules, growth) in [(tercet_core::rules::LAST_AUTOMATIC, 10), (register::RULES, 0)] {
+        let mut register = Register::default();
+        NAMES.iter().for_each(|at| cluster::learn(&mut register, at, rules));
+        let [before, after] = [(); 2].map(|()| {
+            for _ in 0..10 {
+                register.pass("aws", 70_000);
+                register.want(&["aws"], "outage", "azure", &down());
+            }
+            let keys = register.clouds.clouds["aws"].0.records.0.keys();
+            keys.filter(|key| [Prefix::Motions as u8, Prefix::MotionArrivals as u8].contains(&key[0])).count()
+        });
+        assert_eq!(after - before, growth);
+    }
 }

@@ -296,7 +296,7 @@ fn accept(
         // there is a body to fetch, even if its origin cloud is gone.
         append_own(tx, &Leaf::Held { config: 0, tag })?;
     }
-    if !tx.lacks_body(&mut record) {
+    if !tx.ledger.lacks_body(&mut record) {
         tx.ledger.forget_missing(&tag);
     }
     let level = record.level_of(&content_hash, &tenant.secret);
@@ -361,13 +361,11 @@ impl Ledger {
         let known = record.is_some_and(|record| !record.contents.is_empty());
         Ok((!known).then(|| Rejection::QuotaExceeded { tenant: tenant.id.clone(), pending }))
     }
-}
 
-impl Tx<'_> {
     /// Whether some cloud voted on a content of this event whose body this cloud still has to fetch.
-    pub fn lacks_body(&self, record: &mut EventRecord) -> bool {
-        let is_wanted = |vote: &RecordedVote, all: &[RecordedVote]| !self.ledger.is_abandoned(vote, all);
-        let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| self.ledger.tenants.get(tenant)) else {
+    pub(crate) fn lacks_body(&self, record: &mut EventRecord) -> bool {
+        let is_wanted = |vote: &RecordedVote, all: &[RecordedVote]| !self.is_abandoned(vote, all);
+        let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| self.tenants.get(tenant)) else {
             let votes = &record.votes;
             return !record.is_erased() && (votes.is_empty() || votes.iter().any(|vote| is_wanted(vote, votes)));
         };
@@ -375,7 +373,9 @@ impl Tx<'_> {
         let EventRecord { votes, salted, .. } = record;
         salted.len() < MAX_CONTENTS && votes.iter().any(|it| !salted.contains(&it.vote.content) && is_wanted(it, votes))
     }
+}
 
+impl Tx<'_> {
     /// Whether an event that a cloud's log announces without a vote has no body here.
     pub fn lacks_held(&self, tag: &Tag) -> Result<bool, Broken> {
         let is_bodiless = |it: &EventRecord| it.key.is_none() && !it.is_erased() && self.ledger.has_retired_vote(it);

@@ -235,7 +235,7 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     }
     let (at, index) = ((found.cloud.clone(), found.epoch), found.index);
     record.add_vote(found);
-    if tx.lacks_body(&mut record) {
+    if tx.ledger.lacks_body(&mut record) {
         tx.ledger.miss(tag, &at, index);
     }
     tx.put_record(record);

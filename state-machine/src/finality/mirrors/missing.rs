@@ -8,7 +8,8 @@ use crate::base::learnt::learnt;
 use crate::base::records::{Broken, Records, Row};
 use crate::base::rules::PEERS_SINCE;
 use crate::base::table::{Prefix, Record, Table};
-use crate::base::transparency::Leaf;
+use crate::base::transparency::{Leaf, Verdict};
+use crate::finality::events::RecordedVote;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::StoredNodes;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,44 @@ impl Ledger {
         }
     }
 
+    /// Whether a body is missing that a quorum confirmed within these sizes of the logs. The search starts at `cursor`,
+    /// and leaves it at that event, so that it is cheap to repeat.
+    pub fn misses_confirmed_body(
+        &self,
+        records: &dyn Records,
+        sizes: &BTreeMap<EpochId, u64>,
+        cursor: &mut Tag,
+    ) -> Result<bool, Broken> {
+        let counts =
+            |vote: &&RecordedVote| vote.verdict() == Verdict::Confirm && sizes.get(&vote.epoch) > Some(&vote.index);
+        for tag in self.memory.missing.range(*cursor..).chain(self.memory.missing.range(..*cursor)) {
+            let Some(record) = self.seen(records, tag)?.filter(|record| record.contents.is_empty()) else { continue };
+            let votes = || record.votes.iter().filter(counts);
+            let voters = |vote| self.genesis.set(votes().filter(|it| it.says_the_same(vote)).map(|it| &it.cloud));
+            if votes().any(|vote| self.genesis.is_quorum(voters(vote))) {
+                *cursor = *tag;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub fn missing_body_count(&self) -> usize {
+        self.memory.missing.len()
+    }
+
+    /// The number of leaves within these sizes of the logs that have yet to be searched for missing bodies, or whose
+    /// events' levels have yet to be computed. The cloud with the most is left out, because it may have invented them.
+    pub fn unchecked_leaves(&self, sizes: &BTreeMap<EpochId, u64>) -> u64 {
+        let memory = &self.memory;
+        let unlisted = memory.unlisted.iter().map(|(at, from)| (at, (*from, self.log_size(&at.0, &at.1).unwrap_or(0))));
+        let mut left = BTreeMap::<&CloudId, u64>::new();
+        for ((cloud, epoch), (from, to)) in unlisted.chain(memory.backlog.leaves.iter().map(|(at, run)| (at, *run))) {
+            *left.entry(cloud).or_default() += sizes.get(epoch).map_or(0, |size| to.min(*size).saturating_sub(from));
+        }
+        left.values().sum::<u64>() - left.values().max().unwrap_or(&0)
+    }
+
     fn shared_room(&self) -> usize {
         let reserved: usize = self.reserves.0.values().map(BTreeSet::len).sum();
         (self.limits.missing_bodies + reserved).saturating_sub(self.memory.missing.len())
@@ -88,7 +127,7 @@ pub(super) fn list_more(tx: &mut Tx<'_>) -> Result<(), Broken> {
     for (leaf, tag) in leaves.iter().filter_map(|leaf| Some((leaf, leaf.tag()?))) {
         let has_body = match tx.take_record(&tag)? {
             Some((mut record, changed)) => {
-                let lacks = tx.lacks_body(&mut record);
+                let lacks = tx.ledger.lacks_body(&mut record);
                 tx.give_back(record, changed);
                 !lacks
             }

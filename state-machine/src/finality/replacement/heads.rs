@@ -162,7 +162,7 @@ fn take_branch_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), chunk: &RetiredC
             let (cloud, vote, branch) = (cloud.clone(), vote.clone(), Some(branch.clone()));
             record.votes.push(RecordedVote { cloud, epoch: head.epoch, index, vote, branch });
         }
-        if tx.lacks_body(&mut record) {
+        if tx.ledger.lacks_body(&mut record) {
             tx.ledger.miss(vote.tag, at, index);
         }
         tx.touched.push(vote.tag);

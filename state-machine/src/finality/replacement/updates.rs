@@ -85,7 +85,7 @@ fn forget_promises(tx: &mut Tx<'_>, cloud: &CloudId) {
 /// Stops asking for the bodies that only a replaced cloud voted for. The list is bounded, and they would fill it for ever.
 fn forget_abandoned(tx: &mut Tx<'_>) -> Result<(), Broken> {
     for tag in tx.ledger.memory.missing.clone() {
-        if tx.record(&tag)?.is_some_and(|mut record| !tx.lacks_body(&mut record)) {
+        if tx.record(&tag)?.is_some_and(|mut record| !tx.ledger.lacks_body(&mut record)) {
             tx.ledger.forget_missing(&tag);
         }
     }

@@ -1,6 +1,7 @@
 //! Two correct clouds execute changes while the third is gone, or signs whatever it likes.
 
 mod blocks;
+mod catching_up;
 mod proposals;
 mod random;
 mod sealing;
