@@ -6,6 +6,7 @@ pub use tercet::status::CloudState as State;
 use tercet::status::ClusterStatus;
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::SystemStatus;
+use tercet_api::verdict::catching_up;
 use tercet_core::quote::Command;
 
 /// An event that waits longer for FINAL is worth mentioning.
@@ -105,6 +106,19 @@ impl Health {
         const WORKS: &str = "Events become FINAL and SEALED.";
         if let Some(outage) = Self::of_outage(status) {
             return outage;
+        }
+        if let Some(cloud) = catching_up(alerts) {
+            let tone =
+                if status.verdict(alerts, None).status == SystemStatus::Critical { Tone::Bad } else { Tone::Warn };
+            let sentence = format!(
+                "Cloud {cloud} is catching up{}.",
+                String::from_iter(faults.iter().map(|it| format!(", and {it}")))
+            );
+            return Self::new(
+                tone,
+                sentence,
+                "Stop no other cloud until it has caught up. Its alert shows the progress.",
+            );
         }
         let nodes = || status.clouds.iter().flat_map(|cloud| &cloud.nodes);
         let waits = || nodes().filter_map(|node| node.finality);

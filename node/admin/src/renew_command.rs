@@ -165,7 +165,15 @@ impl Renew {
                 super::renewing(other).words("--replace")
             )
         });
-        Vec::from_iter([own].into_iter().chain(others).chain(accused)).join("\n")
+        let is_behind = |other: &&CloudId| {
+            reports.of(other).any(|(_, it)| matches!(it, Report::Running { is_catching_up: true, .. }))
+        };
+        let behind = self.others(file).filter(is_behind).map(|other| {
+            format!(
+                "- {other}: says that it is still catching up, so changes may wait until it or {cloud} has caught up"
+            )
+        });
+        Vec::from_iter([own].into_iter().chain(others).chain(behind).chain(accused)).join("\n")
     }
 
     fn objection(&self, file: &ClusterFile, reports: &Reports) -> Option<String> {

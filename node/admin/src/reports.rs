@@ -9,10 +9,12 @@ use anyhow::Result;
 use futures::future::{BoxFuture, join_all};
 use reqwest::{Client, StatusCode};
 use std::path::Path;
+use tercet_api::alerts::Alerts;
 use tercet_api::authorities::ClientAuthorities;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_api::status::Status;
 use tercet_api::unverified::{Unverified, is_quorum};
+use tercet_api::verdict::catching_up;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId};
@@ -34,6 +36,7 @@ pub(super) enum Report {
         status: Box<Status>,
         openings: Vec<Opening>,
         lists: MemberLists,
+        is_catching_up: bool,
     },
 }
 
@@ -229,13 +232,14 @@ async fn report(client: &Client, cloud: &CloudId, node: &NodeSection, token: Opt
     let (base, has_token) = (format!("https://{}/v1", node.client_addr.get_ref()), token.is_some());
     let token = &token.unwrap_or_default();
     let get = |route| client.get(format!("{base}/{route}")).bearer_auth(token);
-    let (status, trust, lists) = tokio::join!(
+    let (status, trust, lists, alerts) = tokio::join!(
         send(cloud, get("status")),
         answer::<TrustBundle>(cloud, get("trust")),
-        answer::<MemberLists>(cloud, get("members/lists"))
+        answer::<MemberLists>(cloud, get("members/lists")),
+        answer::<Alerts>(cloud, get("alerts"))
     );
     let is = |error: &NoResponse, cause: &str| format!("{error:?}").contains(cause);
-    status.zip(trust).zip(lists).map(|((status, trust), lists)| match status {
+    status.zip(trust).zip(lists).zip(alerts).map(|(((status, trust), lists), alerts)| match status {
         Ok(answer) if has_token && answer.status == StatusCode::UNAUTHORIZED => Report::OtherToken,
         Ok(answer) => match answer.json::<Status>() {
             // Another node answered: a replacement may reuse the address of the node that it replaced.
@@ -244,6 +248,7 @@ async fn report(client: &Client, cloud: &CloudId, node: &NodeSection, token: Opt
                 status: status.into(),
                 openings: trust.map(|it| it.openings).unwrap_or_default(),
                 lists: lists.unwrap_or_default(),
+                is_catching_up: alerts.is_some_and(|it| catching_up(&it.alerts).is_some()),
             },
             Err(_) => Report::Answering,
         },

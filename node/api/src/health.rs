@@ -46,7 +46,7 @@ pub enum Stale {
     CutOff,
     /// It is not in contact with a Raft leader of its cloud.
     NoLeader,
-    /// Its cloud was renewed and is still fetching its state.
+    /// Its cloud was renewed or long away, and is still fetching its state.
     Recovering,
 }
 
@@ -101,7 +101,7 @@ pub struct Check {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 pub struct Health {
-    /// `healthy`, or `degraded` while this node is not ready or its cloud cannot reach a quorum of clouds.
+    /// `healthy`, or `degraded` while this node is not ready, or its cloud is cut off or catching up.
     pub status: String,
     /// Why the node is degraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,6 +7,7 @@ use crate::health::Stale;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::alerts::Severity;
+use tercet_core::ids::CloudId;
 
 /// The suffix of the local alert about another cloud that answers, but makes no progress.
 pub const STALLED: &str = "stalled";
@@ -14,6 +15,8 @@ pub const STALLED: &str = "stalled";
 pub const REGISTER_STUCK: &str = "register.stuck";
 /// The suffix of the local alert about an absent or convicted cloud that voted on the blocks where the register is stuck.
 pub const BLOCKING: &str = "blocking";
+/// The local alert by which a cloud says that it has not caught up, and how far it has come.
+pub const CATCHING_UP: &str = "cloud.catching-up";
 const HUNG_DISK: &str = "node.disk.stalled";
 const SLOW_DISK: &str = "node.disk.slow";
 
@@ -39,6 +42,11 @@ pub fn is_blocking(cloud: &str, active: &[&Alert]) -> bool {
     witnesses(cloud, BLOCKING, active) > 1
 }
 
+/// A cloud that says of itself that it has not caught up.
+pub fn catching_up(active: &[Alert]) -> Option<&CloudId> {
+    active.iter().filter(|alert| alert.name == CATCHING_UP).find_map(|alert| alert.cloud.as_ref())
+}
+
 /// `Dashboard` supplies the counts of services and devices. An acknowledgement or a silence does not change the status, because it repairs nothing.
 pub fn assess(
     mut clouds: BTreeMap<String, CloudHealth>,
@@ -57,6 +65,9 @@ pub fn assess(
     };
     let mut reasons = Vec::from_iter(stale.map(|why| (Critical, format!("this node may be behind: {}", why.reason()))));
     reasons.extend(clouds.iter().filter_map(|(cloud, health)| match health {
+        CloudHealth::Up | CloudHealth::Down if has_alert(cloud, CATCHING_UP) && !is_stalled(cloud, active) => {
+            Some((Degraded, format!("cloud {cloud} is catching up")))
+        }
         CloudHealth::Up => None,
         CloudHealth::Convicted => Some((Critical, format!("cloud {cloud} is convicted"))),
         CloudHealth::Down if has_alert(cloud, HUNG_DISK) => {
@@ -84,7 +95,7 @@ pub fn assess(
         Some((cloud, "down" | "unreachable" | STALLED | BLOCKING)) => {
             clouds.get(cloud).is_some_and(|health| *health != CloudHealth::Up)
         }
-        _ => false,
+        _ => alert.name == CATCHING_UP,
     };
     let alerts = |severity| active.iter().filter(|it| it.severity == severity && !is_lost_cloud(it)).count() as u64;
     let counted = [

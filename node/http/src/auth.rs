@@ -5,7 +5,7 @@
 
 use super::Context;
 use super::error::Problem;
-use super::resources::health::may_lack_objects;
+use super::resources::health::{may_lack_objects, replays_history};
 use super::rights::{Caller, Demand, Shows};
 use super::serve::Guest;
 use super::tokens;
@@ -89,6 +89,11 @@ fn knows_objects(context: &Context) -> Result<(), Problem> {
 impl Admission {
     fn check(&self) -> Result<Caller, Problem> {
         let caller = tokens::authenticate(&self.context, &self.token)?.or_else(|why| self.check_earlier_value(why))?;
+        if self.context.api.replica.read(|view| Ok(replays_history(&view)))?
+            && tokens::cluster_token(&self.context, &self.token).is_none()
+        {
+            knows_objects(&self.context)?;
+        }
         caller.check(&self.demand)?;
         Ok(caller)
     }

@@ -82,7 +82,9 @@ impl Context {
         let (stale, holds) = match self.api.federation.is_cut_off(limit).await {
             Ok(true) => (Some(Stale::CutOff), CACHED),
             Ok(false) => {
-                let is_recovering = replica.read(|view| Ok(view.state.is_recovering())).unwrap_or(false);
+                let is_recovering = replica
+                    .read(|view| Ok(view.state.is_recovering() || view.state.register().is_far_behind()))
+                    .unwrap_or(false);
                 (is_recovering.then_some(Stale::Recovering), CACHED)
             }
             // The leader runs an older version, or it is about to be replaced. Reads must not wait for it again and again.

@@ -45,6 +45,7 @@ pub use backup::StateReader;
 pub use backup::{restore, restore_under};
 use futures::future::BoxFuture;
 pub use group::Group;
+pub use machine::Overlay;
 use openraft::ReadPolicy;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -476,6 +477,15 @@ impl Replica {
 
     pub fn agreed(&self) -> watch::Receiver<Agreed> {
         self.inner.shared.store.agreed.subscribe()
+    }
+
+    /// Waits while the register is far behind, so that the caller does not act on objects of long ago.
+    pub async fn until_replayed(&self) {
+        let mut agreed = self.agreed();
+        while self.read(|view| Ok(view.state.register().is_far_behind())) == Ok(true) {
+            // This cannot fail, because the replica holds the sender.
+            let _ = agreed.changed().await;
+        }
     }
 
     pub fn leadership(&self) -> watch::Receiver<Leadership> {

@@ -5,6 +5,7 @@ mod addresses;
 mod admitting;
 mod agents;
 mod audit_log;
+mod catching_up;
 mod changes;
 mod compliance;
 mod confirmers;

@@ -17,7 +17,7 @@ use tercet_api::dashboard::{SystemHealth, SystemStatus};
 use tercet_api::health::{AWAIT_ADVICE, replace_advice};
 use tercet_api::program::Program;
 use tercet_api::rules::{PROTECTIONS, switch_command};
-use tercet_api::verdict::is_stalled;
+use tercet_api::verdict::{catching_up, is_stalled};
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::word;
 use tercet_core::register::RULES;
@@ -84,8 +84,8 @@ pub async fn run(globals: &Globals, command: &Status) -> Result<(), Failure> {
         }
         let active = Vec::from_iter(&alerts);
         let stalled = status.clouds.iter().map(|it| &it.cloud).find(|cloud| is_stalled(cloud.as_str(), &active));
-        let details =
-            draw(&status, &node_details, down.as_ref().or(stalled), &context.token_file) + &alert_lines(&alerts);
+        let details = draw(&status, &node_details, down.as_ref().or(stalled), &alerts, &context.token_file)
+            + &alert_lines(&alerts);
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {
@@ -248,6 +248,7 @@ fn draw(
     status: &ClusterStatus,
     details: &BTreeMap<NodeId, NodeDetails>,
     seen_down: Option<&CloudId>,
+    alerts: &[Alert],
     token_file: &Path,
 ) -> String {
     let mut out = String::new();
@@ -257,7 +258,7 @@ fn draw(
     }
     let sentence = match trusts_no_node(status, details) {
         true => paint(Colour::Yellow, "No node's certificate is trusted. Look at the nodes below."),
-        false => meaning(status, seen_down),
+        false => meaning(status, seen_down, alerts),
     };
     out.push_str(&format!("\n{sentence}\n"));
     for cloud in &status.clouds {
@@ -432,7 +433,7 @@ fn overload(status: &ClusterStatus) -> Option<String> {
 }
 
 /// Explains in one sentence what the clouds' states mean for events. `seen_down` is the cloud that the other two see as down.
-fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>) -> String {
+fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>, alerts: &[Alert]) -> String {
     let cut: Vec<&str> = status
         .clouds
         .iter()
@@ -472,6 +473,9 @@ fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>) -> String {
     if let Some(cloud) = seen_down.filter(|_| down.is_empty()) {
         let text = format!("{cloud} answers, but the others still see it as down. If that lasts, run `tercet doctor`.");
         return paint(Colour::Yellow, &text);
+    }
+    if let Some(cloud) = catching_up(alerts).filter(|cloud| down.iter().all(|it| it.cloud == **cloud)) {
+        return paint(Colour::Yellow, &format!("{cloud} is catching up: stop no other cloud until it has."));
     }
     let overloaded = overload(status);
     match down.as_slice() {
@@ -558,7 +562,7 @@ mod tests {
     }
 
     fn drawn_of(clouds: Vec<CloudStatus>) -> String {
-        draw(&cluster(clouds), &BTreeMap::new(), None, Path::new("shop/admin.token"))
+        draw(&cluster(clouds), &BTreeMap::new(), None, &[], Path::new("shop/admin.token"))
     }
 
     fn drawn(aws: bool, azure: bool, gcp: bool) -> String {
@@ -587,7 +591,7 @@ mod tests {
     #[test]
     fn a_cloud_that_answers_while_the_others_see_it_as_down_is_not_called_up() {
         let status = cluster(["aws", "azure", "gcp"].map(|name| cloud(name, true)).into());
-        let told = meaning(&status, Some(&status.clouds[2].cloud));
+        let told = meaning(&status, Some(&status.clouds[2].cloud), &[]);
         assert!(told.contains("gcp answers, but the others still see it as down"), "{told}");
     }
 
@@ -599,7 +603,7 @@ mod tests {
                 let mirrors = links.iter().filter(|(_, of)| *of == name).map(|(by, _)| mirror(by)).collect();
                 CloudStatus { mirrors, ..cloud(name, true) }
             });
-            meaning(&cluster(clouds.into()), None)
+            meaning(&cluster(clouds.into()), None, &[])
         };
         let both = [("aws", "azure"), ("azure", "aws")];
         assert!(told(&[&both[..], &[("gcp", "aws"), ("aws", "gcp")]].concat()).contains("FINAL and SEALED"));
@@ -610,7 +614,7 @@ mod tests {
         let others = ["azure", "gcp"].map(|name| cloud(name, true));
         heavy.weight = Some(2);
         let status = cluster([vec![heavy], others.into()].concat());
-        assert!(meaning(&status, None).contains("all events stay PENDING"), "{}", meaning(&status, None));
+        assert!(meaning(&status, None, &[]).contains("all events stay PENDING"), "{}", meaning(&status, None, &[]));
     }
 
     #[test]
@@ -622,7 +626,7 @@ mod tests {
                 details.program = Some(Program::new("0.2.3", Some(rules)));
                 (cloud.nodes[0].id.clone(), details)
             });
-            draw(&status, &details.collect(), None, Path::new(""))
+            draw(&status, &details.collect(), None, &[], Path::new(""))
         };
         let (mixed, uniform) = (drawn([9, 9, 8]), drawn([9, 9, 9]));
         assert!(mixed.contains("the upgrade to 0.2.3 (rules 9) has not reached gcp-1 at 0.2.3 (rules 8)"), "{mixed}");
@@ -708,7 +712,7 @@ mod tests {
     fn an_overload_is_not_called_all_well() {
         let told = |latest_ms, oldest_ms, refuses| {
             let wait = Some(Finality { latest_ms, oldest_ms, refuses });
-            meaning(&cluster(changed(|node| node.finality = wait)), None)
+            meaning(&cluster(changed(|node| node.finality = wait)), None, &[])
         };
         assert!(told(40, 12, false).contains("FINAL and SEALED"));
         assert!(told(1_000, 900, true).contains("aws-1, azure-1, gcp-1 refuses events for now"));

@@ -216,6 +216,7 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
         "quarantined" => ("to list them", fixed("event list --level quarantined --tenant TENANT")),
         "overdue" if subject == "backup" => ("repair its timer, and take one now", backup_under_policy(seen)),
         "replaced" => ("start its successor's nodes, and watch", fixed("status")),
+        "catching-up" => ("stop no other cloud, and watch", fixed("status")),
         "missing-log" => ("start both other clouds, and watch", fixed("status")),
         "held-twice" | "convicted" => ("to read the proof", fixed("evidence list")),
         _ => ("do what the alert says, then", fixed("doctor")),

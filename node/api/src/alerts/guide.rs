@@ -41,6 +41,7 @@ pub const GUIDE: &[&str] = &[
     "audit.stalled",
     "backup.overdue",
     "CLOUD.blocking",
+    "cloud.catching-up",
     "CLOUD.copies-refused",
     "CLOUD.cut-off",
     "CLOUD.log-rejected",

@@ -129,6 +129,7 @@ impl Controllers {
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
         let (mut rollouts, mut earlier_reports) = (BTreeMap::new(), None);
         loop {
+            self.replica.until_replayed().await;
             agreed.mark_unchanged();
             let other_change = wakeup.next();
             let changed = objects.follow(&self.replica).await?;

@@ -62,6 +62,9 @@ fn own(shared: &Shared) -> Vec<LocalAlert> {
         stopped.unwrap_or_default().map(|why| format!("this node applies no more configuration changes: {why}"));
     alerts.set("register", "stopped", Severity::Critical, stopped);
 
+    // It fails only when the replica has stopped.
+    let _ = shared.catching_up();
+
     let now = shared.env.wall.now();
     let ahead = shared.replica.read(|view| view.state.register().time_ahead(view.records, now)).unwrap_or_default();
     let ahead = ahead.filter(|_| shared.replica.leadership().borrow().is_leader).map(|time| {

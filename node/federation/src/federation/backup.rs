@@ -114,6 +114,9 @@ fn obstacle(shared: &Shared) -> Result<Option<&'static str>, Broken> {
             }
         }
         let register = view.state.register();
+        if register.is_far_behind() {
+            return Ok(Some("it is still catching up"));
+        }
         if register.head().results.height == 0 && register.waiting() > 0 {
             return Ok(Some("its first administrator is not in force yet"));
         }

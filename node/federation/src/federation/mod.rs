@@ -8,6 +8,7 @@ mod alerts;
 mod backup;
 mod budgets;
 pub mod candidates;
+mod catching_up;
 mod contact;
 mod elsewhere;
 mod epochs;
@@ -117,6 +118,7 @@ pub struct Shared {
     versions: versions::Versions,
     switches: switch::Switches,
     backups: backup::Slots,
+    catching_up: Mutex<catching_up::CatchingUp>,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -211,6 +213,7 @@ impl Federation {
             versions: versions::Versions::default(),
             switches: switch::Switches::default(),
             backups: backup::Slots::default(),
+            catching_up: Mutex::default(),
             hooks,
             probes: Mutex::default(),
             stop: CancellationToken::new(),
@@ -223,6 +226,7 @@ impl Federation {
             shared.supervised("last-run", |shared| async move { long_stop::run(&shared).await }),
             shared.supervised("scrub", |shared| async move { shared.replica.keep_scrubbing().await }),
             shared.supervised("waits", |shared| async move { shared.replica.measure_waits().await }),
+            shared.supervised("catching-up", |shared| async move { catching_up::watch(&shared).await }),
             shared.supervised("versions", |shared| async move { may_end(versions::exchange(&shared)).await }),
             shared.supervised("rotation", |shared| async move { rotation::follow(&shared).await }),
         ] {

@@ -14,6 +14,7 @@ use tercet_core::ids::{CloudId, EpochId, Tag};
 use tercet_core::mirrors;
 use tercet_core::records::Broken;
 use tercet_core::transparency::Audit;
+use tercetd_raft::View;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -29,6 +30,8 @@ const DISPUTE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_DISPUTE_PAUSE: Duration = Duration::from_secs(60);
 /// The number of missing events whose voters are looked up for the alert.
 const SAMPLED_TAGS: usize = 64;
+/// How long a replay may stand still before all missing bodies are asked for, and not only those that it needs.
+const REPLAY_FIRST: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct Watch {
@@ -46,6 +49,8 @@ struct Relay {
     missing: MissingBodies,
     /// The running proposal that works off the state machine's backlog.
     backlog_task: Option<JoinHandle<()>>,
+    /// While the register is far behind: how far it has come, and since when.
+    replay: Option<([u64; 2], Instant)>,
     tenants: usize,
     epochs: usize,
     /// The lost epoch of this cloud that is being fetched from the others.
@@ -210,15 +215,29 @@ impl Relay {
         Ok(())
     }
 
+    /// The missing bodies to ask for, in ascending order. During a replay most would be dropped, because their tenants
+    /// are not declared yet.
+    fn wanted_bodies(&mut self, view: &View<'_>, now: Instant) -> Result<Vec<Tag>, Broken> {
+        let (before, progress) = (self.replay, view.state.register().replay_progress());
+        self.replay = progress.map(|progress| before.filter(|it| it.0 == progress).unwrap_or((progress, now)));
+        let Some((_, since)) = self.replay else { return Ok(view.state.missing_bodies(usize::MAX)) };
+        let mut wanted =
+            if self.replay == before { view.state.bodies_for_replay(view.records)? } else { BTreeSet::new() };
+        if now - since >= REPLAY_FIRST {
+            wanted.extend(view.state.missing_bodies(usize::MAX));
+        }
+        Ok(Vec::from_iter(wanted))
+    }
+
     /// Requests bodies that have been missing for a while, from the connected clouds in turn.
     fn request_missing_bodies(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         let now = Instant::now();
         let (missing, has_backlog) =
-            shared.replica.read(|view| Ok((view.state.missing_bodies(usize::MAX), view.state.has_backlog())))?;
+            shared.replica.read(|view| Ok((self.wanted_bodies(&view, now)?, view.state.has_backlog())))?;
         if has_backlog && self.backlog_task.as_ref().is_none_or(JoinHandle::is_finished) {
             self.backlog_task = Some(shared.tasks.spawn(work_off_backlog(shared.clone())));
         }
-        self.pending |= has_backlog || !missing.is_empty();
+        self.pending |= has_backlog || !missing.is_empty() || self.replay.is_some();
         self.missing.update(&missing, now);
         let stuck = self.missing.stuck();
         let message = (stuck > 0).then(|| missing_advice(shared, &missing, stuck)).transpose()?;

@@ -77,8 +77,18 @@ fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
     if view.state.is_recovering() {
         return Ok(Some(if view.state.awaits_successor(view.state.me()) { SUCCESSOR_WAITS } else { CLOUD_WAITS }));
     }
+    if replays_history(view) {
+        return Ok(Some(HISTORY_WAITS));
+    }
     let has_no_register = view.state.register().head().results.height == 0;
     Ok((has_no_register && view.state.lacks_history(view.records)?).then_some(HISTORY_WAITS))
+}
+
+/// Whether a renewed cloud is passing through old versions of the objects, such as tokens that were revoked later.
+pub(crate) fn replays_history(View { state, .. }: &View<'_>) -> bool {
+    state.register().is_far_behind()
+        && state.opening(state.me()).is_some_and(|opening| opening.number > 0)
+        && state.register().head().place.number < state.cloud().renewals_floor()
 }
 
 /// Returns the reason why a renewed cloud may not know an account or an object that exists.
@@ -166,7 +176,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
 
 /// Returns this node's health and load, for load balancers.
 ///
-/// `status` is `degraded` while the node is not ready or its cloud cannot reach a quorum of clouds. The HTTP status is 200 either way,
+/// `status` is `degraded` while the node is not ready, or its cloud is cut off or catching up. The HTTP status is 200 either way,
 /// unless `?strict` is given. With `?verbose`, `verdict` is the cluster's, as `/v1/dashboard` gives it to an administrator.
 #[utoipa::path(
     get, path = "/health", tag = "health", security(()),
@@ -182,9 +192,10 @@ pub async fn health(
 ) -> Result<(StatusCode, Json<HealthWithVerdict>), Problem> {
     // The signing check is ignored here. A cloud that may not sign still serves reads and its operator's requests.
     let wrong = checks(&context).await?.into_iter().find(|check| !check.ok && check.name != SIGNING);
+    let progress = context.api.federation.shared.catching_up()?;
     let why = match wrong {
-        Some(check) => Some(check.detail),
-        None => (context.staleness().await == Some(Stale::CutOff)).then(|| CUT_OFF.to_owned()),
+        Some(check) => Some(Vec::from_iter([check.detail].into_iter().chain(progress)).join("; ")),
+        None => (context.staleness().await == Some(Stale::CutOff)).then(|| CUT_OFF.to_owned()).or(progress),
     };
     let probes = context.api.federation.probes().into_iter().map(|(cloud, took)| (cloud, took.as_secs_f64() * 1000.0));
     let replica = &context.api.replica;

@@ -87,6 +87,7 @@ async fn run(shared: &Shared) -> Result<(), Broken> {
     let (mut next, mut lister) = (next::NextCut::default(), list::Lister::default());
     let mut disagrees_since = None;
     loop {
+        shared.replica.until_replayed().await;
         agreed.mark_unchanged();
         let round = match shared.replica.read(|view| audit::unlisted(view.records))? {
             Some(unlisted) => {

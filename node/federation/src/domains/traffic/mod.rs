@@ -39,7 +39,9 @@ pub fn follow(replica: &Replica) -> watch::Receiver<Arc<Committed>> {
 
 async fn tell_changes(replica: &Replica, tell: &watch::Sender<Arc<Committed>>) {
     let (mut objects, mut agreed) = (ObjectCache::new(Traffic::ALL_KINDS.iter().copied()), replica.agreed());
-    while let Ok(changed) = objects.follow(replica).await {
+    loop {
+        replica.until_replayed().await;
+        let Ok(changed) = objects.follow(replica).await else { return };
         if !changed.is_empty() {
             let down = objects.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);
             let down = down.filter_map(|(name, _)| CloudId::new(name).ok()).collect();

@@ -85,6 +85,7 @@ impl Task<'_> {
     /// Waits for the next round, and until the method is configured. While it is not, the task's alerts are resolved.
     async fn next_round(&mut self, alerts: &[&str]) -> Result<Arc<Config>, Broken> {
         tokio::time::sleep(TICK).await;
+        self.shared.replica.until_replayed().await;
         let method = self.method;
         if self.configs.borrow().anchor(method).is_none() {
             alerts.iter().for_each(|what| self.alert(what, Severity::Low, Duration::ZERO, None));
