@@ -376,8 +376,12 @@ impl Ledger {
 }
 
 impl Tx<'_> {
-    /// Whether an event that a cloud's log announces without a vote has no body here.
-    pub fn lacks_held(&self, tag: &Tag) -> Result<bool, Broken> {
+    /// Whether an event that a cloud's log announces without a vote has no body here. A replaced cloud's body may be gone
+    /// for good, and any other cloud that has it announces it too.
+    pub fn lacks_held(&self, tag: &Tag, log: &EpochId) -> Result<bool, Broken> {
+        if self.ledger.is_retired(log) && learnt(self.records)? >= PEERS_SINCE {
+            return Ok(false);
+        }
         let is_bodiless = |it: &EventRecord| it.key.is_none() && !it.is_erased() && self.ledger.has_retired_vote(it);
         Ok(self.record(tag)?.as_ref().is_none_or(is_bodiless))
     }

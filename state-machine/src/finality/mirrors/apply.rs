@@ -185,7 +185,7 @@ pub(crate) fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Lea
             Leaf::Open(_) => {}
             _ if mutant!(CursorSkipsALeaf) && index == first && fresh.len() > 1 => {}
             Leaf::Held { tag, .. } => {
-                if tx.lacks_held(tag)? {
+                if tx.lacks_held(tag, &at.1)? {
                     tx.ledger.miss(*tag, at, index);
                 }
             }

@@ -131,9 +131,9 @@ pub(super) fn list_more(tx: &mut Tx<'_>) -> Result<(), Broken> {
                 tx.give_back(record, changed);
                 !lacks
             }
-            None => false,
+            None => matches!(leaf, Leaf::Held { .. }),
         };
-        if !has_body || (matches!(leaf, Leaf::Held { .. }) && tx.lacks_held(&tag)?) {
+        if !has_body || (matches!(leaf, Leaf::Held { .. }) && tx.lacks_held(&tag, &at.1)?) {
             tx.ledger.miss(tag, &at, from);
             // The end of a recovery recomputed only the levels of those events that were listed then.
             tx.touched.push(tag);

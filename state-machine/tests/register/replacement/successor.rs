@@ -237,3 +237,21 @@ fn an_event_is_not_quarantined_while_an_audit_of_the_predecessor_may_still_arriv
     clouds.exchange(&NAMES);
     assert_eq!(NAMES.map(|label| level(&clouds, label, "shop", "contested")), ["SEALED dissent"; 3]);
 }
+
+#[test]
+fn a_successor_does_not_wait_for_a_body_that_only_its_predecessor_held() {
+    for (rules, missing) in [(10, 1), (11, 0)] {
+        let mut clouds = Clouds::default();
+        clouds.exchange(&NAMES);
+        clouds.submit("gcp", "bank", "lost", "A").unwrap();
+        clouds.decide("gcp", "lost", "A", Verdict::Confirm).unwrap();
+        let without_body = extended(&clouds, "gcp", []);
+        clouds.ingest("aws", without_body);
+        clouds.replace("gcp");
+        for at in NAMES {
+            clouds.must(at, Command::Register(register::Command::Learn { rules }));
+        }
+        clouds.exchange(&NAMES);
+        assert_eq!(state(&clouds, "gcp").missing_bodies(9).len(), missing, "rules {rules}");
+    }
+}
