@@ -6,10 +6,11 @@ use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::{Globals, parse_duration};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
-use tercet::clock;
-use tercet_core::accounts::KEY_OF;
+use tercet::http::Call;
+use tercet::{OneCloud, clock};
+use tercet_core::accounts::{Account, KEY_OF};
 use tercet_core::time::WallMillis;
 
 #[derive(Debug, Args)]
@@ -39,12 +40,13 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
     }
     let cluster = Cluster::of(globals)?;
     let author = command.key.author(&cluster.context)?;
-    let account = cluster.account(command.of.account.as_ref(), &author).await?.id;
+    let known = cluster.account(command.of.account.as_ref(), &author).await?;
+    let (passed, account) = (passed(&cluster, &known.account).await?, known.id);
     let (text, token) = cluster.new_token().await?;
     let until = |valid: Duration| clock::now().0.saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX));
     let expires = WallMillis(command.expires.map_or(0, until));
-    let add = |account: &mut tercet_core::accounts::Account| {
-        account.remove_expired_tokens(clock::now());
+    let add = |account: &mut Account| {
+        account.remove_expired_tokens(passed);
         if account.tokens.contains_key(&command.name) {
             let why = format!("token {:?} already exists; revoke it first, or choose another name", command.name);
             return Err(Failure::new(REFUSED, why));
@@ -61,4 +63,16 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
         tercet::tell!("this token is shown only once; it authenticates as account {account}");
     }
     in_force(&answer)
+}
+
+/// The time just after the account's latest expiry, if a quorum's clocks have passed it too. Otherwise a wrong clock on this machine
+/// would remove valid tokens.
+async fn passed(cluster: &Cluster<'_>, account: &Account) -> Result<WallMillis, Failure> {
+    let expiries = account.tokens.values().map(|token| token.expires.0);
+    let Some(latest) = expiries.filter(|at| (1..clock::now().0).contains(at)).max() else { return Ok(WallMillis(0)) };
+    let has_passed = move |status: Value| {
+        status["now"].as_str().and_then(WallMillis::from_rfc3339).is_some_and(|now| now.0 > latest)
+    };
+    let read = |cloud: OneCloud| async move { Ok(cloud.json(&Call::get(&["v1", "status"])).await?.map(has_passed)) };
+    Ok(WallMillis(if *cluster.client.quorum("the time", read).await? { latest + 1 } else { 0 }))
 }
