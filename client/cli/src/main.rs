@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     let globals = cli.globals().clone();
     let watch = cli.watch_folder();
     let ended = runtime.block_on(commands::run(cli));
-    if let Some(note) = watch.and_then(|watch| watch.end()) {
+    if let Some(note) = watch.and_then(tercet_backup::recovery::Watch::end) {
         globals.tell(note);
     }
     // Do not wait for blocking threads, because one that reads stdin may never return.
