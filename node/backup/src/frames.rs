@@ -99,6 +99,9 @@ pub struct FrameReader<R> {
 impl<R: Read> FrameReader<R> {
     pub fn new(mut input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
         let start = start_of(&mut input)?;
+        if start == crate::recovery::MAGIC[..MAGIC.len()] {
+            return Err(Error::Invalid("it is a recovery file; pass it as --recovery-file".into()));
+        }
         if start != MAGIC {
             return Err(if is_age(&start[..])? { Error::Age } else { Error::NotABackup });
         }

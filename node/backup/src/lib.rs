@@ -223,12 +223,8 @@ impl<R: Read> Reader<R> {
     /// Like `new`, but also reads a backup of newer rules, which can be copied and must not be restored.
     pub fn of_any_rules(input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
         let mut frames = FrameReader::new(input, passphrase)?;
-        let json = match frames.read()? {
-            (Kind::Header, json) => json,
-            (Kind::Folder, _) => {
-                return Err(Error::Invalid("it is a recovery file; pass it as --recovery-file".into()));
-            }
-            _ => return Err(Error::Invalid("it does not begin with a header".into())),
+        let (Kind::Header, json) = frames.read()? else {
+            return Err(Error::Invalid("it does not begin with a header".into()));
         };
         let mut header: Header = parse(&json, "header")?;
         let next = (header.rules == HEADER_RULES).then(|| frames.read()).transpose()?;

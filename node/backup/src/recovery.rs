@@ -4,7 +4,7 @@ use crate::frames::{FrameReader, FrameWriter, Kind};
 use crate::{Error, Passphrase, SALT_BYTES, Summary, compress, decompress, parse, split};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::Hash;
@@ -45,6 +45,8 @@ const OPTIONAL: &[&str] = &[
 ];
 /// The most that is packed, before compression. It leaves room in a frame for the names.
 const MAX_BYTES: u64 = 32 << 20;
+/// It comes before the frames, so that `backup create` does not take the file for an earlier backup, and replace it.
+pub(crate) const MAGIC: &[u8] = b"tercet recovery\n";
 
 /// The contents of files, by their paths within the cluster folder.
 #[derive(Default, PartialEq, Eq)]
@@ -78,7 +80,7 @@ impl Folder {
     /// The bytes of the recovery file. `salt` must be fresh and random.
     pub fn seal(&self, passphrase: &Passphrase, salt: [u8; SALT_BYTES]) -> io::Result<Vec<u8>> {
         let rows = Vec::from_iter(self.0.iter().map(|(name, bytes)| (name.as_bytes(), &bytes[..])));
-        let mut frames = FrameWriter::new(Vec::new(), Some((passphrase, salt)))?;
+        let mut frames = FrameWriter::new(MAGIC.to_vec(), Some((passphrase, salt)))?;
         frames.write(Kind::Folder, &compress(&rows))?;
         Ok(frames.out)
     }
@@ -86,7 +88,12 @@ impl Folder {
     /// Reads a recovery file. No path in the result leads out of the folder.
     pub fn open(path: &Path, passphrase: &Passphrase) -> Result<Self, Error> {
         let other = || Error::Invalid("it is not a recovery file; pass one that `tercetd pack` wrote".into());
-        let mut frames = FrameReader::new(File::open(path)?, Some(passphrase)).map_err(|error| match error {
+        let (mut file, mut start) = (File::open(path)?, Vec::new());
+        file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start)?;
+        if start != MAGIC {
+            return Err(other());
+        }
+        let mut frames = FrameReader::new(file, Some(passphrase)).map_err(|error| match error {
             Error::NotABackup | Error::NotEncrypted | Error::Age => other(),
             error => error,
         })?;
