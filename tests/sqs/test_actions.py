@@ -252,6 +252,19 @@ def test_dead_letters_move_to_their_queue_and_back_to_each_source(sqs: Any, end:
     assert sqs.list_dead_letter_source_queues(QueueUrl=dead)["queueUrls"] == []
 
 
+def test_dead_letters_of_a_deleted_source_move_only_to_a_destination(sqs: Any) -> None:
+    for name in ["orphans", "adopted"]:
+        create(sqs, name)
+    create(sqs, "retired", **redrive_to("orphans"))
+    sqs.send_message(QueueUrl="retired", MessageBody="left")
+    fail(sqs, "retired")
+    await_count(sqs, "orphans", 1)
+    sqs.delete_queue(QueueUrl="retired")
+    assert refusal(sqs.start_message_move_task, SourceArn=arn("orphans")) == "InvalidParameterValue"
+    sqs.start_message_move_task(SourceArn=arn("orphans"), DestinationArn=arn("adopted"))
+    assert take(sqs, "adopted")["Body"] == "left"
+
+
 def test_only_allowed_sources_use_a_dead_letter_queue_and_get_messages_back(sqs: Any) -> None:
     allowed = {"redrivePermission": "byQueue", "sourceQueueArns": [arn("listed")]}
     dead = create(sqs, "choosy", RedriveAllowPolicy=json.dumps(allowed))

@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tercet::loopback;
 use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Queue, Receiving, payload};
+use tercet::{OneCloud, loopback};
 use tercet_core::queues::MAX_HELD;
 use tercet_core::queues::message::{AFTER, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, Key, TTL};
 use tercet_dns::sigv4::digest;
@@ -58,9 +58,9 @@ impl Call<'_> {
             Some(arn) => Some(self.open_arn(&arn).await?),
             None => None,
         };
-        let (mut keeping, holds) = (self.sqs.keeping_sources(&from).await?, !from.configured.moving_sources.is_empty());
+        let (mut keeping, holds) = (self.sqs.keeping_sources(&from).await?, self.holds_dead_letters(&from).await?);
         if let Some(to) = &destination {
-            check_destination(&from, &keeping, to)?;
+            check_destination(&from, holds, &keeping, to)?;
         }
         if keeping.is_empty() && !holds {
             keeping.push((from.name.clone(), from.queue.clone()));
@@ -75,6 +75,15 @@ impl Call<'_> {
         Ok(json!({ "TaskHandle": uuid(&loopback::token()) }))
     }
 
+    /// Whether dead letters move to this queue, or did until their source was deleted.
+    async fn holds_dead_letters(&self, opened: &Opened) -> Result<bool, Error> {
+        let has_some = |messages: Vec<Message>| messages.iter().any(|it| it.attributes.contains_key(DEAD_SOURCE));
+        let read =
+            |cloud: OneCloud| async move { Ok(cloud.peek(opened.queue.name(), None, 0, STEP).await?.map(has_some)) };
+        Ok(!opened.configured.moving_sources.is_empty()
+            || *self.sqs.cluster.client.quorum("the dead letters", read).await?)
+    }
+
     async fn open_arn(&self, arn: &str) -> Result<Opened, Error> {
         let not_found = |error: Error| match error.kind {
             Kind::QueueDoesNotExist => Kind::ResourceNotFoundException.because(error.message),
@@ -84,8 +93,7 @@ impl Call<'_> {
     }
 }
 
-fn check_destination(from: &Opened, keeping: &[(Name, Queue)], to: &Opened) -> Result<(), Error> {
-    let holds = !from.configured.moving_sources.is_empty();
+fn check_destination(from: &Opened, holds: bool, keeping: &[(Name, Queue)], to: &Opened) -> Result<(), Error> {
     // The proxy must not sign a content that only one cloud vouches for.
     let is_signed = to.queue.guarantee() == Guarantee::GlobalQuorum;
     if keeping.iter().any(|(name, _)| *name != to.name) {
