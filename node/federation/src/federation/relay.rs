@@ -223,7 +223,7 @@ impl Relay {
         let Some((_, since)) = self.replay else { return Ok(view.state.missing_bodies(usize::MAX)) };
         let mut wanted =
             if self.replay == before { view.state.bodies_for_replay(view.records)? } else { BTreeSet::new() };
-        if now - since >= REPLAY_FIRST {
+        if now - since >= REPLAY_FIRST && !view.state.is_recovering() {
             wanted.extend(view.state.missing_bodies(usize::MAX));
         }
         Ok(Vec::from_iter(wanted))
