@@ -179,3 +179,21 @@ async fn overlapping_requests_each_wait_for_one_round_trip() {
     let waits = futures::future::join_all((0..40).map(publish)).await;
     assert!(waits.iter().all(|ms| (80..=100).contains(ms)), "{waits:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_former_home_that_never_serves_alone_does_not_purge_what_its_successor_has_redriven() {
+    let clouds = declared("at-least-once").await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "maxDeliveries": 1, "leaseMs": 1_000 })).await;
+    clouds.declare("queue-policy", "post/jobs", json!({ "serveAlone": false })).await;
+    sleep(Duration::from_secs(1)).await;
+    clouds.messages("gcp-1", "", json!({ "id": "a" })).await.expect(200);
+    clouds.take("gcp-1").await;
+    clouds.isolate("gcp");
+    sleep(FAILOVER).await;
+    assert_eq!(clouds.stage("aws-1", "a").await, "dead", "its last lease ended during the failover");
+    clouds.messages("aws-1", ":redrive", json!({})).await.expect(200);
+    clouds.messages("gcp-1", ":purge", json!({ "dead": true })).await.expect(504);
+    clouds.network.heal_all();
+    sleep(FAILOVER).await;
+    assert_eq!(each(&clouds.take("azure-1").await, "id"), json!(["a"]));
+}

@@ -8,7 +8,7 @@ use super::store::Queues;
 use super::work::Work;
 use crate::base::codec;
 use crate::base::content::{Content, MAX_ATTRIBUTES};
-use crate::base::declared::{Declared, Needs, ObjectId, Others, other_spec};
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, other_spec};
 use crate::base::ids::{CloudId, EventKey};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -50,10 +50,18 @@ impl Declared for QueuePolicySpec {
     }
 
     /// As in SQS, the dead-letter queue can be deleted later. Dead letters then stay where they are.
-    fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
-        let Some((target, (tenant, _))) = self.dead_letter_queue.as_ref().zip(id.name.split_once('/')) else {
-            return Ok(());
-        };
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        for Edit { id, before, after } in edits {
+            let [old, new] = [before, after].map(|policy| policy.as_ref()?.dead_letter_queue.as_ref());
+            new.filter(|_| new != old).map_or(Ok(()), |target| Self::check_target(id, target, objects))?;
+        }
+        Ok(())
+    }
+}
+
+impl QueuePolicySpec {
+    fn check_target(id: &ObjectId, target: &QueueId, others: &dyn Objects) -> Answer {
+        let (tenant, _) = id.name.split_once('/').unwrap_or_default();
         for queue in [id.name.clone(), format!("{tenant}/{target}")].map(|name| ObjectId::new(QUEUE, name)) {
             let Some(spec) = other_spec::<QueueSpec>(others, &queue)? else {
                 return refuse(Code::MissingReference, format!("{id} needs {queue}, which does not exist; declare it"));

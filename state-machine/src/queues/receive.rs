@@ -34,6 +34,8 @@ impl Work<'_, '_> {
         let whole_groups = options.whole_groups && !spec.fans_out();
         let most =
             max.min(MAX_BATCH).min(if whole_groups { self.line.room(spec) } else { self.line.deliverable(spec) });
+        // A restore takes the register's height back, and a renewed home may count the same deliveries again.
+        let fencing = declared.fencing + self.stamp.map_or(0, |_| self.tx.ledger.cloud().renewals_floor());
         let mut same_group = Vec::new().into_iter();
         for turn in 1..=most {
             let next =
@@ -46,7 +48,7 @@ impl Work<'_, '_> {
             let mut held = self.line.remove(seq);
             if self.has_expired(&held) {
                 self.expire(&held)?;
-            } else if held.follows_stamps() && held.tries >= spec.max_deliveries {
+            } else if held.follows_stamps() && self.is_exhausted(&held) {
                 self.dead_letter(held)?;
             } else if spec.guarantee == Guarantee::GlobalQuorum && !self.has_quorum(&mut held)? {
                 held.not_before = self.after(QUORUM_PAUSE_MS);
@@ -54,7 +56,7 @@ impl Work<'_, '_> {
                 same_group = Vec::new().into_iter();
             } else {
                 let delivery = held.receipt.map_or(0, |last| last.delivery).saturating_add(1);
-                let receipt = Receipt { key: held.key, delivery, fencing: declared.fencing, cloud: self.me as u8 };
+                let receipt = Receipt { key: held.key, delivery, fencing, cloud: self.me as u8 };
                 (held.receipt, held.tries) = (Some(receipt), held.tries.saturating_add(1));
                 held.stamps.attempt = options.attempt;
                 bytes += held.bytes;

@@ -129,14 +129,28 @@ impl Work<'_, '_> {
         held.stamps = Stamps { changed, placed: Stamp { position: held.seq, ..changed }, follows, ..held.stamps };
     }
 
-    pub(super) fn place_last(&mut self, seqs: Vec<u64>) {
-        for seq in seqs {
+    /// Moves the `late` messages to the end, stamps the deliveries from before rules 11, and makes the dead letters that fell due
+    /// while this cloud held only copies.
+    pub(super) fn take_over(&mut self, late: Vec<u64>) -> Result<(), Broken> {
+        let delivered = self.line.held.values().filter(|it| it.tries > 0 && it.targets.is_empty() && !it.is_dead());
+        for key in Vec::from_iter(delivered.map(|it| it.key)) {
+            match self.line.find(key) {
+                Some(held) if !held.is_stamped() => self.stamp_again(key),
+                Some(held) if held.stage != Stage::InFlight && self.is_exhausted(held) => {
+                    let held = self.line.remove(held.seq);
+                    self.dead_letter(held)?;
+                }
+                _ => {}
+            }
+        }
+        for seq in late {
             let mut held = self.line.remove(seq);
             held.seq = self.line.next_seq();
             self.stamp_place(&mut held);
             self.stamp(&mut held);
             self.keep(held);
         }
+        Ok(())
     }
 
     pub(super) fn overrules(&self, stamp: Stamp) -> bool {

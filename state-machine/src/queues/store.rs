@@ -171,7 +171,7 @@ impl Queues {
                 fence.merged = fence.merged.max(Some(*token));
                 FENCE.put(tx.records, &[], fence);
                 for name in names {
-                    self.work((tx, facts), &name, None, |work| work.place_last(work.line.late_messages()));
+                    self.work((tx, facts), &name, None, |work| work.take_over(work.line.late_messages()))?;
                 }
             }
             Step::Moved { queue, seqs } => self.work((tx, facts), queue, None, |work| work.remove_moved(seqs)),

@@ -180,13 +180,17 @@ impl Work<'_, '_> {
 
     /// Requeues a message whose delivery was not acknowledged, or makes it a dead letter after `max_deliveries`.
     pub fn take_back(&mut self, held: Box<Held>) -> Result<(), Broken> {
-        // Any other cloud may have missed an extension. If it becomes the home, its next receive makes the dead letter.
+        // Any other cloud may have missed an extension. It makes the dead letter if it takes over.
         let decides = self.has_merged || !held.follows_stamps();
-        if decides && self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries) {
+        if decides && self.is_exhausted(&held) {
             return self.dead_letter(held);
         }
         self.place(held);
         Ok(())
+    }
+
+    pub fn is_exhausted(&self, held: &Held) -> bool {
+        self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries)
     }
 
     pub fn dead_letter(&mut self, mut held: Box<Held>) -> Result<(), Broken> {

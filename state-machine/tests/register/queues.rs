@@ -517,6 +517,7 @@ scripts!(
     limits_refuse_by_name,
     a_message_of_an_erased_event_causes_another_scrub,
     a_new_home_goes_on_from_its_copies,
+    leases_outlive_the_switch_and_receipts_differ_after_a_restore,
     a_new_home_keeps_leases_and_overrules_the_former_one,
     a_renewed_home_gets_its_messages_back,
     a_renewed_home_recovers_from_trimmed_journals,

@@ -32,8 +32,11 @@ use tercet_core::queues::message::{Key, PLAIN};
 use tercet_core::queues::route::{HOPS, Route};
 use tercet_core::queues::{Declaration, Guarantee, Options, QUEUE, QueueId, QueueName, Shown, Stage, Stats};
 use tercet_core::quote::shown;
+use tercet_core::records::Broken;
 use tercet_core::rejection::Code;
+use tercet_core::rules::FENCED_QUEUES_SINCE;
 use tercetd_federation::federation::queues::{Failed, ForwardedRequest, Found, Served, Task};
+use tercetd_raft::View;
 use tokio::time::timeout;
 use utoipa::IntoParams;
 
@@ -98,8 +101,8 @@ pub async fn list(
     let (names, next) = search.page_of(QUEUES_PER_PAGE, &context, QUEUE, |id| caller.sees(id))?;
     // All queues are counted in one read, because under load each read waits for the entries that are being applied.
     let counted = context.api.replica.read(|view| {
-        let queues = view.state.queues();
-        let count = |name| Some((queues.declared().get(&name)?.clone(), queues.stats(&name, view.now), name));
+        let (queues, floor) = (view.state.queues(), fencing_floor(view)?);
+        let count = |name| Some((as_shown(queues.declared().get(&name)?, floor), queues.stats(&name, view.now), name));
         Ok(Vec::from_iter(names.iter().filter_map(|name| count(name.parse().ok()?))))
     })?;
     let show = |(declared, stats, name)| context.queue_stats(&name, declared, Some((context.cloud.clone(), stats)));
@@ -115,7 +118,7 @@ pub async fn stats(
     State(context): State<Arc<Context>>,
     Params(name): Params<QueueName>,
 ) -> Result<Json<QueueStats>, Problem> {
-    let declared = context.queue(&name).await?;
+    let declared = as_shown(&context.queue(&name).await?, context.api.replica.read(fencing_floor)?);
     let counted = match timeout(COUNTING, context.forward(&name, HOPS, Task::Stats)).await {
         Ok(Ok(Served { mut path, found: Found::Stats(stats) })) => path.pop().zip(Some(*stats)),
         _ => None,
@@ -170,6 +173,16 @@ pub async fn get(
         .pop()
         .ok_or_else(|| Problem::new(Code::NotFound, format!("queue {name} has no message with id {}", shown(&id))))?;
     Ok(Json(Message { id, ..context.message(found) }))
+}
+
+/// What a home adds to the fencing token of a delivery. Consumers compare the sum with the one in a queue's statistics.
+fn fencing_floor(view: View<'_>) -> Result<u64, Broken> {
+    let is_added = view.state.register().learnt_rules(view.records)? >= FENCED_QUEUES_SINCE;
+    Ok(if is_added { view.state.cloud().renewals_floor() } else { 0 })
+}
+
+fn as_shown(declared: &Declaration, floor: u64) -> Declaration {
+    Declaration { fencing: declared.fencing + floor, ..declared.clone() }
 }
 
 fn options(headers: &HeaderMap) -> Result<Options, Problem> {

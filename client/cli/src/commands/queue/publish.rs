@@ -181,6 +181,9 @@ struct Summary {
     new: u64,
     existing: u64,
     failed: u64,
+    /// The messages that only their home is known to hold.
+    #[serde(rename = "singleCopy", skip_serializing_if = "Option::is_none")]
+    single_copy: Option<u64>,
     /// The target clouds of a broadcast that still lack some messages.
     missing: BTreeSet<CloudId>,
     /// The clouds on whose word `new`, `existing` and `missing` rest.
@@ -229,6 +232,9 @@ async fn many(globals: &Globals, queue: &Queue, file: &Path, how: Publishing) ->
                     summary.clouds.insert(accepted.cloud().clone());
                     let accepted = accepted.believe("it only goes into the summary, which names the cloud");
                     *(if accepted.new { &mut summary.new } else { &mut summary.existing }) += 1;
+                    if accepted.held_by.len() == 1 {
+                        *summary.single_copy.get_or_insert(0) += 1;
+                    }
                     summary.missing.extend(accepted.missing);
                 }
                 Err(error) if error.is_retryable() => stopped = stopped.or(Some((line, error))),
@@ -265,6 +271,7 @@ impl Summary {
             ("new", grouped(self.new)),
             ("existing", grouped(self.existing)),
             ("failed", grouped(self.failed)),
+            ("in one cloud only", self.single_copy.map(grouped).unwrap_or_default()),
             ("not yet at", listed(&self.missing, ", ")),
             ("answered by", listed(&self.clouds, ", ")),
         ]))

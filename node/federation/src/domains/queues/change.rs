@@ -15,6 +15,8 @@ use tokio::time::timeout;
 /// How long each wait lasts. After one in vain, this cloud is alone until what it waited for has happened.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
+pub(super) const NO_CHANGE: Request = Request::Redrive { keys: Some(Vec::new()) };
+
 pub(super) struct Change<'a> {
     pub shared: &'a Shared,
     pub leader: &'a QueueLeader,
@@ -76,6 +78,15 @@ impl<'a> Change<'a> {
     pub async fn confirm(&mut self) -> Result<(), Failed> {
         if self.token.is_some() {
             self.await_copies(self.own_pages()?, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Has a second cloud confirm that this one is still the home, before a step that its successor could not overrule.
+    pub async fn confirm_home(&mut self) -> Result<(), Failed> {
+        if self.token.is_some() && self.options.never_alone && !self.spec.fans_out() {
+            self.apply(NO_CHANGE).await?;
+            self.confirm().await?;
         }
         Ok(())
     }

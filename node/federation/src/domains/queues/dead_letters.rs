@@ -1,7 +1,7 @@
 //! Moves dead letters to their dead-letter queue: the home publishes them there, and removes those that two clouds then hold. The
 //! others stay, and raise the usual alert about dead letters.
 
-use super::change::Change;
+use super::change::{Change, NO_CHANGE};
 use super::serve::until;
 use super::{Failed, ForwardedRequest, Found, Published, QueueLeader, Task, Waiting};
 use crate::federation::Shared;
@@ -57,14 +57,12 @@ async fn move_all(shared: &Shared, leader: &QueueLeader, pair: &Pair, turns: &Se
     let ((name, target), options) = (pair, Options { never_alone: true, ..Options::default() });
     let (mut after, mut is_complete) = (0, true);
     loop {
-        let (_turn, nothing) = (turns.acquire().await, Request::Redrive { keys: Some(Vec::new()) });
-        let mut change = Change::begin((shared, leader), name, &nothing, options).await?;
+        let _turn = turns.acquire().await;
+        let mut change = Change::begin((shared, leader), name, &NO_CHANGE, options).await?;
         let batch = shared.replica.read(|view| view.state.queues().dead_letters_for(view.records, pair, after))?;
         let (seqs, messages): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let Some(&last) = seqs.last() else { return Ok(is_complete) };
-        // A former home must not move what its successor still delivers.
-        change.apply(nothing).await?;
-        change.confirm().await?;
+        change.confirm_home().await?;
         let task = Task::With(Request::publish(messages, None, None), Waiting::default(), options);
         let served =
             super::run(shared, ForwardedRequest { queue: target.clone(), route: Route::new(HOPS), task }).await?;

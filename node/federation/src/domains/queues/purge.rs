@@ -23,6 +23,9 @@ pub(super) async fn purge_or_redrive(mut change: Change<'_>, request: Request) -
     let (is_for_home, purges_live) = (request.is_for_home(&change.spec), request == Request::Purge { dead: false });
     let upto = shared.replica.read(|view| Ok(view.state.queues().position(view.state, name)))?;
     let upto = upto.filter(|_| options.dry_run && is_for_home);
+    if matches!(request, Request::Purge { .. }) && !options.dry_run {
+        change.confirm_home().await?;
+    }
     let done = change.apply(request).await?;
     if !is_for_home {
         return Ok(Found::Changed { done, is_alone: false, upto, missing: CloudSet::default() });
