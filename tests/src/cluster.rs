@@ -85,7 +85,7 @@ impl Cluster {
     /// Not started yet; `options` are those of `tercetd up` beside `--data-dir`.
     pub fn prepared(slot: Slot, options: &[&str]) -> Self {
         remember_panics();
-        let folder = tempfile::Builder::new().prefix("tercet-").tempdir().expect("the temporary folder is writable");
+        let folder = crate::folder::for_nodes();
         let options = options.iter().map(|&option| option.to_owned()).collect();
         Self {
             _reaper: Reaper::of(folder.path()),

@@ -13,6 +13,7 @@ pub mod config;
 pub mod engine;
 pub mod etcd;
 pub mod events;
+pub mod folder;
 pub mod lab;
 pub mod liar;
 pub mod process;

@@ -66,7 +66,7 @@ impl Machines {
     /// The caller installs and starts the nodes after `aws-1`.
     fn with_aws_of(size: usize, prepare: impl Fn(&Path)) -> Self {
         let _slot = slots::small();
-        let root = tempfile::tempdir().unwrap();
+        let root = tercet_tests::folder::for_nodes();
         let _reaper = Reaper::of(root.path());
         let (file, dir) = (root.path().join("wanted.toml"), root.path().join("made"));
         let mut config: toml::Table = include_str!("../../../cluster.toml").parse().unwrap();

@@ -93,7 +93,7 @@ impl Dashboard {
 
 #[test]
 fn the_demo_fills_its_own_cluster_survives_the_loss_and_the_fork_of_a_cloud_and_leaves_nothing_behind() {
-    let (_slot, folder) = (slots::small(), tempfile::tempdir().unwrap());
+    let (_slot, folder) = (slots::small(), tercet_tests::folder::for_nodes());
     let home = folder.path().canonicalize().unwrap();
     std::fs::write(home.join("real.toml"), "the user's own").unwrap();
 
@@ -155,7 +155,7 @@ fn a_cloud_is_forked_and_replaced(dashboard: &Dashboard, cli: &Cli) {
 
 #[test]
 fn the_drill_convicts_and_replaces_a_cloud_of_its_own_cluster_and_cleans_up_when_interrupted() {
-    let (_slot, folder) = (slots::small(), tempfile::tempdir().unwrap());
+    let (_slot, folder) = (slots::small(), tercet_tests::folder::for_nodes());
     let (home, cli) = (folder.path().canonicalize().unwrap(), Cli::offline());
     let path = |name: &str| home.join(name).to_str().unwrap().to_owned();
     let history = path("reports");

@@ -15,7 +15,7 @@ use tercet_tests::{Cli, eventually, slots};
 /// Runs the demo, and calls `visit` with a browser that is signed in.
 fn with_demo(visit: impl FnOnce(&Dashboard, &Browser, &Cli)) {
     let Some(browser) = Browser::start() else { return };
-    let (_slot, folder) = (slots::small(), tempfile::tempdir().unwrap());
+    let (_slot, folder) = (slots::small(), tercet_tests::folder::for_nodes());
     let (_reaper, data) = (Reaper::of(folder.path()), folder.path().join("demo"));
     let mut ui =
         Dashboard::of(Cli::offline().start(&["demo", "--no-open", "-o", "json", "--data-dir", data.to_str().unwrap()]));
