@@ -1,0 +1,74 @@
+# One release runs one cloud. docs/helm.md is the guide.
+
+# `tercetd helm values` writes these four.
+cloud: ""
+# Each has a name, host, peerPort and clientPort, as in the cluster folder's cluster.toml.
+nodes: []
+# The pods' cluster.toml.
+config: ""
+# The Secret of `tercetd helm secret`.
+secret: ""
+
+# The image that you built from packaging/Dockerfile, with its tag. Required.
+image: ""
+imagePullSecrets: []
+
+# Each node has a Service with its two ports. They share one address.
+service:
+  type: LoadBalancer
+  # `tercetd helm values` sets this if the nodes' host is an IP address.
+  loadBalancerIP: ""
+  loadBalancerSourceRanges: []
+  annotations: {}
+  # For your own load balancer, with type NodePort: each node port is the node's port plus this, such as 23000.
+  nodePortOffset: 0
+
+storage:
+  size: 20Gi
+  # Empty for the default class.
+  className: ""
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# With DoNotSchedule, a pod waits rather than share a zone or a machine while another has no pod.
+spread: ScheduleAnyway
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# text or json
+logFormat: json
+# More variables for the nodes, such as RUST_LOG or HTTPS_PROXY.
+env: []
+# Files beside cluster.toml, each with the name of your Secret that has it as a key: {notifications.toml: tercet-receivers}
+files: {}
+
+# Each pod waits for its archive on the standard input, and ignores the Secret. Only for a restore from a backup.
+restore: false
+
+metrics:
+  # A PodMonitor for each node. It needs the Prometheus Operator.
+  enabled: false
+  labels: {}
+  # Your Secret with the key `token`, for the series of tenants.
+  tokenSecret: ""
+
+backup:
+  # A CronJob that backs up all three clouds to its own volume.
+  enabled: false
+  # The backup-policy, and your Secret with the access file of its account as the key `backup.toml`.
+  policy: nightly
+  secret: tercet-backup
+  schedule: "17 2 * * *"
+  keepDays: 30
+  size: 50Gi
