@@ -5,8 +5,6 @@
 //! users. The hidden ones are public for the `tercetd` program and for fault injection.
 
 #[doc(hidden)]
-pub mod log_fields;
-#[doc(hidden)]
 pub mod log_file;
 pub mod node;
 mod systemd;
@@ -27,3 +25,5 @@ pub use {
 pub use admin as up;
 #[doc(hidden)]
 pub use federation::queues;
+#[doc(hidden)]
+pub use tercet_api::log as log_fields;

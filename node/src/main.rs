@@ -6,16 +6,17 @@ mod join_command;
 use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use tercet_api::log::{self, EscapedFields, JsonLines, LogFormat};
 use tercet_core::ids::{CloudId, NodeId};
 use tercetd::config::Config;
-use tercetd::log_fields::EscapedFields;
 use tercetd::log_file::LogFile;
 use tercetd::{admin, node};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 /// The node uses mimalloc, because glibc's allocator takes a fifth of a busy node's time.
 #[global_allocator]
@@ -127,6 +128,9 @@ struct Run {
     /// Log to this file instead of stderr. It is rotated at 16 MiB, and three old files are kept (FILE.1 to FILE.3)
     #[arg(long, value_name = "FILE")]
     log_file: Option<PathBuf>,
+    /// The format of the log: text, or json for one object per line
+    #[arg(long, value_name = "FORMAT", env = log::FORMAT_ENV, default_value = "text")]
+    log_format: LogFormat,
 }
 
 const AFTER_HELP: &str = "\
@@ -226,7 +230,8 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     allow_open_files();
     let log = cli.log.clone();
-    let done = start_logging(cli.log.as_deref(), &cli.command).and_then(|log_file| {
+    let is_json = matches!(&cli.command, Command::Run(run) if run.log_format == LogFormat::Json);
+    let done = start_logging(cli.log.as_deref(), &cli.command, is_json).and_then(|log_file| {
         // Use at least two workers, because a write to the log may block one.
         let workers = std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
         tercetd::raft::about_to_start();
@@ -274,6 +279,10 @@ fn main() -> ExitCode {
     });
     match done {
         Ok(()) => ExitCode::SUCCESS,
+        Err(e) if is_json => {
+            log::write_json(tracing::Level::ERROR, "tercetd", &format!("{e:#}"));
+            ExitCode::FAILURE
+        }
         Err(e) => {
             eprintln!("tercetd: {e:#}");
             ExitCode::FAILURE
@@ -333,7 +342,7 @@ impl Up {
 /// down, which the node itself reports once.
 const NODE_LOG: &str = "warn,tercetd=info,openraft=error";
 
-fn start_logging(filter: Option<&str>, command: &Command) -> Result<Option<Arc<LogFile>>> {
+fn start_logging(filter: Option<&str>, command: &Command, is_json: bool) -> Result<Option<Arc<LogFile>>> {
     let (default, file) = match command {
         Command::Run(run) => (NODE_LOG, run.log_file.as_deref()),
         _ => ("warn", None),
@@ -344,16 +353,17 @@ fn start_logging(filter: Option<&str>, command: &Command) -> Result<Option<Arc<L
         }
         None => EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default)),
     };
+    let open = |path: &Path| LogFile::open(path).with_context(|| format!("cannot write the log to {}", path.display()));
+    let file = file.map(open).transpose()?.map(Arc::new);
+    let writer = file.clone().map_or_else(|| BoxMakeWriter::new(std::io::stderr), BoxMakeWriter::new);
     // Drop log lines silently if the disk is full or the reader has gone. Reporting that on the same stderr would
     // panic.
-    let logging =
-        tracing_subscriber::fmt().with_env_filter(filter).fmt_fields(EscapedFields).log_internal_errors(false);
-    let Some(path) = file else {
-        logging.with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal()).init();
-        return Ok(None);
-    };
-    let file = LogFile::open(path).with_context(|| format!("cannot write the log to {}", path.display()))?;
-    let file = Arc::new(file);
-    logging.with_writer(file.clone()).with_ansi(false).init();
-    Ok(Some(file))
+    let logging = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
+    if is_json {
+        log::report_panics_as_json();
+        logging.event_format(JsonLines).init();
+    } else {
+        logging.fmt_fields(EscapedFields).with_ansi(file.is_none() && std::io::stderr().is_terminal()).init();
+    }
+    Ok(file)
 }

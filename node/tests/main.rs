@@ -5,3 +5,4 @@ mod commands;
 mod config;
 mod damaged_files;
 mod http;
+mod log_format;

@@ -16,9 +16,12 @@ mod signers;
 mod stdin;
 
 use std::process::ExitCode;
+use tercet_api::log::{self, EscapedFields, JsonLines};
 use tercet_core::quote::escape;
-use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing::Level;
+
+/// The target of the program's own messages in a JSON log.
+const LOG_TARGET: &str = "tercet";
 
 fn main() -> ExitCode {
     let cli = match commands::Cli::read() {
@@ -36,15 +39,8 @@ fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
-    let filter = tracing_subscriber::EnvFilter::try_from_env("TERCET_LOG").unwrap_or_else(|_| "off".into());
-    let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(colour)
-        .fmt_fields(EscapedFields)
-        .log_internal_errors(false)
-        .init();
+    let logs_json = cli.logs_json();
+    start_logging(logs_json);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -67,7 +63,9 @@ fn main() -> ExitCode {
         }
         Err(mut failure) => {
             failure.message = globals.advice(failure.message);
-            if globals.is_json() && !failure.message.is_empty() {
+            if logs_json && !failure.message.is_empty() {
+                log::write_json(Level::ERROR, LOG_TARGET, &failure.text());
+            } else if globals.is_json() && !failure.message.is_empty() {
                 tercet::tell!("{}", serde_json::json!({ "error": failure }));
             } else if !failure.message.is_empty() {
                 output::error(&failure.text());
@@ -81,13 +79,15 @@ fn needs_escaping(text: &str) -> bool {
     escape(text) != text
 }
 
-/// Keeps each log entry on one line and free of control characters, whatever it quotes.
-struct EscapedFields;
-
-impl<'w> FormatFields<'w> for EscapedFields {
-    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> std::fmt::Result {
-        let mut text = String::new();
-        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&escape(&text))
+fn start_logging(is_json: bool) {
+    let filter = tracing_subscriber::EnvFilter::try_from_env("TERCET_LOG").unwrap_or_else(|_| "off".into());
+    let logging =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
+    if is_json {
+        log::report_panics_as_json();
+        tercet::terminal::redirect(|message| log::write_json(Level::INFO, LOG_TARGET, message));
+        logging.event_format(JsonLines).init();
+    } else {
+        logging.fmt_fields(EscapedFields).with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init();
     }
 }

@@ -48,7 +48,7 @@ pub fn livez() -> Router {
 }
 
 async fn measure(State(metrics): State<Arc<Metrics>>, request: Request, next: Next) -> Response {
-    // The pattern, so that the number of series is bounded.
+    // The pattern, so that the number of series is bounded, and the health port shows no names.
     let route = ("route", request.extensions().get::<MatchedPath>().map_or("unknown", MatchedPath::as_str).to_owned());
     let begun = Instant::now();
     let response = next.run(request).await;

@@ -89,7 +89,7 @@ impl Proxy {
         self.adapters.push(adapter);
     }
 
-    /// Also answers `/livez`, and nothing else, on this listener, which other machines may reach.
+    /// Also answers `/livez` and `/metrics`, and nothing else, on this listener, which other machines may reach.
     pub fn add_health(&mut self, listener: TcpListener) {
         self.health = Some(listener);
     }
@@ -125,7 +125,7 @@ impl Proxy {
         };
         tokio::select! {
             _ = futures::future::join(serving, stopping) => {}
-            () = serve_health(self.health) => {}
+            () = serve_health(self.health, &metrics) => {}
         }
     }
 }
@@ -141,10 +141,11 @@ async fn serve(cluster: &Arc<Cluster>, Adapter { listener, router, access, refus
     loopback::serve_until(|| listener.accept(), callers, service, cluster.drain.over()).await;
 }
 
-async fn serve_health(listener: Option<TcpListener>) {
+async fn serve_health(listener: Option<TcpListener>, metrics: &Arc<Metrics>) {
     let Some(listener) = listener else { return std::future::pending().await };
     let accept = || async { listener.accept().await.map(|(stream, _)| stream) };
-    loopback::serve(accept, Callers::AllLocalUsers, TowerToHyperService::new(monitoring::livez())).await;
+    let router = monitoring::livez().merge(metrics.route());
+    loopback::serve(accept, Callers::AllLocalUsers, TowerToHyperService::new(router)).await;
 }
 
 async fn admit(State(admission): State<Arc<Admission>>, request: Request, next: Next) -> Response {

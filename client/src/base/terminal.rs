@@ -1,11 +1,24 @@
 //! Text for people: numbers, and messages on stderr. Messages often quote text that other users chose, so it is escaped here, on output.
 
 use std::io::Write;
+use std::sync::OnceLock;
 use tercet_core::quote::escape_lines;
+
+/// Like stderr, which it stands for, it belongs to the whole process.
+static REDIRECTED: OnceLock<fn(&str)> = OnceLock::new();
 
 /// Writes one message; [`tell!`](crate::tell) calls this. A closed stderr is ignored, because it must not stop an agent.
 pub fn tell(message: &str) {
+    if let Some(write) = REDIRECTED.get() {
+        return write(message);
+    }
     let _ = std::io::stderr().write_all(format!("{}\n", escape_message(message)).as_bytes());
+}
+
+/// Gives all further messages to `write`, which must escape them. Only the first call counts.
+#[doc(hidden)]
+pub fn redirect(write: fn(&str)) {
+    REDIRECTED.get_or_init(|| write);
 }
 
 /// Escapes control characters, and indents every line after the first, so that quoted text cannot pose as a message of its own.

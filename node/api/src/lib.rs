@@ -7,7 +7,7 @@
 //! Types that the protocol defines, such as a tenant's signature or a trust bundle, come unchanged from `tercet-core`.
 //!
 //! The JSON types are meant for users. The hidden modules serve Tercet's own programs: the descriptors of object kinds, the OpenAPI
-//! schemas, the rule for the cluster's health, and the texts of older nodes.
+//! schemas, the log formats, the rule for the cluster's health, and the texts of older nodes.
 
 pub mod agents;
 pub mod alerts;
@@ -36,6 +36,9 @@ pub mod health;
 #[doc(hidden)]
 pub mod kinds;
 pub mod leases;
+#[cfg(feature = "log")]
+#[doc(hidden)]
+pub mod log;
 pub mod logs;
 pub mod members;
 pub mod metering;

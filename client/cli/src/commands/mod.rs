@@ -106,6 +106,10 @@ impl Cli {
         }
     }
 
+    pub fn logs_json(&self) -> bool {
+        matches!(&self.command, Command::Proxy(proxy) if proxy.logs_json())
+    }
+
     pub fn globals(&self) -> &Globals {
         &self.globals
     }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tercet_api::log::{FORMAT_ENV, LogFormat};
 use tercet_proxy::adapter::{Adapter, Cluster, Sessions};
 use tercet_proxy::{Listener, Options};
 use tokio::net::TcpListener;
@@ -66,9 +67,12 @@ pub struct Proxy {
     /// The folder for the files of named sessions [default: proxy.sessions in the folder of the socket, or of the default socket]
     #[arg(long, value_name = "DIR")]
     sessions: Option<PathBuf>,
-    /// Also answer /livez, and nothing else, on this address. A port alone means all IPv4 addresses, as a kubelet needs
+    /// Also answer /livez and /metrics, and nothing else, on this address. A port alone means all IPv4 addresses, as a kubelet needs
     #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = parse_health)]
     health_listen: Option<SocketAddr>,
+    /// The format of the log on stderr: text, or json for one object per line
+    #[arg(long, value_name = "FORMAT", env = FORMAT_ENV, default_value = "text")]
+    log_format: LogFormat,
     #[command(flatten)]
     grace: GraceArgs,
     #[command(flatten)]
@@ -77,6 +81,12 @@ pub struct Proxy {
     sqs: sqs::SqsArgs,
     #[command(flatten)]
     account: AccountArgs,
+}
+
+impl Proxy {
+    pub fn logs_json(&self) -> bool {
+        self.log_format == LogFormat::Json
+    }
 }
 
 /// What an adapter gets from the proxy.
@@ -97,7 +107,7 @@ pub struct Opened {
 }
 
 pub async fn run(globals: &Globals, command: Proxy) -> Result<(), Failure> {
-    let signal = stop_signal();
+    let (signal, logs_json) = (stop_signal(), command.logs_json());
     let context = globals.context()?;
     // A key that the user names must be usable now, and not only at the first change.
     if command.account.account_key.is_some() {
@@ -146,7 +156,14 @@ pub async fn run(globals: &Globals, command: Proxy) -> Result<(), Failure> {
         lines.push(format!("liveness probes: {url}"));
         shown["livez"] = url.into();
     }
-    output::print(&if globals.is_json() { shown.to_string() } else { lines.join("\n") })?;
+    if globals.is_json() {
+        output::print(&shown.to_string())?;
+    } else if logs_json {
+        // A container's log mixes stdout with stderr.
+        lines.iter().for_each(|line| tercet::tell!("{line}"));
+    } else {
+        output::print(&lines.join("\n"))?;
+    }
     let cluster = proxy.cluster().clone();
     let stop = async {
         signal.await;

@@ -31,7 +31,9 @@ fn a_stopping_proxy_lets_work_finish_and_keeps_its_promises() {
     });
     let url = other.listens["livez"].as_str().unwrap().trim_end_matches("/livez");
     let probe = Sidecar { listens: json!({ "url": url }), process: other.process };
-    assert_eq!(["/livez", "/metrics", "queues"].map(|path| probe.get(path).status), [200, 404, 404]);
+    assert_eq!(["/livez", "/metrics", "queues"].map(|path| probe.get(path).status), [200, 200, 404]);
+    let metrics = probe.get("/metrics").body;
+    assert!(metrics.contains("/roles/{name}/acquire") && !metrics.contains("default"), "{metrics}");
 }
 
 fn jobs_are_acknowledged(mut proxy: Sidecar, other: &Sidecar) {
