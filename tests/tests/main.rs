@@ -17,6 +17,7 @@ mod import;
 mod kubernetes;
 mod liar;
 mod machines;
+mod missed_rotation;
 mod objects;
 mod operations;
 mod outage;

@@ -168,11 +168,13 @@ impl Addresses {
         let Some(context) = &self.context else { return false };
         let has_new_roots = context.trust_file().is_ok_and(|trust| self.trust(&trust));
         let packed = context.access_file().ok().and_then(|file| file?.member_lists());
+        let packed_authorities = packed.as_ref().and_then(|lists| lists.client_authorities.clone());
         let has_new_lists = packed.is_some_and(|lists| self.adopt(lists, None));
         let mut stored = context.stored_lists();
         let authorities = stored.client_authorities.take().filter(|_| context.trust.is_some());
         let is_newer = self.adopt(stored, None) || has_new_roots || has_new_lists;
         let Known { roots, lists, stored_authorities, .. } = &mut *lock(&self.known);
+        lists.adopt_authorities(packed_authorities, |it| roots.as_ref().is_some_and(|roots| it.was_signed(roots)));
         if *stored_authorities != authorities {
             *stored_authorities = authorities.filter(|it| roots.as_ref().is_some_and(|roots| it.was_signed(roots)));
             lists.adopt_authorities(stored_authorities.clone(), |_| true);
@@ -189,7 +191,7 @@ impl Addresses {
     }
 
     /// Adopts what a node of `sender` sent, and stores it if the state folder is writable.
-    fn take(&self, mut offered: MemberLists, sender: &CloudId) {
+    pub(super) fn take(&self, mut offered: MemberLists, sender: &CloudId) {
         self.read_file();
         let authorities = offered.client_authorities.take();
         let has_new_lists = self.adopt(offered, Some(sender));

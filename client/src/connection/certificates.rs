@@ -27,10 +27,19 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
 
 /// Like [`explain`], for a client with this CA file.
 pub(crate) fn explain_for(error: &(dyn Error + 'static), ca: Option<&Path>) -> Option<String> {
+    fault(error).map(|bad| describe(bad, ca))
+}
+
+/// Whether no trusted authority has signed the node's certificate.
+pub(crate) fn is_unknown_authority(error: &(dyn Error + 'static)) -> bool {
+    matches!(fault(error), Some(Bad::UnknownIssuer | Bad::BadSignature))
+}
+
+fn fault<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Bad> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(rustls::Error::InvalidCertificate(bad)) = error.downcast_ref() {
-            return Some(describe(bad, ca));
+            return Some(bad);
         }
         // `io::Error::source` skips the error that it wraps, so unwrap that one explicitly.
         let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -63,8 +72,8 @@ fn describe(bad: &Bad, ca: Option<&Path>) -> String {
         }
         // A rotated authority keeps the name of the old one, so a missed rotation shows up as a bad signature.
         Bad::BadSignature if ca.is_some_and(|path| AccessFile::read(path).is_ok()) => format!(
-            "{OTHER_AUTHORITY}; after `tercetd rotate tls`, an administrator updates this access file with \
-             `tercet account create NAME --context-out FILE`"
+            "{OTHER_AUTHORITY}, and no quorum of clouds has offered another that the root keys signed; after `tercetd rotate tls`, \
+             an administrator can update this access file with `tercet account create NAME --context-out FILE`"
         ),
         Bad::BadSignature => format!(
             "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to {}, \

@@ -12,6 +12,7 @@ use crate::connection::http::{ALWAYS, Answer, Call, Failure, Missed, Transport};
 #[cfg(doc)]
 use crate::connection::one_cloud::OneCloud;
 use crate::connection::one_cloud::{Reply, ReplyError, believed};
+use crate::connection::recovery::Recovery;
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
 use crate::finality::sign::SaltRefusal;
@@ -191,7 +192,9 @@ impl Client {
     fn connect(files: Files, token: &str, preferred: Option<&CloudId>, patience: Patience) -> Result<Self, Error> {
         let addresses = Arc::new(Addresses::new(&files.context)?);
         let clouds = addresses.clouds();
-        let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
+        let recovery = files.context.is_access_file().then(|| Recovery::new(addresses.clone()));
+        let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?;
+        let transport = transport.among(addresses.clone()).recovering(recovery);
         let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
         let (lanes, observed, salt_refusal) = Default::default();
         Ok(Self { transport, addresses, lanes, observed, salt_refusal, patience, born: Instant::now(), start })
@@ -402,7 +405,7 @@ impl Client {
                     cloud.cooling_until_ms.store(0, Ordering::Relaxed);
                     return Ok(answer);
                 }
-                Err(Missed { failure, untrusted }) => {
+                Err(Missed { failure, untrusted, .. }) => {
                     miss.untrusted = untrusted;
                     failure
                 }

@@ -173,7 +173,9 @@ impl Context {
     /// Reads the certificate authorities of the nodes, as PEM. Newer ones that clients have stored beside the context replace
     /// those in the file, if a quorum of root keys has signed them.
     pub fn ca_pem(&self) -> Result<Vec<u8>, ContextError> {
-        let stored = self.stored_lists().client_authorities;
+        let own_serial =
+            self.access_file()?.and_then(|file| file.member_lists()).map_or(0, |it| it.authorities_serial());
+        let stored = self.stored_lists().client_authorities.filter(|it| it.serial > own_serial);
         let signed = stored.filter(|it| self.trust_bundle().is_ok_and(|trust| it.was_signed(&trust.roots())));
         Ok(signed.iter().fold(self.ca_file()?, |pem, signed| signed.apply(pem)))
     }

@@ -1,5 +1,5 @@
 //! Sends one request to one node over TLS 1.3. It trusts only the context's certificate authority, sends the bearer value for the node's cloud, and
-//! follows no redirects or proxies. It repeats a request only once, after the token file or CA file was replaced; `client` decides all other retries.
+//! follows no redirects or proxies. It repeats a request only once, after the token or the authority was replaced; `client` decides all other retries.
 //! A connection that has gone silent, for example after a NAT dropped its state, is not reused. Once a cloud was replaced, a request for it
 //! goes only to a node whose certificate names a node of the successor.
 
@@ -7,6 +7,7 @@ use crate::connection::addresses::{Addresses, Recipient};
 use crate::connection::certificates;
 use crate::connection::credentials::{Bound, Credentials, Files};
 use crate::connection::error::{Error, Outcome, Problem};
+use crate::connection::recovery::Recovery;
 use crate::{connection::node_name, lock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -82,11 +83,13 @@ pub(crate) struct Missed {
     pub failure: Failure,
     /// Whether the node is reachable but presented a certificate that cannot be used.
     pub untrusted: bool,
+    /// Whether that is because no trusted authority has signed it.
+    unknown_authority: bool,
 }
 
 impl From<Failure> for Missed {
     fn from(failure: Failure) -> Self {
-        Self { failure, untrusted: false }
+        Self { failure, untrusted: false, unknown_authority: false }
     }
 }
 
@@ -210,6 +213,7 @@ pub struct Transport {
     credentials: Arc<Mutex<Credentials>>,
     /// Maps each node to its cloud, to choose the bound token.
     addresses: Option<Arc<Addresses>>,
+    recovery: Option<Arc<Recovery>>,
     https_only: bool,
     /// Whether any node at an address may answer, even that of a replaced cloud. It gets the value for the first cloud of its name.
     accepts_any_node: bool,
@@ -255,6 +259,7 @@ impl Transport {
         let this = Self {
             credentials,
             addresses: None,
+            recovery: None,
             https_only: true,
             accepts_any_node: false,
             pools: Arc::default(),
@@ -268,6 +273,11 @@ impl Transport {
     /// This transport, with the addresses that map nodes to clouds.
     pub(crate) fn among(self, addresses: Arc<Addresses>) -> Self {
         Self { addresses: Some(addresses), ..self }
+    }
+
+    /// This transport, with a way to learn the authorities of a rotation that it has missed.
+    pub(super) fn recovering(self, recovery: Option<Recovery>) -> Self {
+        Self { recovery: recovery.map(Arc::new), ..self }
     }
 
     /// This transport, for fetching signed statements from whichever node has an address now.
@@ -432,7 +442,7 @@ impl Transport {
         let status = response.status();
         let headers = std::mem::take(response.headers_mut());
         self.report_stale(node, &headers);
-        let body = whole_body(response).await?;
+        let body = whole_body(response, MAX_ANSWER_BYTES).await?;
         if status.is_success() {
             return Ok(Answer { status: status.as_u16(), body: body.into(), node: node.to_owned() });
         }
@@ -467,7 +477,8 @@ impl Transport {
             return Ok(response);
         }
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        let body = tokio::time::timeout(timeout, whole_body(response)).await.ok().and_then(Result::ok);
+        let body =
+            tokio::time::timeout(timeout, whole_body(response, MAX_ANSWER_BYTES)).await.ok().and_then(Result::ok);
         let retry_after = retry_after(&headers);
         Err(Failure::Refused { problem: Box::new(problem(status, &headers, &body.unwrap_or_default())), retry_after })
     }
@@ -485,7 +496,7 @@ impl Transport {
         let first = self.send(node, base, call, timeout).await;
         match &first {
             Ok(response) if response.status() == StatusCode::UNAUTHORIZED => lock(&self.credentials).reload_token(),
-            Err(Missed { untrusted: true, .. }) => {
+            Err(Missed { untrusted: true, unknown_authority, .. }) => {
                 lock(&self.credentials).reload_authorities();
                 // Drop the pool, because it keeps the certificate authority that it was built with.
                 lock(&self.pools).remove(base);
@@ -493,6 +504,10 @@ impl Transport {
                     // The address may belong to a successor that this client has not heard of. Any answer announces that.
                     let limit = timeout.map_or(ANNOUNCE_TIMEOUT, |timeout| timeout.min(ANNOUNCE_TIMEOUT));
                     let _ = self.to_any_node().send(node, base, &Call::get(&["livez"]), Some(limit)).await;
+                }
+                if *unknown_authority && lock(&self.credentials).generation == generation {
+                    // Half of the time stays for the request itself.
+                    self.recover(timeout.unwrap_or(ATTEMPT_TIMEOUT).saturating_sub(begun.elapsed()) / 2).await;
                 }
             }
             _ => return first,
@@ -502,6 +517,15 @@ impl Transport {
             return first;
         }
         self.send(node, base, call, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()))).await
+    }
+
+    /// Waits up to `limit` for authorities that the root keys have signed, and uses them for all further requests.
+    async fn recover(&self, limit: Duration) {
+        if let Some(recovery) = &self.recovery
+            && let Ok(Some(signed)) = tokio::time::timeout(limit, recovery.authorities()).await
+        {
+            self.follow_authorities(&signed);
+        }
     }
 
     async fn send(
@@ -518,7 +542,7 @@ impl Transport {
             None | Some(Recipient::First) => (pool.client.clone(), 0),
             Some(Recipient::Successor { node, replacements }) => (self.named_client(&pool, node)?, replacements),
             Some(Recipient::Replaced) => {
-                return Err(Missed { failure: Failure::Unsent(node_name::REPLACED.into()), untrusted: true });
+                return Err(Missed { untrusted: true, ..Failure::Unsent(node_name::REPLACED.into()).into() });
             }
         };
         let mut request = client.request(call.method.clone(), call.url(base));
@@ -542,7 +566,8 @@ impl Transport {
             let untrusted = certificate.is_some();
             let why = certificate.unwrap_or_else(|| cause(&error));
             let is_unsent = error.is_connect() || error.is_builder();
-            Missed { failure: if is_unsent { Failure::Unsent(why) } else { Failure::Lost(why) }, untrusted }
+            let failure = if is_unsent { Failure::Unsent(why) } else { Failure::Lost(why) };
+            Missed { failure, untrusted, unknown_authority: certificates::is_unknown_authority(&error) }
         })?;
         *lock(&pool.heard) = Instant::now();
         *lock(&pool.member_versions) = response.headers().get(VERSIONS_HEADER).cloned();
@@ -553,11 +578,11 @@ impl Transport {
     }
 }
 
-async fn whole_body(mut response: reqwest::Response) -> Result<Vec<u8>, Failure> {
+pub(super) async fn whole_body(mut response: reqwest::Response, max_bytes: usize) -> Result<Vec<u8>, Failure> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Lost(cause(&error)))? {
-        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
-            return Err(Failure::Lost(format!("the answer exceeds {MAX_ANSWER_BYTES} bytes")));
+        if body.len() + chunk.len() > max_bytes {
+            return Err(Failure::Lost(format!("the answer exceeds {max_bytes} bytes")));
         }
         body.extend_from_slice(&chunk);
     }

@@ -12,3 +12,4 @@ pub mod http;
 pub(crate) mod node_name;
 pub mod one_cloud;
 mod pages;
+mod recovery;

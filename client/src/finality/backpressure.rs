@@ -70,7 +70,7 @@ impl Backpressure {
             return attempt().await;
         }
         if let Some((problem, retry_after)) = self.refusal() {
-            return Err(Missed { failure: Failure::Refused { problem, retry_after }, untrusted: false });
+            return Err(Failure::Refused { problem, retry_after }.into());
         }
         lock(&self.requests).in_flight += 1;
         let in_flight = InFlight(self);
@@ -102,7 +102,7 @@ mod tests {
     fn refuse(pressure: &Backpressure, code: &str) {
         let problem = json!({ "code": code, "detail": "no", "retryable": true, "outcome": "none" });
         let failure = Failure::Refused { problem: serde_json::from_value(problem).unwrap(), retry_after: None };
-        let refused = ready(Err(Missed { failure, untrusted: false }));
+        let refused = ready(Err(Missed::from(failure)));
         assert!(pressure.send(&call(LARGE_BYTES), || refused).now_or_never().unwrap().is_err());
     }
 

@@ -200,7 +200,7 @@ async fn a_right_on_a_queue_opens_only_that_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_health_metrics_the_api_description_and_signed_reports_need_no_token() {
+async fn only_health_metrics_the_api_description_and_signed_statements_need_no_token() {
     let clouds = Clouds::three(1).await;
     let document = serde_json::to_value(document()).unwrap();
     let mut open = std::collections::BTreeSet::new();
@@ -212,7 +212,11 @@ async fn only_health_metrics_the_api_description_and_signed_reports_need_no_toke
             open.extend((answer.status() != StatusCode::UNAUTHORIZED).then_some(path.as_str()));
         }
     }
-    assert_eq!(open, ["/federation/consensus", "/health", "/livez", "/metrics", "/openapi.json", "/readyz"].into());
+    assert_eq!(
+        open,
+        ["/federation/consensus", "/health", "/livez", "/metrics", "/openapi.json", "/readyz", "/v1/trust/authorities"]
+            .into()
+    );
 }
 
 #[tokio::test(start_paused = true)]

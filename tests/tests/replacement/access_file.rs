@@ -109,7 +109,7 @@ fn it_follows_the_cluster(cluster: &mut Cluster) -> Process {
     learns("clientAuthorities");
     succeeds(cluster, "tercetd rotate tls switch; tercetd rotate tls finish; tercetd rotate root --cloud aws --yes");
     learns("rootUpdates");
-    fails(cluster, "TERCET_STATE_DIR=empty tercet --context pg.toml whoami", "--context-out");
+    succeeds(cluster, "TERCET_STATE_DIR=empty tercet --context pg.toml whoami; grep -q rootUpdates empty/members.json");
     let joined = succeeds(cluster, "tercetd join local --node aws-2");
     let add = joined.lines().find_map(|line| line.split_once(" member add ")).expect("it prints the next step").1;
     let node = start(cluster, "exec tercetd run --node aws-2");
@@ -128,6 +128,6 @@ fn it_follows_the_cluster(cluster: &mut Cluster) -> Process {
         cluster,
         "tercet account create pg --context-out pg.toml; mv secret/..1/pg.toml old; cp -p pg.toml secret/..1",
     );
-    succeeds(cluster, &format!("rm -r state; {PROGRAM} whoami"));
+    succeeds(cluster, &format!("rm -r state; {PROGRAM} whoami; grep -q clientAuthorities secret/pg.toml"));
     node
 }

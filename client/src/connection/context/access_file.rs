@@ -41,7 +41,7 @@ pub struct AccessFile {
     pub(super) ca: String,
     /// The trust bundle, as JSON.
     pub trust: String,
-    /// The signed member lists, as JSON.
+    /// The signed member lists, and the statement of the authorities in `ca`, as JSON.
     members: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     tenant_keys: BTreeMap<TenantId, String>,
@@ -92,7 +92,9 @@ impl AccessFile {
         let MemberLists { lists, client_authorities, .. } = client.addresses.lists();
         let pem = client_authorities.iter().fold(context.ca_pem()?, |pem, signed| signed.apply(pem));
         self.ca = String::from_utf8_lossy(&pem).into_owned();
-        self.members = (!lists.is_empty()).then(|| serde_json::json!(MemberLists::new(lists)).to_string());
+        let mut members = MemberLists::new(lists);
+        members.client_authorities = client_authorities;
+        self.members = (members != MemberLists::default()).then(|| serde_json::json!(members).to_string());
         self.clouds.clone_from(&context.clouds);
         Ok(())
     }
@@ -136,7 +138,7 @@ impl AccessFile {
         serde_json::from_str(&self.trust).map_err(|error| invalid(&self.path, format!("trust: {error}")))
     }
 
-    /// The member lists from when the file was written, unverified.
+    /// The member lists and authorities from when the file was written, unverified.
     pub(crate) fn member_lists(&self) -> Option<MemberLists> {
         serde_json::from_str(self.members.as_ref()?).ok()
     }

@@ -1,4 +1,5 @@
-//! The routes through which `tercetd renew --replace` and `tercetd rotate root` prepare and publish a root update.
+//! The routes through which `tercetd renew --replace` and `tercetd rotate root` prepare and publish a root update, and the one from
+//! which a client learns of a TLS rotation that it has missed.
 
 use crate::Context;
 use crate::error::Problem;
@@ -36,7 +37,19 @@ const SECRETS_AT_ONCE: usize = 256;
 const ADMINISTRATION: &str = "see or replace the root keys";
 
 pub fn routes() -> Routes {
-    routes![get(Account, LocalState): [Forbidden], put(Account): [BadEpoch, BadSignature, ChangeConflict, Forbidden]]
+    routes![get(Account, LocalState): [Forbidden], put(Account): [BadEpoch, BadSignature, ChangeConflict, Forbidden], authorities(Public, LocalState)]
+}
+
+/// Returns the root updates and the signed client authorities, without member lists. It needs no token, because a client that missed a
+/// TLS rotation cannot verify this node, and so must not send one.
+#[utoipa::path(
+    get, path = "/v1/trust/authorities", tag = "roots", security(()),
+    responses((status = 200, body = MemberLists)),
+)]
+pub async fn authorities(State(context): State<Arc<Context>>) -> Json<MemberLists> {
+    let mut public = context.api.federation.members().lists();
+    public.lists.clear();
+    Json(public)
 }
 
 /// Returns this node's root updates, and whether its cloud is ready for the next one. For administrators.
