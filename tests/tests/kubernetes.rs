@@ -1,12 +1,13 @@
 //! Kubernetes' Lease API of the proxy, with plain requests and with stock clients.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tercet_needs::Need;
-use tercet_tests::process::Process;
+use tercet_tests::process::{Process, signal};
 use tercet_tests::wait::check;
 use tercet_tests::{Api, Cli, Cluster, Reply, eventually, programs, slots};
 
@@ -97,7 +98,7 @@ fn a_lease_has_one_holder_for_as_long_as_it_asked() {
     refused(second.call("POST", LEASES, &lease(POD, 10)), "NotFound", "tercet role create");
     cli.run(&["role", "create", ROLE, "--lease", "10s"]).ok();
     let (proxy, first) = sidecar(&cluster, "first", &operator, port);
-    assert_eq!(first.get().ok()["spec"], json!({}));
+    assert_eq!(first.get().ok()["spec"], json!({ "leaseTransitions": 0 }));
     bad_requests_are_refused(&first);
     another_kubeconfig_is_not_replaced(&cli, &cluster.scratch());
     only_an_operator_campaigns(&cluster);
@@ -129,7 +130,9 @@ fn a_lease_has_one_holder_for_as_long_as_it_asked() {
     assert_eq!(second.get().ok()["metadata"]["resourceVersion"], token);
     let last = release(&renew());
     for _ in 0..2 {
-        assert_eq!(first.win("PUT", &last)["spec"], json!({}));
+        let mut spec = first.win("PUT", &last)["spec"].take();
+        spec.as_object_mut().unwrap().retain(|name, value| name != "leaseTransitions" || *value != 0);
+        assert_eq!(spec, json!({}));
     }
 
     let asked_at = Instant::now();
@@ -141,6 +144,57 @@ fn a_lease_has_one_holder_for_as_long_as_it_asked() {
     cluster.kill_cloud("gcp");
     let renewal = first.api.request("PUT", &format!("{}/{LEASES}/{NAME}", first.server)).json(&lease(POD, 10));
     refused(renewal.send(), "ServiceUnavailable", "too few clouds");
+}
+
+#[test]
+fn changes_of_holder_are_counted_and_a_cut_off_leader_releases_at_once() {
+    let cluster = Cluster::small();
+    cluster.cli().run(&["role", "create", ROLE, "--lease", "8s"]).ok();
+    let operator = ["--role", &format!("default/{ROLE}")];
+    let [(_first, first), (_second, second)] = ["first", "second"].map(|name| sidecar(&cluster, name, &operator, 0));
+    let mut held = Value::Null;
+    for (proxy, other, holder, count) in
+        [(&first, &second, "a", 0), (&second, &first, "b", 1), (&first, &second, "a", 2)]
+    {
+        if !held.is_null() {
+            other.put(&release(&held)).ok();
+        }
+        held = eventually("both proxies give the count", LIMIT, || {
+            let (own, seen) = (proxy.win("PUT", &lease(holder, 6)), other.get().ok());
+            let counts = [&own, &seen].map(|it| it["spec"]["leaseTransitions"].as_i64());
+            assert!(counts[0].is_none_or(|it| it == count), "{own}");
+            check(counts == [Some(count); 2], || format!("{own} {seen}")).map(|()| own)
+        });
+    }
+
+    let paused = ["aws-1", "azure-1", "gcp-1"].map(|node| cluster.pause(node));
+    let asked_at = Instant::now();
+    let released = first.put(&release(&held)).ok();
+    let waited = asked_at.elapsed();
+    paused.into_iter().for_each(|pid| signal(pid, Signal::SIGCONT));
+    assert!(waited < Duration::from_secs(1), "{waited:?}");
+    assert_eq!(released["spec"], json!({ "leaseTransitions": 2 }));
+    second.win("PUT", &lease("b", 6));
+}
+
+#[test]
+fn a_sidecar_logs_json_and_its_health_port_has_the_metrics_of_leases() {
+    let cluster = Cluster::small();
+    let (cli, kubeconfig) = (cluster.cli(), cluster.scratch().join("kubeconfig"));
+    let health = format!("127.0.0.1:{}", slots::port());
+    let arguments = ["proxy", "--log-format=json", "--kubernetes-listen=0", "--health-listen", &health];
+    let proxy = cli.start(&[&arguments[..], &["--kubeconfig-out", kubeconfig.to_str().unwrap()]].concat());
+    assert_eq!(Kubeconfig::read(&kubeconfig).get().status, 404);
+    let metrics = cluster.api().get(&format!("http://{health}/metrics")).without_token().send().text();
+    assert!(metrics.contains(r#"/leases/{name}",status="404"} 1"#), "{metrics}");
+    let entries = |log: &str| Vec::from_iter(log.lines().map(|line| serde_json::from_str::<Value>(line).expect(line)));
+    let said = eventually("it has logged its listeners", LIMIT, || {
+        let log = proxy.output();
+        check(log.contains("/livez"), || log.clone()).map(|()| entries(&log))
+    });
+    assert!(said[0]["level"] == "INFO" && said[0]["message"].as_str().unwrap().starts_with("listening on"), "{said:?}");
+    // The socket is taken.
+    assert_eq!(entries(&cli.run(&arguments).stderr)[0]["level"], "ERROR");
 }
 
 fn bad_requests_are_refused(client: &Kubeconfig) {

@@ -16,7 +16,7 @@ use tercet::{Client, clock, lock, tell};
 use tercet_core::ids::HolderId;
 use tercet_core::time::WallMillis;
 use tercet_proxy::adapter::{Cluster, Failure, Sessions};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The most leases that one proxy serves at a time.
 const MAX_LEASES: usize = 1024;
@@ -30,6 +30,12 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 /// leads until it gets an answer.
 const WAIT_DIVISOR: u32 = 4;
 const MIN_WAIT: Duration = Duration::from_millis(500);
+/// How long the leader's release may take. A client-go leader that cannot renew releases first, and stops acting only after the answer.
+const RELEASE_WAIT: Duration = Duration::from_millis(250);
+/// How long the first write of a tenure waits for `leaseTransitions`. The clouds count a tenure once they are shown its grant.
+const COUNT_WAIT: Duration = Duration::from_millis(250);
+/// The pauses before the reads of that count.
+const COUNT_PAUSES: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(80), Duration::from_millis(400)];
 /// How long a read waits for the holder's status.
 const STATUS_WAIT: Duration = Duration::from_secs(1);
 /// The last holder's status stays readable after it has expired.
@@ -61,10 +67,19 @@ pub struct Record {
 #[derive(Default)]
 struct Election {
     /// Writes take turns, so that a release cannot end a renewal that is being answered.
-    writing: tokio::sync::Mutex<()>,
+    writing: Arc<tokio::sync::Mutex<()>>,
     renewal: Mutex<Option<Renewal>>,
     /// The latest tenure that this proxy has published or read.
     published: Mutex<Option<Tenure>>,
+    /// The fencing token of the latest tenure of this proxy's clients that the clouds have counted, and their count.
+    counted: Mutex<Option<(u64, i32)>>,
+}
+
+/// A role as a quorum of clouds sees it.
+struct Seen {
+    state: RoleState,
+    lease: Duration,
+    transitions: Option<i32>,
 }
 
 /// The latest grant to a client of this proxy.
@@ -97,29 +112,30 @@ impl Elections {
     pub async fn read(&self, role: &Role) -> Result<Record, Status> {
         let election = self.election(role)?;
         if let Some(renewal) = election.held() {
-            return Ok(renewal.record);
+            return Ok(renewal.record.with_transitions(election.transitions(renewal.tenure.fencing_token)));
         }
-        let (RoleState::Held(holder, token), lease) = self.state(role, Instant::now() + MAX_WAIT).await? else {
-            return Ok(Record::free());
-        };
+        let Seen { state, lease, transitions } = self.state(role, Instant::now() + MAX_WAIT).await?;
+        let RoleState::Held(holder, token) = state else { return Ok(Record::free().with_transitions(transitions)) };
         let spec = match self.tenure(role, &election, &holder, token).await {
             Some(tenure) => tenure.spec(),
             None => Spec {
                 holder_identity: Some(holder.to_string()),
                 lease_duration_seconds: i32::try_from(lease.as_millis().div_ceil(1000)).ok(),
-                acquire_time: None,
                 renew_time: micro_time(clock::now()),
+                ..Spec::default()
             },
         };
-        Ok(Record { resource_version: token.to_string(), spec })
+        Ok(Record { resource_version: token.to_string(), spec }.with_transitions(transitions))
     }
 
     /// Acquires or renews the role for the lease's holder, or releases it if the lease names none.
     pub async fn write(&self, role: &Role, lease: &Lease, verb: Verb) -> Result<Record, Status> {
         let (wanted, election) = (Wanted::of(&lease.spec)?, self.election(role)?);
         let wait = election.held().map_or(MAX_WAIT, |held| (held.left() / WAIT_DIVISOR).clamp(MIN_WAIT, MAX_WAIT));
-        let deadline = Instant::now() + wait;
-        let _turn = timeout_at(deadline, election.writing.lock()).await.map_err(|_| too_slow(role))?;
+        let is_latest = |it: &Renewal| it.record.resource_version == lease.metadata.resource_version;
+        let is_leaders_release = wanted.is_none() && lock(&election.renewal).as_ref().is_some_and(is_latest);
+        let deadline = Instant::now() + if is_leaders_release { RELEASE_WAIT } else { wait };
+        let turn = timeout_at(deadline, election.writing.clone().lock_owned()).await.map_err(|_| too_slow(role))?;
         match (wanted, election.held()) {
             (_, Some(held)) if verb == Verb::Create => Err(held_by(role, &held.holder)),
             (Some(wanted), Some(held)) if wanted.holder != held.holder => Err(held_by(role, &held.holder)),
@@ -130,12 +146,20 @@ impl Elections {
             }
             (None, Some(held)) => {
                 *lock(&election.renewal) = None;
-                self.sessions.release(&(role.0.clone(), role.1.clone(), held.holder), None).await?;
-                Ok(Record::free())
+                let (sessions, session) = (self.sessions.clone(), (role.0.clone(), role.1.clone(), held.holder));
+                // The client has given up the role, whether or not the clouds hear of it. The next write waits for this task.
+                let releasing = tokio::spawn(async move {
+                    let _turn = turn;
+                    if let Err(Failure(problem)) = sessions.release(&session, None).await {
+                        tell!("cannot release role {}/{}, so it will expire: {problem}", session.0, session.1);
+                    }
+                });
+                let _ = timeout_at(deadline, releasing).await;
+                Ok(Record::free().with_transitions(election.transitions(held.tenure.fencing_token)))
             }
-            (None, None) => match self.state(role, deadline).await?.0 {
-                RoleState::Held(holder, _) => Err(held_by(role, &holder)),
-                RoleState::Free | RoleState::Starting => Ok(Record::free()),
+            (None, None) => match self.state(role, deadline).await? {
+                Seen { state: RoleState::Held(holder, _), .. } => Err(held_by(role, &holder)),
+                Seen { transitions, .. } => Ok(Record::free().with_transitions(transitions)),
             },
         }
     }
@@ -172,9 +196,17 @@ impl Elections {
         };
         self.publish(role, election, &holder, &tenure);
         let record = Record { resource_version: format!("{}.{}", claim.token, claim.renewal), spec: tenure.spec() };
-        *lock(&election.renewal) = Some(Renewal { holder, tenure, record: record.clone(), until });
-        // A grant that came too late is kept, so the client's next attempt is a quick renewal.
+        let before = lock(&election.renewal).replace(Renewal { holder, tenure, record: record.clone(), until });
         let needed = duration.min(lease - duration / VOTE_DIVISOR);
+        if election.transitions(claim.token).is_none() {
+            let counting = tokio::spawn(count(self.cluster.clone(), role.clone(), election.clone(), claim.token));
+            if before.is_none_or(|it| it.tenure.fencing_token != claim.token) {
+                let spare = until.saturating_sub(boottime() + needed);
+                let _ = timeout(COUNT_WAIT.min(spare / 2), counting).await;
+            }
+        }
+        let record = record.with_transitions(election.transitions(claim.token));
+        // A grant that came too late is kept, so the client's next attempt is a quick renewal.
         if boottime() + needed <= until { Ok(record) } else { Err(too_slow(role)) }
     }
 
@@ -211,9 +243,11 @@ impl Elections {
         Some(tenure)
     }
 
-    async fn state(&self, role: &Role, deadline: Instant) -> Result<(RoleState, Duration), Status> {
-        let read = timeout_at(deadline, RoleState::read(&self.cluster.client, &role.0, &role.1)).await;
-        Ok(read.map_err(|_| too_slow(role))?.map_err(Failure::from)?)
+    async fn state(&self, role: &Role, deadline: Instant) -> Result<Seen, Status> {
+        let client = &self.cluster.client;
+        let read = timeout_at(deadline, RoleState::read_with_views(client, &role.0, &role.1)).await;
+        let (state, lease, views) = read.map_err(|_| too_slow(role))?.map_err(Failure::from)?;
+        Ok(Seen { state, lease, transitions: views.transitions(client.clouds().len(), None).map(int32) })
     }
 
     fn election(&self, role: &Role) -> Result<Arc<Election>, Status> {
@@ -228,6 +262,23 @@ impl Elections {
         }
         Ok(elections.entry(role.clone()).or_default().clone())
     }
+}
+
+/// Reads the count that includes this tenure. If that fails, the next renewal tries again.
+async fn count(cluster: Arc<Cluster>, role: Role, election: Arc<Election>, token: u64) {
+    for pause in COUNT_PAUSES {
+        sleep(pause).await;
+        let read = timeout(MAX_WAIT, RoleState::read_with_views(&cluster.client, &role.0, &role.1)).await;
+        let Ok(Ok((.., views))) = read else { return };
+        if let Some(count) = views.transitions(cluster.client.clouds().len(), Some(token)) {
+            *lock(&election.counted) = Some((token, int32(count)));
+            return;
+        }
+    }
+}
+
+fn int32(count: u64) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
 }
 
 /// A validated request to hold a lease.
@@ -254,9 +305,18 @@ impl Record {
     fn free() -> Self {
         Self { resource_version: FREE_VERSION.into(), spec: Spec::default() }
     }
+
+    fn with_transitions(mut self, count: Option<i32>) -> Self {
+        self.spec.lease_transitions = count;
+        self
+    }
 }
 
 impl Election {
+    fn transitions(&self, token: u64) -> Option<i32> {
+        lock(&self.counted).filter(|(counted, _)| *counted == token).map(|(_, count)| count)
+    }
+
     fn held(&self) -> Option<Renewal> {
         lock(&self.renewal).clone().filter(|renewal| !renewal.left().is_zero())
     }
@@ -280,6 +340,7 @@ impl Tenure {
             lease_duration_seconds: Some(self.lease_duration_seconds),
             acquire_time: micro_time(self.acquired_at_ms),
             renew_time: micro_time(clock::now()),
+            lease_transitions: None,
         }
     }
 }

@@ -36,11 +36,13 @@ pub struct Spec {
     pub holder_identity: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_duration_seconds: Option<i32>,
-    /// The proxy sets both times, so those of a request are not read.
+    /// The proxy sets both times and the count, so those of a request are not read.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub acquire_time: Option<String>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub renew_time: Option<String>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub lease_transitions: Option<i32>,
 }
 
 impl Lease {

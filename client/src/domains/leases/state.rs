@@ -32,6 +32,16 @@ pub enum RoleState {
 impl RoleState {
     /// Returns the role's state and the duration of its lease. It fails if the clouds still disagree after 3 s.
     pub async fn read(client: &Client, tenant: &TenantId, role: &LeaseId) -> Result<(Self, Duration), Error> {
+        Self::read_with_views(client, tenant, role).await.map(|(state, lease, _)| (state, lease))
+    }
+
+    /// Like [`Self::read`], with the answers that decided it.
+    #[doc(hidden)]
+    pub async fn read_with_views(
+        client: &Client,
+        tenant: &TenantId,
+        role: &LeaseId,
+    ) -> Result<(Self, Duration, Views), Error> {
         let (clouds, mut why) = (client.clouds().len(), None);
         for grace in GRACES {
             let next = Instant::now() + grace;
@@ -41,8 +51,8 @@ impl RoleState {
                 None => grace,
             };
             let views = Views::ask_with(client, tenant, role, wait).await?;
-            if let Some(found) = Self::of(&views, clouds).zip(lease(&views, clouds)) {
-                return Ok(found);
+            if let Some((state, lease)) = Self::of(&views, clouds).zip(lease(&views, clouds)) {
+                return Ok((state, lease, views));
             }
             why = views.unknown(clouds).or_else(|| views.unconfirmed(clouds));
             if !views.has_enough(clouds, |_| true) {
@@ -80,6 +90,18 @@ impl RoleState {
         // A renewed cloud may have forgotten that it voted for the holder that another cloud names.
         let is_unclaimed = views.views.iter().all(is_idle);
         views.has_enough(clouds, |view| is_unclaimed || is_starting(view)).then_some(Self::Starting)
+    }
+}
+
+impl Views {
+    /// The highest number of changes of holder that enough clouds for a grant have counted. With a fencing token, only clouds that
+    /// were shown its grant count, so the number includes that tenure.
+    #[doc(hidden)]
+    pub fn transitions(&self, clouds: usize, token: Option<u64>) -> Option<u64> {
+        let is_current =
+            |view: &LeaseView| token.is_none() || (view.fencing_token == token && view.acquire_time.is_some());
+        let said = self.views.iter().map(|view| view.lease_transitions);
+        said.filter(|count| self.has_enough(clouds, |view| is_current(view) && view.lease_transitions >= *count)).max()
     }
 }
 
