@@ -259,9 +259,50 @@ def test_patronictl_names_the_cause_of_a_refused_write(start: Start) -> None:
         start("ctl", patronictl=True).set_config_value(config)
 
 
-def test_a_leader_whose_requests_all_hang_learns_of_it_before_its_lease_ends(start: Start) -> None:
+def test_only_the_leader_goes_on_when_the_statuses_cannot_be_read(start: Start) -> None:
+    a, b = start(A), start(B, retry_timeout=3)
+    assert a.touch_member({"state": "running"}) and b.touch_member({"state": "running"}) and a.take_leader()
+    members = a.get_cluster().members
+    assert {it.name for it in members} == {A, B} and a.write_sync_state(A, [B], 0)
+    with unanswered("GET", "/statuses"):
+        cluster = a.get_cluster()
+        assert cluster.members == members and cluster.sync.voters == [B]
+        assert a.update_leader(cluster, 100)
+        with pytest.raises(DCSError):
+            b.get_cluster()
+        assert a.delete_leader(cluster.leader)
+        a.set_retry_timeout(3)
+        with pytest.raises(DCSError):
+            a.get_cluster()
+
+
+def test_statuses_that_hang_leave_the_leader_time_to_renew(start: Start) -> None:
     a = start(A)
     assert a.take_leader()
+    waited, timeouts = [0.0], []
+    now, original = roles.now, Transport.send
+
+    def hang(transport: Transport, verb: str, path: str, body: object = None, wait: float = 0) -> bytes:
+        if "/statuses" in path:
+            waited.append(transport.timeout)
+            raise Error("proxy_unreachable", "timed out", retryable=True, outcome_unknown=True)
+        if path.endswith("/renew"):
+            timeouts.append(transport.timeout)
+        return original(transport, verb, path, body, wait=wait)
+
+    with patch.object(Transport, "send", hang), patch.object(roles, "now", lambda: now() + sum(waited)):
+        for position in range(1, 4):
+            assert a.update_leader(a.get_cluster(), position, failsafe={A: "url", B: "url"})
+            assert not a.touch_member({"state": "running"})
+    assert len(timeouts) == 3 and min(timeouts) > 3
+
+
+@pytest.mark.parametrize(("failsafe", "check_seconds"), [(None, 0), ({A: "url", B: "url"}, 4)])
+def test_a_leader_whose_requests_all_hang_learns_of_it_before_its_lease_ends(
+    start: Start, failsafe: dict[str, str] | None, check_seconds: int
+) -> None:
+    a = start(A)
+    assert a.take_leader() and a.update_leader(a.get_cluster(), None, failsafe=failsafe)
     clock = [roles.now()]
 
     def hang(transport: Transport, *_: object, wait: float = 0) -> bytes:
@@ -277,7 +318,7 @@ def test_a_leader_whose_requests_all_hang_learns_of_it_before_its_lease_ends(sta
         a.touch_member({})
         with pytest.raises(DCSError):
             a.get_cluster()
-    assert sum(clock[1:]) < LEASE
+    assert sum(clock[1:]) + check_seconds < LEASE
 
 
 def test_the_leaders_position_is_published_even_if_its_slots_do_not_fit(start: Start) -> None:

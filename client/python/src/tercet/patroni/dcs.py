@@ -46,6 +46,8 @@ SETTINGS = {"proxy", "tenant", "token"}
 INHERITED = {"namespace", "name", "scope", "loop_wait", "patronictl", "ttl", "retry_timeout"}
 # The end of a lease is kept for stopping PostgreSQL.
 DEMOTION_SECONDS = 2
+# In failsafe mode, Patroni first tries twice for 2 s to reach the other members.
+FAILSAFE_CHECK_SECONDS = 4
 MIN_TIMEOUT_SECONDS = 0.3
 MAX_STATUS_BYTES = 16384
 MAX_STATUS_TTL_SECONDS = 3600
@@ -95,6 +97,8 @@ class Tercet(AbstractDCS):
         self._bootstrap_claim: str | None = None
         # The text of SCOPE at the latest read.
         self._owner = ABSENT
+        # The latest statuses that could be read.
+        self._statuses: roles.Statuses | None = None
 
     @property
     def ttl(self) -> int:
@@ -116,9 +120,12 @@ class Tercet(AbstractDCS):
         """
         seconds, tenure = float(self._retry_timeout), self._tenure
         if self._thread.renews and tenure and (left := tenure.remaining()):
-            seconds = min(seconds, left - DEMOTION_SECONDS - reserve)
+            seconds = min(seconds, left - self._demotion_seconds() - reserve)
         deadline = roles.now() + seconds
         return lambda: self._client.with_timeout(max(deadline - roles.now(), MIN_TIMEOUT_SECONDS))
+
+    def _demotion_seconds(self) -> int:
+        return DEMOTION_SECONDS + (FAILSAFE_CHECK_SECONDS if self.failsafe else 0)
 
     def _write_budget(self) -> Budget:
         """Leaves time for the next renewal."""
@@ -218,7 +225,7 @@ class Tercet(AbstractDCS):
         values = self._keys.read_all(client)
         self._require_scope(values.get(SCOPE))
         values = {key: it for key, it in values.items() if key == self._SYNC or not self._is_absent(it)}
-        cluster = _cluster(leader, values, client().role(self._role).statuses())
+        cluster = _cluster(leader, values, self._read_statuses(client, leader))
         self._thread.sync_version = int(cluster.sync.version or 0)
         if self._thread.renews and leader.name != self._name:
             self._tenure = None
@@ -226,6 +233,16 @@ class Tercet(AbstractDCS):
             self._is_first_read = False
             self._resume(cluster)
         return cluster
+
+    def _read_statuses(self, client: Budget, leader: roles.Leader) -> roles.Statuses:
+        """The leader's loop can do with the previous statuses: the role and `sync` alone say who may take writes."""
+        if not (self._statuses and self._thread.renews and leader.name == self._name):
+            self._statuses = client().role(self._role).statuses()
+            return self._statuses
+        with self._logging_failure("read the members' statuses, so the previous ones stay in use"):
+            # The renewal needs the other half.
+            self._statuses = client().with_timeout(client().timeout / 2).role(self._role).statuses()
+        return self._statuses
 
     def _resume(self, cluster: Cluster) -> None:
         self._member = next((dict(it.data) for it in cluster.members if it.name == self._name), None)
@@ -299,7 +316,7 @@ class Tercet(AbstractDCS):
             client().role(self._role).session(self._name).release(tenure)
             return False
         self._campaign_sync = None
-        if tenure.remaining() <= DEMOTION_SECONDS:
+        if tenure.remaining() <= self._demotion_seconds():
             raise self._failure(f"the grant of role {self._role_id} arrived too late")
         self._tenure, self._thread.renews = tenure, True
         return True
