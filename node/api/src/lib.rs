@@ -34,6 +34,8 @@ pub mod events;
 pub mod evidence;
 pub mod health;
 #[doc(hidden)]
+pub mod jobs;
+#[doc(hidden)]
 pub mod kinds;
 pub mod leases;
 #[cfg(feature = "log")]

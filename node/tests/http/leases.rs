@@ -354,6 +354,87 @@ async fn a_role_whose_holder_died_raises_an_alert_and_no_metric_names_that_holde
     assert_eq!(clouds.alerts("aws-1").await, ["default/primary.vacant"], "the proxy released it for a dead program");
 }
 
+/// A cluster with the role of a periodic job.
+async fn with_job() -> Clouds {
+    let clouds = Clouds::administered().await;
+    let secret = tercet_core::register::change::secret_content(&[7; 32]).key.id().to_owned();
+    let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 9, "secret": secret, "unsigned": true });
+    clouds.declare_with("tenant", "default", tenant, &[[7; 32]]).await;
+    put(&clouds, &json!({"scope": "global", "durationMs": LASTS_MS})).await;
+    clouds
+}
+
+/// Records runs as an earlier release does, with these further fields, and returns the alerts once they have settled.
+async fn alerts_after(clouds: &Clouds, runs: &[Value]) -> Vec<String> {
+    let run = |fields: &Value| {
+        let (from, to) = ("2026-01-01T00:00:00.000Z", "2026-01-02T00:00:00.000Z");
+        let mut run = json!({"from": from, "to": to, "holder": "web-1", "done": false});
+        run.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        run
+    };
+    let spec =
+        if runs.is_empty() { Value::Null } else { json!({"text": Value::from_iter(runs.iter().map(run)).to_string()}) };
+    clouds.declare("value", "default/periods/primary", spec).await;
+    sleep(Duration::from_secs(80)).await;
+    clouds.alerts("aws-1").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_job_raises_an_alert_until_it_succeeds_or_is_retired() {
+    let clouds = with_job().await;
+    let has_metric = async |line: &str| clouds.get("aws-1", "/metrics").await.text().contains(line);
+    let failed = json!({"exitCode": 9, "lastSuccess": 5_000});
+    assert_eq!(alerts_after(&clouds, &[failed]).await, ["default/primary.job-failed"]);
+    assert!(has_metric(r#"tercet_job_last_result{tenant="default",role="primary",result="failed"} 1"#).await);
+    assert!(has_metric(r#"tercet_job_last_success_timestamp_seconds{tenant="default",role="primary"} 5"#).await);
+    assert_eq!(alerts_after(&clouds, &[json!({"done": true}), json!({})]).await, [""; 0]);
+
+    clouds.isolate("gcp");
+    let is_raised = |alerts: Vec<String>| alerts.iter().any(|name| name.starts_with("default/primary."));
+    assert!(is_raised(alerts_after(&clouds, &[json!({})]).await), "an earlier release records no exit code");
+    assert!(has_metric(r#"role="primary",result="interrupted"} 1"#).await);
+    assert!(!is_raised(alerts_after(&clouds, &[]).await));
+    assert!(!has_metric("tercet_job_last_result{").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_no_machine_starts_raises_an_alert_if_it_asked_for_one() {
+    let clouds = with_job().await;
+    let succeeded = |due_in_ms: u64| [json!({"done": true, "alertAt": clouds.now().0 + due_in_ms})];
+    assert_eq!(alerts_after(&clouds, &succeeded(120_000)).await, [""; 0]);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["default/primary.job-missed"]);
+    assert_eq!(alerts_after(&clouds, &succeeded(600_000)).await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_job_raises_an_alert_only_after_a_period_without_success() {
+    let clouds = with_job().await;
+    let mut candidate = Candidate::new(&clouds, "global", "web-1", 1);
+    let grant = json!({ "grant": candidate.acquire(&CLOUDS).await.to_text() });
+    for cloud in CLOUDS {
+        clouds.call(&format!("{cloud}-1"), json_request("PUT", &format!("{LEASE}/grant"), &grant)).await.expect(200);
+    }
+    let renew = async {
+        loop {
+            candidate.ask(&CLOUDS).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let observe = async {
+        assert_eq!(alerts_after(&clouds, &[json!({}), json!({"done": true})]).await, [""; 0]);
+        assert_eq!(alerts_after(&clouds, &[json!({}), json!({})]).await, ["default/primary.job-failed"]);
+        assert_eq!(alerts_after(&clouds, &[json!({})]).await, ["default/primary.job-failed"], "only a success ends it");
+        let succeeded = json!({"done": true, "at": clouds.now()});
+        assert_eq!(alerts_after(&clouds, &[json!({}), succeeded]).await, [""; 0], "even if the next run has begun");
+    };
+    tokio::select! {
+        biased;
+        () = observe => {}
+        () = renew => {}
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_names_the_older_clients_of_a_role() {
     let clouds = created("global", 1).await;

@@ -57,6 +57,37 @@ fn a_job_may_finish_runs_once_per_period_and_has_a_true_exit_code() {
     exits(last, 137, "could not be renewed");
 }
 
+#[test]
+fn a_job_outlasts_a_lost_quorum_and_shows_its_result() {
+    let mut cluster = Cluster::small();
+    let (cli, runs) = (cluster.cli(), cluster.scratch().join("runs"));
+    cli.json(&["role", "create", "nightly", "--lease", "6s"]);
+    assert_eq!(cli.role("nightly")["job"], Value::Null);
+    let options = format!("nightly {ONCE_PER} --zone Europe/Berlin --alert-after 1h --timeout 5m --candidate web-1");
+    exits(start(&cli, &options, "exit 9"), 9, "warning: the lease of nightly is 6s");
+    let shown = cli.run(&["role", "show", "nightly"]).text();
+    assert!(shown.contains("failed with exit code 9 on web-1") && shown.contains("none recorded"), "{shown}");
+
+    // The first run hangs, and the second succeeds.
+    let script = format!("[ -e {0} ] && exit; touch {0}; echo begun; exec sleep 600", runs.display());
+    let running = start(&cli, &options, &script);
+    says(&running, "begun");
+    assert_eq!(cli.role("nightly")["job"]["result"], "running");
+    cluster.kill_cloud("aws");
+    cluster.kill_cloud("gcp");
+    let late = start(&cli, &options, "echo twice; exit 9");
+    says(&running, "nightly is lost");
+    says(&late, "trying again");
+    process::signal(late.pid(), Signal::SIGSTOP);
+    cluster.run_cloud("aws");
+    exits(running, 0, "nightly is released");
+    process::signal(late.pid(), Signal::SIGCONT);
+    exits(late, 0, "is done: web-1 ran the command");
+    let job = &cli.role("nightly")["job"];
+    assert_eq!((&job["result"], &job["lastSuccess"]), (&"succeeded".into(), &job["time"]), "{job}");
+    assert!(job["successDue"].is_string() && job["missed"] == false, "{job}");
+}
+
 fn a_stopped_command_keeps_the_role_until_it_exits(cluster: &Cluster) {
     let (cli, file) = (cluster.cli(), cluster.scratch().join("finish"));
     let script =

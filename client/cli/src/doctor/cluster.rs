@@ -196,6 +196,7 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
         "replicas" | "failing" if subject.contains('/') => Some(("to find the cause", of_subject("service logs"))),
         "diversity" | "no-place" => Some(("add suitable devices, then", of_subject("service place"))),
         "vacant" => Some(("to see its candidates", fixed("role show").arg(role).option("--tenant", tenant))),
+        "job-failed" | "job-missed" => Some(("to see its last run", of_subject("role show"))),
         "dead-letters" => Some(("to read them", of_subject("queue peek").words("--stage dead"))),
         "latency" | "uptime" | "errors" | "request-latency" | "request-errors" => {
             Some(("to find the cause", of_subject("service compliance")))

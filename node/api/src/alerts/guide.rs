@@ -15,6 +15,8 @@ pub const GUIDE: &[&str] = &[
     "QUEUE.away",
     "QUEUE.dead-letters",
     "ROLE.held-twice",
+    "ROLE.job-failed",
+    "ROLE.job-missed",
     "ROLE.vacant",
     "SERVICE.certificate",
     "SERVICE.diversity",

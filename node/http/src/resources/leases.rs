@@ -27,6 +27,7 @@ use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::leases::{self, Asked, Grant};
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::signature::PublicKey;
+use tercetd_federation::domains::alerts::jobs;
 use tercetd_federation::federation::{LeaseAnswer, LeaseStatus};
 use utoipa::IntoParams;
 
@@ -48,6 +49,7 @@ pub fn routes() -> Routes {
     ]
     .measure(|registry| measure(registry, "role"))
     .measure(|registry| measure(registry, FORMER_NOUN))
+    .measure(measure_jobs)
 }
 
 /// The maximum number of roles that have metrics. The others are visible only through `/v1`.
@@ -93,6 +95,31 @@ fn measure(registry: &mut Registry, noun: &'static str) -> Measure {
                     labels.push(("holder", tenure.holder.to_string()));
                     tokens.get_or_create(&labels).set(tenure.token);
                 }
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Registers the metrics of the periodic jobs that run under roles.
+fn measure_jobs(registry: &mut Registry) -> Measure {
+    let [results, successes] = [(); 2].map(|()| Family::<Vec<(&str, String)>, Number>::default());
+    registry.register("job_last_result", "1 for the result of a periodic job's last run", results.clone());
+    let success = "When a periodic job last succeeded; 0 if no success is recorded";
+    registry.register("job_last_success_timestamp_seconds", success, successes.clone());
+    Box::new(move |context| {
+        let (replica, mut left) = (&context.api.replica, MAX_MEASURED);
+        [&results, &successes].into_iter().for_each(Family::clear);
+        let tenants =
+            replica.read(|view| Ok(Vec::from_iter(view.state.tenants().into_iter().map(|it| it.id.clone()))))?;
+        for tenant in tenants {
+            for lease in replica.read(|view| view.state.leases(view.records, &tenant))?.into_iter().take(left) {
+                let Some((job, outcome)) = replica.read(|view| jobs::of_role(&view, &lease))? else { continue };
+                left -= 1;
+                let mut labels = vec![("tenant", tenant.to_string()), ("role", lease.spec.lease.to_string())];
+                successes.get_or_create(&labels).set(job.last_success().map_or(0, |time| time.0 / 1_000));
+                labels.push(("result", outcome.as_str().to_owned()));
+                results.get_or_create(&labels).set(1);
             }
         }
         Ok(())

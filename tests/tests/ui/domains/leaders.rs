@@ -45,3 +45,14 @@ pub fn a_vacant_role_comes_first_and_a_held_one_can_be_handed_over(shop: &Shop) 
         shop.viewer.shows_in_order(ROLE, &["Tenures", "ann, token", "bob, token", "History", "ann released it to bob"]);
     assert_escaped(&role);
 }
+
+pub fn a_job_shows_its_last_result_and_needs_no_holder(shop: &Shop) {
+    shop.cli.run(&["role", "create", "shop/backup", "--lease", "6s"]).ok();
+    let run = |command| shop.cli.run(&["role", "run", "shop/backup", "--once-per", "36500d", "--", command]);
+    run("false").expect(1);
+    shop.viewer.shows_in_order("leaders", &["between runs", "Periodic jobs", "failed", "exit code 1", "none recorded"]);
+    shop.hides("leaders", "shop/backup");
+    run("true").ok();
+    let page = shop.viewer.shows_in_order("leaders?name=shop/backup", &["Periodic jobs", "succeeded", "not watched"]);
+    assert!(!page.contains("Nobody holds this role"), "{page}");
+}

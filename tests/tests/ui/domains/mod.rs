@@ -30,6 +30,7 @@ fn each_page_puts_problems_first_and_each_action_keeps_to_the_users_rights() {
     queues::dead_letters_come_first_and_can_be_redriven(&shop);
     traffic::shares_have_reasons_and_can_be_shifted(&shop);
     leaders::a_vacant_role_comes_first_and_a_held_one_can_be_handed_over(&shop);
+    leaders::a_job_shows_its_last_result_and_needs_no_holder(&shop);
     billing::thin_margins_come_first_and_proposals_can_be_answered(&shop);
     billing::snapshots_are_listed_with_certificates_that_verify(&shop);
     the_benchmark_measures_every_page(&shop);

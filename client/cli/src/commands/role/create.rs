@@ -18,6 +18,7 @@ use tercet_core::leases::{MAX_DURATION_MS, MIN_DURATION_MS, Scope, Spec};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet role create primary --scope global --lease 3s
+  tercet role create nightly --lease 30s
   tercet role create vault-unsealer --scope strict --lease 10s
   tercet role create gcp-cron --scope cloud --cloud gcp --lease 5s
   tercet role create primary --lease 3s --plan

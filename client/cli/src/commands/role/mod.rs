@@ -6,6 +6,7 @@ mod history;
 mod list;
 mod period;
 mod run;
+mod schedule;
 mod show;
 pub mod stop;
 pub mod verify;
@@ -29,7 +30,7 @@ pub enum Command {
     Create(create::Create),
     /// List the roles and who holds them
     List(list::List),
-    /// Show a role's holder and each cloud's vote
+    /// Show a role's holder, each cloud's vote, and its job's last run
     Show(show::Show),
     /// Show who held a role, since when and why
     History(history::History),

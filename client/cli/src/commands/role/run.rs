@@ -1,10 +1,12 @@
 //! `tercet role run`: runs a command only while this process holds a role.
 
-use super::period::{Period, parse_length};
+use super::period::{Period, Step, persist};
+use super::schedule::{Schedule, parse_length, parse_zone};
 use super::{GraceArgs, interrupted, stop_signal};
 use crate::declared::AccountArgs;
 use crate::exit::{Failure, NOT_LEADER, OTHER, REFUSED, TIMED_OUT, WAITING};
 use crate::session::{Globals, TenantArgs};
+use crate::sheet::times::Zone;
 use clap::Args;
 use nix::sys::signal::Signal;
 use std::ffi::OsString;
@@ -20,6 +22,10 @@ use tokio::time::sleep;
 
 /// How long one call to a cloud may take.
 const CALL: Duration = Duration::from_secs(15);
+/// A periodic job with a shorter lease gets a warning.
+const MIN_JOB_LEASE: Duration = Duration::from_secs(30);
+/// How often one process acquires the role for a period, if it keeps losing it.
+const MAX_JOB_TENURES: u32 = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -27,7 +33,7 @@ const CALL: Duration = Duration::from_secs(15);
   tercet role run primary -- sh -c 'echo $TERCET_FENCING_TOKEN; exec ./job'
   tercet role run primary --candidate web-1 -- ./serve
   tercet role run migrate --once --grace 5m -- ./migrate && ./deploy
-  tercet role run nightly --once-per 1d -- ./backup.sh
+  tercet role run nightly --once-per 1d --zone Europe/Berlin --alert-after 4h --timeout 2h -- ./backup.sh
 
 Waits until it acquires the role, or until --timeout if that is given. Then runs the command with TERCET_ROLE, TERCET_HOLDER, \
 TERCET_FENCING_TOKEN and TERCET_GRANT set. If the lease cannot be renewed, the command and all its descendants get SIGTERM \
@@ -38,12 +44,13 @@ inherits standard input, unless that is a terminal.
 On SIGTERM, the command gets SIGTERM and keeps the role until it exits, and its exit code is passed on. After --grace, or at \
 Ctrl-C during that time, it is killed. A candidate that is still waiting exits with 143 if --once is given, and otherwise with 0.
 
-With --once-per, the same crontab line on several machines runs the command once per period. Periods are counted in UTC, and \
-TERCET_PERIOD has this one's start. Exit code 0 of the command marks it as done in the value periods/NAME, and the other \
-candidates then exit with 0. If the command fails or its machine dies, the next candidate runs it again.
+With --once-per, the same crontab line on several machines runs the command once per period. TERCET_PERIOD has the period's \
+start, in UTC. Exit code 0 of the command marks it as done in the value periods/NAME, and the other candidates then exit with \
+0. If the command fails or its machine dies, the next candidate runs it again, and if none succeeds, the clouds raise an alert. \
+A candidate that loses the role tries twice more, unless --once is given. `tercet role show` has the last result.
 
 After --timeout, the exit code is 5 if another candidate holds the role, 4 if too few clouds vote, 7 if the role is new, and 3 \
-if it is frozen or forbidden. Even without --timeout, it is 4 if too few clouds answer in the first 15 s.
+if it is frozen or forbidden. It is also 4 if too few clouds answer in the first 15 s, except with both --once-per and --timeout.
 
 Two supervisor processes enforce the deadline, so the command is stopped even if this program and one of them are paused or \
 killed. As root they kill every descendant, whatever its user or capabilities. As another user they kill that user's \
@@ -63,9 +70,15 @@ pub struct Run {
     /// Exit when the role is lost, instead of waiting for it again
     #[arg(long)]
     once: bool,
-    /// Run the command only if no candidate has finished it in this period, such as 1h or 1d. Implies --once
+    /// Run the command only if no candidate has finished it in this period, such as 1h or 1d
     #[arg(long, value_name = "DURATION", value_parser = parse_length)]
     once_per: Option<Duration>,
+    /// The time zone whose clocks the periods follow, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "once_per", allow_hyphen_values = true)]
+    zone: Option<Zone>,
+    /// Raise an alert if a period has not succeeded this long after its start, even if no machine starts the job
+    #[arg(long, value_name = "DURATION", value_parser = parse_alert_after, requires = "once_per")]
+    alert_after: Option<Duration>,
     #[command(flatten)]
     grace: GraceArgs,
     #[command(flatten)]
@@ -75,6 +88,10 @@ pub struct Run {
     /// The command and its arguments
     #[arg(value_name = "COMMAND", last = true, required = true)]
     command: Vec<OsString>,
+}
+
+fn parse_alert_after(text: &str) -> Result<Duration, String> {
+    tercet::duration::parse_at_least(text, Duration::from_secs(1))
 }
 
 type Role<'a> = (&'a Client, &'a TenantId, &'a LeaseId);
@@ -99,27 +116,34 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let thaw = globals.suggest(&command.tenant, Command::new("tercet role thaw").arg(&name));
     let period = match command.once_per {
         Some(length) => {
-            Some(Period::current(&client, command.account.author(&context)?, (&tenant, &name), &holder, length))
+            let (author, schedule) = (command.account.author(&context)?, Schedule { length, zone: command.zone });
+            Some(Period::current(&client, author, (&tenant, &name), &holder, schedule, command.alert_after))
         }
         None => None,
     };
+    // Nothing starts a periodic job again before its next period, so it waits for the clouds until its timeout.
+    let outage = globals.timeout.filter(|_| period.is_some()).unwrap_or_default();
+    let create =
+        async || Candidate::new(client.clone(), trust.clone(), tenant.clone(), name.clone(), holder.clone()).await;
     // One signal listener lives for the whole run, because a signal between two listeners would be lost.
     let mut stop = pin!(stop_signal());
     // The candidate is created only once, because the clouds may not answer yet after an outage.
     let candidate = tokio::select! {
-        candidate = Candidate::new(client.clone(), trust, tenant.clone(), name.clone(), holder.clone()) => candidate?,
+        candidate = persist(outage, create) => candidate?,
         signal = &mut stop => return command.stop_waiting(signal),
     };
-    let mut patience = globals.timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
     if let Some(period) = &period {
         tokio::select! {
-            is_done = period.is_done() => if is_done? { return Ok(()) },
+            is_done = period.is_done(outage.saturating_sub(begun.elapsed())) => if is_done? { return Ok(()) },
             signal = &mut stop => return command.stop_waiting(signal),
         }
     }
     let role = (&*client, &tenant, &name);
+    let (mut since, mut tenures) = (begun, 0);
     loop {
         tercet::tell!("{holder} waits for {name}");
+        // The campaign for a strict role fails at once while a cloud is down.
+        let acquire = async || candidate.acquire(globals.timeout.map(|it| it.saturating_sub(since.elapsed()))).await;
         let acquired = tokio::select! {
             biased;
             signal = &mut stop => {
@@ -127,15 +151,24 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
                 candidate.withdraw().await;
                 return command.stop_waiting(signal);
             }
-            acquired = candidate.acquire(patience) => acquired,
+            acquired = persist(outage.saturating_sub(since.elapsed()), acquire) => acquired,
             refusal = tell(&candidate, role, &thaw, period.is_some()) => return Err(refusal),
         };
         let held = match acquired {
             Ok(held) => held,
             Err(error) => return Err(not_elected(&candidate, role, error).await),
         };
+        tenures += 1;
+        if period.is_some() && tenures == 1 && held.duration() < MIN_JOB_LEASE {
+            let (lease, create) = (held.duration(), Command::new("tercet role create NAME --lease 30s"));
+            tercet::tell!(
+                "warning: the lease of {name} is {lease:?}, so a short pause of the network stops the job. A lease cannot be \
+                 changed; give the job another role with `{}`",
+                globals.suggest(&command.tenant, create)
+            );
+        }
         let ended = match &period {
-            Some(period) => hold_for_period(&command, &held, period, stop.as_mut()).await,
+            Some(period) => hold_for_period(&command, &held, (period, outage), stop.as_mut()).await,
             None => hold(&command, &held, None, stop.as_mut()).await,
         };
         if let Ok(Ended::Lost) = ended {
@@ -143,8 +176,10 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
         }
         held.release(None).await;
         match ended? {
-            Ended::Lost if command.is_once() => return Err(Failure::new(OTHER, "")),
-            Ended::Lost => patience = globals.timeout,
+            Ended::Lost if command.once || period.is_some() && tenures >= MAX_JOB_TENURES => {
+                return Err(Failure::new(OTHER, ""));
+            }
+            Ended::Lost => since = Instant::now(),
             Ended::Exited(code) => {
                 tercet::tell!("{name} is released");
                 return if code == 0 { Ok(()) } else { Err(Failure::new(u8::try_from(code).unwrap_or(OTHER), "")) };
@@ -204,24 +239,30 @@ async fn tell(candidate: &Candidate, (client, tenant, name): Role<'_>, thaw: &Co
     unreachable!("the candidate keeps the channel open")
 }
 
-/// Runs the command unless the period is done, and records its success before the role is released.
+/// Runs the command unless the period is done, and records its result before the role is released.
 async fn hold_for_period(
     command: &Run,
     held: &Held,
-    period: &Period,
+    (period, patience): (&Period, Duration),
     mut stop: Pin<&mut impl Future<Output = Signal>>,
 ) -> Result<Ended, Failure> {
     tokio::select! {
         biased;
         signal = &mut stop => return Err(never_ran(signal)),
-        is_due = period.record(false) => if !is_due? { return Ok(Ended::Exited(0)) },
+        is_due = period.record(Step::Begun, patience) => if !is_due? { return Ok(Ended::Exited(0)) },
+        () = held.lost() => return Ok(Ended::Lost),
     }
     let ended = hold(command, held, Some(period.name()), stop).await?;
     if let Ended::Exited(0) = ended {
-        period.record(true).await.map_err(|failure| {
+        period.record(Step::Succeeded, patience).await.map_err(|failure| {
             let what = "the command succeeded, but that may not be recorded, so another candidate may run it again";
             Failure::new(TIMED_OUT, format!("{what}: {}", failure.message))
         })?;
+    } else if let Ended::Exited(code) = ended
+        && held.check().is_ok()
+        && let Err(failure) = period.record(Step::Failed(code), patience).await
+    {
+        tercet::tell!("warning: the exit code may not be recorded: {}", failure.message);
     }
     Ok(ended)
 }

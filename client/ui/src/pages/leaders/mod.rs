@@ -1,5 +1,6 @@
 //! The Leaders page: who holds each role by the votes of all clouds, the recent tenures, and the agents' health.
 
+mod jobs;
 mod role;
 mod tenures;
 
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet::leases::{AgentView, Holder};
 use tercet_api::agents::{Agents, ListedLeader};
+use tercet_api::jobs::Job;
 use tercet_core::agents::{Candidate, Status};
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::time::WallMillis;
@@ -31,6 +33,8 @@ struct Role<'a> {
     /// The answer of a cloud that names the holder, if any does.
     listed: &'a ListedLeader,
     holder: Holder<'a>,
+    /// The record of its periodic job. Such a role needs no holder between its runs.
+    job: Option<Job>,
 }
 
 pub async fn page(view: &View) -> Result<Page, Failure> {
@@ -38,7 +42,9 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let best = reads.best()?;
     let mut roles = all_roles(view, &reads, &best);
     if let Some(id) = view.param("name") {
-        let role = roles.iter().find(|role| role.id == id);
+        roles.retain(|role| role.id == id);
+        jobs::attach(view, &mut roles).await;
+        let role = roles.first();
         return role::page(view, role.ok_or_else(|| Failure::not_found(format!("there is no role {id}")))?).await;
     }
     let page = |body| Page::new("Leaders", body).lead("Who holds each role, and who is ready to take over.");
@@ -48,12 +54,13 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
             "tercet role create primary",
         )));
     }
-    let (total, held) = (roles.len(), roles.iter().filter(|role| role.holder().is_some()).count());
-    let vacant =
-        Vec::from_iter(roles.iter().filter(|role| role.holder().is_none()).map(|role| role.id).take(NAMED_ROLES));
+    jobs::attach(view, &mut roles).await;
+    let held = roles.iter().filter(|role| role.holder().is_some()).count();
+    let total = held + roles.iter().filter(|role| role.lacks_holder()).count();
+    let vacant = Vec::from_iter(roles.iter().filter(|role| role.lacks_holder()).map(|role| role.id).take(NAMED_ROLES));
     let covered = roles.iter().filter(|role| !role.standbys().is_empty()).count();
     roles.retain(|role| view.matches(role.id));
-    roles.sort_by_key(|role| (role.holder().is_some(), !role.listed.summary.frozen));
+    roles.sort_by_key(|role| (!role.lacks_holder(), !role.listed.summary.frozen));
     let (shown, pager) = view.paged(&roles);
     let tenants = BTreeSet::from_iter(shown.iter().map(|role| role.listed.summary.tenant.clone()));
     let lanes = &shown[..shown.len().min(MAX_LANES)];
@@ -78,17 +85,21 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
             }))
             (pager)
         }))
+        (jobs::card_of(view, shown))
         (timeline)
         (card("Agents", agent_table(view, &agents)))
     }))
 }
 
-/// How many roles have a holder, and how many there are.
-pub async fn held(view: &View) -> Result<(u64, u64), Failure> {
+/// How many roles have a holder, how many lack one, and how many there are with the jobs between their runs.
+pub async fn held(view: &View) -> Result<[u64; 3], Failure> {
     let reads = view.read("leaders", EVERY, list).await;
     let best = reads.best()?;
-    let roles = all_roles(view, &reads, &best);
-    Ok((roles.iter().filter(|role| role.holder().is_some()).count() as u64, roles.len() as u64))
+    let (held, mut others): (Vec<_>, Vec<_>) =
+        all_roles(view, &reads, &best).into_iter().partition(|role| role.holder().is_some());
+    jobs::attach(view, &mut others).await;
+    let lacking = others.iter().filter(|role| role.lacks_holder()).count();
+    Ok([held.len(), lacking, held.len() + others.len()].map(|count| count as u64))
 }
 
 fn all_roles<'a>(view: &View, reads: &'a Reads<Listed>, best: &'a Listed) -> Vec<Role<'a>> {
@@ -117,11 +128,15 @@ impl<'a> Role<'a> {
         };
         let listed = answers.iter().copied().find(names_holder).unwrap_or(known);
         reads.name_sources(|all| all.get(id).is_some_and(|own| std::ptr::eq(own, listed)));
-        Some(Self { id, listed, holder })
+        Some(Self { id, listed, holder, job: None })
     }
 
     fn holder(&self) -> Option<(&HolderId, u64)> {
         if let Holder::Held(holder, token) = self.holder { Some((holder, token)) } else { None }
+    }
+
+    fn lacks_holder(&self) -> bool {
+        self.holder().is_none() && (self.job.is_none() || self.holder != Holder::Vacant)
     }
 
     fn is_holder(&self, agent: &HolderId) -> bool {
@@ -137,6 +152,7 @@ impl<'a> Role<'a> {
         html! {
             @match self.holder {
                 Holder::Held(..) => (badge(Tone::Ok, "held")),
+                Holder::Vacant if self.job.is_some() => (badge(Tone::Muted, "between runs")),
                 Holder::Vacant => (badge(Tone::Bad, "no holder")),
                 _ => (badge(Tone::Warn, "unknown")),
             }

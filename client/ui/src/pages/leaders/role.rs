@@ -1,7 +1,7 @@
 //! One role: its candidates, each cloud's vote and its history; and the handover.
 
 use super::tenures::{self, Record};
-use super::{Role, agents};
+use super::{Role, agents, jobs};
 use crate::pages::rights::expect_right;
 use crate::prelude::*;
 use tercet::leases::{AgentView, Handover, Holder};
@@ -24,7 +24,7 @@ pub async fn page(view: &View, role: &Role<'_>) -> Result<Page, Failure> {
             (notice(Tone::Warn, "Too few of the clouds that vote on this role answer, or they disagree on its scope, so its holder is unknown."))
         } @else if summary.frozen {
             (notice(Tone::Warn, prose("This role is frozen: if its holder stops, nobody takes over. `tercet role thaw` resumes failover.")))
-        } @else if role.holder == Holder::Vacant {
+        } @else if role.lacks_holder() {
             (notice(Tone::Bad, "Nobody holds this role. Start a candidate, or see below why none is ready."))
         }
         (stats([
@@ -33,6 +33,7 @@ pub async fn page(view: &View, role: &Role<'_>) -> Result<Page, Failure> {
             stat("Changes of holder", number(record.lease.lease_transitions), "since it was created"),
             stat("Lease", span(summary.lease_duration_ms.into()), format!("scope {}", role.listed.scope)),
         ]))
+        (jobs::card_of(view, std::slice::from_ref(role)))
         (timeline)
         .grid {
             (card("Candidates", candidates(view, role, &agents)))

@@ -67,7 +67,10 @@ pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
         let end = renewed
             .filter(|_| role.holder().is_none())
             .map_or(now, |renewed| now.min(renewed.0.saturating_add(lease_ms)));
-        lanes.push(Lane { name: role.id.into(), spans: spans(&record.changes, lease_ms, end, now) });
+        let mut spans = spans(&record.changes, lease_ms, end, now);
+        // The time between a job's runs is no outage.
+        spans.retain(|span| role.job.is_none() || span.tone != Tone::Bad);
+        lanes.push(Lane { name: role.id.into(), spans });
     }
     let chosen = WINDOWS.iter().find(|(key, ..)| view.param("window") == Some(key)).unwrap_or(&WINDOWS[DEFAULT_WINDOW]);
     let Some(first) = lanes.iter().flat_map(|lane| &lane.spans).map(|span| span.from).min() else {

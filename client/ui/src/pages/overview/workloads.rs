@@ -85,8 +85,9 @@ pub async fn tiles(view: &View) -> [Tile; 4] {
         all => missing("Devices", to_devices, all.is_some()),
     };
     let roles = match roles {
-        Some((held, total)) if total > 0 => Tile::new("Roles", "leaders", of(held, total), "held")
-            .unless("role", &[(total - held, Tone::Warn, "without a holder")]),
+        Some([0, 0, jobs]) if jobs > 0 => Tile::new("Roles", "leaders", number(jobs), "between runs"),
+        Some([held, lacking, all]) if all > 0 => Tile::new("Roles", "leaders", of(held, held + lacking), "held")
+            .unless("role", &[(lacking, Tone::Warn, "without a holder")]),
         all => missing("Roles", "leaders".into(), all.is_some()),
     };
     let queues = match queues {

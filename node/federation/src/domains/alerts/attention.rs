@@ -1,6 +1,7 @@
-//! Alerts for states that last until a person acts, and that no object records: a role without a holder, QUARANTINED events, and dead
-//! letters.
+//! Alerts for states that last until a person acts, and that no object records: a role without a holder, a failed job, QUARANTINED
+//! events, and dead letters.
 
+use super::jobs;
 use crate::controllers::{Controller, Raised, Reconciling, Round};
 use crate::federation::candidates::election;
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use tercet_core::leases::{ABANDONED, Change, Lease, Scope, What};
 use tercet_core::queues::Stage;
 use tercet_core::read::QuarantinedEvents;
 use tercet_core::records::Broken;
+use tercet_core::time::WallMillis;
 use tercetd_raft::{Replica, View};
 use tokio::time::{Instant, sleep};
 
@@ -43,7 +45,7 @@ impl Controller for Attention {
         Box::pin(async move {
             // An idle cloud sleeps after this round, so it must not miss a new role.
             if !self.has_subjects || self.scanned.is_none_or(|at| at.elapsed() >= SCAN_EVERY) {
-                self.scan(round.replica)?;
+                self.scan(round.replica, round.now)?;
             }
             round.alerts.extend(self.found.iter().cloned());
             let is_counted = self.count_quarantined(round.replica)?;
@@ -78,7 +80,7 @@ impl Attention {
         Ok(false)
     }
 
-    fn scan(&mut self, replica: &Replica) -> Result<(), Broken> {
+    fn scan(&mut self, replica: &Replica, now: WallMillis) -> Result<(), Broken> {
         let tenants: Vec<TenantId> = replica.read(|view| {
             self.has_subjects = !view.state.queues().declared().is_empty();
             self.found = dead_letters(&view);
@@ -89,6 +91,7 @@ impl Attention {
             replica.read(|view| {
                 for lease in view.state.leases(view.records, &tenant)? {
                     self.has_subjects = true;
+                    self.found.extend(jobs::alert(&view, &lease, now)?);
                     let Some(says) = vacancy(&view, &lease)? else { continue };
                     let role = format!("{tenant}/{}", lease.spec.lease);
                     match &lease.spec.scope {

@@ -4,6 +4,7 @@
 pub mod active;
 pub mod agreed;
 pub(crate) mod attention;
+pub mod jobs;
 pub mod lies;
 pub mod notifications;
 pub(crate) mod silent_clouds;
