@@ -6,10 +6,13 @@ import contextlib
 import itertools
 import threading
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
 
 import psycopg
-from network import CheckError, Machine
+from network import CheckError
 from psycopg.rows import TupleRow
 
 PAUSE_SECONDS = 0.1
@@ -18,7 +21,13 @@ INSERT = """
 """
 
 
-def connect(member: Machine, commit: str = "on") -> psycopg.Connection[TupleRow]:
+class Member(Protocol):
+    name: str
+    # The folder of PostgreSQL's socket.
+    folder: Path
+
+
+def connect(member: Member, commit: str = "on") -> psycopg.Connection[TupleRow]:
     """Uses the Unix socket, so that a member that is cut off still has clients."""
     options = f"-c synchronous_commit={commit}"
     return psycopg.connect(host=str(member.folder), user="postgres", autocommit=True, options=options)
@@ -36,12 +45,12 @@ class Write:
 class Writer:
     """One client for each member. It never cancels a commit, because PostgreSQL would report that as a success."""
 
-    def __init__(self, members: list[Machine], commit: str) -> None:
+    def __init__(self, members: Sequence[Member], commit: str) -> None:
         self.writes: list[Write] = []
         for member in members:
             threading.Thread(target=self._write, args=(member, commit), daemon=True).start()
 
-    def _write(self, member: Machine, commit: str) -> None:
+    def _write(self, member: Member, commit: str) -> None:
         rows = (f"{member.name}/{commit}/{number}" for number in itertools.count())
         while True:
             with contextlib.suppress(psycopg.Error), connect(member, commit) as connection:
@@ -70,7 +79,7 @@ def check_one_primary(writes: list[Write]) -> None:
                 raise CheckError(f"two primaries at once: {other} and {write}")
 
 
-def check_nothing_lost(writes: list[Write], primary: Machine) -> None:
+def check_nothing_lost(writes: list[Write], primary: Member) -> None:
     acknowledged = {write.row for write in writes}
     with connect(primary) as connection:
         lost = acknowledged - {row for (row,) in connection.execute("SELECT id FROM rows")}

@@ -1,13 +1,14 @@
 //! docs/shop.md as typed: PostgreSQL under Patroni, a migration, a certificate from Pebble, and Chromium behind unbound.
 //! The script `clouds` provides the machines and the network.
 
+mod credentials;
 mod outages;
 
 use super::{LIMIT, Lab, MACHINES};
 use std::path::{Path, PathBuf};
 use tercet_needs::Need;
 
-const PROGRAMS: [&str; 7] = ["caddy", "lego", "openssl", "pebble", "pg_ctlcluster", "python3", "strip"];
+const PROGRAMS: [&str; 8] = ["caddy", "lego", "openssl", "pebble", "pg_ctlcluster", "psql", "python3", "strip"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
@@ -40,6 +41,8 @@ struct Commands {
     secrets: String,
     first_database: String,
     list_members: String,
+    /// This one has the addresses of albany, duluth and tacoma.
+    first_login: String,
     certificate: String,
     first_shop: String,
     update_shop: String,
@@ -52,6 +55,9 @@ struct Commands {
     connect: String,
     backup: String,
     restore: String,
+    change_passwords: String,
+    change_access_file: String,
+    change_certificate: String,
 }
 
 impl Commands {
@@ -60,23 +66,30 @@ impl Commands {
             secrets,
             deploy_db,
             first_database,
+            connect,
+            new_login,
+            first_login,
             certificate,
             deploy,
             first_shop,
             update_shop,
             update_database,
-            connect,
             backup,
             restore,
+            roll_out,
+            change_passwords,
+            change_access_file,
+            change_certificate,
         ] = blocks("docs/shop.md", "sh");
         let [members, drains] = blocks("docs/shop.md", "console");
         let [list_members] = prompts(&members);
         let [drain, refused_drain, drain_keeping_volumes, undo_drain] = prompts(&drains);
         Self {
-            definitions: [deploy_db, deploy].concat(),
+            definitions: [deploy_db, new_login, deploy, roll_out].concat(),
             secrets,
             first_database,
             list_members,
+            first_login,
             certificate,
             first_shop,
             update_shop,
@@ -88,6 +101,9 @@ impl Commands {
             connect,
             backup,
             restore,
+            change_passwords,
+            change_access_file,
+            change_certificate,
         }
     }
 }
@@ -123,6 +139,10 @@ impl Guide {
         for commands in [&guide.commands.secrets, &guide.commands.first_database, &guide.commands.certificate] {
             guide.type_in(commands);
         }
+        let addresses = guide.addresses("shop/db").join(",");
+        let Commands { connect, first_login, .. } = &guide.commands;
+        guide.lab.until(&format!(". ./profile\n{connect}PGCONNECT_TIMEOUT=5 psql -Xc 'SELECT 1'"));
+        guide.type_in(&format!("{connect}{}", first_login.replace("10.1.0.11,10.2.0.11,10.3.0.11", &addresses)));
         Some(guide)
     }
 
@@ -136,7 +156,7 @@ impl Guide {
 
     fn type_in(&self, script: &str) -> String {
         let mut shell = self.lab.start(&format!(". ./profile\n{}{script}", self.commands.definitions));
-        assert!(shell.wait(3 * LIMIT).success(), "{script}\nfailed:\n{}", shell.output());
+        assert!(shell.wait(5 * LIMIT).success(), "{script}\nfailed:\n{}", shell.output());
         println!("$ {}\n{}", script.trim(), shell.output());
         shell.output()
     }
@@ -149,6 +169,10 @@ impl Guide {
     fn placed(&self, service: &str) -> Vec<&'static str> {
         let placement = self.lab.sh(&format!("tercet get placement {service} | grep devices"));
         MACHINES.into_iter().map(|[name, ..]| name).filter(|name| placement.contains(name)).collect()
+    }
+
+    fn addresses(&self, service: &str) -> Vec<String> {
+        self.placed(service).iter().map(|device| self.clouds(&format!("address-of {device}")).trim().into()).collect()
     }
 }
 

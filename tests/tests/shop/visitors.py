@@ -1,7 +1,7 @@
 """Places three orders a second at https://www.shop.example, and never repeats one.
 
 Prints a line for each order that the shop acknowledges: the Unix time, the order's id and its item.
-The argument is the file with the certificate authority.
+The arguments are the file with the certificate authority, and any addresses to use in turn instead of DNS.
 """
 
 import itertools
@@ -20,9 +20,9 @@ CONNECT_SECONDS = 1
 ANSWER_SECONDS = 10
 
 
-def order(tls: ssl.SSLContext, item: str) -> None:
+def order(tls: ssl.SSLContext, address: str, item: str) -> None:
     try:
-        with socket.create_connection((HOST, 443), CONNECT_SECONDS) as plain:
+        with socket.create_connection((address, 443), CONNECT_SECONDS) as plain:
             plain.settimeout(ANSWER_SECONDS)
             with tls.wrap_socket(plain, server_hostname=HOST) as connection:
                 connection.sendall(f"GET /?order={item} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode())
@@ -39,8 +39,8 @@ def order(tls: ssl.SSLContext, item: str) -> None:
 
 def main() -> None:
     tls = ssl.create_default_context(cafile=sys.argv[1])
-    for number in itertools.count():
-        threading.Thread(target=order, args=(tls, f"item-{number}"), daemon=True).start()
+    for number, address in enumerate(itertools.cycle(sys.argv[2:] or [HOST])):
+        threading.Thread(target=order, args=(tls, address, f"item-{number}"), daemon=True).start()
         time.sleep(EVERY_SECONDS)
 
 

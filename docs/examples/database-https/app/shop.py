@@ -16,11 +16,11 @@ ADD = f"INSERT INTO orders (item, note_{VERSION}) VALUES (%s, 'new') RETURNING i
 
 
 def connect() -> psycopg.Connection[TupleRow]:
-    return psycopg.connect(os.environ["DATABASE"], autocommit=True)
+    return psycopg.connect(f"{os.environ['DATABASE']} {os.environ['LOGIN']}", autocommit=True)
 
 
 class Shop(BaseHTTPRequestHandler):
-    # Connections are reused until one fails. A new one resolves the name again, and so finds a new primary.
+    # Connections are reused until one fails. A new one tries each host, and so finds a new primary.
     workers = threading.Semaphore(8)
     idle: list[psycopg.Connection[TupleRow]] = []
 
@@ -31,7 +31,6 @@ class Shop(BaseHTTPRequestHandler):
             self.answer(200, self.page(parse_qs(urlsplit(self.path).query).get("order", [])))
         except psycopg.Error as error:
             print(error, file=sys.stderr)
-            self.idle.clear()
             self.answer(503, "no database\n")
         finally:
             self.workers.release()
@@ -42,11 +41,15 @@ class Shop(BaseHTTPRequestHandler):
         except IndexError:
             database = connect()
         text = ""
-        for item in items:
-            # This returns once a standby has the order. Never cancel it: PostgreSQL would report success without one.
-            [(number,)] = database.execute(ADD, [item])
-            text += f"order {number}: {item}\n"
-        [(count,)] = database.execute("SELECT count(*) FROM orders")
+        try:
+            for item in items:
+                # This returns once a standby has the order. Never cancel it: PostgreSQL would report success anyway.
+                [(number,)] = database.execute(ADD, [item])
+                text += f"order {number}: {item}\n"
+            [(count,)] = database.execute("SELECT count(*) FROM orders")
+        except psycopg.Error:
+            self.idle.clear()
+            raise
         self.idle.append(database)
         return f"{text}shop v{VERSION}, {count} orders\n"
 

@@ -3,7 +3,7 @@
 use super::{Guide, LIMIT, MACHINES, python, root};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, eventually};
@@ -11,7 +11,8 @@ use tercet_tests::{CLOUDS, eventually};
 /// Patroni's `ttl`, in seconds like the limits.
 const TTL: f64 = 20.0;
 const LONGEST_FAILOVER: f64 = TTL + 15.0;
-const LONGEST_PLANNED_PAUSE: f64 = 15.0;
+pub(super) const LONGEST_PLANNED_PAUSE: f64 = 15.0;
+const TERCET_OUTAGE: Duration = Duration::from_secs(300);
 /// So many orders show that the shop works.
 const ENOUGH_ORDERS: usize = 15;
 
@@ -48,7 +49,7 @@ fn names<'a>(list: &'a Value, field: &str, wanted: impl Fn(&Value) -> bool) -> B
 }
 
 impl Guide {
-    fn sql(&self, query: &str) -> Result<String, String> {
+    pub(super) fn sql(&self, query: &str) -> Result<String, String> {
         self.lab.try_sh(&format!(
             ". ./profile\n{}PGCONNECT_TIMEOUT=5 psql -XAt -F ' ' -c \"{query}\"",
             self.commands.connect
@@ -82,12 +83,42 @@ impl Guide {
         })
     }
 
-    fn start_visitors(&self) -> Process {
+    pub(super) fn start_visitors(&self) -> Process {
+        self.start_visitors_at(&[])
+    }
+
+    /// Without addresses, they use DNS.
+    fn start_visitors_at(&self, addresses: &[String]) -> Process {
         self.lab.start(&format!(
-            "exec {}/bin/python {}/tests/tests/shop/visitors.py authority.pem > orders 2> visitors.log",
+            "exec {}/bin/python {}/tests/tests/shop/visitors.py authority.pem {} > orders 2> visitors.log",
+            python().display(),
+            root().display(),
+            addresses.join(" ")
+        ))
+    }
+
+    /// Writes to every member during `fail_over`, and checks that the second primary began only after the first had ended.
+    fn assert_one_primary_at_a_time(&self, fail_over: impl FnOnce()) {
+        let mut writers = self.lab.start(&format!(
+            "PYTHONPATH={1}/tests/patroni exec {0}/bin/python -B {1}/tests/tests/shop/writers.py",
             python().display(),
             root().display()
-        ))
+        ));
+        eventually("the writers run", LIMIT, || check(writers.output().contains("writing"), || writers.output()));
+        self.await_orders();
+        fail_over();
+        assert!(writers.stop().success(), "{}", writers.output());
+        println!("{}", writers.output());
+        assert_eq!(writers.output().matches("was writable").count(), 2);
+    }
+
+    /// Waits until the primary has gone on without Tercet for this long.
+    fn await_failsafe_mode(&self, primary: &str, length: Duration) {
+        let end = now() + length.as_secs_f64();
+        eventually("orders arrive without Tercet", length + LIMIT, || {
+            check(self.orders().last().is_some_and(|order| order.at > end), || self.lab.sh("tail visitors.log"))
+        });
+        assert_eq!(self.patroni(primary, "patroni").unwrap()["failsafe_mode_is_active"], true);
     }
 
     fn orders(&self) -> Vec<Order> {
@@ -98,7 +129,7 @@ impl Guide {
         orders
     }
 
-    fn await_orders(&self) {
+    pub(super) fn await_orders(&self) {
         let enough = self.orders().len() + ENOUGH_ORDERS;
         eventually("the shop takes orders", LIMIT, || check(self.orders().len() >= enough, String::new));
     }
@@ -133,20 +164,32 @@ impl Guide {
 }
 
 /// The database's members, and the pauses that have been measured.
-struct Trial<'a> {
+pub(super) struct Trial<'a> {
     guide: &'a Guide,
     members: Vec<&'static str>,
     figures: Vec<String>,
     is_too_slow: bool,
 }
 
-impl Trial<'_> {
+impl<'a> Trial<'a> {
+    pub(super) fn new(guide: &'a Guide) -> Self {
+        let trial = Self { guide, members: guide.placed("shop/db"), figures: Vec::new(), is_too_slow: false };
+        trial.primary();
+        trial
+    }
+
+    pub(super) fn assert_in_time(&self) {
+        let figures = self.figures.join("\n");
+        println!("{figures}");
+        assert!(!self.is_too_slow, "orders paused for too long:\n{figures}");
+    }
+
     fn primary(&self) -> &'static str {
         self.guide.primary_of(&self.members)
     }
 
     /// Records the longest time without an order, from before `disturb` until everything is healthy again.
-    fn measure(&mut self, what: &str, limit: f64, disturb: impl FnOnce(&Self)) {
+    pub(super) fn measure(&mut self, what: &str, limit: f64, disturb: impl FnOnce(&Self)) {
         let before = self.guide.orders().len();
         let begun = now();
         disturb(self);
@@ -223,7 +266,7 @@ impl Trial<'_> {
 /// CI runs this one on a busy machine, so it checks data and no times.
 #[test]
 fn the_shop_keeps_its_orders_and_takes_more_without_the_primarys_cloud() {
-    let Some(guide) = Guide::prepare(&["psql"]) else { return };
+    let Some(guide) = Guide::prepare(&[]) else { return };
     let members = guide.placed("shop/db");
     // The migration is tried only once.
     guide.primary_of(&members);
@@ -242,7 +285,7 @@ fn the_shop_keeps_its_orders_and_takes_more_without_the_primarys_cloud() {
 
 #[test]
 fn no_acknowledged_order_is_lost_when_each_cloud_fails_in_turn() {
-    let Some(guide) = Guide::follow(&["pg_dump", "pg_restore", "psql"]) else { return };
+    let Some(guide) = Guide::follow(&["pg_dump", "pg_restore"]) else { return };
     let commands = &guide.commands;
     let members = guide.placed("shop/db");
     assert_eq!(members.iter().map(|member| cloud_of(member)).collect::<Vec<_>>(), CLOUDS);
@@ -255,7 +298,7 @@ fn no_acknowledged_order_is_lost_when_each_cloud_fails_in_turn() {
 
     let visitors = guide.start_visitors();
     guide.await_orders();
-    let mut trial = Trial { guide: &guide, members: members.clone(), figures: Vec::new(), is_too_slow: false };
+    let mut trial = Trial::new(&guide);
     trial.lose_each_cloud();
     trial.update_database();
     trial.switch_off_the_primary();
@@ -270,8 +313,60 @@ fn no_acknowledged_order_is_lost_when_each_cloud_fails_in_turn() {
     guide.assert_stored(&backed_up);
     assert!(guide.type_in("curl -fsS --retry 9 'https://www.shop.example/?order=milk'").contains(": milk"));
     trial.primary();
+    trial.assert_in_time();
+}
 
-    let figures = trial.figures.join("\n");
-    println!("{figures}");
-    assert!(!trial.is_too_slow, "orders paused for too long:\n{figures}");
+#[test]
+fn every_order_is_taken_while_all_nodes_are_down_for_five_minutes() {
+    let Some(guide) = Guide::follow(&[]) else { return };
+    let (members, replica) = (guide.placed("shop/db"), guide.placed("shop/web")[0]);
+    let primary = guide.primary_of(&members);
+    let timeline = || guide.patroni(primary, "patroni").unwrap()["timeline"].as_u64().unwrap();
+    let first_timeline = timeline();
+    let visitors = guide.start_visitors_at(&guide.addresses("shop/web"));
+    guide.await_orders();
+
+    guide.clouds(&format!("off {}", CLOUDS.join(" ")));
+    guide.await_failsafe_mode(primary, TERCET_OUTAGE);
+    assert!(!guide.lab.sh("dig +short +time=1 +tries=1 db.shop.example || true").starts_with("10."));
+    // The replicas may have kept their connections, but this opens a new one.
+    guide.on(replica, "docker exec shop.web python3 /app/shop.py migrate");
+
+    guide.clouds(&format!("on {}", CLOUDS.join(" ")));
+    guide.lab.until(&format!("tercet role show pg --tenant shop -o json | grep 'holderIdentity.*{primary}'"));
+    guide.clouds("settle");
+    assert_eq!((guide.primary_of(&members), timeline()), (primary, first_timeline));
+    guide.await_orders();
+    drop(visitors);
+    assert_eq!(guide.lab.sh("cat visitors.log"), "", "these orders failed");
+    let orders = guide.orders();
+    guide.assert_stored(&orders);
+    let pause = orders.windows(2).map(|pair| pair[1].at - pair[0].at).fold(0.0, f64::max);
+    println!("{primary} has all {} orders; none failed, and the longest pause was {pause:.1} s", orders.len());
+}
+
+#[test]
+fn two_members_never_acknowledge_at_once_when_the_primarys_cloud_is_cut_off() {
+    let Some(guide) = Guide::follow(&[]) else { return };
+    let mut trial = Trial::new(&guide);
+    let visitors = guide.start_visitors_at(&guide.addresses("shop/web"));
+    let (primary, nodes) = (trial.primary(), CLOUDS.join(" "));
+    guide.assert_one_primary_at_a_time(|| {
+        // The primary has no lease then, so only failsafe mode keeps the others from taking over.
+        guide.clouds(&format!("off {nodes}"));
+        guide.await_failsafe_mode(primary, Duration::from_secs_f64(2.0 * TTL));
+        guide.clouds(&format!("on {nodes}"));
+        guide.clouds(&format!("cut {}", cloud_of(primary)));
+        guide.await_orders_without(&trial.members, primary);
+        guide.clouds("cut");
+        trial.primary();
+    });
+    guide.clouds("settle");
+    drop(visitors);
+    guide.assert_stored(&guide.orders());
+
+    guide.lab.sh("rm orders");
+    let _visitors = guide.start_visitors();
+    guide.assert_one_primary_at_a_time(|| trial.lose(cloud_of(trial.primary()), Fault::Cut));
+    trial.assert_in_time();
 }
