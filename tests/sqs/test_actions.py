@@ -189,6 +189,26 @@ def test_a_duplicate_is_dropped_also_after_its_original_is_deleted(sqs: Any, gua
     assert attribute(sqs, url) == "0"
 
 
+def test_a_purged_message_is_no_original_but_a_dead_letter_is(sqs: Any) -> None:
+    dead = create(sqs, "purged-dead.fifo", **FIFO)
+    policy = json.dumps({"deadLetterTargetArn": arn("purged-dead.fifo"), "maxReceiveCount": 2})
+    url = create(sqs, "purged.fifo", **FIFO, RedrivePolicy=policy)
+    entries = [{"Id": it, "MessageBody": it, "MessageGroupId": "g"} for it in "ab"]
+    sqs.send_message_batch(QueueUrl=url, Entries=entries[:1])
+    sqs.purge_queue(QueueUrl=url)
+    for _ in range(2):
+        sqs.send_message_batch(QueueUrl=url, Entries=entries)
+        assert attribute(sqs, url) == "2"
+    assert take(sqs, url)["Body"] == "a"
+    tercet("queue", "purge", "purged--fifo", "--yes")
+    sqs.send_message_batch(QueueUrl=url, Entries=entries[:1])
+    for _ in range(2):
+        fail(sqs, url)
+    assert take(sqs, dead)["Body"] == "a"
+    sqs.send_message_batch(QueueUrl=url, Entries=entries)
+    assert attribute(sqs, url) == "1" and take(sqs, url)["Body"] == "b"
+
+
 @pytest.mark.skipif("SQS_FAKETIME" not in os.environ, reason="it needs the path of libfaketime")
 def test_the_same_body_is_new_after_five_minutes(sqs: Any) -> None:
     url = create(sqs, "window.fifo", **FIFO)

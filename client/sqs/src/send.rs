@@ -2,6 +2,7 @@
 //!
 //! SQS drops a FIFO message whose deduplication id it saw in the last five minutes, but Tercet remembers a message id for ever. So the
 //! message id is a hash of the deduplication id and the current minute, unless the queue has that of one of the four minutes before.
+//! A purged message is no original, so the hash of its id takes the place of that id.
 
 use crate::error::{Error, Kind, invalid, required, within};
 use crate::message::{DEDUPLICATION_ID, MessageAttributes, SENT, TRACE, UNORDERED_GROUP, check_characters, md5_hex};
@@ -24,6 +25,8 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The longest group id or deduplication id.
 const MAX_ID_BYTES: usize = 128;
 const DEDUPLICATION_MINUTES: u64 = 5;
+/// After so many purges of one deduplication id within a minute, a message gets a random id: a duplicate is better than a loss.
+const MAX_PURGED_DUPLICATES: usize = 32;
 pub const COPIED: Publishing = Publishing { copied: true, hops: None, quorum_timeout: None };
 
 #[derive(Default, Deserialize)]
@@ -61,7 +64,7 @@ impl Call<'_> {
         let stored =
             Vec::from_iter(entries.iter().map(|entry| entry.attributes(&opened, self.sqs.next_time_us(now_ms))));
         // A failed lookup fails the whole batch, so that no message overtakes another of its group.
-        let ids = Vec::from_iter(stored.iter().flatten().map(|stored| message_id(&opened, stored, now_ms)));
+        let ids = Vec::from_iter(stored.iter().flatten().map(|stored| message_id(self.sqs, &opened, stored, now_ms)));
         let mut ids = try_join_all(ids).await?.into_iter();
         let (mut answers, mut valid) = (Vec::new(), Vec::new());
         for (entry, stored) in entries.iter().zip(stored) {
@@ -198,26 +201,36 @@ impl Entry {
     }
 }
 
-async fn message_id(opened: &Opened, stored: &Stored, now_ms: u64) -> Result<String, Error> {
+async fn message_id(sqs: &Sqs, opened: &Opened, stored: &Stored, now_ms: u64) -> Result<String, Error> {
     let Some(key) = stored.get(DEDUPLICATION_ID) else { return Ok(uuid(&loopback::token())) };
     let settings = &opened.configured.settings;
     let group = stored.get(GROUP).filter(|_| settings.deduplicates_per_group);
-    let id = |minutes_ago: u64| {
+    let look_up = |minutes_ago: u64| {
         let minute = (now_ms / 60_000).saturating_sub(minutes_ago);
-        uuid(&digest(&json!([opened.name, settings.generation, group, key, minute]).to_string()))
+        let id = uuid(&digest(&json!([opened.name, settings.generation, group, key, minute]).to_string()));
+        skip_purged(sqs, opened, id)
     };
-    let earlier = Vec::from_iter((1..DEDUPLICATION_MINUTES).map(|ago| if_accepted(&opened.queue, id(ago))));
-    Ok(try_join_all(earlier).await?.into_iter().flatten().next().unwrap_or_else(|| id(0)))
+    let mut ids = try_join_all(Vec::from_iter((0..DEDUPLICATION_MINUTES).map(look_up))).await?;
+    let earlier = ids.iter().rposition(|(_, is_accepted)| *is_accepted);
+    Ok(ids.swap_remove(earlier.unwrap_or(0)).0)
 }
 
-/// Returns the id if the queue has accepted a message under it.
-async fn if_accepted(queue: &Queue, id: String) -> Result<Option<String>, Error> {
-    let found =
-        queue.settling().message(queue.name(), &id).await.map(|it| it.map(|it| it.stage != Stage::TimeoutExceeded));
-    let found = found.or_else(|error| error.recover(|it| (it.code == Code::NotFound.as_str()).then_some(false)))?;
-    Ok(found
-        .believe("the message is published under some id in any case, so a lie causes at most a duplicate")
-        .then_some(id))
+/// Returns `id`, or its first successor whose message was not purged, and whether the queue has accepted a message under it.
+async fn skip_purged(sqs: &Sqs, Opened { name, queue, .. }: &Opened, mut id: String) -> Result<(String, bool), Error> {
+    for _ in 0..MAX_PURGED_DUPLICATES {
+        let found = queue.settling().message(queue.name(), &id).await;
+        let found = found.map(|it| it.map(|it| Some((it.stage, it.deliveries))));
+        let found = found.or_else(|error| error.recover(|it| (it.code == Code::NotFound.as_str()).then_some(None)))?;
+        let found =
+            found.believe("the message is published under some id in any case, so a lie causes at most a duplicate");
+        let Some((stage, deliveries)) = found else { return Ok((id, false)) };
+        // A message that has moved to the dead-letter queue also ends as purged, but only after its last delivery.
+        if stage != Stage::Purged || deliveries >= Box::pin(sqs.stored(name)).await?.existing()?.spec.max_deliveries {
+            return Ok((id, stage != Stage::TimeoutExceeded));
+        }
+        id = uuid(&digest(&id));
+    }
+    Ok((uuid(&loopback::token()), false))
 }
 
 /// The members of a CloudEvent that hold an SQS message's body.
