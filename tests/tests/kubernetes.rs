@@ -239,17 +239,26 @@ fn only_an_operator_campaigns(cluster: &Cluster) {
 
 #[test]
 fn stock_clients_never_lead_together() {
+    run_script("elections.py", "kube-controller-manager", &["ip"]);
+}
+
+#[test]
+fn the_helm_guide_loses_no_event_and_has_one_leader_on_a_real_kubelet() {
+    run_script("guide.py", "coredns", &["/usr/lib/cni/ptp", "containerd", "dockerd", "ip", "iptables", "openssl"]);
+}
+
+/// Runs a script of tests/kubernetes, which needs `tool` from its `setup`, and these programs of the system.
+fn run_script(name: &str, tool: &str, needed: &[&str]) {
     let tools = programs::folder().with_file_name("kubernetes").join("bin");
-    if Need::Kubernetes.lacks(tools.join("kube-controller-manager").to_str().unwrap()) || Need::LabPrograms.lacks("ip")
+    if Need::Kubernetes.lacks(tools.join(tool).to_str().unwrap())
+        || needed.iter().any(|program| Need::LabPrograms.lacks(program))
+        || super::patroni::lacks_namespaces()
     {
         return;
     }
-    if super::patroni::lacks_namespaces() {
-        return;
-    }
     let _slot = slots::lab();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/elections.py");
+    let script = format!("{}/kubernetes/{name}", env!("CARGO_MANIFEST_DIR"));
     let status =
-        Command::new(tools.join("python3")).args(["-B", script, "--programs"]).arg(programs::folder()).status();
+        Command::new(tools.join("python3")).args(["-B", &script, "--programs"]).arg(programs::folder()).status();
     assert!(status.unwrap().success(), "{script} failed; its output is above");
 }

@@ -8,10 +8,7 @@ use tercet_tests::programs;
 fn the_archive_and_the_debian_package_run_a_cluster_where_they_are_unpacked() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
-    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/build"));
-    // At the usual level, compressing debug builds takes two minutes of CPU.
-    build.env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
-    run(build.arg("--programs").arg(programs::folder()).arg("--out").arg(&out));
+    run(&mut build(&out, "archive"));
 
     let unpacked = folder.path().join("archive");
     std::fs::create_dir(&unpacked).unwrap();
@@ -21,9 +18,37 @@ fn the_archive_and_the_debian_package_run_a_cluster_where_they_are_unpacked() {
     if tercet_needs::Need::Dpkg.lacks("dpkg-deb") {
         return;
     }
+    // At the usual level, compressing debug builds takes two minutes of CPU.
+    run(build(&out, "deb").env("DPKG_DEB_COMPRESSOR_LEVEL", "1"));
+    assert_eq!(checked_files(&out), 2);
     let unpacked = folder.path().join("deb");
     run(Command::new("dpkg-deb").arg("-x").arg(made(&out, ".deb")).arg(&unpacked));
     works(&unpacked, &folder.path().join("second"));
+}
+
+#[test]
+fn the_wheel_imports_outside_the_checkout() {
+    let tools = programs::folder().with_file_name("python").join("bin");
+    if tercet_needs::Need::PythonTools.lacks(tools.join("hatchling").to_str().unwrap()) {
+        return;
+    }
+    let out = tempfile::tempdir().unwrap();
+    let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
+    // For pip, 0 turns the isolation off, so that it downloads nothing.
+    run(build(out.path(), "wheel").env("PATH", path).env("PIP_NO_BUILD_ISOLATION", "0"));
+    assert_eq!(checked_files(out.path()), 1);
+    let mut python = Command::new(tools.join("python3"));
+    python.env("PYTHONPATH", made(out.path(), ".whl")).current_dir(out.path());
+    assert!(run(python.args(["-S", "-c", "import tercet; print(tercet.__file__)"])).contains(".whl/tercet/"));
+}
+
+#[test]
+fn a_named_part_that_cannot_be_built_fails_and_leaves_no_file() {
+    let out = tempfile::tempdir().unwrap();
+    let no_engine = format!("unix://{}/absent.sock", out.path().display());
+    let done = build(out.path(), "image").env("DOCKER_HOST", no_engine).output().unwrap();
+    assert!(!done.status.success() && String::from_utf8_lossy(&done.stderr).contains("`image` was NOT built"));
+    assert_eq!(std::fs::read_dir(out.path()).unwrap().count(), 0);
 }
 
 #[test]
@@ -63,6 +88,16 @@ fn works(root: &Path, data: &Path) {
     "#;
     let said = run(Command::new("bash").args(["-c", script, "bash"]).arg(root.join("usr/bin")).arg(data));
     assert!(said.contains("SEALED"), "{said}");
+}
+
+fn build(out: &Path, part: &str) -> Command {
+    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/build"));
+    build.arg("--programs").arg(programs::folder()).arg("--out").arg(out).arg(part);
+    build
+}
+
+fn checked_files(out: &Path) -> usize {
+    run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(out)).lines().count()
 }
 
 fn made(folder: &Path, end: &str) -> PathBuf {

@@ -49,7 +49,7 @@ needs! {
     Focus: "Install Python 3.12 or micromamba, then the FOCUS validator (tests/focus/setup).",
     Go: "Install Go and golang.org/x/mod (tests/stock/setup-go).",
     IsoCodes: "Install the package iso-codes.",
-    Kubernetes: "Install micromamba, then kube-controller-manager and Python's client (tests/kubernetes/setup).",
+    Kubernetes: "Install micromamba, then Kubernetes and its Python client (tests/kubernetes/setup).",
     LabPrograms: "Install the servers and network tools that run in a private network (.ci/setup).",
     LoopDevices: "Run as root on Linux 4.20 or newer with loop devices, and install e2fsprogs (jepsen/setup).",
     Moto: "Install moto, which stands in for Route 53 (.ci/setup).",
