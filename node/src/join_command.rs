@@ -38,14 +38,14 @@ Examples:
   tercetd join export --node aws-1 --config federation/cluster.toml > aws-1.tar
   tercetd join export --node aws-1 --config federation/cluster.toml | ssh 10.1.0.1 tercetd join accept
 
-The archive holds all that a new or renewed node needs, and no root key. Keep it secret: it holds the node's keys.";
+The archive holds all that a new or renewed node needs, and no root key. Keep it secret: it holds the node's keys. After `tercet rotate node-keys`, the command fetches the new key from the running node, for which it needs the cloud's root key.";
 
 const ACCEPT_HELP: &str = "\
 Examples:
   tercetd join accept approval.json --data-dir /etc/tercet
   tercetd join accept aws-1.tar
 
-An existing cluster.toml is kept, and the node's files go to the data_dir that it names.";
+An existing cluster.toml is kept, and the node's files go to the data_dir that it names. A node that is already installed gets only those keys that are newer than its own.";
 
 const LOCAL_HELP: &str = "\
 Examples:

@@ -5,7 +5,7 @@ mod join_command;
 
 use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -49,6 +49,9 @@ enum Command {
     /// Bring a node's files to its machine, or prepare a new node for a running cluster
     #[command(subcommand, after_help = join_command::HELP)]
     Join(join_command::Join),
+    /// Write one cloud's values for the Helm chart, or its Secret
+    #[command(subcommand, after_help = HELM_HELP)]
+    Helm(admin::Helm),
     /// Recover a cloud that permanently lost its state, or replace one that is convicted or distrusted
     #[command(after_help = RENEW_HELP)]
     Renew(admin::Renew),
@@ -131,6 +134,9 @@ struct Run {
     /// The format of the log: text, or json for one object per line
     #[arg(long, value_name = "FORMAT", env = log::FORMAT_ENV, default_value = "text")]
     log_format: LogFormat,
+    /// Listen for clients on this port, behind a load balancer that has the port of client_addr
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    client_port: Option<u16>,
 }
 
 const AFTER_HELP: &str = "\
@@ -162,6 +168,13 @@ Examples:
   tercetd run --config /etc/tercet/cluster.toml --node gcp-2 --log debug
 
 SIGTERM and Ctrl-C stop the node. After a fatal error it prints the reason and exits with code 1. SIGHUP reopens the log file and reloads the certificates and the other nodes' addresses. If the node logs to a terminal, SIGHUP stops it instead, because the signal then means that the terminal was closed.";
+
+const HELM_HELP: &str = "\
+Examples:
+  tercetd helm values --cloud aws --config federation/cluster.toml | helm install tercet-aws packaging/helm/tercet -f - --set image=IMAGE
+  tercetd helm secret --cloud aws --config federation/cluster.toml | kubectl apply --server-side -f -
+
+Run this where the cluster was created. The Secret holds the keys of that cloud's nodes, but no root key and no key of another cloud. Update it after each rotation, because a pod that loses its volume starts from it.";
 
 const CERTIFICATES_HELP: &str = "\
 Examples:
@@ -245,6 +258,7 @@ fn main() -> ExitCode {
                     Ok(())
                 }
                 Command::Join(join) => join.run().await,
+                Command::Helm(helm) => Ok(writeln!(std::io::stdout(), "{}", helm.run(&tercetd::env::Os).await?)?),
                 Command::Renew(args) => args.run(&tercetd::env::Os).await.map(|text| admin::say(&text)),
                 Command::Pack(args) => args.pack(&tercetd::env::Os).await.map(|text| admin::say(&text)),
                 Command::Unpack(args) => args.unpack().map(|text| admin::say(&text)),
@@ -322,7 +336,7 @@ async fn run_node(run: Run, log: Option<Arc<LogFile>>) -> Result<()> {
             () = hung_up => tracing::info!("stopping because the node's terminal was closed"),
         }
     };
-    node::run(config, keys, stop).await
+    node::run(config.with_client_port(run.client_port), keys, stop).await
 }
 
 impl Up {

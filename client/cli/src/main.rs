@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     let watch = cli.watch_folder();
     let ended = runtime.block_on(commands::run(cli));
     if let Some(note) = watch.and_then(tercet_backup::recovery::Watch::end) {
-        globals.tell(note);
+        note.lines().for_each(|line| globals.tell(line));
     }
     // Do not wait for blocking threads, because one that reads stdin may never return.
     runtime.shutdown_background();

@@ -2,12 +2,13 @@
 //! it in the cluster folder, and `tercetd join accept` installs it on the node's machine. An archive without `node.json` brings only
 //! new certificates.
 //!
-//! Installing never replaces the machine's cluster.toml, and sets no state aside unless it is told to.
+//! Installing never replaces the machine's cluster.toml, puts no older key in place of a newer one, and sets no state aside unless it is
+//! told to.
 
 use super::join::CLUSTER_FILE;
 use super::machines::is_running;
 use super::reports::{OUTDATED, Report, Reports};
-use super::{pending, renewing, tercetd};
+use super::{newer, pending, renewing, sealing, signing_key, tercetd};
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
@@ -18,9 +19,10 @@ use tercet_core::epochs::Opening;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::NodeId;
 use tercetd_host::config::{
-    CloudSection, ClusterFile, Config, IDENTITY_FILE, JOIN_FILE, Joined, RAFT_DIR, STATE_DIR, latest_opening, node_dir,
-    read_json, read_lists,
+    CloudSection, ClusterFile, Config, ConfigError, IDENTITY_FILE, JOIN_FILE, Joined, RAFT_DIR, STATE_DIR,
+    latest_opening, node_dir, read_json, read_lists,
 };
+use tercetd_host::env::{Entropy, Os};
 use tercetd_host::keys::admin_tokens::{self, PUBLIC_FILES};
 use tercetd_host::keys::{self, files, make_private_dir, write_private};
 
@@ -35,7 +37,18 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
         !out.is_terminal(),
         "the archive is binary and secret; pipe it into `tercetd join accept`, or redirect it to a file"
     );
-    let reports = Reports::refresh(config).await?;
+    write_archive(config, node, &Reports::refresh(config).await?, None, &Os, out).await
+}
+
+/// Like `export_node`. `cluster_toml` takes the place of the folder's file.
+pub(super) async fn write_archive(
+    config: &Path,
+    node: &NodeId,
+    reports: &Reports,
+    cluster_toml: Option<&str>,
+    entropy: &dyn Entropy,
+    out: impl Write,
+) -> Result<()> {
     ensure!(!reports.is_folder_outdated(), OUTDATED);
     super::check_not_removed(config, node)?;
     let file = ClusterFile::read_current(config)?;
@@ -72,24 +85,28 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
             renewing(cloud)
         );
     }
+    signing_key::fetch(&file, node, reports, entropy).await?;
     let (mut archive, within) = (tar::Builder::new(out), Path::new("nodes").join(node.as_str()));
-    archive.append_path_with_name(config, CLUSTER_FILE)?;
+    match cluster_toml {
+        Some(text) => append_bytes(&mut archive, Path::new(CLUSTER_FILE), text.as_bytes())?,
+        None => archive.append_path_with_name(config, CLUSTER_FILE)?,
+    }
     archive.append_path_with_name(root.join(&file.federation.genesis), GENESIS_FILE)?;
     let tokens = PUBLIC_FILES
         .into_iter()
         .chain([admin_tokens::file_for_nodes(root)].into_iter().filter(|it| *it == keys::ADMIN_TOKEN));
-    for name in AUTHORITIES.into_iter().chain(tokens.filter(|name| root.join(name).exists())) {
+    for name in
+        AUTHORITIES.into_iter().chain(tokens.chain([newer::RETIRED_FILE]).filter(|name| root.join(name).exists()))
+    {
         archive.append_path_with_name(root.join(name), name)?;
     }
     let openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;
     archive.append_dir_all(&within, &dir)?;
     // Later entries replace earlier ones.
-    let mut append = |name: &str, bytes: &[u8]| {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(bytes.len() as u64);
-        header.set_mode(0o600);
-        archive.append_data(&mut header, within.join(name), bytes)
-    };
+    let mut append = |name: &str, bytes: &[u8]| append_bytes(&mut archive, &within.join(name), bytes);
+    if let Some(rotated) = sealing::rotated(root, &roots, cloud, &dir)? {
+        append(keys::SEALING_KEYS, &serde_json::to_vec_pretty(&rotated)?)?;
+    }
     append(pending::OPENINGS_FILE, &serde_json::to_vec_pretty(&pending::openings_for(root, cloud, &openings)?)?)?;
     // The node keeps the list of its own cloud that it was prepared with, and needs all root updates to verify the epochs.
     let (mut lists, has_lists) = (read_lists(&dir)?, dir.join(LISTS_FILE).exists());
@@ -97,6 +114,13 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
         append(LISTS_FILE, &lists.to_file())?;
     }
     Ok(archive.into_inner()?.flush()?)
+}
+
+fn append_bytes(archive: &mut tar::Builder<impl Write>, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(bytes.len() as u64);
+    header.set_mode(0o600);
+    archive.append_data(&mut header, path, bytes)
 }
 
 /// Installs a node's archive or approval (`-` is stdin) below `root`, and says what to do next.
@@ -207,14 +231,30 @@ impl<'a> Machine<'a> {
             super::machines::enabling(node),
             tercetd("run", &config).option("--node", node)
         );
-        if dir.join(IDENTITY_FILE).exists() && after == before && Config::load(&config, node).is_ok() {
-            if Joined::read(incoming)?.zip(Joined::read(dir)?).is_some_and(|(new, own)| new.listen != own.listen) {
-                put(&incoming.join(JOIN_FILE), &dir.join(JOIN_FILE))?;
-                return Ok(format!("Changed the address on which {node} listens; stop it if it runs. {start}"));
+        let has_state = dir.join(RAFT_DIR).exists() || dir.join(STATE_DIR).exists();
+        let mut cause = String::new();
+        if dir.join(IDENTITY_FILE).exists() && after == before {
+            match Config::load(&config, node) {
+                Ok(_) => return Ok(format!("{} {start}", self.update()?)),
+                // An update of the signing key was interrupted.
+                Err(ConfigError::WrongKey { .. })
+                    if !replace_state && signing_key::stored_set(dir)?.map(|it| it.epoch) == after =>
+                {
+                    let updated = self.update()?;
+                    Config::load(&config, node)?;
+                    return Ok(format!("{updated} {start}"));
+                }
+                // The machine may have the new epoch from the archive of another node.
+                Err(error @ ConfigError::WrongKey { .. }) if after > Some(0) => {
+                    cause = format!(".\nAs it is, it cannot start: {error}")
+                }
+                Err(error) if has_state && !replace_state => {
+                    bail!("{node} is already installed here and keeps its state, but cannot start: {error}")
+                }
+                Err(_) => {}
             }
-            return Ok(format!("{node} is already installed here, so nothing was changed. {start}"));
         }
-        if dir.join(RAFT_DIR).exists() || dir.join(STATE_DIR).exists() {
+        if has_state {
             ensure!(
                 !is_running(new.entry().peer_addr),
                 "{node} is running, so nothing was changed; check the cloud, or stop the node"
@@ -222,7 +262,7 @@ impl<'a> Machine<'a> {
             ensure!(
                 replace_state,
                 "{} holds state of {node}, so nothing was changed. If its cloud has lost its majority, or this state is an old copy, \
-                 repeat the command with --replace-state. Otherwise start the node as it is, and cancel the renewal",
+                 repeat the command with --replace-state. Otherwise start the node as it is, and cancel the renewal{cause}",
                 dir.display()
             );
         }
@@ -236,6 +276,24 @@ impl<'a> Machine<'a> {
                 &format!(" Warning: {} has other addresses than the cluster folder; correct it.", config.display());
         }
         Ok(format!("Installed {node}.{notes} {start}"))
+    }
+
+    /// Gives an installed node those files of the archive that are newer than its own, and says which.
+    fn update(&self) -> Result<String> {
+        let Self { root, unpacked, node, incoming, dir, .. } = self;
+        let mut said = Vec::new();
+        if Joined::read(incoming)?.zip(Joined::read(dir)?).is_some_and(|(new, own)| new.listen != own.listen) {
+            put(&incoming.join(JOIN_FILE), &dir.join(JOIN_FILE))?;
+            said.push(format!("Changed the address on which {node} listens; stop it if it runs."));
+        }
+        let taken = newer::take(newer::Folders { root: unpacked, dir: incoming }, newer::Folders { root, dir })?;
+        if !taken.is_empty() {
+            said.push(format!("Updated the {} of {node}; stop it if it runs.", taken.join(" and ")));
+        }
+        if said.is_empty() {
+            said.push(format!("{node} is already installed here, so nothing was changed."));
+        }
+        Ok(said.join(" "))
     }
 
     /// Installs the archive's files. Returns a message about the node's former files, if it had any.
@@ -295,7 +353,7 @@ impl<'a> Machine<'a> {
 }
 
 /// Copies a file or a directory durably. The copy belongs to the owner of the directory that it is in, so that a running node can read it.
-fn put(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn put(from: &Path, to: &Path) -> Result<()> {
     let copy = || -> Result<()> {
         if from.is_dir() {
             make_private_dir(to)?;

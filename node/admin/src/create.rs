@@ -98,6 +98,12 @@ pub(super) struct Placed {
     _held: Option<[TcpListener; 2]>,
 }
 
+impl Placed {
+    pub fn at(node: &NodeId, at: Addresses<Address>) -> Self {
+        Self { node: node.clone(), at, _held: None }
+    }
+}
+
 /// Creates a cluster in `dir`, which may exist but must not hold a cluster.
 pub fn create(dir: &Path, template: &Template, entropy: &dyn Entropy) -> Result<()> {
     let given = template.addresses.iter().map(|(node, at)| (node.clone(), (*at).into()));
@@ -173,7 +179,7 @@ fn place(template: &Template, addresses: &BTreeMap<NodeId, Addresses<Address>>) 
         // Systems other than Linux give only 127.0.0.1 to loopback.
         let address = if TcpListener::bind((address, 0)).is_ok() { address } else { Ipv4Addr::LOCALHOST.into() };
         let place = |node| match addresses.get(node) {
-            Some(at) => Ok(Placed { node: node.clone(), at: *at, _held: None }),
+            Some(at) => Ok(Placed::at(node, *at)),
             None => place_node(node, address),
         };
         cloud.nodes.iter().map(place).collect::<Result<Vec<_>>>()
@@ -264,7 +270,7 @@ pub(super) fn write_json<T: serde::Serialize>(path: &Path, value: &T) -> Result<
     Ok(write_private(path, &bytes)?)
 }
 
-fn cluster_toml(template: &Template, api: ApiSection, placed: &[Vec<Placed>]) -> String {
+pub(super) fn cluster_toml(template: &Template, api: ApiSection, placed: &[Vec<Placed>]) -> String {
     let mut out = format!(
         "# Made by `tercetd`. One node by hand: tercetd run --config cluster.toml --node {}\n\n\
          [federation]\nquorum = {}\ngenesis = \"genesis.json\"\nopenings = \"openings.json\"\n",

@@ -1,4 +1,4 @@
-//! The commands of `tercetd` that work on a cluster's folder: `up`, `create`, `join`, `renew`, `rotate`, `certificates` and
+//! The commands of `tercetd` that work on a cluster's folder: `up`, `create`, `join`, `helm`, `renew`, `rotate`, `certificates` and
 //! `context`. They hold the root keys and the certificate authorities, and reach running nodes only through the API.
 //!
 //! This crate is internal to `tercetd`, and may change in any release.
@@ -19,8 +19,10 @@ mod children;
 mod context;
 pub mod create;
 mod hello;
+mod helm;
 mod join;
 mod machines;
+mod newer;
 mod pack;
 mod pending;
 mod prepare;
@@ -34,6 +36,7 @@ mod root_keys;
 mod root_update;
 mod rotate;
 mod sealing;
+mod signing_key;
 mod up;
 
 use anyhow::Result;
@@ -41,6 +44,7 @@ pub use archive::{accept_input, export_node};
 pub use certificates::renew_certificates;
 pub use children::die_with_parent;
 pub use context::context;
+pub use helm::Helm;
 pub use join::{accept_join, approve_join, check_not_removed, join_locally, request_join};
 pub use machines::create_for_machines;
 pub use pack::{Pack, watching};

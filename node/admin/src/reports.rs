@@ -155,6 +155,12 @@ impl Reports {
         self.signed(Report::lists, |list| list.check_under(roots).is_ok())
     }
 
+    /// The signer sets that the nodes know and that a root key has signed.
+    pub fn signer_sets(&self, roots: &Roots) -> Vec<Opening> {
+        let sets = self.signed(Report::openings, |it| !it.is_epoch() && it.check_under(roots).is_ok());
+        sets.into_iter().map(|(_, set)| set.clone()).collect()
+    }
+
     fn signed<T>(&self, part: fn(&Report) -> &[T], is_signed: impl Fn(&T) -> bool) -> Vec<(&CloudId, &T)> {
         let mut all = Vec::new();
         for (_, report) in &self.0 {

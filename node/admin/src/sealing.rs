@@ -55,6 +55,16 @@ pub(super) fn for_joining(dir: &Path, roots: &Roots, cloud: &CloudId) -> Result<
     }
 }
 
+/// The current file for the node in `node_dir`, if the sealing keys have changed since the folder prepared it.
+pub(super) fn rotated(dir: &Path, roots: &Roots, cloud: &CloudId, node_dir: &Path) -> Result<Option<SealingFile>> {
+    // A renewed node needs its retired keys too.
+    let is_renewed = !super::pending::epochs(dir, cloud)?.is_empty();
+    if is_renewed || certificates(dir)? == SealingFile::read(node_dir)?.certificates {
+        return Ok(None);
+    }
+    Ok(for_joining(dir, roots, cloud)?.filter(|current| !current.private_keys.is_empty()))
+}
+
 /// Stores the file of an approval, and returns what remains to do. A member that repeats its request keeps the keys that it has.
 pub(super) fn accept(node_dir: &Path, approved: Option<&SealingFile>) -> Result<&'static str> {
     let Some(mut file) = approved.cloned() else { return Ok("") };

@@ -90,6 +90,38 @@ impl SignedUpdate {
     }
 }
 
+/// A request for a node's signing key. The root key of the node's cloud signs it, since that could certify other keys anyway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct KeyExport {
+    /// An X25519 public key that is used once, so the answer to a replayed request is useless.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub recipient: Hash,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub signature: Signature,
+}
+
+impl KeyExport {
+    pub fn new(fed: &FedId, node: &NodeId, recipient: Hash, root_key: &SigningKey) -> Self {
+        Self { recipient, signature: root_key.sign(&Self::message(fed, node, &recipient)) }
+    }
+
+    pub fn message(fed: &FedId, node: &NodeId, recipient: &Hash) -> Vec<u8> {
+        Writer::new("tercet/v1/key-export").raw(&fed.0).lp(node.as_str().as_bytes()).raw(&recipient.0).finish()
+    }
+}
+
+/// The answer to a [`KeyExport`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ExportedKey {
+    /// The key's seed, encrypted to the recipient with HPKE, in hexadecimal.
+    pub sealed: String,
+}
+
 /// Authorities are named by 16 hexadecimal digits of the SHA-256 of their public key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]

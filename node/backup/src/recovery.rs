@@ -8,10 +8,23 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::Hash;
+use tercet_core::quote::Command;
 use tercet_core::signature::SigningKey;
 
 /// This file marks a folder that has been packed, so that commands say when they outdate its recovery file.
 pub const MARKER: &str = ".packed";
+/// This folder has an empty file for each cloud whose Kubernetes Secret has been written, for the same purpose.
+pub const SECRET_MARKERS: &str = ".secrets";
+/// A change of one of these outdates the Secrets of all clouds.
+const IN_EVERY_SECRET: &[&str] = &[
+    "ca/peer.key",
+    "ca/peer.pem",
+    "ca/client.pem",
+    "admin.token",
+    "admin.token.next",
+    "admin.token.previous",
+    "sealing-keys.json",
+];
 pub const TRUST: &str = "trust.json";
 /// No restore works without these, and the root keys.
 const REQUIRED: &[&str] = &[
@@ -130,18 +143,39 @@ impl Folder {
     }
 }
 
-/// A packed cluster folder as it was before a command.
+/// A cluster folder as it was before a command, if it has been packed or has written a Kubernetes Secret.
 pub struct Watch(PathBuf, Folder);
 
 impl Watch {
     pub fn begin(root: &Path) -> Option<Self> {
-        Some(Self(root.to_owned(), root.join(MARKER).exists().then(|| Folder::collect(root))?.ok()?))
+        let has_copies = root.join(MARKER).exists() || root.join(SECRET_MARKERS).exists();
+        Some(Self(root.to_owned(), has_copies.then(|| Folder::collect(root))?.ok()?))
     }
 
-    /// The note for the operator, if the folder has changed.
-    pub fn end(self) -> Option<&'static str> {
-        let note =
-            "note: the cluster folder has changed, so its recovery file is out of date; run `tercetd pack` again";
-        (Folder::collect(&self.0).ok()? != self.1).then_some(note)
+    /// The notes for the operator, if the command has outdated a copy of the folder's files.
+    pub fn end(self) -> Option<String> {
+        let Self(root, before) = self;
+        let (after, mut notes) = (Folder::collect(&root).ok()?, Vec::new());
+        if after != before && root.join(MARKER).exists() {
+            notes.push(
+                "note: the cluster folder has changed, so its recovery file is out of date; run `tercetd pack` again"
+                    .into(),
+            );
+        }
+        let [old, new] = [&before, &after].map(|it| parse::<TrustBundle>(it.0.get(TRUST)?, TRUST).ok());
+        let are_all_outdated = IN_EVERY_SECRET.iter().any(|name| before.0.get(*name) != after.0.get(*name));
+        for cloud in new.iter().flat_map(|it| it.genesis.clouds()) {
+            let mut signed = new.iter().flat_map(|it| &it.openings).filter(|it| it.cloud == *cloud);
+            let has_new_keys = signed.any(|it| old.as_ref().is_some_and(|old| !old.openings.contains(it)));
+            if (are_all_outdated || has_new_keys) && root.join(SECRET_MARKERS).join(cloud.as_str()).exists() {
+                let writing = Command::new("tercetd helm secret").option("--cloud", cloud);
+                notes.push(format!(
+                    "note: the Secret tercet-{cloud} is out of date; update it in the cluster of {cloud}:\n  {} | \
+                     kubectl --context CONTEXT -n NAMESPACE apply --server-side -f -",
+                    writing.path_option("--config", root.join("cluster.toml"))
+                ));
+            }
+        }
+        (!notes.is_empty()).then(|| notes.join("\n"))
     }
 }

@@ -23,12 +23,15 @@ use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, FedId, Hash};
 use tercet_core::roots::Roots;
 use tercet_core::secrets::{SaltedValue, SealedShare, SealingKey, Share, Shares};
+use tercet_core::signature::SigningKey;
 use tercet_core::wire::{Writer, domain};
 use vsss_rs::Gf256;
 
 /// So many shares give a key.
 pub const THRESHOLD: usize = 2;
 const ENCAPSULATED_BYTES: usize = 32;
+/// The HPKE `info` of a node's signing key on its way to the cluster folder.
+const SIGNING_KEY_INFO: &[u8] = b"tercet/v1/exported-key";
 
 /// The key of one value.
 pub struct ValueKey([u8; 32]);
@@ -90,19 +93,37 @@ impl ValueKey {
 impl PrivateKey {
     /// `None` unless the share was sealed to this key, for this cloud and value.
     pub fn open(&self, cloud: &CloudId, subject: Subject<'_>, share: &SealedShare) -> Option<Share> {
-        let (encapsulated, sealed) = share.sealed.split_at_checked(ENCAPSULATED_BYTES)?;
+        self.open_bytes(&subject.info(cloud), &share.sealed).map(Share)
+    }
+
+    /// Opens the result of [`seal_signing_key`].
+    pub fn open_signing_key(&self, sealed: &[u8]) -> Option<SigningKey> {
+        let seed: [u8; 32] = self.open_bytes(SIGNING_KEY_INFO, sealed)?.try_into().ok()?;
+        Some(SigningKey::from_seed(&seed))
+    }
+
+    fn open_bytes(&self, info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let (encapsulated, sealed) = sealed.split_at_checked(ENCAPSULATED_BYTES)?;
         let encapsulated = <X25519 as Kem>::EncappedKey::from_bytes(encapsulated).ok()?;
-        let (key, info) = (self.pair().0, subject.info(cloud));
         let open = hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, X25519>;
-        open(&OpModeR::Base, &key, &encapsulated, &info, sealed, &[]).ok().map(Share)
+        open(&OpModeR::Base, &self.pair().0, &encapsulated, info, sealed, &[]).ok()
     }
 }
 
+/// Encrypts a node's signing key to the public half of a [`PrivateKey`].
+pub fn seal_signing_key(recipient: &Hash, key: &SigningKey) -> Option<Vec<u8>> {
+    seal_bytes(recipient, SIGNING_KEY_INFO, &key.seed())
+}
+
 fn seal(key: &SealingKey, subject: Subject<'_>, share: &[u8]) -> Option<SealedShare> {
-    let public = <X25519 as Kem>::PublicKey::from_bytes(&key.keys.last()?.0).ok()?;
+    Some(SealedShare::new(key.serial(), seal_bytes(key.keys.last()?, &subject.info(&key.cloud), share)?))
+}
+
+fn seal_bytes(recipient: &Hash, info: &[u8], bytes: &[u8]) -> Option<Vec<u8>> {
+    let public = <X25519 as Kem>::PublicKey::from_bytes(&recipient.0).ok()?;
     let seal = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>;
-    let (encapsulated, sealed) = seal(&OpModeS::Base, &public, &subject.info(&key.cloud), share, &[]).ok()?;
-    Some(SealedShare::new(key.serial(), [&encapsulated.to_bytes()[..], &sealed[..]].concat()))
+    let (encapsulated, sealed) = seal(&OpModeS::Base, &public, info, bytes, &[]).ok()?;
+    Some([&encapsulated.to_bytes()[..], &sealed[..]].concat())
 }
 
 impl Subject<'_> {

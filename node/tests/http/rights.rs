@@ -373,6 +373,7 @@ async fn only_administrators_see_and_rotate_keys() {
         ("POST", "/v1/credentials/reload", json!({}), 404),
         ("POST", "/v1/credentials/keys", json!({}), 404),
         ("PUT", "/v1/credentials", json!({}), 404),
+        ("POST", "/v1/credentials/export", json!({}), 404),
     ] {
         for account in ["a-1-0", "a-3-3"] {
             let mut call = json_request(method, path, &body);

@@ -48,6 +48,7 @@ needs! {
     Faketime: "Install libfaketime (jepsen/setup).",
     Focus: "Install Python 3.12 or micromamba, then the FOCUS validator (tests/focus/setup).",
     Go: "Install Go and golang.org/x/mod (tests/stock/setup-go).",
+    Helm: "Install helm, or micromamba and then run .ci/setup.",
     IsoCodes: "Install the package iso-codes.",
     Kubernetes: "Install micromamba, then Kubernetes and its Python client (tests/kubernetes/setup).",
     LabPrograms: "Install the servers and network tools that run in a private network (.ci/setup).",

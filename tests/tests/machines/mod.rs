@@ -2,6 +2,7 @@
 
 mod authorities;
 mod careless;
+mod helm;
 mod install;
 mod renewals;
 mod repairs;

@@ -113,7 +113,10 @@ impl<'a> Tls<'a> {
     }
 
     fn finish(&self, plane: Plane) -> Result<()> {
-        if self.listed(plane)?.len() > 1 {
+        let listed = self.listed(plane)?;
+        if listed.len() > 1 {
+            let issuer = self.issuer(plane)?;
+            crate::newer::retire(self.file.root(), listed.into_iter().filter(|it| *it != issuer))?;
             write_private(&self.path(plane, "pem"), self.authority(plane, "key")?.pair.cert_pem.as_bytes())?;
         }
         Ok(())

@@ -43,7 +43,12 @@ impl Rotation for Token<'_> {
                 write_private(&previous, &read_private(&current)?)?;
                 files::rename(&next, &current)?;
             }
-            Step::Finish => files::remove(&previous)?,
+            Step::Finish => {
+                // A damaged file must not keep its token from being revoked.
+                let old = admin_tokens::load_if_present(self.0, PREVIOUS_ADMIN_TOKEN).ok().flatten();
+                crate::newer::retire(self.0, old.map(|token| token.hash.to_string()))?;
+                files::remove(&previous)?;
+            }
             Step::Begin | Step::Switch => {}
         }
         Ok(admin_tokens::publish(self.0)?)

@@ -1,7 +1,7 @@
 //! Changes this cloud's signer set, and learns those of the other clouds.
 //!
 //! `prepare` collects a fresh public key from each node, the operator signs the set with the cloud's root key, and `commit` puts it
-//! through Raft. Each node then switches by itself (`follow`). No private key leaves its node.
+//! through Raft. Each node then switches by itself (`follow`). No private key leaves its node in a rotation.
 
 use super::versions::{all_know, has_learnt, other_clouds_know};
 use super::{Federation, Shared};

@@ -96,6 +96,7 @@ pub struct Config {
     pub root: PathBuf,
     pub data_dir: PathBuf,
     listen: Option<IpAddr>,
+    client_port: Option<u16>,
     pub engine: EngineKind,
     pub heartbeat: Duration,
     pub election_min: Duration,
@@ -144,6 +145,7 @@ impl Config {
             root,
             data_dir,
             listen: entry.listen,
+            client_port: None,
             engine: file.storage.engine,
             heartbeat: Duration::from_millis(file.raft.heartbeat_ms),
             election_min: Duration::from_millis(file.raft.election_min_ms),
@@ -181,7 +183,13 @@ impl Config {
             Some(ip) => Address::new(Host::Ip(ip), address.port()),
             None => *address,
         };
-        [&entry.peer_addr, &entry.client_addr].map(own)
+        let [peer, client] = [&entry.peer_addr, &entry.client_addr].map(own);
+        [peer, self.client_port.map_or(client, |port| Address::new(*client.host(), port))]
+    }
+
+    /// Binds this port for clients, behind a load balancer that has the port of `client_addr`.
+    pub fn with_client_port(self, client_port: Option<u16>) -> Self {
+        Self { client_port, ..self }
     }
 }
 

@@ -102,7 +102,8 @@ pub fn load_current(root: &Path) -> Result<PublicToken, KeyError> {
 }
 
 /// The tokens that a node in this folder accepts, the newest first.
-pub(super) fn load_all(root: &Path) -> Result<Vec<PublicToken>, KeyError> {
+#[doc(hidden)]
+pub fn load_all(root: &Path) -> Result<Vec<PublicToken>, KeyError> {
     let mut tokens = Vec::new();
     for file in if has_token(root) { TOKEN_FILES } else { PUBLIC_FILES } {
         match load(root, file) {

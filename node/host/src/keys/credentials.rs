@@ -63,6 +63,13 @@ impl Credentials {
         super::update::next_keys(&lock(&self.folders).1)
     }
 
+    /// Encrypts the node's signing key for a request whose signature the caller has checked.
+    pub fn sealed_signing_key(&self, recipient: &Hash) -> anyhow::Result<Vec<u8>> {
+        let key = super::load_signing_key(&lock(&self.folders).1.join(super::SIGNING_KEY))?;
+        tercet_sealing::seal_signing_key(recipient, &key)
+            .ok_or_else(|| anyhow::anyhow!("the recipient is no public key"))
+    }
+
     /// Writes the files of an update, whose signature the caller has checked. It does not load them.
     pub fn update(&self, update: &Update) -> anyhow::Result<()> {
         let (root, data) = &*lock(&self.folders);

@@ -11,6 +11,8 @@ use tercet_core::secrecy;
 
 /// The largest key or certificate file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
+const GROUP_WRITE: u32 = 0o020;
+const SET_GROUP_ID: u32 = 0o2000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
@@ -110,10 +112,19 @@ pub fn read_private(path: &Path) -> Result<Vec<u8>, KeyError> {
 pub fn expect_private(path: &Path) -> Result<(), KeyError> {
     let found = stat(path)?;
     let file = secrecy::File { mode: found.mode() & 0o777, owner: found.uid(), group: found.gid() };
-    if !file.is_secret(geteuid().as_raw(), &own_groups()) {
+    let (user, groups) = (geteuid().as_raw(), own_groups());
+    let is_own = file.owner == user && groups.contains(&file.group);
+    let mode = if is_own && has_fs_group(path, file.group) { file.mode & !GROUP_WRITE } else { file.mode };
+    if !(secrecy::File { mode, ..file }).is_secret(user, &groups) {
         return Err(KeyError::Loose { path: path.into(), mode: file.mode });
     }
     Ok(())
+}
+
+/// Whether the file's folder is as a kubelet leaves a volume: it gives everything to the pod's `fsGroup`, makes it writable for that
+/// group, and sets the folders' set-group-ID bit.
+fn has_fs_group(path: &Path, group: u32) -> bool {
+    fs::metadata(folder_of(path)).is_ok_and(|folder| folder.gid() == group && folder.mode() & SET_GROUP_ID != 0)
 }
 
 fn own_groups() -> Vec<u32> {

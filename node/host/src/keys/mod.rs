@@ -30,6 +30,8 @@ pub use signing::{KeyFolder, SigningKeys, fits as fits_signer_set, forget_signer
 pub use signing::{KeyStore, MemoryKeys, NEXT_SEED, SIGNER_SET};
 #[doc(hidden)]
 pub use tercet_api::authorities::fingerprint;
+#[doc(hidden)]
+pub use update::{PLANES, expect_step, finish_switch, next_key};
 
 use crate::env::Entropy;
 use rustls::pki_types::pem::PemObject;
@@ -39,6 +41,7 @@ use std::path::Path;
 use tercet_core::ids::FedId;
 use tercet_core::register::tokens::SecretToken;
 use tercet_core::signature::SigningKey;
+use tercet_core::time::WallMillis;
 
 /// File names inside a node's data folder.
 pub const SIGNING_KEY: &str = "signing.key";
@@ -150,6 +153,17 @@ pub fn load_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, Key
     read.ok()
         .filter(are_usable)
         .ok_or_else(|| KeyError::Malformed { path: path.into(), what: "a certificate in PEM form".into() })
+}
+
+/// Orders a node's certificates from old to new: by the place of the issuer among `authorities`, and then by their expiry.
+#[doc(hidden)]
+pub fn certificate_order(
+    path: &Path,
+    authorities: &[CertificateDer<'_>],
+) -> Result<(Option<usize>, WallMillis), KeyError> {
+    let malformed = |_| KeyError::Malformed { path: path.into(), what: "a certificate in PEM form".into() };
+    let certificate = CertificateDer::from_pem_slice(&files::read(path)?).map_err(malformed)?;
+    Ok((authorities.iter().position(|ca| shown::is_issuer(ca, &certificate)), shown::end_of(&certificate)?))
 }
 
 fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyError> {

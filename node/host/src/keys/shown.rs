@@ -146,7 +146,7 @@ impl ResolvesClientCert for Shown {
 
 /// Returns a certificate's expiry time. webpki checks the time first and reports `not_after` in its error, so the
 /// certificate is verified at a time when it must have expired.
-fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, rustls::Error> {
+pub(super) fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, rustls::Error> {
     let bad = |_| rustls::Error::InvalidCertificate(CertificateError::BadEncoding);
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(bad)?;

@@ -12,10 +12,10 @@ use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::register::tokens::PublicToken;
 
 /// The authorities, certificate and key of each plane.
-const PLANES: [[&str; 3]; 2] = [[PEER_CA, PEER_CERT, PEER_KEY], [CLIENT_CA, CLIENT_CERT, CLIENT_KEY]];
+pub const PLANES: [[&str; 3]; 2] = [[PEER_CA, PEER_CERT, PEER_KEY], [CLIENT_CA, CLIENT_CERT, CLIENT_KEY]];
 
 /// The path at which a new key is kept until its certificate is stored.
-pub(super) fn next_key(key: &Path) -> PathBuf {
+pub fn next_key(key: &Path) -> PathBuf {
     key.with_extension("key.next")
 }
 
@@ -69,7 +69,7 @@ fn tls(root: &Path, data: &Path, authorities: &[String; 2], certificates: Option
 }
 
 /// Puts the next key in place, if the certificate is already for it.
-fn finish_switch(cert: &Path, key: &Path) -> Result<()> {
+pub fn finish_switch(cert: &Path, key: &Path) -> Result<()> {
     if fits(&CertificateDer::from_pem_slice(&files::read(cert)?)?, &next_key(key)) {
         files::shredding(key, || files::rename(&next_key(key), key))?;
     }
@@ -99,7 +99,7 @@ fn tokens(root: &Path, wanted: [Option<PublicToken>; 3]) -> Result<()> {
 
 /// A step of a rotation keeps the newest credential, and adds only a newer one. Anything else comes from an old copy of the cluster
 /// folder, and would lock the current one out or bring a revoked credential back. Both lists have the oldest first.
-fn expect_step<T: PartialEq>(held: &[T], wanted: &[T]) -> Result<()> {
+pub fn expect_step<T: PartialEq>(held: &[T], wanted: &[T]) -> Result<()> {
     let (_, older) = wanted.split_last().context("the update is empty")?;
     ensure!(
         held.last().is_some_and(|newest| wanted.contains(newest)) && older.iter().all(|it| held.contains(it)),

@@ -11,7 +11,9 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tercet_api::credentials::{ClusterToken, LoadedCredentials, LoadedPlane, NextKeys, SignedUpdate, TokenStatus};
+use tercet_api::credentials::{
+    ClusterToken, ExportedKey, KeyExport, LoadedCredentials, LoadedPlane, NextKeys, SignedUpdate, TokenStatus,
+};
 use tercet_core::agents::Status;
 use tercet_core::records::Broken;
 use tercet_core::register;
@@ -33,6 +35,7 @@ pub fn routes() -> Routes {
         reload(Account): [Forbidden, NotFound],
         next_keys(Account): [Forbidden, NotFound],
         update(Account): [BadSignature, Forbidden, NotFound],
+        export_key(Account): [BadSignature, Forbidden, NotFound],
     ]
 }
 
@@ -134,6 +137,41 @@ pub async fn update(
     let update = from_json(signed.update.as_bytes())?;
     writing(move || credentials.update(&update)).await?;
     reload(State(context), caller, HeaderMap::new()).await
+}
+
+/// Returns this node's signing key, encrypted for the holder of its cloud's root key. For administrators.
+#[utoipa::path(
+    post, path = "/v1/credentials/export", tag = "credentials", request_body = KeyExport,
+    responses((status = 200, body = ExportedKey)),
+)]
+pub async fn export_key(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<ExportedKey>, Problem> {
+    expect_plain(&headers)?;
+    let request = read_json::<KeyExport>(&headers, body, MAX_UPDATE_BYTES).await;
+    let (credentials, request, node) = (files(&context, &caller)?, request?, &context.api.node);
+    let message = KeyExport::message(&context.fed, node, &request.recipient);
+    if !context.api.federation.members().roots().is_signed(&context.cloud, &message, &request.signature) {
+        return Err(Problem::new(
+            Code::BadSignature,
+            "the request is not signed by this cloud's root key for this node",
+        ));
+    }
+    // The cluster folder made the first keys of the nodes that an epoch names. No key of a node that joined has ever left it.
+    let epoch = context.api.replica.read(|view| Ok(view.state.opening(&context.cloud).cloned()))?;
+    if epoch.is_none_or(|epoch| epoch.key(node).is_none()) {
+        return Err(Problem::new(
+            Code::Forbidden,
+            "only a node whose first keys the cluster folder made exports its key",
+        ));
+    }
+    let mut exported = ExportedKey::default();
+    exported.sealed = hex::encode(writing(move || credentials.sealed_signing_key(&request.recipient)).await?);
+    tercetd_host::warn!("exported this node's signing key to the holder of its cloud's root key");
+    Ok(Json(exported))
 }
 
 fn files(context: &Context, caller: &Caller) -> Result<Arc<Credentials>, Problem> {
