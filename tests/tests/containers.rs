@@ -140,6 +140,7 @@ on_both_engines!(
     a_followed_log_loses_no_line_and_hides_a_secret_that_is_written_in_pieces,
     an_ordinary_image_gets_its_user_files_and_identity_and_a_command_probes_it,
     data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_holds_the_replica_back,
+    a_plan_warns_of_an_update_that_deletes_a_volume_of_the_image,
 );
 
 fn get(address: &str, port: u16) -> std::io::Result<String> {
@@ -496,4 +497,36 @@ fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_hol
     device.apply("service = [{ name = 'shop/web', volumes = ['data:/data', 'more:/anonymous'] }]");
     cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
     assert_eq!(logs(&device), "v2 migrated v2 v1 v2 v2 v2 v2", "a volume declared later has the data");
+}
+
+fn a_plan_warns_of_an_update_that_deletes_a_volume_of_the_image(device: Device) {
+    let cli = device.cluster.cli();
+    let plan = |fields: &str| {
+        std::fs::write(device.path("plan.toml"), format!("service = [{{ name = 'shop/web', {fields} }}]")).unwrap();
+        cli.run(&["apply", "-f", &device.path("plan.toml"), "--plan"]).ok().stderr
+    };
+    let warning = "deletes the data of shop/web in its image's VOLUME \"/anonymous\"";
+    device.declare("web", "web:1", "sleep 999", "network = 'none'\nstop_grace = '1s'");
+    eventually("the plan warns", LIMIT, || check(plan("restart = 1").contains(warning), || device.output()));
+    assert!(!plan("min_healthy = '2s'").contains(warning), "this change replaces no container");
+
+    device.apply("service = [{ name = 'shop/web', volumes = ['data:/data'] }]");
+    cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
+    assert!(!plan("restart = 1").contains(warning), "a service with a volume keeps those of its image too");
+}
+
+#[test]
+fn a_volume_that_fills_up_raises_an_alert_until_it_has_room_again() {
+    let Some(device) = Device::start() else { return };
+    device.docker(&["volume", "create", "-o=type=tmpfs", "-o=device=tmpfs", "-o=o=size=8m", "tercet.shop.web.data"]);
+    device.declare("web", "web:1", "sleep 999", "network = 'none'\nstop_grace = '1s'\nvolumes = ['data:/data']");
+    device.until("web", "it runs", |it| it["phase"] == "healthy");
+    for (script, is_full) in [("cat /dev/zero > /data/wal || :", true), ("rm /data/wal", false)] {
+        device.docker(&["exec", CONTAINER, "sh", "-c", script]);
+        eventually(script, LIMIT, || {
+            let alerts = device.cluster.cli().run(&["alert", "list"]).text();
+            let is_raised = alerts.contains("one.disk-low") && alerts.contains("holds the volumes of shop/web");
+            check(is_raised == is_full, || alerts)
+        });
+    }
 }

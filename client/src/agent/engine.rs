@@ -72,6 +72,9 @@ pub(super) struct Container {
 pub(super) struct Mount {
     /// The name of the volume, unless a path is mounted.
     pub name: Option<String>,
+    /// Its path on the device.
+    #[serde(default)]
+    pub source: PathBuf,
     pub destination: String,
 }
 

@@ -15,6 +15,7 @@ mod config;
 mod container;
 mod counter;
 mod deployed;
+mod disks;
 mod engine;
 mod exec;
 mod fetch;

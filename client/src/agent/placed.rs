@@ -6,7 +6,7 @@ use super::host::Host;
 use super::key::Secret;
 use super::release::Release;
 use super::replica::{Order, Replica};
-use super::{AgentKey, Config, Shared, counter, prepare, reporter};
+use super::{AgentKey, Config, Shared, counter, disks, prepare, reporter};
 use crate::connection::client::Client;
 use crate::connection::error::Error;
 use futures::future::join_all;
@@ -124,6 +124,7 @@ impl Placed {
             last_logged = trouble;
             if reporting.is_empty() {
                 reporting.spawn(report(host.clone()));
+                reporting.spawn(disks::run(host.clone()));
                 reporting.spawn(counter::run(host.shared.clone(), host.device.clone(), host.counter.clone()));
             }
             let _ = timeout_at(next, stop.changed()).await;

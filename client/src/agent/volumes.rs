@@ -15,7 +15,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tercet_core::quote::Command;
-use tercet_core::services::{Assignment, Volume, VolumeIdentity, VolumeState, volume_key};
+use tercet_core::services::{Assignment, DeviceNote, Volume, VolumeIdentity, VolumeState, volume_key};
 use tercet_core::wire::sha256;
 
 /// The container label with the generations of its volumes, except those of generation 0.
@@ -97,8 +97,9 @@ impl Volumes {
     pub async fn report(&mut self, assignment: &Assignment, running: Option<&Container>) {
         let (definition, mut reports) = (&assignment.run.definition, Vec::new());
         let paths = match (running, &definition.image) {
-            // The clouds record nothing for this service, or not yet.
-            _ if assignment.volumes.is_empty() || !definition.keeps_data() => return self.withdraw(BTreeSet::new()),
+            _ if !definition.keeps_data() => return self.report_anonymous(running),
+            // The clouds record nothing for this service yet.
+            _ if assignment.volumes.is_empty() => return self.withdraw(BTreeSet::new()),
             (Some(container), _) => mounted(container).map(|(path, _)| path.to_owned()).collect(),
             (None, image) => self.paths_of_image(image.as_deref().unwrap_or_default()).await.unwrap_or_default(),
         };
@@ -118,6 +119,18 @@ impl Volumes {
         for (key, status) in reports {
             self.host.publish(&key, Some(status));
         }
+    }
+
+    /// Tells the clouds which volumes the next update deletes. While no container runs, the latest report stands.
+    fn report_anonymous(&mut self, running: Option<&Container>) {
+        let key = DeviceNote::AnonymousVolumes(&self.service).key();
+        self.withdraw([key.clone()].into());
+        let Some(container) = running else { return };
+        let anonymous = mounted(container).filter(|(_, source)| !source.starts_with(PREFIX));
+        let mut paths = Vec::from_iter(anonymous.map(|(path, _)| path));
+        // The engine lists mounts in a different order each time.
+        paths.sort_unstable();
+        self.host.publish(&key, (!paths.is_empty()).then(|| DeviceNote::entry(&paths)));
     }
 
     /// Withdraws all reports but `kept`.

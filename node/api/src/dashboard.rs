@@ -116,6 +116,9 @@ pub struct ServiceCounts {
     pub starting: u64,
     pub healthy: u64,
     pub unmonitored: u64,
+    /// How many services of any state are [serving](ServiceRow::serving). An older node gives 0.
+    #[serde(default)]
+    pub serving: u64,
 }
 
 /// The number of devices in each [`DeviceHealth`]. An account counts only the devices of its tenants' services.
@@ -136,7 +139,7 @@ pub struct DeviceCounts {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ServiceHealth {
-    /// Every replica is dead or fails.
+    /// Every replica is dead or fails, or none starts and a route to its primary has no address.
     Down,
     /// It has no devices yet.
     Unplaced,
@@ -190,6 +193,9 @@ pub struct ServiceRow {
     pub tier: String,
     pub image: Option<String>,
     pub health: ServiceHealth,
+    /// Whether a replica runs, and each route to its primary has an address. An older node gives false.
+    #[serde(default)]
+    pub serving: bool,
     /// The state of the replica on each of its devices: `runs`, `starts`, `does not run: WHY`, `dead` or `nobody reports`.
     pub replicas: BTreeMap<String, String>,
     /// In permille. Absent while it has no devices.

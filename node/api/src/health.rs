@@ -35,6 +35,17 @@ pub fn replace_advice(cloud: &CloudId) -> String {
     format!("stop its nodes, and replace it with `{renew}`; see docs/replacing.md")
 }
 
+/// The command that plans the replacement of a lost cloud by one at other addresses. Words in capitals are for the reader to replace.
+pub fn replace_lost(cloud: &str) -> Command {
+    let renew = Command::new("tercetd renew").option("--cloud", cloud);
+    renew.words("--replace --node NEW_NODE=HOST:7100,HOST:7200 --plan")
+}
+
+/// What to do about a cloud that will not return.
+pub fn lost_advice(cloud: &str) -> String {
+    format!("if it is lost for good, replace it with `{}`; see docs/replacing.md", replace_lost(cloud))
+}
+
 /// What to do between the replacement of a cloud and the admission of its successor.
 pub const AWAIT_ADVICE: &str = "start the successor's nodes, and keep both other clouds running until they have admitted it; see docs/replacing.md";
 

@@ -59,6 +59,9 @@ pub struct ServiceDetails {
     /// Each requirement of its tier that its placement does not meet, as text. Unlike `judgement.missing`, it includes clouds.
     #[serde(default)]
     pub unmet: Vec<String>,
+    /// The paths of the image's `VOLUME`s that are deleted with each container, as the devices report them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub anonymous_volumes: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -72,7 +75,8 @@ pub struct ServiceList {
 
 impl ServiceDetails {
     pub fn new(summary: Service) -> Self {
-        Self { summary, definition: None, replicas: BTreeMap::new(), cloud_losses: Vec::new(), unmet: Vec::new() }
+        let (definition, replicas, cloud_losses, unmet, anonymous_volumes) = Default::default();
+        Self { summary, definition, replicas, cloud_losses, unmet, anonymous_volumes }
     }
 }
 

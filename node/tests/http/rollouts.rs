@@ -1,6 +1,7 @@
 //! Rollouts, drains and health-driven moves through three clouds, with devices that follow their assignments and a visitor whose
 //! resolver caches each answer for the TTL.
 
+mod advice;
 mod placement;
 mod releases;
 mod stateful;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tercet_core::agents::{AgentSecret, Report, Standing};
 use tercet_core::ids::Hash;
 use tercet_core::register::change::secret_content;
-use tercet_core::services::{Assignment, Revision, volume_key};
+use tercet_core::services::{Assignment, DeviceNote, Revision, volume_key};
 use tercet_core::wire::sha256;
 
 const ROLLOUT: &str = "/v1/tenants/shop/services/web/rollout";
@@ -45,6 +46,8 @@ struct Shop {
     disks: BTreeSet<(&'static str, u32)>,
     /// The replication positions that the devices report.
     positions: BTreeMap<&'static str, u64>,
+    /// What device `a` reports beside its replica.
+    notes: Vec<(DeviceNote<'static>, &'static str)>,
 }
 
 fn service(image: &str) -> Value {
@@ -93,6 +96,7 @@ impl Shop {
             lost,
             disks,
             positions,
+            notes: Vec::new(),
         };
         shop.until("complete").await;
         assert_eq!(shop.clouds.answered("aws-1", "address").await.split_whitespace().count(), replicas);
@@ -167,6 +171,9 @@ impl Shop {
                 json!({ "revision": run.id(), "phase": self.phase(name), "exitCode": exit_code, "prepared": prepared });
         } else {
             self.containers.remove(name);
+        }
+        for (note, line) in self.notes.iter().filter(|_| name == "a") {
+            replicas[note.key()] = json!(DeviceNote::entry(&[line]));
         }
         let (tenant, agent, sent_at) = ("shop".parse().unwrap(), name.parse().unwrap(), self.clouds.now());
         let (lease, ready) = ("shop-web".parse().unwrap(), self.phase(name) == Some("healthy"));

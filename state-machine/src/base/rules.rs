@@ -141,3 +141,6 @@ pub const QUEUE_RIGHTS_SINCE: u32 = 11;
 pub const VALUE_INDEX_SINCE: u32 = 11;
 /// The version of the register rules that added the `confirmers` kind, and signed decisions.
 pub const CONFIRMERS_SINCE: u32 = 11;
+/// From this version of the register rules, the alerts of outages name their services and the way out. Two clouds must propose the
+/// same text, so they keep the earlier one until then.
+pub const OUTAGE_ADVICE_SINCE: u32 = 11;

@@ -14,7 +14,7 @@ use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT
 use tercet::{Client, ConnectionFault, Context};
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::{SystemHealth, SystemStatus};
-use tercet_api::health::{AWAIT_ADVICE, replace_advice};
+use tercet_api::health::{AWAIT_ADVICE, lost_advice, replace_advice};
 use tercet_api::program::Program;
 use tercet_api::rules::{PROTECTIONS, switch_command};
 use tercet_api::verdict::{catching_up, is_stalled};
@@ -130,6 +130,15 @@ pub async fn confirm_convictions(client: &Client, context: &Context, status: &mu
     tercet_ui::Convictions::default().review(client, context, status).await;
     let withdrawn = status.clouds.iter().zip(accused).filter(|(cloud, is_accused)| *is_accused && !cloud.flagged);
     withdrawn.map(|(cloud, _)| cloud.cloud.clone()).collect()
+}
+
+/// The cloud of which no node listens, if both others are ready and so could replace it.
+pub fn only_silent_cloud(status: &ClusterStatus) -> Option<&CloudId> {
+    let [cloud] = Vec::from_iter(status.clouds.iter().filter(|cloud| !cloud.ready))[..] else { return None };
+    let is_silent = !cloud.flagged && !cloud.awaits_successor() && cloud.nodes.iter().all(|node| !node.listens);
+    // This machine alone may be cut off from it.
+    let is_heard = cloud.mirrors.iter().any(|mirror| mirror.connected);
+    (is_silent && !is_heard && cloud.lives_without != Some(false)).then_some(&cloud.cloud)
 }
 
 pub fn unproven_text(cloud: &CloudId, details: &BTreeMap<NodeId, NodeDetails>) -> String {
@@ -268,6 +277,9 @@ fn draw(
             _ => continue,
         };
         out.push_str(&format!("{}\n", paint(Colour::Red, &text)));
+    }
+    if let Some(cloud) = only_silent_cloud(status) {
+        out.push_str(&format!("no node of {cloud} answers: start them, or {}\n", lost_advice(cloud.as_str())));
     }
     let is_lacking = |cloud: &&CloudStatus| cloud.lacks_tenants(&status.clouds) && !cloud.awaits_successor();
     for cloud in status.clouds.iter().filter(is_lacking) {
@@ -651,6 +663,17 @@ mod tests {
         let text = drawn(true, false, true);
         assert!(text.contains("○ azure    DOWN"), "{text}");
         assert!(text.contains("UNREACHABLE  connection refused"), "{text}");
+    }
+
+    #[test]
+    fn a_silent_cloud_may_be_replaced_only_if_the_other_two_are_ready_and_do_not_hear_it() {
+        let advises = |gcp: bool, is_heard: bool| {
+            let mirrors = Vec::from_iter(is_heard.then(|| mirror("aws")));
+            let text =
+                drawn_of(vec![cloud("aws", true), CloudStatus { mirrors, ..cloud("azure", false) }, cloud("gcp", gcp)]);
+            text.contains("lost for good, replace it with `tercetd renew --cloud azure --replace --node")
+        };
+        assert_eq!([advises(true, false), advises(true, true), advises(false, false)], [true, false, false]);
     }
 
     #[test]

@@ -194,7 +194,9 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
         "silent" => Some(("start its agent, or", of_subject("device drain"))),
         "rollout" => Some(("to return to the version before", of_subject("rollback service"))),
         "replicas" | "failing" if subject.contains('/') => Some(("to find the cause", of_subject("service logs"))),
-        "diversity" | "no-place" => Some(("add suitable devices, then", of_subject("service place"))),
+        "diversity" | "no-place" => {
+            Some(("add suitable devices (`tercet device enrol`), then", of_subject("service place")))
+        }
         "vacant" => Some(("to see its candidates", fixed("role show").arg(role).option("--tenant", tenant))),
         "job-failed" | "job-missed" => Some(("to see its last run", of_subject("role show"))),
         "dead-letters" => Some(("to read them", of_subject("queue peek").words("--stage dead"))),
@@ -205,7 +207,7 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
     };
     let (how, command) = with_subject.unwrap_or_else(|| match what {
         _ if is_of_anchors(alert) => ("remove the cause, then", fixed("audit anchor")),
-        "records" => ("correct the zone's records, then", fixed("apply -f FILE")),
+        "records" | "name-server" => ("correct the zone's records, then", fixed("apply -f FILE")),
         "unpublished" | "invalid" | "unbound" => {
             ("remove the cause on that node, which retries by itself; then", fixed("doctor"))
         }

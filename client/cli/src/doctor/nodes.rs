@@ -2,13 +2,14 @@
 
 use super::observe::{Missing, Seen, silence, upgrade};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named, size, span};
-use crate::commands::status::{Versions, unfinished_upgrade, unproven_text};
+use crate::commands::status::{Versions, only_silent_cloud, unfinished_upgrade, unproven_text};
 use crate::output::grouped;
 use crate::signers::OLDER_CLIENTS;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet::ConnectionFault;
 use tercet::status::{Clock, CloudStatus, NodeLine};
 use tercet_api::diagnostics::Growth;
+use tercet_api::health::replace_lost;
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
 use tercet_api::rules::switch_command;
@@ -198,6 +199,11 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
             let (state, fix) = diagnose(seen, node);
             let effect = if cloud.ready { String::new() } else { format!(", and cloud {name} does not work") };
             check.add(status, format!("{} {state}{effect}: {why}", node.id), fix);
+        }
+        if only_silent_cloud(&seen.status) == Some(name) {
+            let how = "only if it is lost for good, in the cluster folder (docs/replacing.md)";
+            let fix = Fix::new(how, seen.with_config(replace_lost(name.as_str())));
+            check.add(Status::Problem, format!("no node of cloud {name} answers"), fix);
         }
         if cloud.is_cut_off(&seen.status.clouds) {
             let fix =

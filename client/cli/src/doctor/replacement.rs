@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet::objects::parse_spec;
 use tercet::{Agreed, Client, Error};
 use tercet_api::objects::Object;
+use tercet_core::accounts::ACCOUNT;
 use tercet_core::agents::{AGENT, AgentDefinition, SIGNING, SigningSpec};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
@@ -16,8 +17,8 @@ use tercet_core::quote::Command;
 use tercet_core::register::roots::ROOT_UPDATE;
 use tercet_core::roots::Roots;
 use tercet_core::secrets::{RESHARE, ReshareSpec, SECRET, SealingKey, SecretSpec};
-use tercet_core::services::kind::{DEVICE, SERVICE};
-use tercet_core::services::{DeviceDefinition, ServiceDefinition};
+use tercet_core::services::kind::{DEVICE, ENROLMENT, SERVICE};
+use tercet_core::services::{DeviceDefinition, EnrolmentSpec, ServiceDefinition};
 
 /// How many versions of an object are searched for its state at a replacement.
 const MAX_VERSIONS: usize = 100;
@@ -33,6 +34,7 @@ pub struct Replacements {
     pub secrets: BTreeMap<String, Versions<SecretSpec>>,
     pub agents: BTreeMap<String, Versions<AgentDefinition>>,
     pub devices: BTreeMap<String, Versions<DeviceDefinition>>,
+    pub enrolments: BTreeMap<String, EnrolmentSpec>,
     pub signing: BTreeMap<String, SigningSpec>,
     pub reshares: BTreeMap<String, ReshareSpec>,
     pub sealing_keys: Vec<SealingKey>,
@@ -68,10 +70,11 @@ impl Replacements {
         let heights: BTreeMap<_, _> =
             replaced.map(|update| (update.cloud.clone(), height(update.serial).unwrap_or(u64::MAX))).collect();
         let since = heights.values().copied().min().unwrap_or(u64::MAX);
-        let (secrets, agents, devices, signing, reshares, sealing, services) = tokio::try_join!(
+        let (secrets, agents, devices, enrolments, signing, reshares, sealing, services) = tokio::try_join!(
             versions(client, SECRET, since),
             versions(client, AGENT, since),
             versions(client, DEVICE, since),
+            client.agreed_specs(ENROLMENT),
             client.agreed_specs(SIGNING),
             client.agreed_specs(RESHARE),
             client.agreed_sealing(),
@@ -82,7 +85,7 @@ impl Replacements {
             let tenant = name.split('/').next().unwrap_or_default();
             used.extend(service.secret_names().into_iter().map(|secret| format!("{tenant}/{secret}")));
         }
-        Ok(Self { roots, heights, secrets, agents, devices, signing, reshares, sealing_keys, used })
+        Ok(Self { roots, heights, secrets, agents, devices, enrolments, signing, reshares, sealing_keys, used })
     }
 
     /// The devices that ran in a cloud when it was replaced, whose memory and disks it could read.
@@ -192,7 +195,12 @@ fn of_devices(seen: &Observed, known: &Replacements) -> Vec<Old> {
                 it.current().is_some_and(|it| it.key.is_some()) && it.predates(height, |it| it.key)
             };
             if known.agents.get(agent).is_some_and(is_old) {
-                agents.insert(agent, format!("the old {cloud} hosted device {device}, and could read its agent's key"));
+                let summary = format!("the old {cloud} hosted device {device}, and could read its agent's key");
+                let fix = match known.devices[device].current().is_none_or(|it| it.drained) {
+                    true => retire(seen, known, device, agent),
+                    false => new_keys(seen, agent, "if the device is lost, drain it. Otherwise reinstall it; then "),
+                };
+                agents.insert(agent, (summary, fix));
             }
         }
         let is_old = |it: &Versions<SecretSpec>| {
@@ -203,10 +211,24 @@ fn of_devices(seen: &Observed, known: &Replacements) -> Vec<Old> {
             secrets.insert(name, format!("secret {name} may have been on a device that the old {cloud} hosted"));
         }
     }
-    let agents =
-        agents.into_iter().map(|(name, summary)| (summary, new_keys(seen, name, "reinstall the device; then ")));
-    let secrets = secrets.into_iter().map(|(name, summary)| (summary, credentials::new_value(seen, name)));
-    agents.chain(secrets).map(|(summary, fix)| Old { status: Status::Warning, summary, fix }).collect()
+    // A database that keeps the old password refuses the new one.
+    let how =
+        "after the steps above, give it a new value, also wherever it is checked (for a database, see docs/shop.md)";
+    let new_value = |name: &str| Fix::new(how, credentials::new_value(seen, name).command);
+    let secrets = secrets.into_iter().map(|(name, summary)| (summary, new_value(name)));
+    agents.into_values().chain(secrets).map(|(summary, fix)| Old { status: Status::Warning, summary, fix }).collect()
+}
+
+/// Deletes a device, and the credentials that its machine had. Until then a lost device keeps the verdict degraded.
+fn retire(seen: &Observed, known: &Replacements, device: &str, agent: &str) -> Fix {
+    let mut objects = Vec::from_iter(known.devices[device].current().map(|_| (DEVICE, device)));
+    if let Some(enrolment) = known.enrolments.get(device) {
+        objects.extend([(ENROLMENT, device), (ACCOUNT, enrolment.account.as_str())]);
+    }
+    objects.push((AGENT, agent));
+    let delete = |(kind, name)| seen.with_context(Command::new("tercet delete").words(kind).arg(name)).to_string();
+    let how = "if it is lost for good, once its services have moved to other devices";
+    Fix::new(how, Vec::from_iter(objects.into_iter().map(delete)).join(" && "))
 }
 
 fn new_keys(seen: &Observed, agent: &str, first: &str) -> Fix {

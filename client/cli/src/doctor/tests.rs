@@ -129,6 +129,11 @@ fn kill(seen: &mut Observed, cloud: usize, nodes: std::ops::Range<usize>) {
     }
 }
 
+fn lose_aws(seen: &mut Observed) {
+    kill(seen, 0, 0..3);
+    seen.status.clouds[0].mirrors.iter_mut().for_each(|mirror| mirror.connected = false);
+}
+
 fn hang(seen: &mut Observed) {
     kill(seen, 0, 1..2);
     details(seen).fault = Some(ConnectionFault::TimedOut);
@@ -172,6 +177,7 @@ const FAULTS: &[Fault] = &[
     (|seen| kill(seen, 0, 1..2), "nodes", Status::Warning, "systemctl start tercetd@aws-2"),
     (|seen| kill(seen, 0, 1..3), "nodes", Status::Problem, "cloud aws does not work"),
     (|seen| kill(seen, 0, 0..3), "redundancy", Status::Warning, "fails: azure, gcp"),
+    (lose_aws, "nodes", Status::Problem, "tercetd renew --cloud aws --replace --node NEW_NODE"),
     (hang, "nodes", Status::Warning, "systemctl restart tercetd@aws-2"),
     (|seen| refuse(seen, Reason::NoSigningKey), "nodes", Status::Warning, "rotate node-keys --cloud aws"),
     (|seen| refuse(seen, Reason::NeedsRenewal), "nodes", Status::Warning, "tercetd renew --cloud aws"),

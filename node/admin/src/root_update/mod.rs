@@ -386,7 +386,15 @@ impl Run<'_> {
                 tercetd("rotate token --all", config)
             );
         }
-        Ok(format!("{steps}\n  {}", tercet.words("doctor")))
+        steps += &format!("\n  {}", tercet.words("doctor"));
+        if update.successor.is_some() {
+            steps += &format!(
+                "\n\nDevices and name servers do not move with the cloud. Enrol a new device for each that was lost with {}, and give \
+                 your zones and your registrar any new addresses of name servers. The doctor names these steps too.",
+                update.cloud
+            );
+        }
+        Ok(steps)
     }
 
     /// The command that continues an update.

@@ -100,6 +100,13 @@ pub struct Round<'a> {
     pub is_active: bool,
 }
 
+impl Round<'_> {
+    /// Whether the cluster has reached this version of the register rules.
+    pub fn has_rules(&self, since: u32) -> Result<bool, Broken> {
+        Ok(self.replica.read(|view| view.state.register().learnt_rules(view.records))? >= since)
+    }
+}
+
 impl Controllers {
     pub fn run(self, factory: Factory) -> BoxFuture<'static, ()> {
         Box::pin(async move {

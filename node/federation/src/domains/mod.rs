@@ -25,7 +25,7 @@ use crate::federation::{Federation, Shared, replacement, restore, stuck, switch}
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
 use billing::{future_usage, held, malformed_usage, pricing, unpriced};
 use futures::future::BoxFuture;
-use services::{compliance, placement, rollouts, survey, volumes};
+use services::{compliance, disks, placement, rollouts, survey, volumes};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ use tercetd_raft::leader;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use traffic::dns::Published;
-use traffic::{challenges, failover, weights};
+use traffic::{challenges, failover, name_servers, weights};
 
 impl Federation {
     /// Starts federation with all domains, and with a key that is kept in memory only.
@@ -138,7 +138,9 @@ pub fn controllers(published: Published) -> Factory {
             Box::new(rollouts::Rollouts::new(published.clone())),
             Box::new(placement::Placement::default()),
             Box::new(volumes::Volumes::default()),
+            Box::new(disks::Disks),
             Box::new(failover::Failover::default()),
+            Box::new(name_servers::NameServers),
             Box::new(silent_clouds::SilentClouds),
             Box::new(weights::Weights::default()),
             Box::new(challenges::Challenges),

@@ -30,7 +30,7 @@ use tercet_core::register::TierUsers;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{SERVICE, TIER};
 use tercet_core::services::measured::{Course, DAY_MS, Sum};
-use tercet_core::services::{CloudLoss, Constraints, Device, DeviceId, LAG_MS, Standard, TierDefinition};
+use tercet_core::services::{CloudLoss, Constraints, Device, DeviceId, DeviceNote, LAG_MS, Standard, TierDefinition};
 use tercet_core::time::WallMillis;
 use tercetd_federation::controllers::reports::{ReplicaState, Reports};
 use tercetd_federation::domains::services::fleet::{around_service, spec};
@@ -235,6 +235,9 @@ fn view(context: &Context, caller: &Caller, name: &str) -> Result<Option<Service
     });
     (details.cloud_losses, details.unmet) = (CloudLoss::of(&devices), requirements.unmet(&devices));
     details.definition = fleet.definitions.get(name).cloned();
+    let statuses = placed.iter().filter_map(|device| reports.device(device));
+    let paths = BTreeSet::from_iter(statuses.flat_map(|status| DeviceNote::AnonymousVolumes(name).lines(status)));
+    details.anonymous_volumes = paths.into_iter().map(str::to_owned).collect();
     let alive = placed.union(&target).filter(|device| reports.status(device) == Some(Status::Alive));
     details.replicas =
         alive.filter_map(|device| Some((device.clone(), reports.replica(device, name)?.clone()))).collect();

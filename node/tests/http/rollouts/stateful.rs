@@ -11,7 +11,7 @@ const LEASE_MS: u32 = 6_000;
 const VOLUME: &str = "/v1/objects/volume/shop%2Fweb";
 
 /// Three replicas in three clouds, whose route leads to the primary.
-async fn replicated(campaign: &str) -> Shop {
+pub(super) async fn replicated(campaign: &str) -> Shop {
     let mut shop = Shop::open(3).await;
     shop.change_device(0, json!({ "cloud": "aws" })).await;
     shop.change_device(1, json!({ "cloud": "azure" })).await;
@@ -24,7 +24,7 @@ async fn replicated(campaign: &str) -> Shop {
 
 impl Shop {
     /// A program that wins the role under this name once it is free, and gets this fencing token.
-    async fn elect(&mut self, name: &str, token: u64) -> Campaign {
+    pub(super) async fn elect(&mut self, name: &str, token: u64) -> Campaign {
         let (tenant, lease) = ("shop".parse().unwrap(), "db".parse().unwrap());
         let spec = Spec { tenant, lease, scope: Scope::Global, duration_ms: LEASE_MS, preferred: None, frozen: false };
         let (directory, key) = (&self.clouds.directory, SigningKey::from_seed(&[token as u8; 32]));
@@ -39,7 +39,7 @@ impl Shop {
         campaign
     }
 
-    async fn hold(&mut self, campaign: &mut Campaign, seconds: u64) {
+    pub(super) async fn hold(&mut self, campaign: &mut Campaign, seconds: u64) {
         for _ in 0..seconds {
             let (signed, nodes) =
                 (campaign.ask(Duration::ZERO), Vec::from_iter(self.reachable.iter().map(|it| format!("{it}-1"))));

@@ -21,6 +21,7 @@ mod identity;
 mod level;
 #[doc(hidden)]
 pub mod measured;
+mod notes;
 mod numbered;
 mod obstacle;
 mod planner;
@@ -92,6 +93,7 @@ pub use identity::{VolumeIdentity, VolumeSpec, VolumeState, volume_key, volume_s
 pub use level::{Demand, Judgement, Level, Loss, Miss, Rule, Score};
 pub(crate) use measured::apply;
 pub use measured::{Command, Fact};
+pub use notes::DeviceNote;
 pub use obstacle::{Addition, NoPlace, Obstacle};
 pub use planner::{Availability, FailedSearches, Observed, Planner};
 pub use rebalance::{Sight, Step};

@@ -79,13 +79,7 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
     let abandoned = match &command.abandon_volumes {
         Some(named) => abandoned(&cluster, &id, &pinned, named).await?,
         None if !pinned.is_empty() && !command.keep_volumes => {
-            let why = format!(
-                "{device} holds the volumes of {}, and volumes do not move; nothing was changed\n\
-                 --keep-volumes leaves these on it, and moves the other services; --abandon-volumes moves these too, and they start \
-                 with empty volumes",
-                list(&pinned)
-            );
-            return Err(Failure::new(REFUSED, why));
+            return Err(refusal(&cluster, &fleet, &device, &pinned).await);
         }
         None => BTreeSet::new(),
     };
@@ -122,6 +116,23 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
         (false, _) => tercet::tell!("{device} is not yet safe to switch off; repeat this command with --wait"),
     }
     Ok(())
+}
+
+/// Names the choices for a device with volumes. Giving up a primary's data is not one of them.
+async fn refusal(cluster: &Cluster<'_>, fleet: &Fleet, device: &DeviceId, pinned: &BTreeSet<String>) -> Failure {
+    let mut otherwise = "--abandon-volumes moves these too, and they start with empty volumes".to_owned();
+    for service in pinned {
+        if last_copy::is_primary(cluster, service, &fleet.definitions[service], device).await {
+            otherwise = format!("it is the primary of {service}, so keep its data");
+            break;
+        }
+    }
+    let why = format!(
+        "{device} holds the volumes of {}, and volumes do not move; nothing was changed\n\
+         --keep-volumes leaves these on it, and moves the other services; {otherwise}",
+        list(pinned)
+    );
+    Failure::new(REFUSED, why)
 }
 
 /// The services whose volumes the drain gives up, including those of an earlier drain. One of several must be named, so

@@ -79,12 +79,20 @@ pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
         (ObjectId::new(DEVICE, device.as_str()), machine),
         (ObjectId::new(ENROLMENT, device.as_str()), json!({ "account": account })),
     ];
+    let declared = cluster.spec(&ObjectId::new(DEVICE, device.as_str())).await?;
+    let has_address = declared.is_some_and(|declared| declared["address"].is_string());
     let put = cluster.put(change, objects).await;
     if !change.plan && put.as_ref().err().is_none_or(|failure| failure.code == WAITING) {
         let key = AgentKey::find(&cluster.context, &tenant, device);
         pack(&cluster.context, device, &key, &account, token, out)?;
         let run =
             Command::new("tercet").path_option("--context", out.join("context.toml")).words("device run").arg(device);
+        if !has_address {
+            tercet::tell!(
+                "routes and other replicas need the device's address: write `device = [{{ name = \"{device}\", address = \
+                 \"ADDRESS\" }}]` into a file, and run `tercet apply -f FILE`"
+            );
+        }
         tercet::tell!("copy {} (secret) to the machine, and run there: {run}", out.display());
     }
     put

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tercet::OneCloud;
 use tercet_api::objects::Object;
+use tercet_api::services::ServiceDetails;
 use tercet_core::declared::ObjectId;
-use tercet_core::quote::Command;
+use tercet_core::quote::{Command, shown};
 use tercet_core::register::motion;
 use tercet_core::services::kind::{PLACEMENT, SERVICE};
 use tercet_core::services::{Availability, DeviceId, Observed, PlacementSpec, Planner, ServiceDefinition};
@@ -61,6 +62,7 @@ impl Advice {
             }
             if before.is_some_and(|before| before.image.is_some() && !before.has_container_of(&after)) {
                 advice.warnings.extend(gap(cluster, &step.id.name, &after).await);
+                advice.warnings.extend(deleted_volumes(cluster, &step.id.name, &after).await);
             }
             advice.rollouts.push(step.id.name.clone());
         }
@@ -105,6 +107,20 @@ pub fn unpublished(host: &str, service: &str, definition: &ServiceDefinition) ->
         format!(
             "{host} is routed to {service}, which publishes no port, so every request is refused; add `ports = [\"80:8080\"]` \
              (device port, container port) to the service"
+        )
+    })
+}
+
+/// The warning for an update that deletes the data in a `VOLUME` of the running image. Only the devices know the image.
+async fn deleted_volumes(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinition) -> Option<String> {
+    let read = |cloud: OneCloud| async move { cloud.service_details(service).await };
+    let paths = |details: &ServiceDetails| Some(details.anonymous_volumes.clone());
+    let paths = cluster.client.quorum_by(&format!("the volumes of {service}"), read, paths).await.ok()?.0.into_inner();
+    let later = if definition.keeps_data() { "" } else { ", and add the path to `volumes`" };
+    (!paths.is_empty()).then(|| {
+        format!(
+            "this update deletes the data of {service} in its image's VOLUME {}; to keep it, copy it out first{later}",
+            Vec::from_iter(paths.iter().map(|path| shown(path))).join(", ")
         )
     })
 }

@@ -3,8 +3,9 @@
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use tercet::OneCloud;
+use tercet::leases::Views;
 use tercet_api::services::ServiceDetails;
-use tercet_core::services::{DeviceId, Phase};
+use tercet_core::services::{DeviceId, Phase, ServiceDefinition};
 
 /// Refuses to empty the replica on `device` while no other is healthy. It would win the role, and the others would then
 /// copy from it.
@@ -24,6 +25,14 @@ pub async fn expect_another(cluster: &Cluster<'_>, service: &str, device: &Devic
          start a replica that has the data first, or pass --force if none has it"
     );
     Err(Failure::new(REFUSED, why))
+}
+
+/// Whether the replica on `device` holds its service's role, as far as the caller can tell.
+pub async fn is_primary(cluster: &Cluster<'_>, service: &str, declared: &ServiceDefinition, device: &DeviceId) -> bool {
+    let tenant = service.split('/').next().unwrap_or_default();
+    let (Ok(tenant), Ok(Some(role))) = (tenant.parse(), declared.lease(tenant)) else { return false };
+    let Ok(views) = Views::ask(&cluster.client, &tenant, &role).await else { return false };
+    views.holder(cluster.client.clouds().len()).is_some_and(|(holder, _)| declared.is_holder(holder, device))
 }
 
 /// `others` has the phase of each other replica, if it reports one.

@@ -47,6 +47,7 @@ pub fn leave_everything(seen: &mut Observed) {
         secrets: [old("shop/db", secret(1, 0)), old("shop/unused", secret(2, 1))].into(),
         agents: [old("shop/ada", agent(1, 11)), old("shop/box", agent(2, 12))].into(),
         devices: [old("box", from(json!({ "cloud": "gcp", "agent": "shop/box" })))].into(),
+        enrolments: [("box".into(), from(json!({ "account": "device-box" })))].into(),
         signing: [].into(),
         reshares: [].into(),
         sealing_keys: vec![sealing],
@@ -148,4 +149,15 @@ fn many_undecided_events_are_counted() {
     find(seen, [&ids, &ids, &ids]);
     let expected = [vec![(Status::Problem, "CONFLICT"); 20], vec![(Status::Warning, "at least 5 more events")]];
     assert_finds(seen, "events", &expected.concat());
+}
+
+#[test]
+fn a_drained_device_of_a_replaced_cloud_is_deleted_with_its_credentials() {
+    let mut seen = healthy();
+    leave_everything(&mut seen);
+    let drained = from(json!({ "cloud": "gcp", "agent": "shop/box", "drained": true }));
+    change(known(&mut seen).devices.get_mut("box"), Some(drained));
+    let found = Report::of(&seen).findings.into_iter().find(|it| it.summary.contains("hosted device box")).unwrap();
+    let objects = ["device box", "enrolment box", "account device-box", "agent shop/box"];
+    assert_eq!(found.fix.unwrap().command, objects.map(|it| format!("tercet delete {it}")).join(" && "));
 }

@@ -19,7 +19,13 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         return Ok(Page::new("Overview", none("Waiting for the nodes to answer.")));
     };
     let faults: Vec<_> = tiles.iter().filter_map(|tile| tile.fault.as_deref()).collect();
-    let health = Health::of(&status, alerts.as_deref().unwrap_or_default(), &faults);
+    let mut health = Health::of(&status, alerts.as_deref().unwrap_or_default(), &faults);
+    // The sentence of an outage is about the clouds, so its effect on the services follows it.
+    let [services, ..] = &tiles;
+    if let Some(fault) = services.fault.as_ref().filter(|_| Health::of_outage(&status).is_some()) {
+        health.sentence += &format!(" {fault}.");
+        health.tone = if services.tone == Tone::Bad { Tone::Bad } else { health.tone };
+    }
     let series = [
         Series { name: "Accepted".into(), points: view.observed.rates(|sample| sample.accepted) },
         Series { name: "SEALED".into(), points: view.observed.rates(|sample| sample.sealed) },

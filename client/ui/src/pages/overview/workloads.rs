@@ -1,9 +1,10 @@
 //! One tile each for services, devices, roles and queues, so that a fault in any of them shows on the first page.
 
+use crate::pages::services::LESS_REDUNDANCY;
 use crate::pages::{leaders, queues};
 use crate::prelude::*;
 use std::time::Duration;
-use tercet_api::dashboard::Dashboard;
+use tercet_api::dashboard::{Dashboard, ServiceCounts};
 
 /// The Overview does not wait longer for these lists. A tile that is late appears with the next update.
 const WAIT: Duration = Duration::from_millis(300);
@@ -13,7 +14,7 @@ pub struct Tile {
     href: Href,
     value: String,
     hint: String,
-    tone: Tone,
+    pub tone: Tone,
     /// A clause for the sentence of health, such as "1 device is dead".
     pub fault: Option<String>,
 }
@@ -46,30 +47,12 @@ pub async fn tiles(view: &View) -> [Tile; 4] {
     let summary = async { view.get::<Dashboard>(Call::get(&["v1", "dashboard"])).await.best() };
     let (summary, roles, queues) =
         futures::join!(in_time(summary), in_time(leaders::held(view)), in_time(queues::totals(view)));
-    let of = |part: u64, total: u64| format!("{} of {}", number(part), number(total));
-    let unmonitored = |count: u64, otherwise: &str| match count {
-        0 => otherwise.to_owned(),
-        _ => format!("{} not monitored", number(count)),
-    };
     let missing = |label, href: Href, is_known: bool| match is_known {
         true => Tile::muted(label, href, "0", "none declared"),
         false => Tile::muted(label, href, "–", "no answer yet"),
     };
     let services = match summary.as_ref().map(|summary| summary.services) {
-        Some(all) if all.total > 0 => {
-            let hint = match all.starting {
-                0 => unmonitored(all.unmonitored, "healthy"),
-                starting => format!("{} starting", number(starting)),
-            };
-            let tone = if all.healthy == all.total { Tone::Ok } else { Tone::Muted };
-            let states = [
-                (all.down, Tone::Bad, "down"),
-                (all.unplaced, Tone::Warn, "unplaced"),
-                (all.degraded, Tone::Warn, "degraded"),
-            ];
-            Tile { tone, ..Tile::new("Services", "services", of(all.healthy, all.total), hint) }
-                .unless("service", &states)
-        }
+        Some(all) if all.total > 0 => services(all),
         all => missing("Services", "services".into(), all.is_some()),
     };
     let to_devices = Href::to("services").with("tab", "devices");
@@ -102,4 +85,52 @@ pub async fn tiles(view: &View) -> [Tile; 4] {
         all => missing("Queues", "queues".into(), all.is_some()),
     };
     [services, devices, roles, queues]
+}
+
+/// The figure counts the services that serve, so one that has lost a replica differs from one that is down.
+fn services(all: ServiceCounts) -> Tile {
+    let hint = match all.starting {
+        0 => unmonitored(all.unmonitored, "healthy"),
+        starting => format!("{} starting", number(starting)),
+    };
+    let tone = if all.healthy == all.total { Tone::Ok } else { Tone::Muted };
+    // An older node does not count those that serve.
+    let serving = all.serving.max(all.healthy);
+    let do_all_serve = serving >= all.healthy.saturating_add(all.degraded).saturating_add(all.starting);
+    let states = [
+        (all.down, Tone::Bad, "down"),
+        (all.unplaced, Tone::Warn, "unplaced"),
+        (all.degraded, Tone::Warn, if do_all_serve { LESS_REDUNDANCY } else { "degraded" }),
+    ];
+    Tile { tone, ..Tile::new("Services", "services", of(serving, all.total), hint) }.unless("service", &states)
+}
+
+fn of(part: u64, total: u64) -> String {
+    format!("{} of {}", number(part), number(total))
+}
+
+fn unmonitored(count: u64, otherwise: &str) -> String {
+    match count {
+        0 => otherwise.to_owned(),
+        _ => format!("{} not monitored", number(count)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_serves_with_less_redundancy_is_told_from_one_that_is_down() {
+        for (degraded, down, serving, value, tone, fault) in [
+            (2, 0, 2, "2 of 2", Tone::Warn, "2 services are serving, with less redundancy"),
+            (1, 1, 1, "1 of 2", Tone::Bad, "1 service is down"),
+            (2, 0, 1, "1 of 2", Tone::Warn, "2 services are degraded"),
+        ] {
+            let mut all = ServiceCounts::default();
+            (all.total, all.degraded, all.down, all.serving) = (2, degraded, down, serving);
+            let tile = services(all);
+            assert_eq!((tile.value.as_str(), tile.tone, tile.fault.as_deref()), (value, tone, Some(fault)));
+        }
+    }
 }

@@ -12,6 +12,8 @@ use crate::prelude::*;
 use tercet_api::dashboard::{Dashboard, DeviceHealth, DeviceRow, DeviceRows, ServiceHealth, ServiceRow, ServiceRows};
 use tercet_core::time::WallMillis;
 
+/// The state of a degraded service that still serves.
+pub const LESS_REDUNDANCY: &str = "serving, with less redundancy";
 /// How many lost devices the notice at the top names.
 const NAMED_DEVICES: usize = 5;
 const MAX_SEARCH_CHARS: usize = 256;
@@ -115,7 +117,10 @@ fn service_table(rows: &[ServiceRow]) -> Markup {
                         (link(Href::to("services").with("name", &row.name), &row.name))
                         @if let Some(image) = &row.image { div.muted.small { (name(image)) } }
                     }
-                    td { (health_badge(row.health)) }
+                    td {
+                        (health_badge(row.health))
+                        @if row.health == ServiceHealth::Degraded && row.serving { div.muted.small { (LESS_REDUNDANCY) } }
+                    }
                     td { .row { @for (device, state) in &row.replicas { (badge(replica_tone(state).0, device)) } } }
                     td { (text(&row.tier)) }
                     td {
@@ -134,7 +139,9 @@ fn service_table(rows: &[ServiceRow]) -> Markup {
 fn problem(row: &ServiceRow) -> String {
     let lost =
         row.replicas.iter().filter(|(_, state)| is_lost(state)).map(|(device, state)| format!("{device}: {state}"));
-    let all = Vec::from_iter(lost.chain(row.unmet.iter().cloned()));
+    let lacks_primary = row.health == ServiceHealth::Down && row.replicas.values().any(|state| state == "runs");
+    let primary = lacks_primary.then(|| "the route to its primary has no address".to_owned());
+    let all = Vec::from_iter(primary.into_iter().chain(lost).chain(row.unmet.iter().cloned()));
     if all.is_empty() { row.alert.clone().unwrap_or_default() } else { all.join("; ") }
 }
 

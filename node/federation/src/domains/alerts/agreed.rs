@@ -4,10 +4,12 @@
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tercet_api::health::lost_advice;
 use tercet_core::alerts::{ALERT, Severity};
 use tercet_core::declared::ObjectId;
 use tercet_core::records::Broken;
 use tercet_core::register;
+use tercet_core::rules::OUTAGE_ADVICE_SINCE;
 
 /// How many seconds a problem must be absent before its alert is resolved: the first time within an hour, the second
 /// time, and so on.
@@ -22,8 +24,12 @@ const HOUR_MS: u64 = 3_600_000;
 const VERSIONS: usize = 32;
 
 impl Raised {
-    pub fn cloud_down(cloud: &str) -> Self {
-        Self::new(cloud, DOWN, Severity::Critical, format!("two clouds see {cloud} as down"))
+    pub fn cloud_down(round: &Round<'_>, cloud: &str) -> Result<Self, Broken> {
+        let mut says = format!("two clouds see {cloud} as down");
+        if round.has_rules(OUTAGE_ADVICE_SINCE)? {
+            says += &format!("; bring it back, or {}", lost_advice(cloud));
+        }
+        Ok(Self::new(cloud, DOWN, Severity::Critical, says))
     }
 }
 

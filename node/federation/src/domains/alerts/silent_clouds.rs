@@ -10,13 +10,15 @@ pub struct SilentClouds;
 impl Controller for SilentClouds {
     fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
         let contacts = round.federation.shared.domains().notifications.contacts().borrow().clone();
-        for (cloud, contact) in contacts.into_iter().filter(|_| !round.objects.watches_clouds()) {
-            let name = alerts::name(cloud.as_str(), super::agreed::DOWN);
-            let is_raised = || round.objects.of(ALERT).any(|id| id.name == name);
-            if contact == Contact::Silent || (contact == Contact::Unsettled && is_raised()) {
-                round.alerts.push(Raised::cloud_down(cloud.as_str()));
+        Box::pin(async {
+            for (cloud, contact) in contacts.into_iter().filter(|_| !round.objects.watches_clouds()) {
+                let name = alerts::name(cloud.as_str(), super::agreed::DOWN);
+                let is_raised = || round.objects.of(ALERT).any(|id| id.name == name);
+                if contact == Contact::Silent || (contact == Contact::Unsettled && is_raised()) {
+                    round.alerts.push(Raised::cloud_down(round, cloud.as_str())?);
+                }
             }
-        }
-        Box::pin(async { Ok(()) })
+            Ok(())
+        })
     }
 }

@@ -4,6 +4,7 @@
 pub mod assignments;
 pub mod compliance;
 pub mod device_addresses;
+pub(crate) mod disks;
 pub mod fleet;
 pub mod placement;
 pub(crate) mod primary;

@@ -1,14 +1,15 @@
 //! Keeps each service on live devices that satisfy its tier and have room for it, and raises alerts where that fails.
 
+use super::primary::Primary;
 use crate::controllers::reports::ReplicaState;
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
-use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::agents::Status;
 use tercet_core::alerts::{self, ALERT, NO_ENGINE, SILENT, Severity};
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::Command;
+use tercet_core::records::Broken;
 use tercet_core::register;
 use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use tercet_core::services::rollout::Stage;
@@ -47,6 +48,8 @@ pub struct Placement {
     /// The desired objects and the alerts from the latest pass over all services. They are reused while nothing
     /// changes.
     found: (Vec<Desired>, Vec<Raised>),
+    /// Whether one of those alerts depends on a role's holder, which changes without any object.
+    follows_role: bool,
 }
 
 /// The inputs of the planner, other than the objects.
@@ -63,7 +66,7 @@ impl Controller for Placement {
     }
 
     fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
-        Box::pin(self.place(round).map(Ok))
+        Box::pin(self.place(round))
     }
 
     fn forget_observations(&mut self) {
@@ -72,21 +75,22 @@ impl Controller for Placement {
 }
 
 impl Placement {
-    async fn place(&mut self, round: &mut Round<'_>) {
+    async fn place(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
         let fleet = &round.objects.fleet;
         round.is_active |= !fleet.devices.is_empty();
         // Only moves and pending choices depend on the time, so without them the previous results still hold.
-        if round.is_unchanged && fleet.moves.is_empty() && self.waiting.is_empty() {
+        if round.is_unchanged && fleet.moves.is_empty() && self.waiting.is_empty() && !self.follows_role {
             round.desired.extend_from_slice(&self.found.0);
             round.alerts.extend_from_slice(&self.found.1);
-            return;
+            return Ok(());
         }
         let (desired, alerts) = (round.desired.len(), round.alerts.len());
-        self.place_all(round).await;
+        self.place_all(round).await?;
         self.found = (round.desired[desired..].to_vec(), round.alerts[alerts..].to_vec());
+        Ok(())
     }
 
-    async fn place_all(&mut self, round: &mut Round<'_>) {
+    async fn place_all(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
         let (objects, fleet) = (round.objects, &round.objects.fleet);
         raise_silent(round);
         raise_without_engine(round);
@@ -108,12 +112,13 @@ impl Placement {
             self.inputs = inputs;
             self.plan(fleet).await;
         }
+        self.follows_role = false;
         for (name, observed) in &self.inputs.services {
             if let Some(step) = self.steps.get(name) {
                 self.take(round, name, step);
             }
             self.spread(round, name);
-            self.raise_pinned(round, name, observed);
+            self.follows_role |= self.raise_pinned(round, name, observed)?;
             judge(round, name, &observed.running);
         }
         for id in objects.of(PLACEMENT).chain(objects.of(MOVE)).filter(|id| !fleet.services.contains_key(&id.name)) {
@@ -121,6 +126,7 @@ impl Placement {
                 round.desired.push(Desired::delete(&id.kind, &id.name, "the service is gone"));
             }
         }
+        Ok(())
     }
 
     /// Computes each service's next step, in the same order in every cloud. Placed services go first, so that no
@@ -193,44 +199,67 @@ impl Placement {
         }
     }
 
-    /// Raises an alert if a replica stays on its device only because its volumes pin it there.
-    fn raise_pinned(&self, round: &mut Round<'_>, name: &str, observed: &Observed) {
+    /// Raises an alert if a replica stays on its device only because its volumes pin it there. It never offers to give
+    /// up the data of the replica that holds the service's role. Returns whether the alert depends on that holder.
+    fn raise_pinned(&self, round: &mut Round<'_>, name: &str, observed: &Observed) -> Result<bool, Broken> {
         let fleet = &round.objects.fleet;
         let keeps_data = observed.keeps_data || fleet.definitions[name].keeps_data();
-        let Some(placed) = fleet.placements.get(name).filter(|_| keeps_data) else { return };
+        let Some(placed) = fleet.placements.get(name).filter(|_| keeps_data) else { return Ok(false) };
         let pinned = placed.iter().filter(|device| fleet.holds_volumes_of(device, name));
         let is_away = |device: &&DeviceId| has_alert(round, device, SILENT) || has_alert(round, device, NO_ENGINE);
+        let drained = pinned.clone().filter(|it| fleet.drained.contains(*it));
+        let absent = Vec::from_iter(pinned.clone().filter(is_away).chain(drained));
         let wanted = fleet.tier_of(name).map_or(placed.len(), |tier| tier.replicas.into());
         let is_stuck = self.steps.get(name) == Some(&Ok(Step::Stay)) && !fleet.moves.contains_key(name);
         let has_other_size = placed.len() < wanted || (placed.len() > wanted && !observed.is_by_hand);
+        if absent.is_empty() && !(is_stuck && has_other_size && pinned.clone().next().is_some()) {
+            return Ok(false);
+        }
+        let primary = Primary::of(round, name, round.rollouts.get(name).map(|rollout| &*rollout.spec))?;
+        let is_primary = |device: &DeviceId| matches!(&primary, Primary::Replica(it) if it == device);
         let abandon =
             |device: &str| Command::new("tercet device drain").arg(device).joined_option("--abandon-volumes", name);
-        let drained = pinned.clone().find(|it| fleet.drained.contains(*it));
-        let (device, what, how) = match (pinned.clone().find(is_away), drained) {
-            (Some(device), _) => (device, "is away", String::new()),
-            (_, Some(device)) => {
+        let says = match absent.iter().min_by_key(|device| is_primary(device)) {
+            Some(device) => {
                 let undo = Command::new("tercet device drain").arg(device).words("--undo");
-                (device, "is drained", format!(" with `{undo}`"))
+                let (what, how) = if is_away(device) {
+                    ("is away", String::new())
+                } else {
+                    ("is drained", format!(" with `{undo}`"))
+                };
+                let abandon = abandon(device.as_str());
+                let otherwise = match primary {
+                    _ if is_primary(device) => ". That replica is the primary, so keep its data".to_owned(),
+                    Primary::Vacant if fleet.is_replicated(name) => format!(
+                        ". No replica is the primary, so it may have the latest data: only if its machine is lost for good, run \
+                         `{abandon}`"
+                    ),
+                    _ => format!(", or give up that data with `{abandon}`"),
+                };
+                format!(
+                    "{device} {what}, and its replica stays because its volumes would be left behind; bring the device \
+                     back{how}{otherwise}"
+                )
             }
-            _ if is_stuck && has_other_size && pinned.clone().next().is_some() => {
-                // Only a person knows which replica has the data that matters.
-                let devices = Vec::from_iter(pinned.map(DeviceId::as_str)).join(", ");
-                let says = format!(
-                    "it has {} replicas instead of {wanted}, because each has its own volumes, on {devices}; choose the device whose \
-                     data you give up, and run `{}`",
-                    placed.len(),
-                    abandon("DEVICE")
-                );
-                return round.alerts.push(Raised::new(name, "volume", Severity::High, says));
+            None => {
+                // Apart from the primary, only a person knows which replica has the data that matters.
+                let devices = Vec::from_iter(pinned.clone().map(DeviceId::as_str)).join(", ");
+                let run = format!("whose data you give up, and run `{}`", abandon("DEVICE"));
+                let advice = match pinned.clone().find(|device| is_primary(device)) {
+                    Some(_) if pinned.count() == 1 => {
+                        "that is the primary, so change the tier or add devices".to_owned()
+                    }
+                    Some(primary) => format!("{primary} is the primary, so choose another device {run}"),
+                    None => format!("choose the device {run}"),
+                };
+                let count = placed.len();
+                format!(
+                    "it has {count} replicas instead of {wanted}, because each has its own volumes, on {devices}; {advice}"
+                )
             }
-            _ => return,
         };
-        let says = format!(
-            "{device} {what}, and its replica stays because its volumes would be left behind; bring the device back{how}, or \
-             give up that data with `{}`",
-            abandon(device.as_str())
-        );
         round.alerts.push(Raised::new(name, "volume", Severity::High, says));
+        Ok(!matches!(primary, Primary::Unknowable))
     }
 
     fn take(&self, round: &mut Round<'_>, name: &str, step: &Result<Step, Box<NoPlace>>) {

@@ -12,7 +12,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::Command;
 use tercet_core::records::Broken;
+use tercet_core::rules::OUTAGE_ADVICE_SINCE;
 use tercet_core::services::measured::DAY_MS;
 use tercet_core::services::rollout::Stage;
 use tercet_core::services::{Device, DeviceId, HealthCheck, Probe, Protocol, ServiceDefinition};
@@ -156,10 +158,8 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
     let health = traffic.health(subject);
     if health == Health::Down {
         round.alerts.push(match subject {
-            Subject::Cloud(_) => Raised::cloud_down(name),
-            Subject::Endpoint(name) => {
-                Raised::new(name, agreed::FAILS, Severity::High, format!("endpoint {name} does not answer"))
-            }
+            Subject::Cloud(_) => Raised::cloud_down(round, name)?,
+            Subject::Endpoint(name) => Raised::new(name, agreed::FAILS, Severity::High, failure(round, name)?),
         });
     }
     let (Some(probed), Some(timing)) = (probes.probed(subject), round.objects.timing(subject)) else { return Ok(()) };
@@ -202,6 +202,22 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
     }
     round.desired.push(want.after(after));
     Ok(())
+}
+
+/// The text of an endpoint's alert. The name of a replica's endpoint is a hash, which tells a reader nothing.
+fn failure(round: &Round<'_>, name: &str) -> Result<String, Broken> {
+    if !round.has_rules(OUTAGE_ADVICE_SINCE)? {
+        return Ok(format!("endpoint {name} does not answer"));
+    }
+    let traffic = &round.objects.traffic;
+    let EndpointSpec { host, device, .. } = &traffic.endpoints[name];
+    Ok(match device.as_ref().zip(traffic.routes.get(host).and_then(|route| route.service.as_ref())) {
+        Some((device, service)) => {
+            let show = Command::new("tercet service show").arg(service);
+            format!("the replica of {service} on {device} does not answer for {host}; see `{show}`")
+        }
+        None => format!("endpoint {name} does not answer for {host}"),
+    })
 }
 
 /// Keeps an endpoint for each serving replica of a routed service. The service's rollout says which replicas serve.

@@ -4,6 +4,7 @@
 pub(crate) mod challenges;
 pub mod dns;
 pub(crate) mod failover;
+pub(crate) mod name_servers;
 pub mod probes;
 pub mod weights;
 

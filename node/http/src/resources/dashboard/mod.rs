@@ -57,6 +57,7 @@ pub async fn summary(State(context): State<Arc<Context>>, caller: Caller) -> Res
     let (diversity, mut permille) = (&mut answer.diversity_metrics, 0);
     for service in visible_services(&snapshot, &caller) {
         answer.services.add(service.health);
+        answer.services.serving += u64::from(service.serving);
         diversity.placed_services += u64::from(service.diversity_permille.is_some());
         diversity.below_tier += u64::from(!service.unmet.is_empty());
         permille += u64::from(service.diversity_permille.unwrap_or(0));

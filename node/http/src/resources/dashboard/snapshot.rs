@@ -19,6 +19,7 @@ use tercet_core::rejection::Code;
 use tercet_core::services::kind::{MOVE, PLACEMENT, SERVICE};
 use tercet_core::services::{DeviceId, Fleet};
 use tercet_core::time::WallMillis;
+use tercet_core::traffic::Traffic;
 use tercetd_federation::controllers::object_cache::ObjectCache;
 use tercetd_federation::controllers::reports::{ReplicaState, Reports};
 use tokio::sync::Mutex;
@@ -89,6 +90,8 @@ impl Cache {
         let worst: BTreeMap<&str, &Alert> = by_severity.into_iter().map(|it| (subject(&it.name), it)).collect();
         let fleet = &self.objects.fleet;
         let reports = Reports::of(&context.api.replica, fleet)?;
+        let committed = context.committed.borrow().clone();
+        let without_primary = without_primary(&committed.traffic);
         let mut services = Vec::with_capacity(fleet.services.len());
         for (at, (name, service)) in fleet.services.iter().enumerate() {
             let Some(tenant) = name.split_once('/').and_then(|(tenant, _)| TenantId::new(tenant).ok()) else {
@@ -102,6 +105,11 @@ impl Cache {
                 let (score, unmet) = self.judged.entry(name.clone()).or_insert_with(|| judge(fleet, name, placed));
                 let states = Vec::from_iter(placed.iter().map(|device| reports.state(device, name, service)));
                 row.health = service_health(&states, unmet.is_empty());
+                let lacks_primary = without_primary.contains(name.as_str());
+                row.serving = states.contains(&ReplicaState::Runs) && !lacks_primary;
+                if lacks_primary && service.image.is_some() && !states.contains(&ReplicaState::Starts) {
+                    row.health = ServiceHealth::Down;
+                }
                 row.replicas = placed.iter().zip(states).map(|(id, it)| (id.to_string(), it.to_string())).collect();
                 (row.diversity_permille, row.unmet) = (Some(*score), unmet.clone());
             }
@@ -134,6 +142,13 @@ impl Cache {
             }
         }
     }
+}
+
+/// The services with a route to their primary that has no address.
+fn without_primary(traffic: &Traffic) -> BTreeSet<&str> {
+    let hosts = traffic.primary_hosts().iter().filter(|host| traffic.zone_of(host).is_some());
+    let empty = hosts.filter(|host| traffic.endpoints_of(host).next().is_none());
+    empty.filter_map(|host| traffic.routes.get(host)?.service.as_deref()).collect()
 }
 
 fn judge(fleet: &Fleet, service: &str, placed: &BTreeSet<DeviceId>) -> (u32, Vec<String>) {
