@@ -36,6 +36,10 @@ pub struct Health {
     retry_at: Option<Instant>,
     /// The reason for the container's latest restart.
     last_failure: Option<String>,
+    /// How many `sync_probe`s in a row have failed. `None` until one has passed since the container's start.
+    failed_sync_probes: Option<u32>,
+    /// Why the replica is not in sync.
+    out_of_sync: Option<String>,
 }
 
 impl Health {
@@ -69,6 +73,20 @@ impl Health {
             (self.status.phase, self.status.error) = (Phase::Starting, None);
         }
         (self.started, self.passed, self.failed_probes, self.retry_at) = (Some(Instant::now()), None, 0, None);
+        self.failed_sync_probes = None;
+    }
+
+    /// Records the result of the `sync_probe`, which neither makes a replica unhealthy nor restarts it.
+    pub fn sync_probed(&mut self, failure: Option<String>) {
+        self.failed_sync_probes = match failure {
+            Some(_) => self.failed_sync_probes.map(|failed| failed.saturating_add(1)),
+            None => Some(0),
+        };
+        self.out_of_sync = failure.filter(|_| self.failed_sync_probes.is_none_or(|failed| failed >= TRIES));
+    }
+
+    pub fn out_of_sync(&self) -> Option<&str> {
+        self.out_of_sync.as_deref()
     }
 
     pub fn passed(&mut self) {
@@ -204,6 +222,21 @@ mod tests {
         assert_eq!(health.status().phase, Phase::Unhealthy);
         health.passed();
         assert_eq!((health.status().phase, health.status().restarts), (Phase::Healthy, 0));
+    }
+
+    #[test]
+    fn a_replica_is_in_sync_from_its_first_passed_sync_probe_until_three_fail_or_it_restarts() {
+        let mut health = started();
+        health.passed();
+        let seen = [false, true, false, false, false, true].map(|passes| {
+            health.sync_probed((!passes).then(|| "503".into()));
+            health.out_of_sync().is_none()
+        });
+        assert_eq!(seen, [false, true, true, true, false, true]);
+        assert!(health.status().phase == Phase::Healthy && !health.is_restart_due());
+        health.started();
+        health.sync_probed(Some("503".into()));
+        assert_eq!(health.out_of_sync(), Some("503"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -22,7 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::services::agreement::Assigned as Wanted;
-use tercet_core::services::{Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId};
+use tercet_core::services::{
+    Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId, ServiceDefinition,
+};
 use tercet_core::time::WallMillis;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -277,11 +279,26 @@ impl Replica {
         };
         self.count(at, outcome.as_ref().ok().copied());
         match outcome {
-            Ok(_) => self.health.passed(),
+            Ok(_) => {
+                self.health.passed();
+                self.probe_sync(definition.as_ref()).await;
+            }
             Err(failure) => self
                 .health
                 .probe_failed(failure, definition.and_then(|it| it.start_grace_ms).map(Duration::from_millis)),
         }
+    }
+
+    async fn probe_sync(&mut self, definition: Option<&ServiceDefinition>) {
+        let Some((container, definition)) = self.container.as_ref().zip(definition) else { return };
+        let Some(check) = definition.sync_probe.clone() else { return };
+        let failure = match container.target(definition, check) {
+            Ok(target) => {
+                self.host.prober.check(&target, definition.probe_host.as_deref()).await.err().map(|it| it.why)
+            }
+            Err(why) => Some(why),
+        };
+        self.health.sync_probed(failure.map(|why| self.host.secrets.redact(&self.service, &why)));
     }
 
     fn count(&mut self, at: WallMillis, took: Option<Duration>) {
@@ -519,6 +536,7 @@ impl Replica {
     fn status(&self, wanted: Option<&Wanted>) -> ReplicaStatus {
         let mut status = self.health.status().clone();
         self.certificate_expires.into_iter().for_each(|expires| status.warn_of_certificate(expires));
+        self.health.out_of_sync().into_iter().for_each(|why| status.mark_out_of_sync(why));
         status.revision = self.revision.as_ref().map(Revision::id);
         status.version = self.revision.as_ref().map_or(0, |revision| revision.version);
         let Some(Assignment { run, prepare, .. }) = wanted.map(|wanted| &wanted.assignment) else { return status };

@@ -24,6 +24,7 @@ use std::time::Duration;
 use tercet::http::Call;
 use tercet_core::agents::REPORT_WINDOW_MS;
 use tercet_core::register::change::secret_content;
+use tercet_core::rules::SYNC_PROBES_SINCE;
 use tercet_core::services::VolumeState;
 
 const NAME: &str = "rollouts";
@@ -63,6 +64,7 @@ impl Workload for Rollouts {
                 biased;
                 () = self.background(&world, 1) => {}
                 () = stateful::lose_disks(&world, &self.devices) => {}
+                () = stateful::fall_behind(&world, &self.devices) => {}
                 () = hang(&world, &self.devices) => {}
                 () = operate(&world) => {}
             }
@@ -75,6 +77,7 @@ impl Workload for Rollouts {
         async move {
             let Some(first) = world.clouds.first().filter(|_| has_rollouts(world)) else { return Ok(()) };
             self.devices.heal();
+            self.devices.set_behind(world, None);
             let mut end = End { ..*end };
             let mut finished = self.finish(world, &end, first, 2).await;
             // Clock steps add up and outlast the faults, and a node refuses the reports of devices whose time is far from its own.
@@ -148,7 +151,9 @@ impl Rollouts {
         if let Some(listed) = Listed::at(world, at).await
             && listed.spec("service", SERVICE).is_some_and(|it| it["image"] != LAST_IMAGE)
         {
-            listed.make(vec![listed.put("service", SERVICE, &service(world, LAST_IMAGE, REPLICAS))], &[]).await;
+            listed
+                .make(vec![listed.put("service", SERVICE, &service(world, at, LAST_IMAGE, REPLICAS).await)], &[])
+                .await;
         }
         self.devices.images() == [LAST_IMAGE; REPLICAS]
     }
@@ -191,7 +196,8 @@ async fn operate(world: &World) {
         if world.is_over() {
             return;
         }
-        if let Some(listed) = Listed::at(world, random.choose(&world.clouds).as_str()).await {
+        let at = random.choose(&world.clouds);
+        if let Some(listed) = Listed::at(world, at).await {
             let operations = match *random.choose(&["good", "good", "good", "crash", "typo", "drain"]) {
                 "drain" => {
                     // A drain holds up the updates of a replicated service, so half of them only undo the one before.
@@ -202,7 +208,7 @@ async fn operate(world: &World) {
                     vec![listed.put(
                         "service",
                         SERVICE,
-                        &service(world, &format!("{kind}:{number}"), 1 + random.below(3)),
+                        &service(world, at, &format!("{kind}:{number}"), 1 + random.below(3)).await,
                     )]
                 }
             };
@@ -249,13 +255,17 @@ async fn answered(world: &World, cloud: String) -> BTreeSet<String> {
 }
 
 /// The label keeps it off other workloads' devices. Its only port is UDP, so real nodes do not probe these addresses.
-fn service(world: &World, image: &str, parallel: usize) -> Value {
+async fn service(world: &World, at: &str, image: &str, parallel: usize) -> Value {
     let mut service = json!({ "tier": "triple", "image": image, "ports": ["53/udp"], "complianceRequirements": ["STORE"],
         "parallel": parallel, "minHealthyMs": 1_000 });
     if has_volume(world) {
         service["volumes"] = json!(["data:/data"]);
         if is_replicated(world) {
             (service["role"], service["campaign"]) = (json!(ROLE), json!("program"));
+            let status = world.port.call(at, Call::get(&["v1", "status"])).await.unwrap_or_default();
+            if status["adoptedRules"].as_u64() >= Some(SYNC_PROBES_SINCE.into()) {
+                service["syncProbe"] = json!("http://:8008/readiness");
+            }
         }
     } else if has_release(world) && image != "good:0" {
         // A fault can fail any release command, and the run needs one version that works.
@@ -285,7 +295,7 @@ async fn declare(world: &World, at: &str) -> bool {
     let mut operations = vec![
         listed.put("tenant", TENANT, &tenant),
         listed.put("tier", "triple", &json!({ "like": "bronze", "replicas": REPLICAS })),
-        listed.put("service", SERVICE, &service(world, "good:0", 1)),
+        listed.put("service", SERVICE, &service(world, at, "good:0", 1).await),
         listed.put("zone", ZONE, &zone),
         listed.put("route", ZONE, &json!({ "service": SERVICE })),
     ];

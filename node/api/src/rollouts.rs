@@ -34,6 +34,9 @@ pub struct Rollout {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
     pub release_failed_on: Option<DeviceId>,
+    /// Whether the rollout waits for a fault that the declared version has not caused. The alert `SERVICE.paused` says which.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +77,9 @@ pub struct RolloutReplica {
     pub stage: Stage,
     /// What the device reports about that version: `runs`, `starts`, `does not run: WHY`, `dead` or `nobody reports`.
     pub state: String,
+    /// Whether it runs, but fails the service's `sync_probe`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_out_of_sync: bool,
 }
 
 impl Rollout {
@@ -86,20 +92,35 @@ impl Rollout {
         if let Some(device) = &self.releasing_on {
             return format!("version {wanted} waits for the release command on {device}");
         }
+        let (failed, earlier) = match *wanted == stable {
+            true => ("failed with the changed secrets", "their earlier values".to_owned()),
+            false => ("failed", format!("version {stable}")),
+        };
         match state {
+            RolloutState::Rolling if self.is_paused => {
+                format!("the rollout of version {wanted} is paused, with {done} of {all} replicas done")
+            }
             RolloutState::Pending if replicas.is_empty() => format!("version {wanted} waits for its devices"),
             RolloutState::Pending => format!("version {wanted} waits for two clouds to start its rollout"),
             RolloutState::Complete if replicas.is_empty() => {
                 format!("version {wanted} has no image, so nothing is started")
             }
             RolloutState::Complete => {
-                format!("version {wanted} is rolled out to {} of {all} replicas", self.serving())
+                let behind = self.out_of_sync().map(|it| format!(", but {it}")).unwrap_or_default();
+                format!("version {wanted} is rolled out to {} of {all} replicas{behind}", self.serving())
             }
-            RolloutState::Reverting => format!("version {wanted} failed ({reason}); reverting to version {stable}"),
-            RolloutState::Reverted => format!("version {wanted} failed ({reason}); reverted to version {stable}"),
+            RolloutState::Reverting => format!("version {wanted} {failed} ({reason}); reverting to {earlier}"),
+            RolloutState::Reverted => format!("version {wanted} {failed} ({reason}); reverted to {earlier}"),
             RolloutState::Failed => format!("version {wanted} failed ({reason}); there is no version to revert to"),
             _ => format!("rolling out version {wanted}, {done} of {all} replicas done"),
         }
+    }
+
+    /// Names the replicas that are not in sync, for people.
+    pub fn out_of_sync(&self) -> Option<String> {
+        let names = Vec::from_iter(self.replicas.iter().filter(|it| it.is_out_of_sync).map(|it| it.device.as_str()));
+        let verb = if names.len() == 1 { "is" } else { "are" };
+        (!names.is_empty()).then(|| format!("{} {verb} not in sync", names.join(", ")))
     }
 
     /// How many replicas serve the target version, as far as anybody reports.
@@ -116,7 +137,7 @@ impl RolloutState {
 
 impl RolloutReplica {
     pub fn new(device: DeviceId, version: u64, is_outdated: bool, stage: Stage, state: String) -> Self {
-        Self { device, version, is_outdated, stage, state }
+        Self { device, version, is_outdated, stage, state, is_out_of_sync: false }
     }
 
     /// Whether its device is dead, or its container fails.
@@ -129,6 +150,7 @@ impl RolloutReplica {
         let Self { is_outdated, stage, state, .. } = self;
         match (stage, state.as_str()) {
             (Stage::Leaving, _) => "out of DNS, waiting for the TTL",
+            _ if self.is_out_of_sync => "healthy, but not in sync",
             (Stage::Serving, "runs") if *is_outdated => "serving, to be replaced",
             (Stage::Serving, "runs") => "serving",
             (_, "runs") => "healthy, not in service yet",

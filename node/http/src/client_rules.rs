@@ -11,7 +11,8 @@ use tercet_api::objects::Object;
 use tercet_api::services::ServiceDetails;
 use tercet_core::ids::HolderId;
 use tercet_core::rules::{CLAIMS_SINCE, RULES, STATEFUL_SINCE};
-use tercet_core::services::kind::{DEVICE, SERVICE};
+use tercet_core::services::kind::{DEVICE, ROLLOUT, SERVICE};
+use tercet_core::services::rollout::RolloutSpec;
 use tercet_core::services::status::DeviceStatus;
 use tercet_core::services::{Assignment, Phase, Prepared, Revision, ServiceDefinition};
 use tercet_core::wire::sha256;
@@ -58,6 +59,7 @@ impl ClientRules {
         let Some(Value::Object(spec)) = &mut object.spec else { return };
         match object.kind.as_str() {
             SERVICE => ServiceDefinition::fields_after(self.0).for_each(|name| drop(spec.remove(name))),
+            ROLLOUT => RolloutSpec::fields_after(self.0).for_each(|name| drop(spec.remove(name))),
             DEVICE if self.0 < STATEFUL_SINCE => drop(spec.remove("abandonServices")),
             _ => {}
         }

@@ -11,10 +11,11 @@ use super::rights::{make, put, signed};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tercet_api::devices::DeviceDetails;
 use tercet_core::agents::{AgentSecret, Report, Standing};
 use tercet_core::ids::Hash;
 use tercet_core::register::change::secret_content;
-use tercet_core::services::{Assignment, DeviceNote, Revision, volume_key};
+use tercet_core::services::{Assignment, DeviceNote, ReplicaStatus, Revision, volume_key};
 use tercet_core::wire::sha256;
 
 const ROLLOUT: &str = "/v1/tenants/shop/services/web/rollout";
@@ -48,6 +49,10 @@ struct Shop {
     positions: BTreeMap<&'static str, u64>,
     /// What device `a` reports beside its replica.
     notes: Vec<(DeviceNote<'static>, &'static str)>,
+    /// The devices whose replicas fail their `sync_probe`.
+    behind: &'static str,
+    /// The address at which each container was started.
+    addresses: BTreeMap<&'static str, Value>,
 }
 
 fn service(image: &str) -> Value {
@@ -82,7 +87,7 @@ impl Shop {
         }
         make(&clouds, 0, all, false, &[SECRET]).await;
         let (containers, answered, hanging, silent, without_engine, releases, second, lost) = Default::default();
-        let (reachable, (disks, positions)) = (CLOUDS.into(), Default::default());
+        let (reachable, (disks, positions, behind, addresses)) = (CLOUDS.into(), Default::default());
         let mut shop = Self {
             clouds,
             reachable,
@@ -97,6 +102,8 @@ impl Shop {
             disks,
             positions,
             notes: Vec::new(),
+            behind,
+            addresses,
         };
         shop.until("complete").await;
         assert_eq!(shop.clouds.answered("aws-1", "address").await.split_whitespace().count(), replicas);
@@ -143,7 +150,9 @@ impl Shop {
     }
 
     async fn follow(&mut self, name: &'static str) {
-        let mut assignments = self.get(&format!("/v1/devices/{name}")).await["assignments"].take();
+        let mut details = self.get(&format!("/v1/devices/{name}")).await;
+        let offer = serde_json::from_value::<DeviceDetails>(details.clone()).ok().map(DeviceDetails::into_offer);
+        let mut assignments = details["assignments"].take();
         let (assigned, mut replicas) = (assignments["shop/web"].take(), json!({}));
         if let Some(Assignment { run, .. }) = serde_json::from_value(assignments[RELEASE].take()).unwrap() {
             replicas[RELEASE] = self.release(name, &run);
@@ -159,8 +168,10 @@ impl Shop {
                 replicas[volume_key("shop/web", "data")] = json!(report);
             }
         }
-        if let Some(Assignment { run, prepare, .. }) = assigned {
-            if self.containers.get(name).is_none_or(|(running, _)| running.id() != run.id()) {
+        if let Some(Assignment { run, prepare, former_address, .. }) = assigned {
+            let address = json!(former_address.or(offer.and_then(|offer| offer.address)));
+            let has_moved = self.addresses.insert(name, address.clone()) != Some(address);
+            if has_moved || self.containers.get(name).is_none_or(|(running, _)| running.id() != run.id()) {
                 self.containers.insert(name, (run.clone(), self.second));
             }
             let prepared = prepare.map(|it| {
@@ -169,6 +180,11 @@ impl Shop {
             let exit_code = (image(&run) == "crash").then_some(1);
             replicas["shop/web"] =
                 json!({ "revision": run.id(), "phase": self.phase(name), "exitCode": exit_code, "prepared": prepared });
+            if self.behind.contains(name) {
+                let mut status: ReplicaStatus = serde_json::from_value(replicas["shop/web"].take()).unwrap();
+                status.mark_out_of_sync("it answers 503");
+                replicas["shop/web"] = json!(status);
+            }
         } else {
             self.containers.remove(name);
         }
@@ -279,6 +295,38 @@ async fn a_changed_secret_starts_a_rollout() {
     assert_eq!(shop.until("complete").await["wantedVersion"], 2);
     let versions: Vec<u64> = shop.containers.values().map(|(revision, _)| revision.secrets["db"]).collect();
     assert_eq!((versions, shop.lost), (vec![2, 2], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_pauses_with_an_alert_while_both_versions_fail() {
+    let mut shop = Shop::open(2).await;
+    shop.apply(with("v2", json!({ "minHealthyMs": 20_000 }))).await;
+    shop.play(15).await;
+    shop.hanging = "ab";
+    shop.play(30).await;
+    assert_eq!((shop.running().as_str(), &shop.get(ROLLOUT).await["isPaused"]), ("a=v2 b=v1", &json!(true)));
+    assert!(shop.has_alert("shop/web.paused").await && !shop.has_alert("shop/web.rollout").await);
+    shop.hanging = "";
+    shop.until("complete").await;
+    assert_eq!(shop.running(), "a=v2 b=v2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_addresses_reach_the_replicas_one_at_a_time_and_dns_follows_each() {
+    let mut shop = Shop::open(3).await;
+    for at in 0..3 {
+        shop.change_device(at, json!({ "address": format!("198.51.100.{at}") })).await;
+    }
+    for _ in 0..90 {
+        shop.play(1).await;
+        assert!(shop.containers.keys().filter(|name| shop.phase(name) == Some("healthy")).count() >= 2);
+        for address in shop.clouds.answered("aws-1", "address").await.split(' ') {
+            assert!(shop.addresses.values().any(|it| it == address), "nothing listens on {address}");
+        }
+    }
+    let answered = shop.clouds.answered("aws-1", "address").await;
+    assert_eq!((answered.matches("198.51.100.").count(), shop.lost), (3, 0), "{answered}");
+    assert_eq!(shop.get(ROLLOUT).await["state"], "complete");
 }
 
 #[tokio::test(start_paused = true)]

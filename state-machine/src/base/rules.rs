@@ -144,3 +144,7 @@ pub const CONFIRMERS_SINCE: u32 = 11;
 /// From this version of the register rules, the alerts of outages name their services and the way out. Two clouds must propose the
 /// same text, so they keep the earlier one until then.
 pub const OUTAGE_ADVICE_SINCE: u32 = 11;
+/// The version of the register rules that added a service's `sync_probe`.
+pub const SYNC_PROBES_SINCE: u32 = 11;
+/// From this version of the register rules, a device's new address reaches the replicas of a service one at a time.
+pub const ROLLED_ADDRESSES_SINCE: u32 = 11;

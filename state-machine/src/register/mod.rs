@@ -60,8 +60,8 @@ pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, spec, version,
     why, written,
 };
-pub(crate) use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules, rules_of};
-pub use read::{history_before, object_at, objects_under};
+pub(crate) use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules};
+pub use read::{history_before, object_at, objects_under, rules_of};
 pub use rights::{delegates, is_signed_by_roots};
 pub(crate) use round::Round;
 pub(crate) use rules::unlearnt;

@@ -302,7 +302,7 @@ pub(crate) fn latest_rules(records: &dyn Records) -> Result<u32, Broken> {
 
 /// The version of the register rules named by the block that executed a change. A change in a dry run has no block, and
 /// gets the latest version.
-pub(crate) fn rules_of(records: &dyn Records, change: &Hash) -> Result<u32, Broken> {
+pub fn rules_of(records: &dyn Records, change: &Hash) -> Result<u32, Broken> {
     Ok(block_and_rules(records, change)?.1)
 }
 

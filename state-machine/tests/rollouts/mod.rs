@@ -1,10 +1,11 @@
 //! The rollout rule, with simulated devices. `world.rs` checks the safety of every step; these tests check where the steps lead.
 
 mod replicated;
+mod sync;
 mod world;
 
 use tercet_core::services::DeviceId;
-use tercet_core::services::rollout::Stage;
+use tercet_core::services::rollout::{Pause, Stage};
 use world::{World, id};
 
 fn three() -> World {
@@ -154,6 +155,55 @@ fn a_replica_that_keeps_failing_is_avoided_unless_all_do() {
     "abc".chars().for_each(|name| world.device(name).hangs = false);
     world.run(40);
     assert!(world.rollout.failing.is_empty());
+}
+
+#[test]
+fn a_version_is_paused_and_not_blamed_while_the_old_one_fails_too() {
+    for (placed, running) in [("ab", "a=v2 b=v1"), ("abc", "a=v2 b=v1 c=v1")] {
+        let mut world = World::new(placed, "v1", 0);
+        world.apply("v2", r#","deadlineMs":40000"#);
+        world.run(14);
+        world.failing = vec!["v2"];
+        world.run(4);
+        world.failing = vec!["v1", "v2"];
+        world.run(300);
+        assert_eq!(
+            (world.running().as_str(), world.reason(), world.pause()),
+            (running, "", Some(Pause::SharedFailure))
+        );
+        world.failing = vec!["v1"];
+        world.run(40);
+        assert!(!world.running().contains("v1") && !world.rollout.is_trial(), "{:#?}", world.rollout);
+        assert_eq!((world.reason(), world.pause()), ("", None));
+    }
+}
+
+#[test]
+fn a_version_that_still_fails_once_the_old_one_has_recovered_is_reverted() {
+    let mut world = three();
+    world.failing = vec!["v1", "v2"];
+    world.apply("v2", "");
+    world.run(60);
+    assert_eq!((world.running().as_str(), world.reason()), ("a=v2 b=v2 c=v1", ""));
+    world.failing = vec!["v2"];
+    world.run(130);
+    assert_eq!((world.running().as_str(), world.reason()), ("a=v1 b=v1 c=v1", "a: the container is not healthy"));
+}
+
+#[test]
+fn a_secret_that_has_worked_is_not_reverted_when_all_replicas_fail_during_the_last_step() {
+    let mut world = World::new("ab", "v1", 0);
+    world.set_secret(1);
+    world.run(60);
+    world.set_secret(2);
+    world.run(34);
+    let replicas = Vec::from_iter(world.rollout.replicas.values().map(|it| (it.revision.secrets["db"], it.stage)));
+    assert_eq!(replicas, [(2, Stage::Serving), (2, Stage::Updating)]);
+    world.failing = vec!["v1"];
+    world.run(60);
+    world.failing.clear();
+    world.run(20);
+    assert_eq!((world.reason(), world.rollout.stable.as_ref().unwrap().secrets["db"]), ("", 2));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Devices, a DNS and two clouds around the rollout rule. Every step that the clouds agree on is checked against the true state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use tercet_core::services::rollout::{Agent, Decision, Dns, Inputs, Observation, RolloutSpec, Stage, Timers};
+use tercet_core::services::rollout::{Agent, Decision, Dns, Inputs, Observation, Pause, RolloutSpec, Stage, Timers};
 use tercet_core::services::{DeviceId, Phase, Prepared, ReplicaStatus, Revision};
 
 pub const TTL_MS: u64 = 5_000;
@@ -14,9 +14,13 @@ pub struct Device {
     pub is_dead: bool,
     /// Its container fails the probe until it is replaced.
     pub hangs: bool,
+    /// As a standby, it does not get in sync.
+    pub is_cut_off: bool,
     /// The version of its container, and when that started.
     pub runs: Option<(u64, u64)>,
     pub starts: u32,
+    /// The time since its latest heartbeat.
+    pub silence_ms: u64,
     status: Option<ReplicaStatus>,
     is_listed: bool,
     last_listed: Option<u64>,
@@ -24,7 +28,8 @@ pub struct Device {
 
 pub struct World {
     pub now: u64,
-    /// By version, from 1. An image named `crash` exits, `typo` cannot be pulled, and `slow` never answers.
+    /// By version, from 1. An image named `crash` exits, `typo` cannot be pulled, and `slow` never answers. No standby gets in sync
+    /// with a primary that runs `deaf`, and one that runs `mute` gets in sync with none.
     versions: Vec<Revision>,
     pub devices: BTreeMap<DeviceId, Device>,
     pub placed: BTreeSet<DeviceId>,
@@ -33,6 +38,8 @@ pub struct World {
     pub replicated: Option<usize>,
     /// The holder of the role. It passes to the first healthy replica when its holder stops.
     pub primary: Option<DeviceId>,
+    /// The images that fail their probe for now.
+    pub failing: Vec<&'static str>,
     /// The devices whose containers were stopped, in that order.
     pub stopped: String,
     pub rollout: RolloutSpec,
@@ -57,7 +64,12 @@ fn revision(version: u64, image: &str, more: &str) -> Revision {
 impl World {
     /// Devices a to e, of which these have had half a minute to start the image.
     pub fn new(placed: &str, image: &str, seed: u64) -> Self {
-        let (first, placed) = (revision(1, image, ""), BTreeSet::from_iter(placed.chars().map(id)));
+        Self::with(placed, image, "", seed)
+    }
+
+    /// `more` is as for [`World::apply`].
+    pub fn with(placed: &str, image: &str, more: &str, seed: u64) -> Self {
+        let (first, placed) = (revision(1, image, more), BTreeSet::from_iter(placed.chars().map(id)));
         let mut inputs = Inputs::new(&first, 0, placed.clone());
         inputs.devices.extend(placed.iter().map(|it| (it.clone(), Observation::new(Agent::Dead, 0, Dns::Absent))));
         let mut world = Self {
@@ -69,6 +81,7 @@ impl World {
             has_spare: false,
             replicated: None,
             primary: None,
+            failing: Vec::new(),
             stopped: String::new(),
             timers: Default::default(),
             decision: None,
@@ -90,6 +103,15 @@ impl World {
     pub fn apply(&mut self, image: &str, more: &str) {
         self.versions.push(revision(self.versions.len() as u64 + 1, image, more));
         self.fewest = usize::MAX;
+    }
+
+    pub fn set_secret(&mut self, version: u64) {
+        self.apply("v1", "");
+        self.versions.last_mut().unwrap().secrets.insert("db".into(), version);
+    }
+
+    pub fn pause(&self) -> Option<Pause> {
+        self.decision.as_ref()?.pause
     }
 
     pub fn device(&mut self, name: char) -> &mut Device {
@@ -142,7 +164,7 @@ impl World {
         Some(match self.image(version) {
             image if image.starts_with("typo") => Phase::Failed,
             image if image.starts_with("slow") || self.now < started + WARM_UP_MS => Phase::Starting,
-            image if image.starts_with("crash") || device.hangs => Phase::Unhealthy,
+            image if image.starts_with("crash") || device.hangs || self.failing.contains(&image) => Phase::Unhealthy,
             _ => Phase::Healthy,
         })
     }
@@ -169,7 +191,10 @@ impl World {
         let status = device.runs.zip(self.phase(device)).map(|((version, _), phase)| {
             let mut status = ReplicaStatus::default();
             (status.revision, status.phase) = (Some(self.versions[version as usize - 1].id()), phase);
-            status.exit_code = (phase == Phase::Unhealthy && !device.hangs).then_some(3);
+            status.exit_code = (phase == Phase::Unhealthy && self.image(version).starts_with("crash")).then_some(3);
+            if self.versions[version as usize - 1].definition.sync_probe.is_some() && !self.is_in_sync(name) {
+                status.mark_out_of_sync("503");
+            }
             status.prepared = prepare.map(|it| {
                 let error = self.image(it.version).starts_with("typo").then(|| "manifest\nunknown".into());
                 Prepared { revision: it.id, error }
@@ -177,6 +202,13 @@ impl World {
             status
         });
         self.device(name).status = status;
+    }
+
+    fn is_in_sync(&self, name: char) -> bool {
+        let runs = |name: &DeviceId, image| self.devices[name].runs.is_some_and(|(it, _)| self.image(it) == image);
+        let Some(primary) = &self.primary else { return false };
+        let is_heard = self.phase(&self.devices[primary]) == Some(Phase::Healthy) && !runs(primary, "deaf");
+        *primary == id(name) || is_heard && !self.devices[&id(name)].is_cut_off && !runs(&id(name), "mute")
     }
 
     fn follow_in_dns(&mut self, name: char) {
@@ -198,7 +230,7 @@ impl World {
         for (name, device) in &self.devices {
             let agent = if device.is_dead { Agent::Dead } else { Agent::Reports(device.status.as_ref()) };
             let dns = if device.is_listed { Dns::Listed } else { Dns::Absent };
-            inputs.devices.insert(name.clone(), Observation::new(agent, 0, dns));
+            inputs.devices.insert(name.clone(), Observation::new(agent, device.silence_ms, dns));
         }
         let [one, other] = self.timers.each_mut().map(|timers| self.rollout.decide(&inputs, timers));
         if one.next == other.next && !is_slow {

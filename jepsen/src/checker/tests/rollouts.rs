@@ -47,6 +47,18 @@ fn an_end_with_mixed_broken_or_missing_replicas_is_found() {
 }
 
 #[test]
+fn a_stop_beside_a_standby_that_stays_out_of_sync_is_found() {
+    let stop = |behind: &str, waited: usize| {
+        let replaced = json!({ "replaced": { "device": "r0", "image": null, "was_primary": false } });
+        let notes = [device("healthy", "r2"), device("behind", behind)].into_iter();
+        history(50, notes.chain(vec![answered(&["r1"]); waited]).chain([replaced, device("stopped", "r0")]))
+    };
+    holds(stop("r1", 10));
+    holds(stop("r0", 600));
+    broken(stop("r1", 600), "when r1 was out of sync");
+}
+
+#[test]
 fn a_deceived_device_is_found() {
     holds(history(0, [device("lied", "r0")]));
     broken(history(0, [device("lied", "r0"), json!({ "deceived": { "what": "r0 took chosen:1" } })]), "chosen:1");

@@ -19,6 +19,10 @@ pub enum Note {
     Hung {
         device: String,
     },
+    /// From now on this standby is out of sync, or none.
+    Behind {
+        device: Option<String>,
+    },
     /// The device stopped its container, as its assignment demanded.
     Stopped {
         device: String,
@@ -96,6 +100,8 @@ struct Stop {
     others_healthy: usize,
     /// The devices whose containers hung shortly before.
     hung: BTreeSet<String>,
+    /// Another replica that has long been out of sync.
+    behind: Option<String>,
 }
 
 pub fn last_replica(run: &Run<'_>) -> Verdict {
@@ -199,7 +205,10 @@ pub fn majority(run: &Run<'_>) -> Verdict {
     if run.notes::<Note>(NAME).is_ok_and(|notes| !notes.iter().any(|(_, it)| matches!(it, Note::Replaced { .. }))) {
         return Verdict::NotExercised("no service was replicated".into());
     }
-    judge_stops(run, |Stop { device, at_ms, others_healthy, hung, .. }| {
+    judge_stops(run, |Stop { device, at_ms, others_healthy, hung, behind, .. }| {
+        if let Some(behind) = behind.as_ref().filter(|_| hung.is_empty()) {
+            return Some(format!("{device} was stopped at {at_ms} ms, when {behind} was out of sync"));
+        }
         (*others_healthy <= REPLICAS / 2 && hung.is_empty())
             .then(|| format!("{device} was stopped at {at_ms} ms, when {others_healthy} other replicas were healthy"))
     })
@@ -275,7 +284,7 @@ fn judge_stops(run: &Run<'_>, violation: impl Fn(&Stop) -> Option<String>) -> Ve
 
 fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
     let (mut healthy, mut hung, mut answered) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-    let (mut stops, mut rolled_back) = (Vec::new(), None);
+    let (mut stops, mut rolled_back, mut behind) = (Vec::new(), None, None::<(String, u64)>);
     for (record, note) in run.notes::<Note>(NAME)? {
         let at_ms = record.time_ms();
         match note {
@@ -284,6 +293,7 @@ fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
                 healthy.remove(&device);
                 hung.insert(device, at_ms);
             }
+            Note::Behind { device } => behind = device.map(|device| (device, at_ms)),
             Note::Answered { devices, took_ms } => {
                 answered.extend(devices.into_iter().map(|device| (device, at_ms.saturating_sub(took_ms))));
             }
@@ -298,7 +308,9 @@ fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
                 if let (true, Some(answered_ms)) = (healthy.remove(&device), answered.remove(&device)) {
                     let hung =
                         hung.iter().filter(|(_, at)| at_ms < *at + UNKNOWN_MS).map(|(it, _)| it.clone()).collect();
-                    stops.push(Stop { device, at_ms, answered_ms, others_healthy: healthy.len(), hung });
+                    let behind = behind.clone().filter(|(it, since)| *it != device && at_ms >= since + UNKNOWN_MS);
+                    let behind = behind.map(|(it, _)| it);
+                    stops.push(Stop { device, at_ms, answered_ms, others_healthy: healthy.len(), hung, behind });
                 }
             }
             _ => {}

@@ -19,7 +19,7 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::services::agreement::{Heights, Offer};
 use tercet_core::services::rollout::release_key;
-use tercet_core::services::{Assignment, Revision, RevisionId, VolumeIdentity, VolumeState, volume_key};
+use tercet_core::services::{Assignment, ReplicaStatus, Revision, RevisionId, VolumeIdentity, VolumeState, volume_key};
 use tercet_core::signature::SigningKey;
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
@@ -52,6 +52,8 @@ struct Device {
     /// The release command that it is assigned, and when that began. Unlike a real device, it forgets those that have ended.
     release: Option<(Revision, Instant)>,
     hangs: bool,
+    /// Whether its replica fails the `sync_probe`, which a new container does not change.
+    is_behind: bool,
     /// As it was last noted in the history.
     is_healthy: bool,
     sequence: u64,
@@ -88,8 +90,24 @@ impl Devices {
         }
     }
 
-    pub fn is_healthy(&self, at: usize) -> bool {
-        lock(&self.all[at]).is_healthy
+    pub fn is_in_sync(&self, at: usize) -> bool {
+        let device = lock(&self.all[at]);
+        device.is_healthy && !device.is_behind
+    }
+
+    /// Puts one standby that has a `sync_probe` out of sync, and all others in sync. Returns whether one is behind now.
+    pub fn set_behind(&self, world: &World, behind: Option<usize>) -> bool {
+        let mut found = None;
+        for (at, name) in DEVICES.into_iter().enumerate() {
+            let mut device = lock(&self.all[at]);
+            let has_probe = device.container.as_ref().is_some_and(|(it, _)| it.definition.sync_probe.is_some());
+            device.is_behind = behind == Some(at) && has_probe && device.primary_since.is_none();
+            found = found.or(device.is_behind.then(|| name.to_owned()));
+        }
+        if is_replicated(world) {
+            world.note(NAME, &Note::Behind { device: found.clone() });
+        }
+        found.is_some()
     }
 
     pub fn primaries(&self) -> BTreeSet<String> {
@@ -316,7 +334,12 @@ impl Device {
         let prepared = self.assignment.as_ref().and_then(|assignment| assignment.prepare.as_ref()).map(|next| {
             json!({ "revision": next.id(), "error": image(next).starts_with("typo").then_some("manifest unknown") })
         });
-        json!({ "replicas": { SERVICE: { "revision": revision.id(), "phase": phase, "prepared": prepared } } })
+        let status = json!({ "revision": revision.id(), "phase": phase, "prepared": prepared });
+        let mut status: ReplicaStatus = serde_json::from_value(status).expect("a replica's status");
+        if self.is_behind {
+            status.mark_out_of_sync("it answers 503");
+        }
+        json!({ "replicas": { SERVICE: status } })
     }
 }
 

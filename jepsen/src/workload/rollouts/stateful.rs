@@ -1,5 +1,5 @@
 //! The part of the rollout workload that has data. Devices lose their disks, and an operator accepts each loss. In a
-//! replicated service, the containers also campaign for a role, and a second host leads to its holder.
+//! replicated service, the containers also campaign for a role, a second host leads to its holder, and standbys fall behind.
 
 use super::check::Note;
 use super::devices::{DEVICES, Devices};
@@ -21,6 +21,8 @@ pub const LEASE_MS: u32 = 6_000;
 pub const PRIMARY_HOST: &str = "db.store.example";
 /// Between two lost disks, in the runs that have them.
 const LOSS_PAUSE: Duration = Duration::from_secs(50);
+/// How long one standby stays out of sync, in the runs in which they do.
+const BEHIND: Duration = Duration::from_secs(100);
 /// Between two looks of the operator for a missing volume.
 const REPAIR_PAUSE: Duration = Duration::from_secs(8);
 
@@ -34,7 +36,7 @@ pub async fn run(world: &Arc<World>, devices: &Devices, phase: u64) {
             let (name, random) =
                 (DEVICES[at].parse().expect("a plain name"), world.random(NAME, 100 * phase + at as u64));
             let holds = |holds| devices.set_primary(world, at, holds);
-            campaign_as(world, stand, &name, random, || devices.is_healthy(at), holds).await;
+            campaign_as(world, stand, &name, random, || devices.is_in_sync(at), holds).await;
         };
         tokio::join!(biased; join_all((0..DEVICES.len()).map(campaign)), observe(world), accept_losses(world));
     } else if has_volume(world) {
@@ -52,6 +54,21 @@ pub async fn lose_disks(world: &World, devices: &Devices) {
         pause(&mut random, LOSS_PAUSE / 2).await;
         devices.reinstall(world, random.below(DEVICES.len()));
         pause(&mut random, LOSS_PAUSE / 2).await;
+    }
+}
+
+/// In every other run with a replicated service, one standby at a time is out of sync. Never returns.
+pub async fn fall_behind(world: &World, devices: &Devices) {
+    let mut random = world.random(NAME, 11);
+    if !is_replicated(world) || random.below(2) == 0 {
+        return std::future::pending().await;
+    }
+    loop {
+        pause(&mut random, BEHIND / 4).await;
+        if devices.set_behind(world, Some(random.below(DEVICES.len()))) {
+            tokio::time::sleep(BEHIND).await;
+            devices.set_behind(world, None);
+        }
     }
 }
 

@@ -28,6 +28,8 @@ pub const GUIDE: &[&str] = &[
     "SERVICE.no-place",
     "SERVICE.no-port",
     "SERVICE.no-primary",
+    "SERVICE.out-of-sync",
+    "SERVICE.paused",
     "SERVICE.replicas",
     "SERVICE.request-errors",
     "SERVICE.request-latency",

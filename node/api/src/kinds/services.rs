@@ -83,6 +83,12 @@ const SERVICE: Kind =
             ),
             Field::new("liveness", Text, "A check like `probe`. A container that fails it is restarted.")
                 .example("http://:8080/alive"),
+            Field::new(
+                "sync_probe",
+                Text,
+                "A check like `probe`, which the primary and each standby that is in sync pass.",
+            )
+            .example("http://:8008/readiness"),
             Field::new("probe_host", Name, "The host name that http and https checks ask for.")
                 .example("www.shop.example"),
             Field::new("memory", Size, "The memory limit, which placement also reserves.").example("256MiB"),
@@ -181,6 +187,8 @@ const ROLLOUT: Kind = Kind::of::<RolloutSpec>(
     Field::new("failing", List(&Name), "Devices on which the stable revision keeps failing."),
     Field::new("release", Table(RELEASE), "The latest run of the release command."),
     Field::new("failed_rotation", Integer, "The id of the stable version with newer secrets, if that has failed."),
+    Field::new("out_of_sync", List(&Name), "Replicas that were out of sync before the target revision."),
+    Field::new("former_addresses", Map(&Text), "The address that a replica keeps until its turn to restart."),
 ])
 .by_clouds();
 

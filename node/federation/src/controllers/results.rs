@@ -1,6 +1,6 @@
 //! The results that a controller leaves in a [`Round`](super::Round) for the controllers after it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::{AlertSpec, Severity, name};
@@ -34,6 +34,8 @@ pub struct Current {
     pub avoid: BTreeSet<DeviceId>,
     /// Whether the declared version, or the stable one, has volumes to keep.
     pub keeps_data: bool,
+    /// The replicas that do not use their device's new address yet, each with its own.
+    pub former_addresses: BTreeMap<DeviceId, String>,
 }
 
 /// An endpoint's answer to its latest probe.

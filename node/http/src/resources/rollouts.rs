@@ -17,7 +17,7 @@ use tercet_core::records::Broken;
 use tercet_core::register::{self, motion};
 use tercet_core::services::kind::{PLACEMENT, SERVICE};
 use tercet_core::services::rollout::{ReleaseState, RevisionRef, RolloutSpec, Stage};
-use tercet_core::services::{DeviceId, Fleet};
+use tercet_core::services::{DeviceId, Fleet, ReplicaStatus};
 use tercet_core::traffic::Traffic;
 use tercetd_federation::controllers::reports::{ReplicaState, Reports};
 use tercetd_federation::domains::services::assignments;
@@ -66,7 +66,10 @@ pub async fn rollout(
                 Stage::Serving if lacks_endpoint(&committed.traffic, &fleet, &name, device) => Stage::Starting,
                 stage => stage,
             };
-            answer.replicas.push(RolloutReplica::new(device.clone(), version, is_outdated, stage, state.to_string()));
+            let mut shown = RolloutReplica::new(device.clone(), version, is_outdated, stage, state.to_string());
+            shown.is_out_of_sync = state == ReplicaState::Runs
+                && reports.replica(device, &name).is_some_and(ReplicaStatus::is_out_of_sync);
+            answer.replicas.push(shown);
             states.push((device, stage, state));
         }
         answer.stable_version = spec.stable.as_ref().map(|stable| stable.version);
@@ -78,6 +81,10 @@ pub async fn rollout(
                 }
                 state => state,
             };
+            // The alert outlasts its cause, so the replicas must still show that.
+            answer.is_paused = answer.state == RolloutState::Rolling
+                && answer.replicas.iter().any(|it| it.is_down() || it.is_out_of_sync)
+                && alerts::about(&context, &name)?.iter().any(|it| it.name.ends_with(".paused"));
             let failed =
                 spec.release.filter(|it| it.state == ReleaseState::Failed && it.revision.version == wanted.version);
             answer.release_failed_on = failed.and_then(|release| release.device);

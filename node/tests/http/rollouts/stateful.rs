@@ -142,6 +142,56 @@ async fn a_drain_stops_the_replica_of_a_replicated_service_until_it_is_undone_an
 }
 
 #[tokio::test(start_paused = true)]
+async fn replicas_that_are_out_of_sync_are_named_by_an_alert_and_change_the_verdict() {
+    let mut shop = replicated("program").await;
+    shop.apply(stateful(json!({ "role": "db", "campaign": "program", "syncProbe": "http://:8008/readiness" }))).await;
+    shop.play(60).await;
+    shop.until("complete").await;
+    let mut holder = shop.elect("a", 1).await;
+    for (behind, says, verdict) in [("c", "c is not in sync;", "degraded"), ("bc", "b, c are not in sync,", "critical")]
+    {
+        shop.behind = behind;
+        shop.hold(&mut holder, 36).await;
+        let alerts = shop.get("/v1/alerts").await["alerts"].take();
+        let alert = alerts.as_array().unwrap().iter().find(|it| it["name"] == "shop/web.out-of-sync");
+        assert!(alert.is_some_and(|it| it["says"].as_str().unwrap().starts_with(says)), "{alerts}");
+        let dashboard = shop.get("/v1/dashboard").await;
+        assert_eq!(
+            (&dashboard["system_health"]["status"], &dashboard["services"]["degraded"]),
+            (&json!(verdict), &json!(1))
+        );
+        assert_eq!(shop.get(ROLLOUT).await["replicas"][2]["isOutOfSync"], true);
+        assert_eq!(shop.addresses().await, "192.0.2.0");
+    }
+
+    let as_older = async |path: &str| {
+        let mut request = json_request("GET", path, &Value::Null);
+        request.headers_mut().insert("user-agent", "tercet/0.3.0".parse().unwrap());
+        shop.clouds.call("aws-1", request).await.expect(200).json()
+    };
+    assert_eq!(as_older("/v1/devices/a").await["assignments"]["shop/web"], Value::Null);
+    let listed = as_older("/v1/objects?limit=1000").await.to_string();
+    assert!(listed.contains("campaign"), "{listed}");
+    assert!(!listed.contains("syncProbe") && !listed.contains("outOfSync"), "{listed}");
+
+    shop.behind = "";
+    shop.hold(&mut holder, 10).await;
+    assert!(!shop.has_alert("shop/web.out-of-sync").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_moves_to_its_new_address_even_if_no_majority_would_stay() {
+    let mut shop = replicated("program").await;
+    let mut holder = shop.elect("b", 1).await;
+    shop.hanging = "c";
+    shop.change_device(1, json!({ "cloud": "azure", "address": "198.51.100.1" })).await;
+    shop.hold(&mut holder, 20).await;
+    assert_eq!(shop.addresses().await, "192.0.2.1");
+    shop.hold(&mut holder, 90).await;
+    assert_eq!((shop.addresses().await.as_str(), &shop.addresses["b"]), ("198.51.100.1", &json!("198.51.100.1")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_whose_volume_has_vanished_is_held_back_until_its_disk_returns_or_the_loss_is_accepted() {
     let mut shop = with_volume(1).await;
     for is_accepted in [false, true] {
@@ -203,6 +253,7 @@ async fn long_variables_are_accepted_and_a_refusal_names_the_variable_or_the_fie
         (json!({ "files": { "/run/tercet/token": "7" } }), "outside /run/tercet"),
         (json!({ "files": { "/data": "" }, "volumes": ["data:/data/db"] }), "conflicts with the mount at /data/db"),
         (json!({ "positionCommand": ["cat"] }), "position_command"),
+        (json!({ "syncProbe": "tcp://:8080" }), "sync_probe needs a `role`"),
         (json!({ "campaign": "program" }), "campaign needs a `role`"),
     ] {
         let refusal = shop.refusal("service", with("v1", fields)).await;

@@ -30,7 +30,7 @@ pub struct Offer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assigned {
     pub assignment: Assignment,
-    /// The device's declared address.
+    /// The device's declared address, or the former one while the replica must keep that.
     pub address: Option<String>,
 }
 
@@ -134,7 +134,13 @@ impl<'a> Claim<'a> {
             Some(changed) => Some(*changed.get(service)?),
             None => None,
         };
-        let assigned = |it: &Assignment| Assigned { assignment: it.clone(), address: offer.address.clone() };
+        let assigned = |it: &Assignment| {
+            let address = match &it.former_address {
+                Some(former) => Some(former.clone()).filter(|former| !former.is_empty()),
+                None => offer.address.clone(),
+            };
+            Assigned { assignment: it.clone(), address }
+        };
         let value = offer.assignments.get(service).map(assigned);
         let mut without_peers = value.clone();
         if let Some(Assigned { assignment, .. }) = &mut without_peers {

@@ -104,13 +104,18 @@ fn check_role(service: &ServiceDefinition) -> Result<(), String> {
     if service.campaign.is_some() && service.role.is_none() {
         return Err("campaign needs a `role` to campaign for".into());
     }
+    if service.sync_probe.is_some() && !service.may_replicate() {
+        return Err("sync_probe needs a `role`, and a volume that is not disposable".into());
+    }
     match service.position_command.is_empty() || service.agents_campaign() {
         true => Ok(()),
         false => Err("position_command ranks the replicas for a `role`, unless the program campaigns itself".into()),
     }
 }
 
-fn check_probes(ServiceDefinition { probe, liveness, probe_host, .. }: &ServiceDefinition) -> Result<(), String> {
+fn check_probes(
+    ServiceDefinition { probe, liveness, sync_probe, probe_host, .. }: &ServiceDefinition,
+) -> Result<(), String> {
     let Some(host) = probe_host else { return Ok(()) };
     if check_address(host).is_err()
         || host.len() > MAX_HOST_BYTES
@@ -118,7 +123,7 @@ fn check_probes(ServiceDefinition { probe, liveness, probe_host, .. }: &ServiceD
     {
         return Err(format!("probe_host {} is not a host name; write it without a scheme or a port", shown(host)));
     }
-    match probe.iter().chain(liveness).all(|check| matches!(check, HealthCheck::Tcp(_))) {
+    match probe.iter().chain(liveness).chain(sync_probe).all(|check| matches!(check, HealthCheck::Tcp(_))) {
         true => Err("probe_host needs an http or https probe".into()),
         false => Ok(()),
     }

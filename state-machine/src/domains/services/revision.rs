@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 const RESTART_WINDOW_MS: u64 = 10_000;
 /// The prefix of the `error` of a healthy replica whose certificate is about to expire.
 const CERTIFICATE_EXPIRES: &str = "its TLS certificate expires at ";
+/// The prefix of the `error` of a healthy replica that fails its `sync_probe`.
+const OUT_OF_SYNC: &str = "it is not in sync: ";
 
 /// Everything that a container is made from: one version of a service, and one version of each secret that it names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,6 +174,9 @@ pub struct Assignment {
     /// The recorded identity of each of the replica's volumes that is not disposable, by its name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, VolumeIdentity>,
+    /// The device's earlier address, which the replica keeps until its turn to restart. It is empty if there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_address: Option<String>,
 }
 
 /// One replica of a service, as the others see it.
@@ -187,7 +192,8 @@ pub struct Peer {
 impl Assignment {
     /// Builds a device's instructions for one service, without a time slot for restarts.
     pub fn new(run: Revision, prepare: Option<Revision>) -> Self {
-        Self { run, prepare, turn: None, peers: Vec::new(), is_stable: false, volumes: BTreeMap::new() }
+        let (peers, volumes) = Default::default();
+        Self { run, prepare, turn: None, peers, is_stable: false, volumes, former_address: None }
     }
 
     /// The service's revision that the device should run and, if there is one, the revision to fetch in advance.
@@ -232,7 +238,8 @@ pub struct ReplicaStatus {
     pub exit_code: Option<i64>,
     /// Whether the container's latest exit was for lack of memory.
     pub oom_killed: bool,
-    /// Why the replica is not healthy, why it was last restarted, or that its certificate is about to expire.
+    /// Why the replica is not healthy, why it was last restarted, that it is not in sync, or that its certificate is about
+    /// to expire.
     pub error: Option<String>,
     /// The result of fetching the image and secrets of the service's next revision; absent while that is under way.
     pub prepared: Option<Prepared>,
@@ -249,7 +256,28 @@ impl ReplicaStatus {
 
     /// The expiry time of the TLS certificate that the replica's probe sees, if the device has warned of it.
     pub fn certificate_expires(&self) -> Option<WallMillis> {
-        WallMillis::from_rfc3339(self.error.as_ref()?.strip_prefix(CERTIFICATE_EXPIRES)?)
+        let error = self.error.as_deref()?;
+        let warning = if self.is_out_of_sync() { error.rsplit_once("; ")?.1 } else { error };
+        WallMillis::from_rfc3339(warning.strip_prefix(CERTIFICATE_EXPIRES)?)
+    }
+
+    /// Marks a healthy replica as failing its `sync_probe`. The mark goes into `error` too, before a warning of the
+    /// certificate.
+    pub fn mark_out_of_sync(&mut self, why: &str) {
+        if self.phase == Phase::Healthy {
+            let warning = self.certificate_expires().and(self.error.take()).map(|it| format!("; {it}"));
+            self.error = Some(format!("{OUT_OF_SYNC}{why}{}", warning.unwrap_or_default()));
+        }
+    }
+
+    /// Whether the replica is healthy, but fails its `sync_probe`.
+    pub fn is_out_of_sync(&self) -> bool {
+        self.phase == Phase::Healthy && self.error.as_ref().is_some_and(|error| error.starts_with(OUT_OF_SYNC))
+    }
+
+    /// Whether the replica is healthy, and passes its `sync_probe` if it has one.
+    pub fn is_in_sync(&self) -> bool {
+        self.phase == Phase::Healthy && !self.is_out_of_sync()
     }
 }
 
@@ -277,6 +305,17 @@ mod tests {
         assert_eq!(json["definition"], json!({ "tier": "gold", "image": "web" }));
         assert_eq!(json["laterFields"], json!({ "replicas": 4, "release": ["migrate"] }));
         assert_eq!(serde_json::from_value::<Revision>(json).unwrap(), revision);
+    }
+
+    #[test]
+    fn a_replica_that_is_out_of_sync_still_warns_of_its_certificate() {
+        for expires in [None, Some(WallMillis(1_800_000_000_000))] {
+            let mut status = ReplicaStatus { phase: Phase::Healthy, ..ReplicaStatus::default() };
+            expires.into_iter().for_each(|expires| status.warn_of_certificate(expires));
+            assert!(status.is_in_sync());
+            status.mark_out_of_sync("refused; try later");
+            assert_eq!((status.is_out_of_sync(), status.certificate_expires()), (true, expires));
+        }
     }
 
     #[test]

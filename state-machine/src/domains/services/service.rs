@@ -9,6 +9,7 @@ use super::{RELEASES_SINCE, ROLLOUTS_SINCE, STATEFUL_SINCE, bounds, capacity, ch
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field, since_unless};
 use crate::base::ids::{HolderId, LeaseId};
 use crate::base::rejection::{Answer, Code, refuse};
+use crate::base::rules::SYNC_PROBES_SINCE;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,7 @@ pub(super) struct AddedFields {
 }
 
 /// The fields that were added after rollouts, oldest first. Validation, revisions and the answers to older clients follow this table.
-pub(super) const ADDED_FIELDS: [AddedFields; 2] = [
+pub(super) const ADDED_FIELDS: [AddedFields; 3] = [
     AddedFields {
         rules: RELEASES_SINCE,
         member: "laterFields",
@@ -53,6 +54,7 @@ pub(super) const ADDED_FIELDS: [AddedFields; 2] = [
             "user",
         ],
     },
+    AddedFields { rules: SYNC_PROBES_SINCE, member: "syncFields", names: &["syncProbe"] },
 ];
 
 /// The spec of a service: a container that runs on several devices at once.
@@ -174,6 +176,9 @@ pub struct ServiceDefinition {
     /// Absolute paths in the container, each with the text of a read-only file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, String>,
+    /// A check that the primary of a replicated service passes, and each standby that is in sync with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_probe: Option<HealthCheck>,
 }
 
 /// Who campaigns for a service's role.

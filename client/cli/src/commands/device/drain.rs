@@ -207,7 +207,9 @@ async fn wait(
         for service in left.iter().filter(|it| fleet.services.contains_key(*it)) {
             lines.extend(rollout::obstacle(cluster, service).await);
             if fleet.is_replicated(service) && begun.elapsed() >= SLOW {
-                lines.push(format!("{service} stops one replica at a time, and only while a majority stays healthy"));
+                let has_probe = fleet.definitions.get(service).is_some_and(|it| it.sync_probe.is_some());
+                let state = if has_probe { "in sync" } else { "healthy" };
+                lines.push(format!("{service} stops one replica at a time, and only while a majority stays {state}"));
             }
         }
         lines.into_iter().filter(|line| said.insert(line.clone())).for_each(|line| tercet::tell!("{line}"));

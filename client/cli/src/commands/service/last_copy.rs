@@ -15,13 +15,14 @@ pub async fn expect_another(cluster: &Cluster<'_>, service: &str, device: &Devic
     let judge = |ServiceDetails { summary, definition, replicas, .. }: &ServiceDetails| {
         let is_replicated = definition.as_ref().is_some_and(|it| it.may_replicate() && it.image.is_some());
         let others = summary.devices.iter().map(|replica| &replica.device).filter(|it| *it != device);
-        Some(!is_replicated || is_safe(&Vec::from_iter(others.map(|other| replicas.get(other).map(|it| it.phase)))))
+        let phase = |other| replicas.get(other).filter(|it| !it.is_out_of_sync()).map(|it| it.phase);
+        Some(!is_replicated || is_safe(&Vec::from_iter(others.map(phase))))
     };
     if *cluster.client.quorum_by(&what, read, judge).await?.0 {
         return Ok(());
     }
     let why = format!(
-        "no other replica of {service} is healthy, so the empty one on {device} would become the primary; nothing was changed\n\
+        "no other replica of {service} is healthy and in sync, so the empty one on {device} would become the primary; nothing was changed\n\
          start a replica that has the data first, or pass --force if none has it"
     );
     Err(Failure::new(REFUSED, why))
@@ -35,7 +36,7 @@ pub async fn is_primary(cluster: &Cluster<'_>, service: &str, declared: &Service
     views.holder(cluster.client.clouds().len()).is_some_and(|(holder, _)| declared.is_holder(holder, device))
 }
 
-/// `others` has the phase of each other replica, if it reports one.
+/// `others` has the phase of each other replica, if it reports one and is not out of sync.
 fn is_safe(others: &[Option<Phase>]) -> bool {
     others.is_empty() || others.contains(&Some(Phase::Healthy))
 }

@@ -25,8 +25,8 @@ const POLL: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_secs(2);
 /// The command gives up if no two clouds agree for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
-/// The command gives up if a stable version lacks replicas for this long. The clouds move a replica sooner, if they
-/// can.
+/// The command gives up if a stable version lacks replicas, or a rollout is paused, for this long. The clouds move a
+/// replica sooner, if they can.
 const MAX_SHORTAGE: Duration = Duration::from_secs(90);
 /// How many steps of the rollout are searched for a replica that has just started.
 const RECENT_STEPS: usize = 16;
@@ -41,7 +41,7 @@ const OUTPUT_LINES: usize = 50;
   tercet service rollout shop/web --no-wait -o json
 
 Exit code 0 means that the version serves on all wanted replicas, and has stayed healthy for `min_healthy`. 3 means that it failed or was \
-replaced by another version, and 7 that it is still under way or lacks replicas. The rollout continues if this command is interrupted."
+replaced by another version, and 7 that it is still under way, is paused, or lacks replicas in sync. The rollout continues if this command is interrupted."
 )]
 pub struct Follow {
     /// The service, as TENANT/NAME
@@ -61,6 +61,7 @@ struct Watch {
     /// The time at which every replica will have been healthy for `min_healthy`, unless one fails first.
     proven_at: Instant,
     short_since: Option<Instant>,
+    paused_since: Option<Instant>,
 }
 
 pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
@@ -146,7 +147,12 @@ impl Watch {
             .find(|pair| is_starting(&pair[1]))
             .map(|pair| UNIX_EPOCH + Duration::from_millis(pair[0].time.0));
         let age = joined.map_or(min_healthy, |joined| SystemTime::now().duration_since(joined).unwrap_or_default());
-        Ok(Self { min_healthy, proven_at: Instant::now() + min_healthy.saturating_sub(age), short_since: None })
+        Ok(Self {
+            min_healthy,
+            proven_at: Instant::now() + min_healthy.saturating_sub(age),
+            short_since: None,
+            paused_since: None,
+        })
     }
 
     /// Returns the rollout's outcome, or `None` while the command should keep waiting.
@@ -162,6 +168,11 @@ impl Watch {
         if is_served(rollout) {
             return (Instant::now() >= self.proven_at).then_some(Ok(()));
         }
+        self.paused_since = rollout.is_paused.then(|| self.paused_since.unwrap_or_else(Instant::now));
+        if self.paused_since.is_some_and(|since| since.elapsed() >= MAX_SHORTAGE) {
+            let show = Command::new("tercet service show").arg(&rollout.name);
+            return Some(Err(Failure::new(WAITING, format!("{}: {}; see `{show}`", rollout.name, rollout.summary()))));
+        }
         let is_stable =
             rollout.stable_version == Some(rollout.wanted_version) && !rollout.replicas.iter().any(|it| it.is_outdated);
         let is_short = is_stable
@@ -170,8 +181,10 @@ impl Watch {
             let Rollout { name, wanted_version, wanted_replicas, .. } = rollout;
             let (serving, wanted) = (rollout.serving(), rollout.replicas.len().max((*wanted_replicas).into()));
             let show = Command::new("tercet service show").arg(name);
-            let why =
-                format!("version {wanted_version} of {name} serves on {serving} of {wanted} replicas; see `{show}`");
+            let behind = rollout.out_of_sync().map(|it| format!(", but {it}")).unwrap_or_default();
+            let why = format!(
+                "version {wanted_version} of {name} serves on {serving} of {wanted} replicas{behind}; see `{show}`"
+            );
             Err(Failure::new(WAITING, why))
         })
     }
@@ -247,7 +260,9 @@ fn is_over(rollout: &Rollout) -> bool {
 /// A service without an image has no replicas to wait for.
 fn is_served(rollout: &Rollout) -> bool {
     let wanted = rollout.replicas.len().max(rollout.wanted_replicas.into());
-    rollout.state == RolloutState::Complete && (rollout.replicas.is_empty() || rollout.serving() >= wanted)
+    rollout.state == RolloutState::Complete
+        && (rollout.replicas.is_empty() || rollout.serving() >= wanted)
+        && rollout.out_of_sync().is_none()
 }
 
 /// Reads a rollout from a quorum, because a lagging or lying cloud could report any rollout as complete. Honest clouds differ only in the
@@ -289,7 +304,7 @@ mod tests {
     const MIN_HEALTHY: Duration = Duration::from_secs(10);
 
     fn watch() -> Watch {
-        Watch { min_healthy: MIN_HEALTHY, proven_at: Instant::now(), short_since: None }
+        Watch { min_healthy: MIN_HEALTHY, proven_at: Instant::now(), short_since: None, paused_since: None }
     }
 
     /// A stable version that wants two replicas.
@@ -318,6 +333,20 @@ mod tests {
             assert_eq!(watch.judge(&done).is_none(), waits, "{other:?}");
             advance(MIN_HEALTHY).await;
             assert!(matches!(watch.judge(&done), Some(Ok(()))));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_is_out_of_sync_or_a_pause_is_no_success_and_is_not_waited_for_without_end() {
+        let mut behind = rollout(RolloutState::Complete, &[(Stage::Serving, "runs"); 2]);
+        behind.replicas[1].is_out_of_sync = true;
+        let mut paused = rollout(RolloutState::Rolling, &[(Stage::Updating, "does not run: 503"); 2]);
+        (paused.wanted_version, paused.is_paused) = (2, true);
+        for (rollout, why) in [(behind, "but a is not in sync"), (paused, "version 2 is paused")] {
+            let mut watch = watch();
+            assert!(watch.judge(&rollout).is_none());
+            advance(MAX_SHORTAGE).await;
+            assert!(matches!(watch.judge(&rollout), Some(Err(it)) if it.message.contains(why)));
         }
     }
 

@@ -17,7 +17,7 @@ use tercet::{Error, OneCloud, Unverified};
 use tercet_api::services::{Service, ServiceDetails};
 use tercet_core::quote::inert;
 use tercet_core::rejection::Code;
-use tercet_core::services::{Device, Phase, ReplicaStatus, ServiceDefinition};
+use tercet_core::services::{Device, ReplicaStatus, ServiceDefinition};
 use tokio::time::sleep;
 
 /// How many rollouts are read at a time.
@@ -86,8 +86,9 @@ fn replicas(ServiceDetails { replicas, .. }: &ServiceDetails) -> String {
         let version = if *version == 0 { "unknown".into() } else { version.to_string() };
         let cause = if *oom_killed { " (out of memory)" } else { "" };
         let exit = exit_code.map_or("-".into(), |code| format!("{code}{cause}"));
-        rows.push(vec![device.to_string(), version, output::text(&json!(phase)), restarts.to_string(), exit]);
-        let when = if *phase == Phase::Healthy && status.certificate_expires().is_none() {
+        let phase = if status.is_out_of_sync() { "out of sync".into() } else { output::text(&json!(phase)) };
+        rows.push(vec![device.to_string(), version, phase, restarts.to_string(), exit]);
+        let when = if status.is_in_sync() && status.certificate_expires().is_none() {
             "before its last restart: "
         } else {
             ""
@@ -124,6 +125,7 @@ fn fields(definition: &ServiceDefinition) -> String {
         ("probe", definition.probe.clone().map(String::from)),
         ("probe_command", Some(definition.probe_command.join(" "))),
         ("liveness", definition.liveness.clone().map(String::from)),
+        ("sync_probe", definition.sync_probe.clone().map(String::from)),
         ("probe_host", definition.probe_host.clone()),
         ("memory", definition.memory_bytes.map(size)),
         ("shm_size", definition.shm_size_bytes.map(size)),

@@ -5,6 +5,7 @@ use crate::prelude::*;
 use serde_json::json;
 use tercet_api::rollouts::{Rollout, RolloutState};
 use tercet_api::services::{Compliance, ServiceDetails};
+use tercet_core::services::ReplicaStatus;
 use tercet_core::services::rollout::Stage;
 
 const TABS: [(&str, &str); 4] =
@@ -86,7 +87,7 @@ fn replicas(details: &ServiceDetails, rollout: &Rollout) -> Markup {
             @let planned = rollout.replicas.iter().find(|it| it.device == replica.device);
             tr {
                 td { (name(replica.device.as_str())) @if is_joining { " " (badge(Tone::Info, "joining")) } }
-                td { (badge(tone, state)) }
+                td { (badge(tone, state)) @if status.is_some_and(ReplicaStatus::is_out_of_sync) { " " (badge(Tone::Warn, "out of sync")) } }
                 td { (text(replica.facts.cloud.as_str())) }
                 td.num { (status.map(|it| it.version).or(planned.map(|it| it.version)).map_or("–".into(), number)) }
                 td.num { (status.map_or("–".into(), |it| number(it.restarts.into()))) }

@@ -6,6 +6,8 @@ use crate::domains::services::fleet::spec;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::declared::{MAX_NAME_BYTES, ObjectId};
 use tercet_core::records::{Broken, Records};
+use tercet_core::register::objects::Object;
+use tercet_core::rules::ROLLED_ADDRESSES_SINCE;
 use tercet_core::secrets::{SECRET, SecretSpec};
 use tercet_core::services::kind::{DEVICE, MOVE, PLACEMENT, ROLLOUT, SERVICE, VOLUME};
 use tercet_core::services::rollout::{RevisionRef, RolloutSpec, release_key, released_service};
@@ -17,6 +19,8 @@ use tercet_core::{mutant, register};
 
 /// The most versions of a service that are searched for a deletion that its rollout has missed.
 const MAX_UNSEEN_VERSIONS: usize = 64;
+/// The most versions of a device that are searched for the address that its replica has.
+const MAX_DEVICE_VERSIONS: usize = 64;
 
 /// Returns a device's assignments, keyed by service, or by [`release_key`] for a release command. The device stops
 /// every service that is not among them.
@@ -31,7 +35,8 @@ pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<
     for (service, is_placed) in is_placed {
         let Some(wanted) = wanted(records, &service)? else { continue };
         let rollout = rollout(records, &service, &wanted)?.filter(|_| !mutant!(RolloutIsIgnored));
-        let peers = peers(records, &service, rollout.as_ref())?;
+        let mut former = former_addresses(records, &service, &wanted, rollout.as_ref())?;
+        let peers = peers(records, &service, rollout.as_ref(), &former)?;
         let volumes = spec::<VolumeSpec>(records, &ObjectId::new(VOLUME, &service))?;
         let volumes = volumes.and_then(|mut it| it.devices.remove(device)).unwrap_or_default();
         let assign = |run, prepare| {
@@ -57,6 +62,7 @@ pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<
         };
         let (index, of) = (rollout.replicas.keys().position(|it| it == device), rollout.replicas.len() as u64);
         assignment.turn = index.map(|index| RestartTurn { index: index as u64, of });
+        assignment.former_address = former.remove(device);
         assignment.is_stable = rollout.stable.as_ref().is_some_and(|stable| stable.id == run.id);
         all.insert(service, assignment);
     }
@@ -72,8 +78,60 @@ pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<
     Ok(all)
 }
 
+/// The replicas that must not use their device's new address yet, each with the address that it has. Until the rollout
+/// has recorded that, it is the one that the device had when the rollout's latest step was decided.
+pub fn former_addresses(
+    records: &dyn Records,
+    service: &str,
+    wanted: &Revision,
+    rollout: Option<&RolloutSpec>,
+) -> Result<BTreeMap<DeviceId, String>, Broken> {
+    let mut all = BTreeMap::new();
+    let Some(rollout) = rollout.filter(|it| it.replicas.len() > 1 && !wanted.definition.ports.is_empty()) else {
+        return Ok(all);
+    };
+    let id = ObjectId::new(ROLLOUT, service);
+    let Some(step) = register::object(records, &id)? else { return Ok(all) };
+    // A device may have changed between the decision of a step and its execution, but not before the previous step.
+    let previous = register::version(records, &id, step.version - 1)?;
+    let earliest = previous.as_ref().map_or(step.height, |previous| previous.height);
+    let was_settled = |device: &DeviceId| {
+        let spec = previous.as_ref().and_then(|it| serde_json::from_slice::<RolloutSpec>(it.spec.as_ref()?).ok());
+        spec.is_some_and(|it| {
+            it.replicas.len() > 1 && it.replicas.contains_key(device) && !it.former_addresses.contains_key(device)
+        })
+    };
+    let address = |version: &Object| {
+        Some(serde_json::from_slice::<DeviceDefinition>(version.spec.as_ref()?).ok()?.address.unwrap_or_default())
+    };
+    for device in rollout.replicas.keys() {
+        let (id, recorded) = (ObjectId::new(DEVICE, device.as_str()), rollout.former_addresses.get(device));
+        let Some(latest) = register::object(records, &id)?.filter(|it| it.height > earliest || recorded.is_some())
+        else {
+            continue;
+        };
+        let (mut known, decided) = (latest.clone(), if was_settled(device) { earliest } else { step.height });
+        for _ in 0..MAX_DEVICE_VERSIONS {
+            // Under earlier rules, the device has used its new address at once.
+            if known.height <= decided || register::rules_of(records, &known.change)? < ROLLED_ADDRESSES_SINCE {
+                break;
+            }
+            let Some(before) = register::version(records, &id, known.version - 1)? else { break };
+            known = before;
+        }
+        let former = recorded.cloned().or_else(|| address(&known));
+        all.extend(former.filter(|it| address(&latest).as_ref() != Some(it)).map(|it| (device.clone(), it)));
+    }
+    Ok(all)
+}
+
 /// A service's replicas, including those that are joining, leaving or stopped by a drain.
-fn peers(records: &dyn Records, service: &str, rollout: Option<&RolloutSpec>) -> Result<Vec<Peer>, Broken> {
+fn peers(
+    records: &dyn Records,
+    service: &str,
+    rollout: Option<&RolloutSpec>,
+    former: &BTreeMap<DeviceId, String>,
+) -> Result<Vec<Peer>, Broken> {
     let mut devices: BTreeSet<DeviceId> = rollout.iter().flat_map(|it| it.replicas.keys().cloned()).collect();
     for kind in [PLACEMENT, MOVE] {
         devices.extend(
@@ -83,7 +141,8 @@ fn peers(records: &dyn Records, service: &str, rollout: Option<&RolloutSpec>) ->
     let mut peers = Vec::new();
     for name in devices {
         let declared = spec::<DeviceDefinition>(records, &ObjectId::new(DEVICE, name.as_str()))?;
-        peers.extend(declared.map(|it| Peer { name, cloud: it.cloud, address: it.address }));
+        let former = former.get(&name).filter(|it| !it.is_empty()).cloned();
+        peers.extend(declared.map(|it| Peer { name, cloud: it.cloud, address: former.or(it.address) }));
     }
     Ok(peers)
 }

@@ -17,9 +17,9 @@ use tercet_core::alerts::{self, ALERT, Severity};
 use tercet_core::quote::Command;
 use tercet_core::records::{Broken, Records};
 use tercet_core::secrets::SECRET;
-use tercet_core::services::kind::{PLACEMENT, ROLLOUT, SERVICE};
+use tercet_core::services::kind::{DEVICE, PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::services::rollout::{
-    Agent, Dns, Inputs, Observation, RevisionRef, RolloutSpec, Stage, Timers, release_key,
+    Agent, Dns, Inputs, Observation, Pause, RevisionRef, RolloutSpec, Stage, Timers, release_key,
 };
 use tercet_core::services::{DeviceId, Observed, Planner, RELEASES_SINCE, ROLLOUTS_SINCE, Revision};
 use tercet_core::traffic::{Health, Subject};
@@ -46,6 +46,7 @@ struct Service {
     earlier: Option<Revision>,
     /// Whether the declared version returns to a container whose release command has succeeded before.
     is_released: bool,
+    former_addresses: BTreeMap<DeviceId, String>,
     timers: Timers,
     /// For each replica without endpoints: the register's height when that was first seen, and the time.
     removed: BTreeMap<DeviceId, (u64, Instant)>,
@@ -132,6 +133,13 @@ impl Rollouts {
             let has_secrets = |it: &Service| it.earlier.iter().chain([&it.wanted]).any(|it| !it.secrets.is_empty());
             names.extend(self.services.iter().filter(|(_, it)| has_secrets(it)).map(|(name, _)| name.clone()));
         }
+        let devices = round.changed.iter().filter(|id| id.kind == DEVICE);
+        let devices: BTreeSet<&str> = devices.map(|id| id.name.as_str()).collect();
+        if !devices.is_empty() {
+            let is_there = |it: &Arc<RolloutSpec>| it.replicas.keys().any(|device| devices.contains(device.as_str()));
+            let affected = self.services.iter().filter(|(_, it)| it.rollout.as_ref().is_some_and(is_there));
+            names.extend(affected.map(|(name, _)| name.clone()));
+        }
         for name in names {
             let before = self.services.remove(&name);
             let Some(found) = round.replica.read(|view| Service::read(view.records, &name))? else { continue };
@@ -157,8 +165,9 @@ impl Service {
             rollout.as_ref().and_then(|it| it.stable.as_ref()).is_some_and(|it| it.version == wanted.version);
         let is_released =
             wanted.definition.has_release() && !is_stable && releases::is_rollback(records, name, &wanted)?;
-        let (timers, removed) = Default::default();
-        Ok(Some(Self { wanted, rollout: rollout.map(Arc::new), earlier, is_released, timers, removed }))
+        let former_addresses = assignments::former_addresses(records, name, &wanted, rollout.as_ref())?;
+        let (rollout, (timers, removed)) = (rollout.map(Arc::new), Default::default());
+        Ok(Some(Self { wanted, rollout, earlier, is_released, former_addresses, timers, removed }))
     }
 
     /// Whether the service has volumes to keep. The stable version's count too, because a version that drops a volume
@@ -185,6 +194,7 @@ impl Service {
         inputs.replicated = fleet.placements.get(name).filter(|_| fleet.is_replicated(name)).map(BTreeSet::len);
         inputs.primary = Primary::of(round, name, self.rollout.as_deref())?.device();
         inputs.is_released = self.is_released;
+        inputs.former_addresses.clone_from(&self.former_addresses);
         if !self.wanted.definition.after.is_empty() {
             inputs.prerequisite =
                 round.replica.read(|view| releases::prerequisite(view.records, name, &self.wanted))?;
@@ -229,8 +239,17 @@ impl Service {
         }
         let quiet = round.alerts.len();
         raise_alerts(round, name, &rollout, decision.all_fail);
+        let is_in_sync =
+            |it: &&Observation<'_>| matches!(it.agent, Agent::Reports(Some(status)) if status.is_in_sync());
+        round.alerts.extend(out_of_sync(
+            name,
+            &decision.out_of_sync,
+            inputs.devices.values().filter(is_in_sync).count(),
+        ));
+        round.alerts.extend(decision.pause.map(|pause| pause_alert(name, rollout.target.version, pause)));
         round.is_unchanged &= round.rollouts.get(name).is_some_and(|before| before.avoid == decision.avoid);
-        round.rollouts.insert(name.to_owned(), Current { spec: rollout, avoid: decision.avoid, keeps_data });
+        let (avoid, former_addresses) = (decision.avoid, inputs.former_addresses);
+        round.rollouts.insert(name.to_owned(), Current { spec: rollout, avoid, keeps_data, former_addresses });
         // A service with an alert is not steady: an alert that is not raised again in each round is resolved.
         Ok(decision.is_steady && round.alerts.len() == quiet)
     }
@@ -304,6 +323,9 @@ fn raise_alerts(round: &mut Round<'_>, name: &str, rollout: &RolloutSpec, all_fa
             Some(stable) if rollout.failed_rotation.is_some() => {
                 format!("version {} keeps its old secrets, because it fails with the changed ones", stable.version)
             }
+            Some(stable) if stable.version == failure.revision.version => {
+                "the service reverts to the earlier values of its secrets".into()
+            }
             Some(stable) => format!("the service reverts to version {}", stable.version),
             None => "there is no earlier version to revert to".into(),
         };
@@ -322,4 +344,36 @@ fn raise_alerts(round: &mut Round<'_>, name: &str, rollout: &RolloutSpec, all_fa
         let says = format!("every replica keeps failing, so none is moved; see `{logs}`");
         round.alerts.push(Raised::new(name, "failing", Severity::Critical, says));
     }
+}
+
+fn out_of_sync(name: &str, devices: &BTreeSet<DeviceId>, in_sync: usize) -> Option<Raised> {
+    let first = devices.first()?;
+    let logs = Command::new("tercet service logs").arg(name).option("--device", first);
+    let reset = Command::new("tercet service reset-volumes").arg(name).option("--device", first);
+    let (severity, effect) = match in_sync < 2 {
+        true => (Severity::Critical, ", so the service cannot fail over"),
+        false => (Severity::High, ""),
+    };
+    let named = Vec::from_iter(devices.iter().map(DeviceId::as_str)).join(", ");
+    let says = format!(
+        "{named} {} not in sync{effect}; `{logs}` shows why. Repair the network or the settings between the replicas. If one is \
+         too far behind to catch up, let it copy the data again with `{reset}`",
+        if devices.len() == 1 { "is" } else { "are" }
+    );
+    Some(Raised::new(name, "out-of-sync", severity, says))
+}
+
+fn pause_alert(name: &str, version: u64, pause: Pause) -> Raised {
+    let why = match pause {
+        Pause::OutOfSync => {
+            "too few replicas are in sync to stop another one. It continues when they are; if this version \
+            is the repair, apply it without `sync_probe`"
+                .to_owned()
+        }
+        _ => format!(
+            "replicas that have worked fail too. It continues when they recover; see `{}`",
+            Command::new("tercet service logs").arg(name)
+        ),
+    };
+    Raised::new(name, "paused", Severity::High, format!("the rollout of version {version} is paused, because {why}"))
 }

@@ -246,7 +246,7 @@ fn follow_services(round: &mut Round<'_>, reports: &Reports) -> Result<(), Broke
             None => fleet.named(fleet.placements.get(service).into_iter().flatten()),
         };
         for device in devices {
-            let Some(address) = fleet.declared[&device.id].address.clone() else { continue };
+            let Some(address) = replica_address(round, service, &device.id) else { continue };
             let name = replica_endpoint(&device.id, host, |name| {
                 wanted.contains(name) || traffic.endpoints.get(name).is_some_and(|other| other.host != *host)
             });
@@ -269,16 +269,14 @@ fn follow_primary(round: &mut Round<'_>, host: &str, service: &str, primary: Pri
     let fleet = &round.objects.fleet;
     let why = match primary {
         Primary::Vacant => return None,
-        Primary::Replica(device) => {
-            match fleet.devices.get(&device).zip(fleet.declared.get(&device)?.address.clone()) {
-                Some((facts, address)) => {
-                    let (name, endpoint) = (primary_endpoint(host), endpoint_at(facts, address, host));
-                    round.desired.push(Desired::put(ENDPOINT, &name, &endpoint, format!("{device} is the primary")));
-                    return Some(name);
-                }
-                None => format!("its device {device} has no `address`"),
+        Primary::Replica(device) => match fleet.devices.get(&device).zip(replica_address(round, service, &device)) {
+            Some((facts, address)) => {
+                let (name, endpoint) = (primary_endpoint(host), endpoint_at(facts, address, host));
+                round.desired.push(Desired::put(ENDPOINT, &name, &endpoint, format!("{device} is the primary")));
+                return Some(name);
             }
-        }
+            None => format!("its device {device} has no `address`"),
+        },
         Primary::Stranger(role, holder) => format!(
             "role {role} is held by {holder}, which is no replica; a program that campaigns itself needs `campaign = \"program\"`, \
              and the name in TERCET_REPLICA"
@@ -288,6 +286,12 @@ fn follow_primary(round: &mut Round<'_>, host: &str, service: &str, primary: Pri
     let says = format!("a route to the primary of {service} has no address: {why}");
     round.alerts.push(Raised::new(service, "no-primary", Severity::High, says).after(MISSED_HEARTBEATS));
     None
+}
+
+/// A replica keeps its device's former address until its turn to restart. If there was none, it listens on all.
+fn replica_address(round: &Round<'_>, service: &str, device: &DeviceId) -> Option<String> {
+    let former = round.rollouts.get(service).and_then(|rollout| rollout.former_addresses.get(device));
+    former.filter(|it| !it.is_empty()).or(round.objects.fleet.declared.get(device)?.address.as_ref()).cloned()
 }
 
 fn endpoint_at(device: &Device, address: String, host: &str) -> EndpointSpec {

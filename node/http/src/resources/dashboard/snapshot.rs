@@ -17,7 +17,7 @@ use tercet_core::ids::TenantId;
 use tercet_core::records::Broken;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{MOVE, PLACEMENT, SERVICE};
-use tercet_core::services::{DeviceId, Fleet};
+use tercet_core::services::{DeviceId, Fleet, ReplicaStatus};
 use tercet_core::time::WallMillis;
 use tercet_core::traffic::Traffic;
 use tercetd_federation::controllers::object_cache::ObjectCache;
@@ -104,7 +104,9 @@ impl Cache {
             if let Some(placed) = fleet.placements.get(name).filter(|placed| !placed.is_empty()) {
                 let (score, unmet) = self.judged.entry(name.clone()).or_insert_with(|| judge(fleet, name, placed));
                 let states = Vec::from_iter(placed.iter().map(|device| reports.state(device, name, service)));
-                row.health = service_health(&states, unmet.is_empty());
+                let is_in_sync =
+                    !placed.iter().filter_map(|it| reports.replica(it, name)).any(ReplicaStatus::is_out_of_sync);
+                row.health = service_health(&states, unmet.is_empty() && is_in_sync);
                 let lacks_primary = without_primary.contains(name.as_str());
                 row.serving = states.contains(&ReplicaState::Runs) && !lacks_primary;
                 if lacks_primary && service.image.is_some() && !states.contains(&ReplicaState::Starts) {

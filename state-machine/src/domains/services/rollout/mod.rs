@@ -3,16 +3,18 @@
 //!
 //! A replica is replaced in this order: its device pulls the new revision, the replica leaves DNS, the TTL passes, the device swaps the
 //! container, the new one stays healthy for a minimum time, and it rejoins DNS. `rule.rs` has the rule, and `observed.rs` its inputs.
-//! `order.rs` says in which order the replicas of a service with a role stop. Before any of that, `release.rs` has one device run the new version's release command.
+//! `order.rs` says in which order the replicas of a service with a role stop, and `sync.rs` how replication limits that.
+//! Before any of that, `release.rs` has one device run the new version's release command.
 
 mod observed;
 mod order;
 mod release;
 mod rule;
+mod sync;
 
 pub use observed::{Agent, Dns, Inputs, Observation, Timers};
 pub use release::{Release, ReleaseState, release_key, released_service};
-pub use rule::Decision;
+pub use rule::{Decision, Pause};
 
 use super::device::DeviceId;
 use super::kind;
@@ -20,6 +22,7 @@ use super::revision::{Revision, RevisionId};
 use super::service::ServiceDefinition;
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE};
 use crate::base::declared::{Declared, Needs, ObjectId, Writers, has_any_field};
+use crate::base::rules::{ROLLED_ADDRESSES_SINCE, SYNC_PROBES_SINCE};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +31,13 @@ pub const DEFAULT_DEADLINE_MS: u64 = 600_000;
 /// How much longer than the DNS TTL a replica serves after it leaves DNS. Resolvers round the TTL to seconds, and a
 /// client connects some time after its lookup.
 pub const TTL_MARGIN_MS: u64 = 2_000;
+/// The JSON name of each later field of a rollout, with the rules that added it, oldest first.
+const ADDED_FIELDS: [(&str, u32); 4] = [
+    ("release", RELEASES_SINCE),
+    ("failedRotation", RELEASES_SINCE),
+    ("outOfSync", SYNC_PROBES_SINCE),
+    ("formerAddresses", ROLLED_ADDRESSES_SINCE),
+];
 
 /// The spec of a `rollout` object: the progress of a service's replicas towards one revision. Every service with an
 /// image has one, under the service's name.
@@ -56,6 +66,13 @@ pub struct RolloutSpec {
     /// declared version. It is not tried again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_rotation: Option<RevisionId>,
+    /// The replicas that have been out of sync since before the revision being rolled out.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub out_of_sync: BTreeSet<DeviceId>,
+    /// The replicas that wait for their turn to restart at their device's new address, each with the address that it
+    /// keeps until then. That is empty if the device had none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former_addresses: BTreeMap<DeviceId, String>,
 }
 
 /// Refers to a [`Revision`] of a service. The spec itself is in the version history of the service object.
@@ -121,8 +138,15 @@ impl RolloutSpec {
         self.stable.as_ref().is_some_and(|stable| stable.id != self.target.id)
     }
 
+    /// Whether a replica is still to be replaced, for another revision or another address.
     pub fn is_outdated(&self, device: &DeviceId) -> bool {
-        self.replicas.get(device).is_some_and(|replica| replica.revision.id != self.target.id)
+        let is_moving = self.former_addresses.contains_key(device);
+        self.replicas.get(device).is_some_and(|replica| replica.revision.id != self.target.id || is_moving)
+    }
+
+    /// The JSON names of the fields that were added after these register rules.
+    pub fn fields_after(rules: u32) -> impl Iterator<Item = &'static str> {
+        ADDED_FIELDS.iter().filter(move |(_, since)| *since > rules).map(|(name, _)| *name)
     }
 
     pub fn stage(&self, device: &DeviceId) -> Option<Stage> {
@@ -165,7 +189,7 @@ impl Declared for RolloutSpec {
     const SINCE: u32 = ROLLOUTS_SINCE;
 
     fn since(spec: &[u8]) -> u32 {
-        if has_any_field(spec, &["release", "failedRotation"]) { RELEASES_SINCE } else { 0 }
+        ADDED_FIELDS.iter().rfind(|(name, _)| has_any_field(spec, &[name])).map_or(0, |(_, since)| *since)
     }
 
     /// The rollout refers to its devices, so that each device can find its rollouts. It does not refer to its service,

@@ -28,25 +28,28 @@ impl Step<'_> {
         let is_due = |other| self.now.is_outdated(other) || !self.inputs.placed.contains(other);
         let awaits_standbys =
             self.is_primary(device) && self.others(device).any(|other| is_due(other) || self.is_changing(other));
-        self.keeps_majority(device) && !awaits_standbys
+        self.keeps_majority(device) && self.keeps_sync(device) && !awaits_standbys
     }
 
-    /// Of two replicas, one counts as enough.
     pub(super) fn keeps_majority(&self, device: &DeviceId) -> bool {
-        let needed = self.inputs.replicated.map_or(0, |size| size.saturating_sub(1).min(size / 2 + 1));
-        self.others(device).filter(|other| self.is_in_service(other)).count() >= needed
+        self.others(device).filter(|other| self.is_in_service(other)).count() >= self.needed()
+    }
+
+    /// How many replicas must stay when one stops. Of two replicas, one counts as enough.
+    pub(super) fn needed(&self) -> usize {
+        self.inputs.replicated.map_or(0, |size| size.saturating_sub(1).min(size / 2 + 1))
     }
 
     pub(super) fn is_primary(&self, device: &DeviceId) -> bool {
         self.inputs.primary.as_ref() == Some(device) && !mutant!(PrimaryStopsFirst)
     }
 
-    fn is_changing(&self, device: &DeviceId) -> bool {
+    pub(super) fn is_changing(&self, device: &DeviceId) -> bool {
         [self.now, &self.next].iter().any(|it| matches!(it.stage(device), Some(Stage::Leaving | Stage::Updating)))
     }
 
     /// The other replicas whose agents report.
-    fn others<'s>(&'s self, device: &'s DeviceId) -> impl Iterator<Item = &'s DeviceId> {
+    pub(super) fn others<'s>(&'s self, device: &'s DeviceId) -> impl Iterator<Item = &'s DeviceId> {
         let reporting =
             self.views.iter().filter(|(_, it)| !matches!(it.condition, Condition::Dead | Condition::Unwatched));
         reporting.map(|(other, _)| other).filter(move |other| *other != device)

@@ -4,8 +4,9 @@
 //! A healthy replica leaves DNS only while another one is in service, and stops only if that still holds after the TTL. The exception
 //! is a single replica without a spare device, which is replaced in place.
 
-use super::observed::{Condition, Dns, Inputs, RECOVERED_MS, Timers, View};
+use super::observed::{Condition, Dns, Inputs, Observed, RECOVERED_MS, Timers, View};
 use super::release::{Gate, Release, ReleaseState};
+use super::sync::OUT_OF_SYNC_MS;
 use super::{
     DEFAULT_DEADLINE_MS, DEFAULT_MIN_HEALTHY_MS, Failure, Replica, RevisionRef, RolloutSpec, Stage, TTL_MARGIN_MS,
 };
@@ -15,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A rollout replaces an outdated replica ahead of the others once it has been unhealthy for this long. That is longer
 /// than an agent's restart, which therefore does not trigger it.
 const UNHEALTHY_MS: u64 = 5_000;
+/// A new container's fault fails its version only after this long, by which time the other replicas have reported a
+/// cause that they share.
+const FAULT_MS: u64 = 8_000;
 /// A replica that keeps failing for this long is moved to another device, if that may help.
 const FAILING_MS: u64 = 30_000;
 /// How long a rollout waits for something that may never come: a DNS endpoint, which the register may refuse, or a
@@ -39,6 +43,19 @@ pub struct Decision {
     /// Whether the rollout has nothing in progress and no timer running, so that the same inputs give the same decision
     /// at any later time.
     pub is_steady: bool,
+    /// The replicas that have been out of sync for longer than a failover explains.
+    pub out_of_sync: BTreeSet<DeviceId>,
+    pub pause: Option<Pause>,
+}
+
+/// Why a rollout waits, without a deadline, for something that is not the new version's fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Pause {
+    /// Replicas that have worked fail too.
+    SharedFailure,
+    /// Too few replicas are in sync to stop another one.
+    OutOfSync,
 }
 
 impl RolloutSpec {
@@ -52,21 +69,28 @@ impl RolloutSpec {
         };
         let release = inputs.wanted.definition.has_release().then(|| Release::waiting(target.clone()));
         let replicas = inputs.placed.iter().filter(|_| release.is_none()).map(replica).collect();
-        Self { target, stable: None, failure: None, replicas, failing: BTreeSet::new(), release, failed_rotation: None }
+        let (stable, failure, failing, failed_rotation, out_of_sync, former_addresses) = Default::default();
+        Self { target, stable, failure, replicas, failing, release, failed_rotation, out_of_sync, former_addresses }
     }
 
     /// Decides the next version of the rollout object. Call this at least once a second unless the last decision had
     /// `is_steady` set, and always with the same timers.
     pub fn decide(&self, inputs: &Inputs<'_>, timers: &mut Timers) -> Decision {
-        let (views, unchanged_ms) = timers.observe(self, inputs);
-        let mut step = Step { now: self, next: self.clone(), inputs, views: &views, unchanged_ms, why: Vec::new() };
+        let Observed { views, unchanged_ms, both_fail, both_failed, outdated_lost_sync } = timers.observe(self, inputs);
+        let (next, why) = (self.clone(), Vec::new());
+        let mut step =
+            Step { now: self, next, inputs, views: &views, unchanged_ms, both_failed, outdated_lost_sync, why };
+        step.follow_addresses();
         step.follow_declaration();
         if step.next == *self && !self.awaits_release() {
             step.follow_target();
         }
         let (avoid, all_fail) = step.moves();
         let is_steady = step.is_steady();
-        Decision { next: step.next, why: step.why.join("; "), avoid, all_fail, is_steady }
+        let awaits_repair = self.is_trial() && unchanged_ms >= OUT_OF_SYNC_MS && step.awaits_repair();
+        let pause = both_fail.then_some(Pause::SharedFailure).or(awaits_repair.then_some(Pause::OutOfSync));
+        let out_of_sync = step.out_of_sync();
+        Decision { next: step.next, why: step.why.join("; "), avoid, all_fail, is_steady, out_of_sync, pause }
     }
 }
 
@@ -77,10 +101,22 @@ pub(super) struct Step<'a> {
     /// The observed state of each replica of the current rollout, `now`.
     pub views: &'a BTreeMap<DeviceId, View>,
     pub unchanged_ms: u64,
-    why: Vec<String>,
+    /// See [`Observed::both_failed`].
+    both_failed: bool,
+    /// See [`Observed::outdated_lost_sync`].
+    pub outdated_lost_sync: bool,
+    pub why: Vec<String>,
 }
 
 impl<'a> Step<'a> {
+    /// Records which replicas have to restart at a new address. They then count as outdated.
+    fn follow_addresses(&mut self) {
+        if self.next.former_addresses != self.inputs.former_addresses {
+            self.next.former_addresses.clone_from(&self.inputs.former_addresses);
+            self.why.push("a device's address has changed".into());
+        }
+    }
+
     /// Reacts to a change of the service or of a secret. The rollout keeps its target revision until the new version's
     /// release command has succeeded.
     fn follow_declaration(&mut self) {
@@ -105,6 +141,7 @@ impl<'a> Step<'a> {
             return self.fail(reason);
         }
         self.advance();
+        self.move_anyway();
         if let Some(reason) = self.overdue().filter(|_| self.next == *self.now) {
             self.fail(reason);
         }
@@ -151,29 +188,44 @@ impl<'a> Step<'a> {
     fn fault(&self) -> Option<String> {
         let is_first = self.now.stable.is_none() && self.now.failure.is_none();
         let fails_everywhere = || self.live().all(|(_, view)| view.condition == Condition::Failing);
-        let is_decisive = (self.now.is_trial() && !mutant!(FailedRolloutGoesOn)) || (is_first && fails_everywhere());
-        self.live()
-            .filter(|_| is_decisive)
-            .find_map(|(device, view)| Some(format!("{device}: {}", view.fault.as_ref()?)))
+        let is_trial = self.now.is_trial() && !mutant!(FailedRolloutGoesOn);
+        let is_alone = self.live().count() == 1;
+        let is_its_own = |view: &View| view.fault_ms.is_none_or(|ms| !self.both_failed && (ms >= FAULT_MS || is_alone));
+        let faulty = || self.live().filter_map(|(device, view)| Some((device, view, view.fault.as_ref()?)));
+        if is_trial && faulty().any(|(_, view, _)| is_its_own(view)) || is_first && fails_everywhere() {
+            // A version that cannot be pulled or started fails whatever else does, so that reason comes first.
+            let (device, _, fault) = faulty().min_by_key(|(_, view, _)| view.fault_ms.is_some())?;
+            return Some(format!("{device}: {fault}"));
+        }
+        self.sync_fault().filter(|_| is_trial && !self.both_failed)
+    }
+
+    /// Whether a replica of the new version has a fault that has not failed the rollout, or not yet.
+    fn is_in_doubt(&self) -> bool {
+        self.now.is_trial() && self.live().any(|(_, view)| view.fault.is_some())
     }
 
     fn overdue(&self) -> Option<String> {
         let deadline_ms = self.inputs.wanted.definition.deadline_ms.unwrap_or(DEFAULT_DEADLINE_MS);
         let is_leaving = self.now.replicas.values().any(|replica| replica.stage == Stage::Leaving);
         let planned_ms = if is_leaving { self.ttl_wait_ms() + MAX_WAIT_MS } else { self.min_healthy_ms() };
-        let is_open = self.now.is_trial() || (self.now.stable.is_none() && self.now.failure.is_none());
+        let is_open = self.now.is_trial() && !self.both_failed && !self.awaits_repair()
+            || (self.now.stable.is_none() && self.now.failure.is_none());
         if !is_open || self.inputs.placed.is_empty() || self.unchanged_ms < deadline_ms.saturating_add(planned_ms) {
             return None;
         }
         let outdated = || self.live().filter(|(device, _)| self.now.is_outdated(device));
         let late = self.live().find(|(device, _)| !self.now.is_outdated(device) && !self.is_in_service(device));
-        let cause = match (late, outdated().find(|(_, view)| !view.has_pulled), outdated().next()) {
+        let behind = self.live().find(|(_, view)| view.out_of_sync_ms.is_some()).map(|(device, _)| device);
+        let cause = match (late, outdated().find(|(_, view)| !view.has_pulled), outdated().next(), behind) {
             (Some((device, _)), ..) => format!("{device} did not become healthy"),
-            (_, Some((device, _)), _) => format!("{device} did not finish pulling"),
-            (.., Some((device, _))) if !self.keeps_majority(device) => {
+            (_, Some((device, _)), ..) => format!("{device} did not finish pulling"),
+            (.., Some((device, _)), _) if !self.keeps_majority(device) => {
                 "too few replicas were healthy to stop another one".into()
             }
-            (.., Some((device, _))) => format!("no other healthy replica could take over from {device}"),
+            (.., Some(_)) if self.outdated_lost_sync => return None,
+            (.., Some(device)) => format!("{device} did not get in sync"),
+            (.., Some((device, _)), _) => format!("no other healthy replica could take over from {device}"),
             _ => "no device of the service reported".into(),
         };
         Some(format!("{cause} within the deadline of {} s", deadline_ms.div_ceil(1_000)))
@@ -209,9 +261,12 @@ impl<'a> Step<'a> {
                 Stage::Starting | Stage::Updating => self.join(device, view),
             }
         }
-        self.replace_next();
-        self.finish();
+        if !self.is_in_doubt() {
+            self.replace_next();
+            self.finish();
+        }
         self.note_failing();
+        self.note_out_of_sync();
     }
 
     fn join(&mut self, device: &DeviceId, view: &View) {
@@ -221,6 +276,7 @@ impl<'a> Step<'a> {
             Condition::Healthy if self.now.is_outdated(device) && self.has_backup(device) && self.is_turn(device) => {
                 self.enter(device, Stage::Leaving);
             }
+            Condition::Healthy if self.now.is_trial() && view.fault.is_some() => {}
             Condition::Healthy if is_proven => self.enter(device, Stage::Serving),
             Condition::Healthy => {}
             _ if self.now.is_outdated(device) => self.update(device),
@@ -255,7 +311,14 @@ impl<'a> Step<'a> {
             .collect();
         let stable = self.now.stable.as_ref().map(|stable| stable.id);
         due.sort_by_key(|(device, view)| {
-            (self.is_primary(device), view.dns != Dns::Down, Some(self.now.replicas[*device].revision.id) == stable)
+            let is_stable = Some(self.now.replicas[*device].revision.id) == stable;
+            (
+                self.is_primary(device),
+                !self.now.out_of_sync.contains(*device),
+                view.is_in_sync,
+                view.dns != Dns::Down,
+                is_stable,
+            )
         });
         for (device, view) in due.into_iter().take(parallel.saturating_sub(away)).filter(|(_, view)| view.has_pulled) {
             if !self.is_turn(device) {
@@ -296,6 +359,7 @@ impl<'a> Step<'a> {
         } else if is_over && !is_placed {
             self.why.push(format!("{device} stops"));
             self.next.replicas.remove(device);
+            self.next.former_addresses.remove(device);
         } else if is_over && (view.has_pulled || !is_healthy) {
             self.update(device);
         }
@@ -312,6 +376,7 @@ impl<'a> Step<'a> {
         let is_everywhere = || {
             placed.iter().all(|device| self.views.contains_key(device))
                 && self.live().all(|(device, _)| is_current(device))
+                && self.is_sync_restored()
         };
         // A service's first version joins DNS as soon as it is healthy, so its minimum healthy time is checked here,
         // while it serves.
@@ -382,14 +447,14 @@ impl<'a> Step<'a> {
         let rests = |(device, view): (&DeviceId, &View)| {
             let is_current = self.inputs.placed.contains(device) && !now.is_outdated(device);
             let serves = now.stage(device) == Some(Stage::Serving) && matches!(view.dns, Dns::Listed | Dns::Unrouted);
-            is_current && serves && view.failing_ms.is_none()
+            is_current && serves && view.failing_ms.is_none() && view.out_of_sync_ms.is_none()
         };
         let is_stable = now.stable.is_some() && !now.is_trial() && now.failure.is_none() && now.failing.is_empty();
         is_stable && self.next == *now && !self.is_behind() && self.views.iter().all(rests)
     }
 
     /// The replicas on the devices of the service's placement and move, except those whose agent is dead or missing.
-    fn live(&self) -> impl Iterator<Item = (&'a DeviceId, &'a View)> + use<'a> {
+    pub(super) fn live(&self) -> impl Iterator<Item = (&'a DeviceId, &'a View)> + use<'a> {
         let (views, inputs) = (self.views, self.inputs);
         views.iter().filter(move |(device, view)| {
             inputs.placed.contains(*device) && !matches!(view.condition, Condition::Dead | Condition::Unwatched)
@@ -423,7 +488,7 @@ impl<'a> Step<'a> {
         self.inputs.placed.iter().any(|other| other != device && is_watched(other))
     }
 
-    fn min_healthy_ms(&self) -> u64 {
+    pub(super) fn min_healthy_ms(&self) -> u64 {
         self.inputs.wanted.definition.min_healthy_ms.unwrap_or(DEFAULT_MIN_HEALTHY_MS)
     }
 
@@ -436,12 +501,47 @@ impl<'a> Step<'a> {
         self.next.replicas.entry(device.clone()).and_modify(|replica| replica.stage = stage);
     }
 
+    /// A replica that stays for comparison enters the same stage, so that DNS treats it like the others that fail.
     fn update(&mut self, device: &DeviceId) {
-        self.start(device, Stage::Updating);
+        if !self.stays_for_comparison(device) {
+            self.start(device, Stage::Updating);
+        } else if self.now.stage(device) != Some(Stage::Updating) {
+            self.enter(device, Stage::Updating);
+        }
+    }
+
+    /// Whether a failing replica keeps the stable version while no other is in service, because only it can show that a
+    /// failure is not the new version's. All keep it while the new version fails, and otherwise the last one. The
+    /// replicas of a replicated service may need each other to become healthy, so their last one does not wait.
+    fn stays_for_comparison(&self, device: &DeviceId) -> bool {
+        let stable = self.now.stable.as_ref().filter(|_| self.now.is_trial()).map(|stable| stable.id);
+        let is_stable =
+            |device: &DeviceId| self.next.replicas.get(device).is_some_and(|it| Some(it.revision.id) == stable);
+        let is_last = self.inputs.replicated.is_none()
+            && self.others(device).next().is_some()
+            && !self.others(device).any(is_stable);
+        is_stable(device)
+            && self.views[device].condition == Condition::Failing
+            && !self.has_backup(device)
+            && (is_last || self.is_in_doubt())
+    }
+
+    /// Restarts a replica at its new address although too few others work, because its former address may be gone.
+    fn move_anyway(&mut self) {
+        let is_stuck = self.next == *self.now && self.unchanged_ms >= MAX_WAIT_MS && !self.now.is_trial();
+        let moving =
+            self.live().filter(|(device, view)| self.now.former_addresses.contains_key(*device) && view.has_pulled);
+        if let Some((device, _)) = moving.min_by_key(|(device, _)| self.is_primary(device))
+            && is_stuck
+            && !self.live().any(|(device, _)| self.is_changing(device))
+        {
+            self.update(device);
+        }
     }
 
     fn start(&mut self, device: &DeviceId, stage: Stage) {
         self.why.push(format!("{device} gets version {}", self.now.target.version));
+        self.next.former_addresses.remove(device);
         self.next.replicas.insert(device.clone(), Replica { revision: self.now.target.clone(), stage });
     }
 }
