@@ -357,9 +357,11 @@ async fn a_role_whose_holder_died_raises_an_alert_and_no_metric_names_that_holde
 /// A cluster with the role of a periodic job.
 async fn with_job() -> Clouds {
     let clouds = Clouds::administered().await;
-    let secret = tercet_core::register::change::secret_content(&[7; 32]).key.id().to_owned();
-    let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 9, "secret": secret, "unsigned": true });
-    clouds.declare_with("tenant", "default", tenant, &[[7; 32]]).await;
+    let secret = tercet_core::register::change::secret_content(&[9; 32]).key.id().to_owned();
+    // A value needs a declared tenant, which must equal the one that the fixture has put on each cloud.
+    let keys = [super::fixture::tenant_key().public().to_string()];
+    let tenant = json!({ "confirm": "auto", "keys": keys, "maxPending": 100_000, "secret": secret, "unsigned": false });
+    clouds.declare_with("tenant", "default", tenant, &[[9; 32]]).await;
     put(&clouds, &json!({"scope": "global", "durationMs": LASTS_MS})).await;
     clouds
 }
