@@ -366,8 +366,8 @@ async fn with_job() -> Clouds {
     clouds
 }
 
-/// Records runs as an earlier release does, with these further fields, and returns the alerts once they have settled.
-async fn alerts_after(clouds: &Clouds, runs: &[Value]) -> Vec<String> {
+/// Records runs as an earlier release does, with these further fields.
+async fn record(clouds: &Clouds, runs: &[Value]) {
     let run = |fields: &Value| {
         let (from, to) = ("2026-01-01T00:00:00.000Z", "2026-01-02T00:00:00.000Z");
         let mut run = json!({"from": from, "to": to, "holder": "web-1", "done": false});
@@ -377,6 +377,11 @@ async fn alerts_after(clouds: &Clouds, runs: &[Value]) -> Vec<String> {
     let spec =
         if runs.is_empty() { Value::Null } else { json!({"text": Value::from_iter(runs.iter().map(run)).to_string()}) };
     clouds.declare("value", "default/periods/primary", spec).await;
+}
+
+/// Records runs, and returns the alerts once they have settled.
+async fn alerts_after(clouds: &Clouds, runs: &[Value]) -> Vec<String> {
+    record(clouds, runs).await;
     sleep(Duration::from_secs(80)).await;
     clouds.alerts("aws-1").await
 }
@@ -391,12 +396,16 @@ async fn a_failed_job_raises_an_alert_until_it_succeeds_or_is_retired() {
     assert!(has_metric(r#"tercet_job_last_success_timestamp_seconds{tenant="default",role="primary"} 5"#).await);
     assert_eq!(alerts_after(&clouds, &[json!({"done": true}), json!({})]).await, [""; 0]);
 
-    clouds.isolate("gcp");
     let is_raised = |alerts: Vec<String>| alerts.iter().any(|name| name.starts_with("default/primary."));
     assert!(is_raised(alerts_after(&clouds, &[json!({})]).await), "an earlier release records no exit code");
     assert!(has_metric(r#"role="primary",result="interrupted"} 1"#).await);
     assert!(!is_raised(alerts_after(&clouds, &[]).await));
     assert!(!has_metric("tercet_job_last_result{").await);
+
+    record(&clouds, &[json!({"exitCode": 1})]).await;
+    clouds.isolate("gcp");
+    sleep(Duration::from_secs(45)).await;
+    assert!(is_raised(clouds.alerts("aws-1").await), "two clouds are enough");
 }
 
 #[tokio::test(start_paused = true)]
