@@ -20,9 +20,11 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     };
     let faults: Vec<_> = tiles.iter().filter_map(|tile| tile.fault.as_deref()).collect();
     let mut health = Health::of(&status, alerts.as_deref().unwrap_or_default(), &faults);
-    // The sentence of an outage is about the clouds, so its effect on the services follows it.
+    // The sentence of an outage is about the clouds, so its effect on the services follows it, unless their counts are stale.
     let [services, ..] = &tiles;
-    if let Some(fault) = services.fault.as_ref().filter(|_| Health::of_outage(&status).is_some()) {
+    let is_one_lost =
+        status.clouds.iter().filter(|cloud| cloud.ready).count() > 1 && Health::of_outage(&status).is_some();
+    if let Some(fault) = services.fault.as_ref().filter(|_| is_one_lost) {
         health.sentence += &format!(" {fault}.");
         health.tone = if services.tone == Tone::Bad { Tone::Bad } else { health.tone };
     }
