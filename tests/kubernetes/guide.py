@@ -223,7 +223,8 @@ class Installation:
         steps = ["".join(blocks("helm.md", f"{number}.")) for number in (1, 2, 3, 4)]
         if (count := count_commands("".join(steps))) > MAX_COMMANDS:
             raise CheckError(f"the guide takes {count} commands")
-        sh(steps[1] + steps[2])
+        # One machine cannot reserve the CPU that five nodes request.
+        sh(steps[1] + steps[2].replace("--set ", "--set resources.requests.cpu=100m --set "))
         self.becomes_ready()
         if "SEALED" not in (said := sh(steps[3])):
             raise CheckError(f"the first event is not SEALED:\n{said}")
