@@ -75,14 +75,11 @@ fn a_job_outlasts_a_lost_quorum_and_shows_its_result() {
     assert_eq!(cli.role("nightly")["job"]["result"], "running");
     cluster.kill_cloud("aws");
     cluster.kill_cloud("gcp");
-    let late = start(&cli, &options, "echo twice; exit 9");
-    says(&running, "nightly is lost");
+    let late = start(&cli, &options, &script);
+    exits(running, 1, "nightly is lost");
     says(&late, "trying again");
-    process::signal(late.pid(), Signal::SIGSTOP);
     cluster.run_cloud("aws");
-    exits(running, 0, "nightly is released");
-    process::signal(late.pid(), Signal::SIGCONT);
-    exits(late, 0, "is done: web-1 ran the command");
+    exits(late, 0, "nightly is released");
     let job = &cli.role("nightly")["job"];
     assert_eq!((&job["result"], &job["lastSuccess"]), (&"succeeded".into(), &job["time"]), "{job}");
     assert!(job["successDue"].is_string() && job["missed"] == false, "{job}");

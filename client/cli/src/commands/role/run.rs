@@ -24,8 +24,6 @@ use tokio::time::sleep;
 const CALL: Duration = Duration::from_secs(15);
 /// A periodic job with a shorter lease gets a warning.
 const MIN_JOB_LEASE: Duration = Duration::from_secs(30);
-/// How often one process acquires the role for a period, if it keeps losing it.
-const MAX_JOB_TENURES: u32 = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -47,7 +45,7 @@ Ctrl-C during that time, it is killed. A candidate that is still waiting exits w
 With --once-per, the same crontab line on several machines runs the command once per period. TERCET_PERIOD has the period's \
 start, in UTC. Exit code 0 of the command marks it as done in the value periods/NAME, and the other candidates then exit with \
 0. If the command fails or its machine dies, the next candidate runs it again, and if none succeeds, the clouds raise an alert. \
-A candidate that loses the role tries twice more, unless --once is given. `tercet role show` has the last result.
+`tercet role show` has the last result.
 
 After --timeout, the exit code is 5 if another candidate holds the role, 4 if too few clouds vote, 7 if the role is new, and 3 \
 if it is frozen or forbidden. It is also 4 if too few clouds answer in the first 15 s, except with both --once-per and --timeout.
@@ -70,7 +68,7 @@ pub struct Run {
     /// Exit when the role is lost, instead of waiting for it again
     #[arg(long)]
     once: bool,
-    /// Run the command only if no candidate has finished it in this period, such as 1h or 1d
+    /// Run the command only if no candidate has finished it in this period, such as 1h or 1d. Implies --once
     #[arg(long, value_name = "DURATION", value_parser = parse_length)]
     once_per: Option<Duration>,
     /// The time zone whose clocks the periods follow, such as Europe/Berlin [default: UTC]
@@ -139,7 +137,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
         }
     }
     let role = (&*client, &tenant, &name);
-    let (mut since, mut tenures) = (begun, 0);
+    let mut since = begun;
     loop {
         tercet::tell!("{holder} waits for {name}");
         // The campaign for a strict role fails at once while a cloud is down.
@@ -158,8 +156,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
             Ok(held) => held,
             Err(error) => return Err(not_elected(&candidate, role, error).await),
         };
-        tenures += 1;
-        if period.is_some() && tenures == 1 && held.duration() < MIN_JOB_LEASE {
+        if period.is_some() && held.duration() < MIN_JOB_LEASE {
             let (lease, create) = (held.duration(), Command::new("tercet role create NAME --lease 30s"));
             tercet::tell!(
                 "warning: the lease of {name} is {lease:?}, so a short pause of the network stops the job. A lease cannot be \
@@ -176,9 +173,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
         }
         held.release(None).await;
         match ended? {
-            Ended::Lost if command.once || period.is_some() && tenures >= MAX_JOB_TENURES => {
-                return Err(Failure::new(OTHER, ""));
-            }
+            Ended::Lost if command.is_once() => return Err(Failure::new(OTHER, "")),
             Ended::Lost => since = Instant::now(),
             Ended::Exited(code) => {
                 tercet::tell!("{name} is released");
