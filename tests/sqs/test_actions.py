@@ -285,6 +285,18 @@ def test_dead_letters_of_a_deleted_source_move_only_to_a_destination(sqs: Any) -
     assert take(sqs, "adopted")["Body"] == "left"
 
 
+def test_a_move_that_leaves_a_message_in_flight_is_no_success(sqs: Any) -> None:
+    dead = create(sqs, "held")
+    url = create(sqs, "holding", **redrive_to("held"))
+    sqs.send_message(QueueUrl=url, MessageBody="x")
+    fail(sqs, url)
+    handle = take(sqs, dead)["ReceiptHandle"]
+    assert refusal(sqs.start_message_move_task, SourceArn=arn("held")) == "ServiceUnavailable"
+    sqs.change_message_visibility(QueueUrl=dead, ReceiptHandle=handle, VisibilityTimeout=0)
+    sqs.start_message_move_task(SourceArn=arn("held"))
+    assert take(sqs, url)["Body"] == "x"
+
+
 def test_only_allowed_sources_use_a_dead_letter_queue_and_get_messages_back(sqs: Any) -> None:
     allowed = {"redrivePermission": "byQueue", "sourceQueueArns": [arn("listed")]}
     dead = create(sqs, "choosy", RedriveAllowPolicy=json.dumps(allowed))

@@ -114,12 +114,17 @@ impl Sqs {
         Ok(sources)
     }
 
+    pub(crate) async fn has_messages(&self, queue: &Queue, stage: Stage) -> Result<bool, Error> {
+        let name = queue.name();
+        let read = |cloud: OneCloud| async move {
+            Ok(cloud.queue_stats(name).await?.map(|it| it.messages.get(&stage).is_some_and(|count| *count > 0)))
+        };
+        Ok(*self.cluster.client.quorum("the dead letters", read).await?)
+    }
+
     pub(crate) async fn expect_no_dead_letters(&self, source: &Queue, do_move: bool) -> Result<(), Error> {
         let name = source.name();
-        let read = |cloud: OneCloud| async move {
-            Ok(cloud.queue_stats(name).await?.map(|it| it.messages.get(&Stage::Dead).is_some_and(|count| *count > 0)))
-        };
-        if !*self.cluster.client.quorum("the dead letters", read).await? {
+        if !self.has_messages(source, Stage::Dead).await? {
             return Ok(());
         }
         let show = Command::new("tercet queue dead").arg(name);

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Queue, Receiving, payload};
+use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Queue, Receiving, Stage, payload};
 use tercet::{OneCloud, loopback};
 use tercet_core::queues::MAX_HELD;
 use tercet_core::queues::message::{AFTER, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, Key, TTL};
@@ -115,7 +115,13 @@ impl Move<'_> {
             // If this fails, the leases run out.
             join_all(Vec::from_iter(messages.iter().map(|it| self.from.queue.give_back(it, Duration::ZERO)))).await;
         }
-        self.failure.map_or(moved, Err)
+        self.failure.map_or(moved, Err)?;
+        if self.sqs.has_messages(&self.from.queue, Stage::InFlight).await? {
+            let why =
+                "some messages stay, because a receiver or another move holds them; start the move again in a minute";
+            return Err(Kind::ServiceUnavailable.because(why));
+        }
+        Ok(())
     }
 
     async fn move_all(&mut self) -> Result<(), Error> {
