@@ -65,6 +65,14 @@ fn the_update_that_repairs_replication_rolls_out() {
 }
 
 #[test]
+fn the_only_replica_in_sync_is_not_restarted_if_agents_would_promote_a_stale_one() {
+    let mut world = database("deaf");
+    world.apply("v2", &format!(r#"{PROBE},"role":"db""#));
+    world.run(300);
+    assert_eq!((world.running().as_str(), world.pause()), ("a=deaf b=v2 c=v2", Some(Pause::OutOfSync)));
+}
+
+#[test]
 fn a_failover_at_any_time_does_not_revert_an_update() {
     for begun in (0..70).step_by(5) {
         let mut world = database("v1");

@@ -59,7 +59,7 @@ impl Step<'_> {
     }
 
     /// Whether enough replicas stay in sync if this one stops. With none in sync, an update may restart the primary,
-    /// but a drain may not stop it.
+    /// but a drain may not stop it. Nor may an update if agents campaign, because they would promote a stale standby.
     pub(super) fn keeps_sync(&self, device: &DeviceId) -> bool {
         if !self.uses_sync() {
             return true;
@@ -70,7 +70,7 @@ impl Step<'_> {
         }
         let is_repair = self.is_primary(device) && self.inputs.placed.contains(device) && self.had_no_standby();
         let in_sync = self.others(device).filter(|other| self.is_in_service(other) && self.views[*other].is_in_sync);
-        is_repair || in_sync.count() >= self.needed()
+        (is_repair && !self.inputs.wanted.definition.agents_campaign()) || in_sync.count() >= self.needed()
     }
 
     /// Whether replication works as well as before the rollout.
