@@ -26,7 +26,7 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(3);
   tercet role show primary -o json | jq -r .holderIdentity
 
 The holder is the candidate that enough clouds name for the role's scope. Each cloud's own vote follows. Clouds consider a \
-lease expired slightly later than its holder does, to allow for clock drift. For a job of `tercet role run --once-per`, \
+lease expired slightly later than its holder does, to allow for clock drift. For a job of `tercet role run NAME --once-per 1d`, \
 the last result and the last success are shown too, if you may read the value periods/NAME.")]
 pub struct Show {
     /// The role, as TENANT/NAME or NAME

@@ -1,4 +1,4 @@
-//! Alerts for periodic jobs, from the record that `tercet role run --once-per` keeps in a value. A node never starts a job, and knows no
+//! Alerts for periodic jobs, from the record that `role run --once-per` keeps in a value. A node never starts a job, and knows no
 //! schedule: the record says when the next success is due.
 
 use crate::controllers::Raised;
