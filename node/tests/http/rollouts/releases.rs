@@ -125,7 +125,8 @@ async fn after_a_failed_version_a_changed_secret_reaches_the_version_that_runs()
         shop.play(1).await;
     }
     shop.hanging = "a";
-    shop.play(5).await;
+    // A fault counts after 8 s, in which the old version could fail too.
+    shop.play(8 + 5).await;
     shop.hanging = "";
     for _ in 0..30 {
         shop.play(1).await;
