@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
-const FETCH: &str = "GET /v1/trust/authorities HTTP/1.1\r\n";
+const FETCH: &str = "GET /trust/authorities HTTP/1.1\r\n";
 /// Honest clouds answer this late, so that a liar is first.
 const HONEST_DELAY: Duration = Duration::from_millis(500);
 

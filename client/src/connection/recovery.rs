@@ -98,7 +98,7 @@ async fn ask_all(addresses: &Addresses) -> Option<Vec<Unverified<MemberLists>>> 
 }
 
 async fn ask(client: &reqwest::Client, cloud: &CloudId, node: &Url) -> Option<Unverified<MemberLists>> {
-    let response = client.get(Call::get(&["v1", "trust", "authorities"]).url(node)).send().await.ok()?;
+    let response = client.get(Call::get(&["trust", "authorities"]).url(node)).send().await.ok()?;
     let body = whole_body(response.error_for_status().ok()?, MAX_ANSWER_BYTES).await.ok()?;
     Some(Unverified::new(cloud, serde_json::from_slice(&body).ok()?))
 }

@@ -214,7 +214,7 @@ async fn only_health_metrics_the_api_description_and_signed_statements_need_no_t
     }
     assert_eq!(
         open,
-        ["/federation/consensus", "/health", "/livez", "/metrics", "/openapi.json", "/readyz", "/v1/trust/authorities"]
+        ["/federation/consensus", "/health", "/livez", "/metrics", "/openapi.json", "/readyz", "/trust/authorities"]
             .into()
     );
 }

@@ -43,7 +43,7 @@ pub fn routes() -> Routes {
 /// Returns the root updates and the signed client authorities, without member lists. It needs no token, because a client that missed a
 /// TLS rotation cannot verify this node, and so must not send one.
 #[utoipa::path(
-    get, path = "/v1/trust/authorities", tag = "roots", security(()),
+    get, path = "/trust/authorities", tag = "roots", security(()),
     responses((status = 200, body = MemberLists)),
 )]
 pub async fn authorities(State(context): State<Arc<Context>>) -> Json<MemberLists> {
