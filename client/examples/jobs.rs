@@ -1,4 +1,4 @@
-//! Publishes a job, then consumes the queue. Declare the queue first, as described in `docs/queues.md`.
+//! Publishes a job, then consumes the queue. Declare the queue first, as described in `docs/use/queues.md`.
 //!
 //! ```sh
 //! cargo run -p tercet --example jobs -- post/jobs

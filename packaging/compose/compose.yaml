@@ -1,4 +1,4 @@
-# Three clouds of one node each, on one engine. docs/compose.md explains it.
+# Three clouds of one node each, on one engine. docs/start/compose.md explains it.
 #
 #   docker compose up -d
 #   docker compose run --rm tercet status

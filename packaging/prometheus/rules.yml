@@ -1,5 +1,5 @@
 # Prometheus alerting rules for Tercet. They expect the job `tercet`, with the label `node_cloud` on each target; see
-# docs/notifications.md. Replace the start of each runbook_url with the address of your copy of the guide.
+# docs/operate/notifications.md. Replace the start of each runbook_url with the address of your copy of the guide.
 groups:
   - name: tercet
     rules:

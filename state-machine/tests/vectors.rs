@@ -75,7 +75,7 @@ fn the_published_vectors_are_what_this_build_writes() {
     }
 }
 
-/// The independent verifier in Python knows only docs/PROTOCOL.md.
+/// The independent verifier in Python knows only docs/internals/PROTOCOL.md.
 #[test]
 fn the_independent_check_agrees_with_the_vectors() {
     if tercet_needs::Need::Python.lacks("python3") {

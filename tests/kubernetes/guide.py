@@ -1,6 +1,6 @@
-"""Follows docs/helm.md on a real kubelet, and then changes the installation under load. Needs root, Docker and ./setup.
+"""Follows docs/start/helm.md on a real kubelet, and then changes the installation under load. Needs root, Docker and ./setup.
 
-Three namespaces stand in for the three clusters. Each also runs the pod of docs/kubernetes.md, with
+Three namespaces stand in for the three clusters. Each also runs the pod of docs/use/kubernetes.md, with
 kube-controller-manager as its controller. No acknowledged event may be lost, and no two controllers may lead at once.
 
 example:
@@ -220,7 +220,7 @@ class Installation:
         return until("a controller leads", find)
 
     def install(self) -> None:
-        steps = ["".join(blocks("helm.md", f"{number}.")) for number in (1, 2, 3, 4)]
+        steps = ["".join(blocks("start/helm.md", f"{number}.")) for number in (1, 2, 3, 4)]
         if (count := count_commands("".join(steps))) > MAX_COMMANDS:
             raise CheckError(f"the guide takes {count} commands")
         # One machine cannot reserve the CPU that five nodes request.
@@ -231,18 +231,18 @@ class Installation:
         say(f"  SEALED after {count} commands")
 
     def start_controllers(self) -> None:
-        role = blocks("kubernetes.md", "Start")[0].splitlines()[0]
-        account, secret = blocks("kubernetes.md", "Run the proxy")[0].splitlines()
+        role = blocks("use/kubernetes.md", "Start")[0].splitlines()[0]
+        account, secret = blocks("use/kubernetes.md", "Run the proxy")[0].splitlines()
         sh(f"export TERCET_CONTEXT={CONTEXT}\n{role}\n{account}")
         # Without a tag, the kubelet would ask a registry.
-        pod = re.sub(r"(image: \S+)", r"\1:1", blocks("kubernetes.md", "Run the proxy", "yaml")[0])
+        pod = re.sub(r"(image: \S+)", r"\1:1", blocks("use/kubernetes.md", "Run the proxy", "yaml")[0])
         Path("controller.yaml").write_text(pod)
         for cloud in CLOUDS:
             sh(f"{secret} --context {cloud}\nkubectl --context {cloud} create -f controller.yaml")
 
     def upgrade_the_chart(self) -> None:
         for cloud in CLOUDS:
-            sh(blocks("helm.md", "Upgrade")[0].replace("aws", cloud))
+            sh(blocks("start/helm.md", "Upgrade")[0].replace("aws", cloud))
             images = {pod["spec"]["containers"][0]["image"] for pod in self.nodes(cloud).values()}
             if images != {"registry.example/tercet:2"}:
                 raise CheckError(f"after the upgrade, {cloud} runs {images}")
@@ -254,13 +254,13 @@ class Installation:
             )
 
         before = volume()
-        sh(blocks("helm.md", "Repairs")[0])
+        sh(blocks("start/helm.md", "Repairs")[0])
         until("the pod has a new volume", lambda: volume() != before)
 
     def rotate_keys_and_tls(self) -> None:
         files = [Path("federation", name) for name in ("trust.json", "ca/client.pem", "ca/peer.pem")]
         before = [file.read_text() for file in files]
-        sh(blocks("helm.md", "Rotate keys")[0])
+        sh(blocks("start/helm.md", "Rotate keys")[0])
         if unchanged := [file for file, old in zip(files, before) if old in file.read_text()]:
             raise CheckError(f"the rotation has kept {unchanged}")
 

@@ -1,4 +1,4 @@
-# The endpoint, the region and the keys come from the environment, as in docs/sqs.md.
+# The endpoint, the region and the keys come from the environment, as in docs/use/sqs.md.
 terraform {
   required_providers {
     aws = { source = "registry.terraform.io/hashicorp/aws" }

@@ -11,19 +11,19 @@ use tercet_tests::{Cluster, programs};
 
 /// Guides whose examples run in this order on one cluster.
 const GUIDES: [&str; 13] = [
-    "docs/events.md",
-    "docs/roles.md",
-    "docs/tenants.md",
-    "docs/objects.md",
-    "docs/services.md",
-    "docs/secrets.md",
-    "docs/devices.md",
+    "docs/use/events.md",
+    "docs/use/roles.md",
+    "docs/operate/access.md",
+    "docs/use/objects.md",
+    "docs/services/placement.md",
+    "docs/services/secrets.md",
+    "docs/services/devices.md",
     "docs/alerts.md",
-    "docs/traffic.md",
-    "docs/queues.md",
-    "docs/audit.md",
-    "docs/erasure.md",
-    "docs/values.md",
+    "docs/services/traffic.md",
+    "docs/use/queues.md",
+    "docs/records/audit.md",
+    "docs/records/erasure.md",
+    "docs/use/values.md",
 ];
 /// Commands that build, install or start a cluster. The test has done that already.
 const SKIPPED: [&str; 5] = ["cargo ", "packaging/", "pip ", "sudo ", "tercetd up"];
@@ -104,7 +104,7 @@ fn the_guide_to_confirmers_runs_as_typed() {
         return;
     }
     let expected = ["waits for a confirmation", "matches invoice 17", "not below 1,000", "VERIFIED", "olga", "piet"];
-    run(&script(&["docs/confirmers.md"]), &expected);
+    run(&script(&["docs/use/confirmers.md"]), &expected);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn the_billing_guides_run_as_typed() {
         "billed cost 11.6819307578 USD",
         "0.015976 USD",
     ];
-    run(&script(&["docs/billing.md", "docs/invoices.md"]), &expected);
+    run(&script(&["docs/records/usage.md", "docs/records/invoices.md"]), &expected);
 }
 
 #[test]
@@ -149,14 +149,14 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
         "sending {\"to\":\"bob\"}",
         "SEALED",
     ];
-    run(&script(&["docs/tutorial.md"]), &expected);
+    run(&script(&["docs/start/tutorial.md"]), &expected);
 }
 
 #[test]
 fn the_examples_of_the_audit_log_run_as_typed() {
     // order-1 and order-2 may fall into one cut, whose events are sorted by their random tags.
     let expected = ["POSITION", "order-", "order-", "resume with --from", "\"id\":\"order-3\""];
-    run(&script(&["docs/audit.md"]), &expected);
+    run(&script(&["docs/records/audit.md"]), &expected);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
         "billing with token",
         "token 1 is fenced off",
     ];
-    run(&script(&["docs/python.md"]), &expected);
+    run(&script(&["docs/use/python.md"]), &expected);
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn the_curl_examples_of_the_proxy_run_as_typed() {
         r#""success":true"#,
         r#""id":"order-1""#,
     ];
-    run(&script(&["docs/proxy.md"]), &expected);
+    run(&script(&["docs/use/proxy.md"]), &expected);
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn the_pricing_guide_runs_as_typed_and_an_automatic_step_is_certified_and_taken_
         "exit code 3",
         "(factor 1.334 -> 1.05)",
     ];
-    run(&(script(&["docs/pricing.md"]) + automatic), &expected);
+    run(&(script(&["docs/records/pricing.md"]) + automatic), &expected);
 }
 
 /// All files of the project, by their path in it.
@@ -304,7 +304,7 @@ fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
     if tercet_needs::Need::Age.lacks("age") {
         return;
     }
-    let page = read("docs/backup.md");
+    let page = read("docs/operate/backup.md");
     let example =
         page.split_once("## Schedule backups").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("sh");
     // The event makes the file longer than a chunk of age.

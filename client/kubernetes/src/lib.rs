@@ -1,4 +1,4 @@
-//! Serves Kubernetes' Lease API (`coordination.k8s.io/v1`) on roles, for leader election with stock clients. See docs/kubernetes.md.
+//! Serves Kubernetes' Lease API (`coordination.k8s.io/v1`) on roles, for leader election with stock clients. See docs/use/kubernetes.md.
 //!
 //! `routes` reads requests, `election` maps them to the proxy's named sessions, and `kubeconfig` writes the clients' credentials.
 //! No request is forwarded to Kubernetes.

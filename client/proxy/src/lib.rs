@@ -1,4 +1,4 @@
-//! A local HTTP sidecar that signs, fails over and verifies for programs in any language. docs/proxy.md describes its routes.
+//! A local HTTP sidecar that signs, fails over and verifies for programs in any language. docs/use/proxy.md describes its routes.
 //!
 //! `listener` and `server` decide who may connect. Each domain has one file of routes, and `cluster` holds what they share: the client,
 //! the keys and the two ways of verifying an answer. Payloads stay JSON text from end to end, so no number passes through a float.

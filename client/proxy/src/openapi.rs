@@ -103,7 +103,7 @@ pub fn document() -> Value {
     }
     json!({
         "openapi": "3.1.0",
-        "info": { "title": "Tercet proxy", "version": env!("CARGO_PKG_VERSION"), "description": "docs/proxy.md is its manual." },
+        "info": { "title": "Tercet proxy", "version": env!("CARGO_PKG_VERSION"), "description": "docs/use/proxy.md is its manual." },
         "components": { "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } } },
         "security": [{}, { "token": [] }],
         "paths": paths,

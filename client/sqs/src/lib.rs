@@ -1,4 +1,4 @@
-//! The JSON protocol of Amazon SQS, on the queues of one tenant. docs/sqs.md lists the actions and the differences from SQS.
+//! The JSON protocol of Amazon SQS, on the queues of one tenant. docs/use/sqs.md lists the actions and the differences from SQS.
 //!
 //! The proxy accepts the connections, and this crate verifies each request's signature and runs its action. It keeps no state but a
 //! cache, so any number of proxies can serve the same queues.

@@ -96,7 +96,7 @@ impl Target {
             ensure!(
                 !dir.join(RAFT_DIR).exists(),
                 "{} has state, and a pod that starts from such a copy can fork its cloud's log. After a restore, install the chart \
-                 with restore=true (see docs/helm.md), and then delete the `raft` and `state` directories here",
+                 with restore=true (see docs/start/helm.md), and then delete the `raft` and `state` directories here",
                 dir.display()
             );
             write_archive(&self.config, id, &reports, Some(&config), entropy, &mut archive).await?;

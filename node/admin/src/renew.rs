@@ -175,7 +175,7 @@ impl<'a> Renewal<'a> {
          from the other clouds, and vote once both have closed the old epoch. {AFTERWARDS}\n\n\
          Only if another cloud has lost its state too, renew that one as well, without a backup:\n{others}\n\n\
          If all three were lost, the cluster is as it was at the backup: repeat the erasures, and the changes of tenants' keys and \
-         accounts' tokens, that were made since (see docs/backup.md).\n\n{next}{leftovers}"
+         accounts' tokens, that were made since (see docs/operate/backup.md).\n\n{next}{leftovers}"
         ))
     }
 

@@ -1,4 +1,4 @@
-//! The record of a cloud's latest backup. A backup itself is binary (docs/PROTOCOL.md, section 25).
+//! The record of a cloud's latest backup. A backup itself is binary (docs/internals/PROTOCOL.md, section 25).
 
 use serde::{Deserialize, Serialize};
 use tercet_core::ids::{CloudId, Hash};

@@ -63,7 +63,7 @@ pub struct PlainEvent {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Key>))]
     pub supersedes: Option<EventKey>,
-    /// The tenant's signature over the content hash (docs/PROTOCOL.md, section 6).
+    /// The tenant's signature over the content hash (docs/internals/PROTOCOL.md, section 6).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<SignatureOfTenant>))]
     pub signature: Option<TenantSignature>,

@@ -1,4 +1,4 @@
-//! Evidence that a cloud lied (equivocated). The evidence itself is binary (docs/PROTOCOL.md, section 12).
+//! Evidence that a cloud lied (equivocated). The evidence itself is binary (docs/internals/PROTOCOL.md, section 12).
 
 #[cfg(feature = "schemas")]
 use crate::schemas::{HashHex, Name};

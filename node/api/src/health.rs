@@ -32,7 +32,7 @@ pub const CUT_OFF: &str = "this cloud cannot reach a quorum of clouds, so it fin
 /// The only remedy for a conviction.
 pub fn replace_advice(cloud: &CloudId) -> String {
     let renew = Command::new("tercetd renew").option("--cloud", cloud).words("--replace");
-    format!("stop its nodes, and replace it with `{renew}`; see docs/replacing.md")
+    format!("stop its nodes, and replace it with `{renew}`; see docs/operate/replacing.md")
 }
 
 /// The command that plans the replacement of a lost cloud by one at other addresses. Words in capitals are for the reader to replace.
@@ -43,11 +43,11 @@ pub fn replace_lost(cloud: &str) -> Command {
 
 /// What to do about a cloud that will not return.
 pub fn lost_advice(cloud: &str) -> String {
-    format!("if it is lost for good, replace it with `{}`; see docs/replacing.md", replace_lost(cloud))
+    format!("if it is lost for good, replace it with `{}`; see docs/operate/replacing.md", replace_lost(cloud))
 }
 
 /// What to do between the replacement of a cloud and the admission of its successor.
-pub const AWAIT_ADVICE: &str = "start the successor's nodes, and keep both other clouds running until they have admitted it; see docs/replacing.md";
+pub const AWAIT_ADVICE: &str = "start the successor's nodes, and keep both other clouds running until they have admitted it; see docs/operate/replacing.md";
 
 /// Why a node's state may be behind the cluster's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -101,7 +101,7 @@ pub struct LeaseHistory {
     pub changes: Vec<Change>,
 }
 
-/// A claim with its session's signature (docs/PROTOCOL.md, section 14). The path names the role.
+/// A claim with its session's signature (docs/internals/PROTOCOL.md, section 14). The path names the role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

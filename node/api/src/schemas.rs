@@ -88,7 +88,7 @@ pub struct CloudEvent {
     pub extensions: BTreeMap<String, serde_json::Value>,
 }
 
-/// A confirmer's decision with its signature (docs/PROTOCOL.md, "Confirmers").
+/// A confirmer's decision with its signature (docs/internals/PROTOCOL.md, "Confirmers").
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignedDecision {
@@ -206,7 +206,7 @@ pub struct Key {
     pub id: EventId,
 }
 
-/// Over one content, or over the Merkle root of a batch with the path to it (docs/PROTOCOL.md, section 6).
+/// Over one content, or over the Merkle root of a batch with the path to it (docs/internals/PROTOCOL.md, section 6).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SignatureOfTenant {
@@ -328,7 +328,7 @@ pub struct Candidate {
     pub heard_ms_ago: u64,
 }
 
-/// An agent's heartbeat, with its MAC (docs/PROTOCOL.md, section 15).
+/// An agent's heartbeat, with its MAC (docs/internals/PROTOCOL.md, section 15).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Report {
@@ -346,7 +346,7 @@ pub struct Report {
     pub mac: HashHex,
 }
 
-/// The public keys of a federation (docs/PROTOCOL.md, section 10).
+/// The public keys of a federation (docs/internals/PROTOCOL.md, section 10).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Trust {
@@ -387,7 +387,7 @@ pub struct Opening {
 /// [`Trust`] with the fields that versions 2 and 3 add. The API's description knows it by that name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = Trust, description = "The public keys of a federation (docs/PROTOCOL.md, section 10).")]
+#[schema(as = Trust, description = "The public keys of a federation (docs/internals/PROTOCOL.md, section 10).")]
 #[non_exhaustive]
 pub struct TrustWithSignerSets {
     pub version: u32,
@@ -401,7 +401,7 @@ pub struct TrustWithSignerSets {
     pub root_updates: Vec<RootUpdate>,
 }
 
-/// The replacement of a cloud's root key, signed by a quorum of root keys (docs/PROTOCOL.md, section 24).
+/// The replacement of a cloud's root key, signed by a quorum of root keys (docs/internals/PROTOCOL.md, section 24).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! Snapshots of the audit log. Bundles are binary (docs/PROTOCOL.md).
+//! Snapshots of the audit log. Bundles are binary (docs/internals/PROTOCOL.md).
 
 #[cfg(feature = "schemas")]
 use crate::schemas::HashHex;

@@ -2,7 +2,7 @@
 //! stores and verifies it, and `tercetd renew` restores it. All of them stream, holding a few frames in memory.
 //!
 //! A file is a [`Header`], any number of batches of rows, and a [`Trailer`], each in one frame (`frames.rs`). A key may occur again
-//! in a later batch: the last value counts, and an empty one deletes it. docs/PROTOCOL.md specifies the bytes.
+//! in a later batch: the last value counts, and an empty one deletes it. docs/internals/PROTOCOL.md specifies the bytes.
 //!
 //! [`Reader`] and the types that it returns are meant for users who inspect a backup. The other items serve Tercet's own programs.
 

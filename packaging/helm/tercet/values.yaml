@@ -1,4 +1,4 @@
-# One release runs one cloud. docs/helm.md is the guide.
+# One release runs one cloud. docs/start/helm.md is the guide.
 
 # `tercetd helm values` writes these four.
 cloud: ""

@@ -38,7 +38,7 @@ pub mod snapshot;
 pub const SINCE: u32 = crate::base::rules::AUDIT_SINCE;
 
 /// Whether the register could still roll this cut back because of a Byzantine cloud, which is possible until the cut's
-/// block is sealed (docs/ordering.md, "Byzantine and renewed clouds").
+/// block is sealed (docs/internals/ordering.md, "Byzantine and renewed clouds").
 pub fn is_provisional(state: &crate::state::State, cut: &StoredCut) -> bool {
     cut.height > state.register().sealed()
 }

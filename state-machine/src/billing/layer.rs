@@ -132,7 +132,7 @@ impl Stateful for Metering {
     }
 
     /// Restarts metering from the beginning if the register rolled back a cut that was counted. Only a Byzantine cloud
-    /// can cause that (docs/ordering.md, "Byzantine and renewed clouds"), so a full recount is acceptable.
+    /// can cause that (docs/internals/ordering.md, "Byzantine and renewed clouds"), so a full recount is acceptable.
     fn object_changed(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, id: &ObjectId) -> Result<(), Broken> {
         if id.kind == audit::CUT
             && let Some((number, link)) = progress(tx.records)?.started

@@ -1,4 +1,4 @@
-//! The rules for replacing a meter (docs/billing.md, "Replace a meter"). A new meter reads all earlier events, so a
+//! The rules for replacing a meter (docs/records/usage.md, "Replace a meter"). A new meter reads all earlier events, so a
 //! replacement would bill them twice. It must therefore declare whether it continues the old meter or counts again.
 
 use super::CORRECTIONS_SINCE;

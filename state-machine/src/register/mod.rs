@@ -2,7 +2,7 @@
 //!
 //! A **change** is an event of the tenant `system`, signed by an account. A **link** (block) is an event that a cloud
 //! writes; it names its parent link and an ordered list of changes. Clouds vote on links as on any other event, under
-//! the three rules of docs/ordering.md, which `order.rs` implements:
+//! the three rules of docs/internals/ordering.md, which `order.rs` implements:
 //!
 //! - Rule 1: a cloud votes at most once per link number, in ascending order.
 //! - Rule 2: a cloud votes only for a link whose parent has a quorum of votes and is no lower than the cloud's
@@ -15,7 +15,7 @@
 //! once every unconvicted cloud has voted for it, audited its votes and not passed it over; it is never rolled back.
 //!
 //! A **motion** (`motion.rs`) is a proposal by the clouds themselves; it counts as a change once it is FINAL. The
-//! choice of the next writer (`turn.rs`, `pace.rs`) affects only progress. docs/ordering.md has a worked example and
+//! choice of the next writer (`turn.rs`, `pace.rs`) affects only progress. docs/internals/ordering.md has a worked example and
 //! the safety argument, and PROTOCOL.md section 18 has the formats.
 
 pub mod accounts;

@@ -1,4 +1,4 @@
-//! The three rules of docs/ordering.md, as pure functions of the known votes: which links a cloud may vote for, and
+//! The three rules of docs/internals/ordering.md, as pure functions of the known votes: which links a cloud may vote for, and
 //! which are in force. `jepsen model --config register` model-checks them; simpler rules lose acknowledged changes.
 
 use super::link::Place;

@@ -75,7 +75,7 @@ enum Part {
     after_help = "Examples:
   tercet bench peers
   tercet bench peers --part events --duration 20s -o json | jq .rows
-  tercet bench peers --all --grow 1000000 --write docs
+  tercet bench peers --all --grow 1000000 --write docs/reference
   tercet bench peers --part disk --grow 1000000 --keep 30s
   tercet bench peers --rejoin 10000000
 

@@ -1,10 +1,10 @@
-//! Formats the results as a table, for the terminal and for `docs/performance.md`.
+//! Formats the results as a table, for the terminal and for `docs/reference/performance.md`.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::path::Path;
 
-const BEGIN: &str = "<!-- peers:begin, written by `tercet bench peers --write docs` -->";
+const BEGIN: &str = "<!-- peers:begin, written by `tercet bench peers --write docs/reference` -->";
 pub const HEADER: &str = "| measurement | result | ratio | goal | met |\n|---|---|---|---|---|";
 const END: &str = "<!-- peers:end -->";
 

@@ -19,7 +19,7 @@ const CONFIG: &str = "--config made/cluster.toml";
 
 /// Creates the guide's cluster in `made`, after `edit` has changed the command.
 fn create(edit: impl Fn(String) -> String) -> tempfile::TempDir {
-    let mut blocks = include_str!("../../../docs/helm.md").split("```sh\n").map(|it| it.split("```").next().unwrap());
+    let mut blocks = include_str!("../../../docs/start/helm.md").split("```sh\n").map(|it| it.split("```").next().unwrap());
     let command = blocks.find(|it| it.starts_with("tercetd create")).unwrap().replace("dir federation", "dir made");
     let root = tempfile::tempdir().unwrap();
     shell(root.path(), &edit(command)).unwrap();

@@ -1,8 +1,8 @@
-//! docs/install.md, on three network namespaces whose firewalls open only the ports that the page names.
+//! docs/start/install.md, on three network namespaces whose firewalls open only the ports that the page names.
 
 use tercet_tests::lab::Lab;
 
-const PAGE: &str = include_str!("../../../docs/install.md");
+const PAGE: &str = include_str!("../../../docs/start/install.md");
 const UNIT: &str = include_str!("../../../packaging/systemd/tercetd@.service");
 
 /// Each machine has a network namespace, and a directory that `ssh` mounts as its /etc.

@@ -98,7 +98,7 @@ fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
 #[test]
 fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
     let example = |heading: &str| {
-        let section = include_str!("../../../docs/backup.md").split_once(&format!("## {heading}")).unwrap().1;
+        let section = include_str!("../../../docs/operate/backup.md").split_once(&format!("## {heading}")).unwrap().1;
         section.split("```").nth(1).unwrap().trim_start_matches("sh")
     };
     let mut machines = Machines::start(|_| {});

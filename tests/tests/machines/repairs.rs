@@ -1,4 +1,4 @@
-//! Repairs of single nodes, as docs/operating.md describes them.
+//! Repairs of single nodes, as docs/operate/troubleshoot.md describes them.
 
 use crate::machines::{LIMIT, Machines, bash, run, shell};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Generates the tables of docs/errors.md and docs/limits.md from the code, and compares them with the pages.
+//! Generates the tables of docs/errors.md and docs/reference/limits.md from the code, and compares them with the pages.
 //! `UPDATE_GOLDENFILES=1 cargo test -p tercet-tests --test cluster readme::reference` rewrites them.
 
 use super::{read, root};
@@ -100,7 +100,7 @@ fn the_page_of_limits_has_the_values_of_the_constants() {
             ("Snapshots from a bundle's own to an anchored one", count(audit::bundle::MAX_LATER)),
         ],
     );
-    compare("docs/limits.md", &page);
+    compare("docs/reference/limits.md", &page);
 }
 
 /// Compares the text between a page's two markers with `generated`.

@@ -1,4 +1,4 @@
-//! docs/replacing.md, on a cloud that has really forked its log. `in_turn.rs` runs the page's two variants.
+//! docs/operate/replacing.md, on a cloud that has really forked its log. `in_turn.rs` runs the page's two variants.
 
 use crate::replacement::{LIMIT, is_healthy, start, succeeds};
 use serde_json::json;
@@ -8,7 +8,7 @@ use tercet_tests::{CLOUDS, Cluster, eventually};
 
 /// The scripts in the section with this heading.
 pub fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
-    let page = include_str!("../../../docs/replacing.md");
+    let page = include_str!("../../../docs/operate/replacing.md");
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).expect("the page has this section");
     let blocks = section.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     Vec::from_iter(blocks).try_into().expect("every script of the section is run")

@@ -1,4 +1,4 @@
-//! docs/shop.md as typed: PostgreSQL under Patroni, a migration, a certificate from Pebble, and Chromium behind unbound.
+//! docs/services/shop.md as typed: PostgreSQL under Patroni, a migration, a certificate from Pebble, and Chromium behind unbound.
 //! The script `clouds` provides the machines and the network.
 
 mod credentials;
@@ -80,8 +80,8 @@ impl Commands {
             change_passwords,
             change_access_file,
             change_certificate,
-        ] = blocks("docs/shop.md", "sh");
-        let [members, drains] = blocks("docs/shop.md", "console");
+        ] = blocks("docs/services/shop.md", "sh");
+        let [members, drains] = blocks("docs/services/shop.md", "console");
         let [list_members] = prompts(&members);
         let [drain, refused_drain, drain_keeping_volumes, undo_drain] = prompts(&drains);
         Self {
@@ -132,7 +132,7 @@ impl Guide {
         }
         let guide = Self { lab: Lab::enter_with(&[&PROGRAMS[..], programs].concat())?, commands: Commands::read() };
         guide.clouds(&format!("create {}", python().display()));
-        let [hook, renew] = blocks("docs/https.md", "bash");
+        let [hook, renew] = blocks("docs/services/https.md", "bash");
         std::fs::write(guide.lab.folder().join("guide/acme/hook"), hook).unwrap();
         std::fs::write(guide.lab.folder().join("guide/acme/renew"), renew).unwrap();
         guide.clouds("use-pebble");

@@ -137,7 +137,7 @@ fn the_manuals_scripts_get_a_certificate_from_pebble_and_renew_its_secret_even_w
     let _pebble = Process::start(pebble);
     eventually("pebble listens", LIMIT, || std::net::TcpStream::connect(&listen).map_err(|error| error.to_string()));
 
-    let blocks = include_str!("../../../docs/https.md").split("```bash\n").skip(1);
+    let blocks = include_str!("../../../docs/services/https.md").split("```bash\n").skip(1);
     for (name, block) in ["hook", "renew"].into_iter().zip(blocks) {
         std::fs::write(folder.join(name), block.split("```").next().unwrap()).unwrap();
         std::fs::set_permissions(folder.join(name), std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -681,7 +681,7 @@ mod tests {
         let mut gcp = CloudStatus { flagged: true, ..cloud("gcp", false) };
         let with = |gcp: &CloudStatus| drawn_of(vec![cloud("aws", true), cloud("azure", true), gcp.clone()]);
         let text = with(&gcp);
-        assert!(text.contains("`tercetd renew --cloud gcp --replace`; see docs/replacing.md"), "{text}");
+        assert!(text.contains("`tercetd renew --cloud gcp --replace`; see docs/operate/replacing.md"), "{text}");
         gcp.nodes[0].why = Some(tercet::status::AWAITS_SUCCESSOR.into());
         let text = with(&gcp);
         assert!(text.contains("○ gcp      REPLACED") && text.contains("start the successor's nodes"), "{text}");

@@ -21,7 +21,7 @@ const MAX_BYTES: u64 = 128 << 20;
 pub const NOTHING_DECLARED: &str = "nothing is declared here; write for example `[[tenant]]` and `name = \"shop\"`";
 
 const COMPOSE_FILE: &str = "this is a Docker Compose file, which Tercet does not read; declare each of its services as a \
-                            `[[service]]`, with the table of equivalents in docs/from-compose.md";
+                            `[[service]]`, with the table of equivalents in docs/services/from-compose.md";
 
 /// An error in a configuration file, with its line.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -255,6 +255,6 @@ fn free_register(seen: &Observed) -> Fix {
             format!("bring {cloud} back; if it is lost or faulty, then in the cluster folder"),
             Command::new("tercetd renew").option("--cloud", cloud).words("--replace --plan"),
         ),
-        None => Fix::new("follow \"Changes are stuck\" in docs/operating.md, then", seen.tercet("doctor")),
+        None => Fix::new("follow \"Changes are stuck\" in docs/operate/troubleshoot.md, then", seen.tercet("doctor")),
     }
 }

@@ -88,7 +88,7 @@ fn renew_certificates(seen: &Observed) -> Fix {
 fn replace(seen: &Observed, cloud: &CloudStatus) -> Fix {
     let name = &cloud.cloud;
     if !cloud.awaits_successor() {
-        let how = "read the proof (`tercet evidence list`), stop its nodes, and follow docs/replacing.md";
+        let how = "read the proof (`tercet evidence list`), stop its nodes, and follow docs/operate/replacing.md";
         return Fix::new(
             how,
             seen.with_config(Command::new("tercetd renew").option("--cloud", name).words("--replace")),
@@ -139,7 +139,7 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
         }
         // A process that waits for its disk cannot be restarted.
         (_, Some(Reason::Stalled)) => {
-            let how = "repair what the reason names, or replace the node (docs/operating.md, \"A cloud is stalled\"), and watch";
+            let how = "repair what the reason names, or replace the node (docs/operate/troubleshoot.md, \"A cloud is stalled\"), and watch";
             ("makes no progress", Fix::new(how, seen.tercet("status")))
         }
         (_, Some(Reason::Superseded)) => {
@@ -201,7 +201,7 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
             check.add(status, format!("{} {state}{effect}: {why}", node.id), fix);
         }
         if only_silent_cloud(&seen.status) == Some(name) {
-            let how = "only if it is lost for good, in the cluster folder (docs/replacing.md)";
+            let how = "only if it is lost for good, in the cluster folder (docs/operate/replacing.md)";
             let fix = Fix::new(how, seen.with_config(replace_lost(name.as_str())));
             check.add(Status::Problem, format!("no node of cloud {name} answers"), fix);
         }

@@ -33,5 +33,5 @@ fn plain(markdown: &str) -> String {
 fn an_alert_gets_its_section_without_markdown() {
     assert_eq!(plain("see [a\nb](c.md#d), [c.md](c.md) and `[x]`"), "see a b (docs/c.md), docs/c.md and `[x]`");
     let text = advice("azure.down").unwrap().0;
-    assert!(text.contains("docs/operating.md") && !text.contains(['*', '#']), "{text}");
+    assert!(text.contains("docs/operate/troubleshoot.md") && !text.contains(['*', '#']), "{text}");
 }

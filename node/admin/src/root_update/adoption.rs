@@ -138,7 +138,7 @@ impl Run<'_> {
         let may_adopt = request.replace && self.survey.adopted.is_none();
         let Some(intact) = self.survey.only_intact().filter(|_| may_adopt) else {
             let page = if may_adopt {
-                ". If only one cloud is intact, see docs/replacing.md#with-one-intact-cloud"
+                ". If only one cloud is intact, see docs/operate/replacing.md#with-one-intact-cloud"
             } else {
                 ""
             };

@@ -1,4 +1,4 @@
-//! The one meaning of "caught up" (docs/operating.md). `/health` asks here, and the verdict reads the alert that is set here.
+//! The one meaning of "caught up" (docs/operate/troubleshoot.md). `/health` asks here, and the verdict reads the alert that is set here.
 //!
 //! Only the word of two clouds counts. Once the logs and blocks are nearly here, the goal is fixed, so that neither new work nor a
 //! cloud that withholds bodies keeps this one from reaching it. No timer runs while it is caught up and nothing is committed.

@@ -402,7 +402,7 @@ impl PeerStatus {
 /// Advice to the operator of a cloud whose state is older than its signed notes.
 /// The cloud may not know that the others have convicted it.
 const RENEW: &str = "stop its nodes and run `tercetd renew` to open a new epoch with new keys. If `tercet status` shows it as \
-                     convicted, run `tercetd renew --replace` instead; see docs/replacing.md";
+                     convicted, run `tercetd renew --replace` instead; see docs/operate/replacing.md";
 
 /// Compares a valid note of this cloud's log with the local log. Returns the reason to refuse signing, if there is one.
 fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<String>, Broken> {

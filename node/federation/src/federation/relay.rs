@@ -108,7 +108,7 @@ fn missing_advice(shared: &Shared, missing: &[Tag], stuck: usize) -> Result<Stri
         voters.extend(record.into_iter().flat_map(|record| record.votes).map(|vote| vote.cloud));
     }
     let suspect = voters.first().filter(|cloud| voters.len() == 1 && **cloud != shared.me);
-    let advice = suspect.map(|cloud| format!(". If they do, and cloud {cloud} is running, it votes alone on events that it does not supply; see docs/replacing.md"));
+    let advice = suspect.map(|cloud| format!(". If they do, and cloud {cloud} is running, it votes alone on events that it does not supply; see docs/operate/replacing.md"));
     Ok(format!(
         "other clouds voted on {stuck} events whose bodies this cloud cannot get or accept; check that every cloud has the \
          same tenants and tenant keys{}",

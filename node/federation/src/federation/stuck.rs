@@ -53,7 +53,7 @@ impl Shared {
                 )
             }
             None => {
-                "repair the clocks and links that `tercet doctor` names; if that fails, see docs/operating.md".into()
+                "repair the clocks and links that `tercet doctor` names; if that fails, see docs/operate/troubleshoot.md".into()
             }
         }
     }

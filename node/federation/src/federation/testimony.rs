@@ -111,7 +111,7 @@ fn check_evidence(shared: &Shared) {
     let message = long.iter().find(|it| fitting.iter().all(|other| other.epochs() != it.epochs())).map(|evidence| {
 let (me, liar) = (&shared.me, &evidence.cloud);
 format!("cloud {me} holds evidence against cloud {liar} that is too large to pass on, so cuts of the audit log may stop; \
-             replace {liar} (docs/replacing.md), and then renew {me} without a backup (docs/operating.md)")
+             replace {liar} (docs/operate/replacing.md), and then renew {me} without a backup (docs/operate/troubleshoot.md)")
 });
     shared.replica.local_alerts().while_leading().set("evidence", "too-large", Severity::High, message);
 }

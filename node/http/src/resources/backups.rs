@@ -184,7 +184,7 @@ pub async fn record(
     get, path = "/v1/backups/stream", tag = "backups",
     params(StreamSearch, (
         "tercet-backup-request" = Option<String>, Header,
-        description = "The request, signed with an administrator's account key (docs/backup.md). Required once the cluster has one.",
+        description = "The request, signed with an administrator's account key (docs/operate/backup.md). Required once the cluster has one.",
     )),
     responses((status = 200, content_type = "application/vnd.tercet.backup", body = Bytes)),
 )]

@@ -1,4 +1,4 @@
-//! The binary format of a bundle (docs/PROTOCOL.md). Each bundle has exactly one encoding.
+//! The binary format of a bundle (docs/internals/PROTOCOL.md). Each bundle has exactly one encoding.
 
 use super::omission::{Gap, MAX_CUTS, Neighbour, Omission, ProvenCut};
 use super::{Bundle, BundleError, LedgerRow, MAX_LATER, MAX_RECEIPTS, Receipt, Step, Subject};

@@ -1,4 +1,4 @@
-//! Keeps credits within what was charged (docs/invoices.md, "Discounts"). Each discount is set against charges, the
+//! Keeps credits within what was charged (docs/records/invoices.md, "Discounts"). Each discount is set against charges, the
 //! earliest discount first. The part that finds none is taken back, and is given again if late usage follows.
 
 use super::{Invoice, Rater};

@@ -21,7 +21,7 @@ const MAX_STEPS: usize = 64;
 /// others until then.
 const MAX_DAYS_AHEAD: i64 = 2;
 
-/// The limits on automatic changes of one customer's price factor (docs/pricing.md, "Automatic pricing").
+/// The limits on automatic changes of one customer's price factor (docs/records/pricing.md, "Automatic pricing").
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     pub(super) policy: PolicySpec,

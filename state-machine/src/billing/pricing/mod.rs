@@ -1,4 +1,4 @@
-//! Price optimization: proposals for better customer terms, and bounded automatic price changes (docs/pricing.md).
+//! Price optimization: proposals for better customer terms, and bounded automatic price changes (docs/records/pricing.md).
 //!
 //! The optimizer turns the latest snapshot's usage into proposals, which are computed on reading and never stored. Administrators
 //! approve or reject them. With `auto_pricing`, two clouds also take small steps themselves, and the register refuses any step beyond

@@ -1,4 +1,4 @@
-//! A customer's terms as a list of dated periods (docs/billing.md, "Change a customer's terms").
+//! A customer's terms as a list of dated periods (docs/records/usage.md, "Change a customer's terms").
 //!
 //! Periods come from the spec's `terms`, and from each version that edits a term outside that list. Every term has its
 //! own dates, so one scheduled change never moves another. Closed invoices depend on this module, so any change of its

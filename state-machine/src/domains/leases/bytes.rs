@@ -1,4 +1,4 @@
-//! The public encoding of claims, releases, votes and grants (docs/PROTOCOL.md, section 14).
+//! The public encoding of claims, releases, votes and grants (docs/internals/PROTOCOL.md, section 14).
 
 use super::{Claim, Grant, Release, Scope, SignedVote, Vote};
 use crate::base::genesis::CLOUDS;

@@ -64,7 +64,7 @@ pub struct Judgement {
     pub settled: Option<Hash>,
 }
 
-/// Computes an event's level and marks from its votes (docs/guarantees.md, "Levels of an event"): FINAL when a quorum
+/// Computes an event's level and marks from its votes (docs/reference/guarantees.md, "Levels of an event"): FINAL when a quorum
 /// voted for one content and audited each other's votes, SEALED when every other cloud audited them too, and
 /// QUARANTINED when no content can reach a quorum any more.
 pub fn judge(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> Judgement {

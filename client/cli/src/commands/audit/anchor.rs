@@ -84,7 +84,7 @@ pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
         let what = missing.map_or("anchors".into(), |method| format!("to {method}"));
         let why = errors
             .first()
-            .map_or("configure it in anchors.toml, beside cluster.toml (see docs/anchors.md)", String::as_str);
+            .map_or("configure it in anchors.toml, beside cluster.toml (see docs/records/anchors.md)", String::as_str);
         return Err(Failure::new(REFUSED, format!("no cloud that answers sends {what}; {why}")));
     }
     let snapshot =
@@ -236,7 +236,7 @@ fn show(globals: &Globals, wanted: &[Method], rows: &[Row], errors: &[String]) -
     if rows.is_empty() {
         let methods = Vec::from_iter(wanted.iter().map(Method::to_string)).join(" or ");
         let what = if wanted.is_empty() { "anchors".into() } else { format!("{methods} anchors") };
-        let place = "anchors.toml goes beside cluster.toml (see docs/anchors.md)";
+        let place = "anchors.toml goes beside cluster.toml (see docs/records/anchors.md)";
         return output::print(&format!("no {what} are configured; {place}"));
     }
     let cells = rows.iter().map(|row| {

@@ -27,7 +27,7 @@ use tercet_survey::hardware::{self, Policy, Root, Verdict};
   tercet device attest nyc-1 hcl.bin vcek.json                # on Azure
   tercet device attest nyc-1 --test-key lab.key --vendor amd  # without trusted hardware
 
-An attestation is valid for at most 30 days, and each one needs a new challenge. docs/attestation.md has the commands for each cloud.")]
+An attestation is valid for at most 30 days, and each one needs a new challenge. docs/services/attestation.md has the commands for each cloud.")]
 pub struct Attest {
     /// The device's name
     #[arg(value_name = "DEVICE")]

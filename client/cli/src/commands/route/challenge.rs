@@ -37,7 +37,7 @@ const LAGGARD_WAIT: Duration = Duration::from_secs(5);
   tercet route challenge cleanup _acme-challenge.www.shop.example. LoqXcYV8q5ONbJQxbmR7SCTNo3tiAXDfowyjxAjEuX0
   tercet route challenge present --name-server ns1.example.net --timeout 5m
 
-It needs the tenant-admin right in the tenant whose service the host is routed to. See docs/https.md for lego and certbot.")]
+It needs the tenant-admin right in the tenant whose service the host is routed to. See docs/services/https.md for lego and certbot.")]
 pub struct Challenge {
     /// What to do with the record
     #[arg(value_name = "ACTION", value_enum)]

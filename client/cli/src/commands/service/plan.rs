@@ -20,7 +20,7 @@ use tercet_core::services::{
   tercet service plan -f shop.toml --without aws
   tercet service plan -f shop.toml -o json
 
-The file declares devices and services (docs/services.md). Services are placed in the order of their names, and each \
+The file declares devices and services (docs/services/placement.md). Services are placed in the order of their names, and each \
 reserves its ports, memory and CPU. The command works offline and changes nothing.")]
 pub struct Plan {
     /// The file, in TOML or JSON; `-` for stdin

@@ -1,1 +1,1 @@
-"""Tercet as the distributed configuration store (DCS) of Patroni; see docs/patroni.md."""
+"""Tercet as the distributed configuration store (DCS) of Patroni; see docs/use/patroni.md."""

@@ -1,4 +1,4 @@
-"""Offline verification, written from docs/PROTOCOL.md with the standard library alone.
+"""Offline verification, written from docs/internals/PROTOCOL.md with the standard library alone.
 
 It shares no code with the Rust implementation, so that the two can catch each other's mistakes.
 """

@@ -1,4 +1,4 @@
-//! The bodies that receivers get. docs/notifications.md describes them.
+//! The bodies that receivers get. docs/operate/notifications.md describes them.
 
 use super::{Config, Key, Notice};
 use crate::federation::Shared;
