@@ -87,6 +87,18 @@ fn a_command_that_fails_sends_its_message_to_the_dead_letters_and_a_slow_one_kee
 }
 
 #[test]
+fn the_commands_for_dead_letters_name_the_queue_to_which_they_move() {
+    let cluster = declared(
+        "[[queue]]\nname = 'shop/failed'\nhome = 'gcp'\n[[queue-policy]]\nname = 'shop/jobs'\ndead_letter_queue = 'failed'",
+    );
+    for words in [&["dead"][..], &["redrive"], &["purge", "--dead", "--yes"]] {
+        let said = |queue| cluster.cli().run(&[&["queue"], words, &[queue]].concat()).ok().stderr;
+        assert!(said("shop/jobs").contains("move to queue shop/failed"), "{words:?}");
+        assert!(!said("shop/failed").contains("move to queue"), "{words:?}");
+    }
+}
+
+#[test]
 fn the_child_processes_of_a_job_end_with_its_consumer_or_its_lease() {
     const LIMIT: Duration = Duration::from_secs(30);
     let cluster = declared("");

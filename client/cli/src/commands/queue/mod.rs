@@ -11,6 +11,8 @@ use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand};
 use tercet::queues::{Queue, QueueName};
 use tercet::{Context, OneCloud};
+use tercet_core::declared::ObjectId;
+use tercet_core::queues::{QUEUE_POLICY, QueuePolicySpec};
 
 /// Publish and consume messages across clouds
 #[derive(Debug, Subcommand)]
@@ -81,6 +83,21 @@ impl Named {
         let queue = self.open(globals).await?;
         if queue.fans_out() {
             globals.required_cloud(&format!("each target cloud delivers its own copy of queue {}", queue.name()))?;
+        }
+        Ok(queue)
+    }
+
+    /// Like [`Self::open_at_cloud`], and says so if the dead letters move to another queue.
+    async fn open_dead_letters(&self, globals: &Globals) -> Result<Queue, Failure> {
+        let queue = self.open_at_cloud(globals).await?;
+        let (name, cloud) = (queue.name(), queue.settling());
+        let policy = cloud.client().agreed_object(&ObjectId::new(QUEUE_POLICY, name.to_string())).await.ok().flatten();
+        let policy = policy.and_then(|it| serde_json::from_value::<QueuePolicySpec>(it.into_inner().spec?).ok());
+        if let Some(target) = policy.and_then(|it| it.dead_letter_queue) {
+            let target = QueueName { tenant: name.tenant.clone(), queue: target };
+            tercet::tell!(
+                "the dead letters of {name} move to queue {target}; this command leaves out those that are there"
+            );
         }
         Ok(queue)
     }

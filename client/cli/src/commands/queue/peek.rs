@@ -80,8 +80,10 @@ pub async fn dead(globals: &Globals, command: &Dead) -> Result<(), Failure> {
 }
 
 async fn list(globals: &Globals, named: &Named, stage: Option<Stage>, limit: usize) -> Result<(), Failure> {
-    if globals.cloud.is_none() {
-        named.open_at_cloud(globals).await?;
+    match (&globals.cloud, stage) {
+        (None, Some(Stage::Dead)) => drop(named.open_dead_letters(globals).await?),
+        (None, _) => drop(named.open_at_cloud(globals).await?),
+        (Some(_), _) => {}
     }
     let (cloud, name) = &named.reader(globals)?;
     // A cursor is the last `seq`, and the number of messages so far. One more than the limit shows whether there are more.

@@ -52,7 +52,7 @@ struct Redriven {
 
 pub async fn redrive(globals: &Globals, command: &Redrive) -> Result<(), Failure> {
     let ids = (!command.ids.is_empty()).then(|| command.ids.clone());
-    let queue = command.named.open_at_cloud(globals).await?;
+    let queue = command.named.open_dead_letters(globals).await?;
     let dead = if queue.fans_out() { None } else { Some(count_dead(&queue, &command.ids).await?) };
     let count = queue.requeue(ids).await?;
     let dead = dead
@@ -82,7 +82,7 @@ async fn count_dead(queue: &Queue, ids: &[String]) -> Result<u64, Failure> {
 }
 
 pub async fn purge(globals: &Globals, Purge { named, dead, yes }: &Purge) -> Result<(), Failure> {
-    let queue = if *dead { named.open_at_cloud(globals).await? } else { named.open(globals).await? };
+    let queue = if *dead { named.open_dead_letters(globals).await? } else { named.open(globals).await? };
     if !yes {
         let what = if *dead { "the dead letters" } else { "all messages except the dead letters" };
         return Err(Failure::usage(format!(
