@@ -110,6 +110,10 @@ fn it_follows_the_cluster(cluster: &mut Cluster) -> Process {
     succeeds(cluster, "tercetd rotate tls switch; tercetd rotate tls finish; tercetd rotate root --cloud aws --yes");
     learns("rootUpdates");
     succeeds(cluster, "TERCET_STATE_DIR=empty tercet --context pg.toml whoami; grep -q rootUpdates empty/members.json");
+    // After a second root update, only one signer of the TLS authorities is in force.
+    let said = succeeds(cluster, "tercetd rotate root --cloud azure --yes");
+    succeeds(cluster, said.lines().find(|line| line.contains(" rotate tls finish")).expect("it prints that step"));
+    succeeds(cluster, "TERCET_STATE_DIR=empty-again tercet --context pg.toml whoami");
     let joined = succeeds(cluster, "tercetd join local --node aws-2");
     let add = joined.lines().find_map(|line| line.split_once(" member add ")).expect("it prints the next step").1;
     let node = start(cluster, "exec tercetd run --node aws-2");

@@ -379,6 +379,10 @@ impl Run<'_> {
             "Then give the new trust.json to everyone who verifies offline, and run:\n\n  {}",
             tercet.clone().words("secret reshare")
         );
+        // Old access files learn the TLS authorities only from a quorum of the root keys in force. That command signs them again.
+        if self.file.member_lists()?.client_authorities.is_some_and(|it| !it.is_signed(&self.roots)) {
+            steps += &format!("\n  {}", tercetd("rotate tls finish", config));
+        }
         if update.successor.is_some() && self.survey.is_token_exposed().await {
             steps += &format!(
                 "\n\nThe predecessor knew the cluster token, and its rotation stops while an account has it too. {} Then run:\n\n  {}",
