@@ -87,13 +87,38 @@ async fn ask<'a>(
     let verified = send(cloud, request.bearer_auth(bearer).json(&body)).await.verify_with(|response| -> Result<_> {
         let response = response?;
         ensure!(response.status.is_success(), "the node refuses: {}", response.detail());
-        let sealed = hex::decode(response.json::<ExportedKey>()?.sealed)?;
-        let key = recipient.open_signing_key(&sealed).context("its answer cannot be decrypted")?;
-        Ok((set_with(sets, node, &key).context("the node does not have it")?, key))
+        open(&response.json::<ExportedKey>()?.sealed, &recipient, node, sets)
     });
     verified.map_err(|why| anyhow!("{}", why.map(|it| format!("{it:#}"))))
 }
 
+/// Accepts only a key that one of these root-signed sets names for this node.
+fn open<'a>(
+    sealed: &str,
+    recipient: &PrivateKey,
+    node: &NodeId,
+    sets: &'a [SignerSet],
+) -> Result<(&'a SignerSet, SigningKey)> {
+    let key = recipient.open_signing_key(&hex::decode(sealed)?).context("its answer cannot be decrypted")?;
+    Ok((set_with(sets, node, &key).context("the node does not have it")?, key))
+}
+
 fn set_with<'a>(sets: &'a [SignerSet], node: &NodeId, key: &SigningKey) -> Option<&'a SignerSet> {
     sets.iter().find(|set| set.key(node) == Some(&key.public()))
+}
+
+#[cfg(test)]
+#[test]
+fn a_lying_node_cannot_put_another_key_into_the_cluster_folder() {
+    let [own, neighbours, invented] = [1, 2, 3].map(|seed| SigningKey::from_seed(&[seed; 32]));
+    let [node, neighbour] = ["aws-1", "aws-2"].map(|name| name.parse::<NodeId>().unwrap());
+    let keys = vec![(node.clone(), own.public()), (neighbour, neighbours.public())];
+    let (sets, recipient) = ([SignerSet::unsigned("aws".parse().unwrap(), 1, 1, keys)], PrivateKey([7; 32]));
+    let seal = |to: &PrivateKey, key| hex::encode(tercet_sealing::seal_signing_key(&to.public(), key).unwrap());
+    let honest = seal(&recipient, &own);
+    assert_eq!(open(&honest, &recipient, &node, &sets).unwrap().1.public(), own.public());
+    let replayed = seal(&PrivateKey([8; 32]), &own);
+    for lie in [&seal(&recipient, &neighbours), &seal(&recipient, &invented), &replayed, &honest[2..], "", "no hex"] {
+        assert!(open(lie, &recipient, &node, &sets).is_err(), "{lie}");
+    }
 }
