@@ -5,6 +5,7 @@
 //! Installing never replaces the machine's cluster.toml, puts no older key in place of a newer one, and sets no state aside unless it is
 //! told to.
 
+use super::copy::put;
 use super::join::CLUSTER_FILE;
 use super::machines::is_running;
 use super::reports::{OUTDATED, Report, Reports};
@@ -12,7 +13,6 @@ use super::{newer, pending, renewing, sealing, signing_key, tercetd};
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
-use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use tercet_api::members::LISTS_FILE;
 use tercet_core::epochs::Opening;
@@ -24,7 +24,7 @@ use tercetd_host::config::{
 };
 use tercetd_host::env::{Entropy, Os};
 use tercetd_host::keys::admin_tokens::{self, PUBLIC_FILES};
-use tercetd_host::keys::{self, files, make_private_dir, write_private};
+use tercetd_host::keys::{self, files, make_private_dir};
 
 pub(super) const GENESIS_FILE: &str = "genesis.json";
 const AUTHORITIES: [&str; 2] = [keys::PEER_CA, keys::CLIENT_CA];
@@ -350,27 +350,4 @@ impl<'a> Machine<'a> {
         }
         Ok(format!("{node} has new certificates. If it is running, it loads them within 30 s (immediately on SIGHUP)."))
     }
-}
-
-/// Copies a file or a directory durably. The copy belongs to the owner of the directory that it is in, so that a running node can read it.
-pub(super) fn put(from: &Path, to: &Path) -> Result<()> {
-    let copy = || -> Result<()> {
-        if from.is_dir() {
-            make_private_dir(to)?;
-            for entry in fs::read_dir(from)? {
-                let name = entry?.file_name();
-                put(&from.join(&name), &to.join(&name))?;
-            }
-        } else if from.metadata()?.len() < 1 << 20 {
-            write_private(to, &fs::read(from)?)?;
-        } else if fs::rename(from, to).is_err() {
-            fs::copy(from, to)?;
-        }
-        fs::File::open(to)?.sync_all()?;
-        let folder = to.parent().unwrap_or(Path::new("/")).join(".").metadata()?;
-        // A failure is ignored: only root may change the owner, and only root needs to.
-        let _ = chown(to, Some(folder.uid()), Some(folder.gid()));
-        Ok(())
-    };
-    copy().with_context(|| format!("cannot write {}", to.display()))
 }

@@ -17,6 +17,7 @@ mod archive;
 mod certificates;
 mod children;
 mod context;
+mod copy;
 pub mod create;
 mod hello;
 mod helm;

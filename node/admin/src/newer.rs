@@ -4,7 +4,7 @@
 //! An authority or a token is newer if it is the next step of a rotation, or if the cluster folder has retired the node's own.
 //! The files are written in an order in which the node can start after any of them.
 
-use super::archive::put;
+use super::copy::put;
 use super::signing_key::stored_set;
 use anyhow::Result;
 use std::path::Path;

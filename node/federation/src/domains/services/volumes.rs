@@ -39,7 +39,7 @@ impl Volumes {
             };
         }
         // Volumes are no reason to switch an upgraded cluster to newer rules.
-        if round.replica.read(|view| view.state.register().learnt_rules(view.records))? < STATEFUL_SINCE {
+        if !round.has_rules(STATEFUL_SINCE)? {
             return Ok(());
         }
         let found = self.found.take().filter(|_| round.is_unchanged).unwrap_or_else(|| self.compare(round));
