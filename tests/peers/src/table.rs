@@ -6,6 +6,8 @@ use std::path::Path;
 
 const BEGIN: &str = "<!-- peers:begin, written by `tercet bench peers --write docs/reference` -->";
 pub const HEADER: &str = "| measurement | result | ratio | goal | met |\n|---|---|---|---|---|";
+/// The manual has no goals.
+const MANUAL_HEADER: &str = "| measurement | result | ratio |\n|---|---|---|";
 const END: &str = "<!-- peers:end -->";
 
 pub struct Row {
@@ -49,10 +51,13 @@ impl Row {
     }
 
     pub fn markdown(&self) -> String {
-        let Self { what, measured, ratio, goal, met, .. } = self;
-        let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
-        let met = met.map_or("-", |met| if met { "yes" } else { "no" });
-        format!("| {what} | {measured} | {ratio} | {goal} | {met} |")
+        let met = self.met.map_or("-", |met| if met { "yes" } else { "no" });
+        format!("{} {} | {met} |", self.without_goal(), self.goal)
+    }
+
+    fn without_goal(&self) -> String {
+        let ratio = self.ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+        format!("| {} | {} | {ratio} |", self.what, self.measured)
     }
 
     pub fn json(&self) -> Value {
@@ -107,8 +112,8 @@ fn read(path: &Path) -> Result<(String, usize, usize)> {
 /// Rewrites what stands between the marks. The table holds one run, so that its figures can be compared.
 pub fn write(path: &Path, machine: &str, rows: &[Row]) -> Result<()> {
     let (text, begin, end) = read(path)?;
-    let rows: String = rows.iter().map(|row| row.markdown() + "\n").collect();
-    let table = format!("{BEGIN}\n\n{machine}\n\n{HEADER}\n{rows}\n");
+    let rows: String = rows.iter().map(|row| row.without_goal() + "\n").collect();
+    let table = format!("{BEGIN}\n\n{machine}\n\n{MANUAL_HEADER}\n{rows}\n");
     std::fs::write(path, [&text[..begin], &table, &text[end..]].concat())?;
     eprintln!("wrote {}", path.display());
     Ok(())
