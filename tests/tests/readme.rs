@@ -232,10 +232,11 @@ fn the_pricing_guide_runs_as_typed_and_an_automatic_step_is_certified_and_taken_
     run(&(script(&["docs/records/pricing.md"]) + automatic), &expected);
 }
 
-/// All files of the project, by their path in it.
+/// All files of the project but symbolic links, by their path in it.
 fn files() -> Vec<String> {
     let listed = Command::new("git").args(["ls-files"]).current_dir(root()).output().unwrap();
-    String::from_utf8(listed.stdout).unwrap().lines().map(str::to_owned).collect()
+    let listed = String::from_utf8(listed.stdout).unwrap();
+    listed.lines().filter(|file| !root().join(file).is_symlink()).map(str::to_owned).collect()
 }
 
 /// A page without its code blocks.
@@ -291,12 +292,38 @@ fn the_source_files_that_the_manual_names_exist() {
     assert!(missing.is_empty(), "renamed or moved? {missing:?}");
 }
 
+/// The pages of the manual, by their path in docs/. A page that only leads to another has no title.
+fn manual() -> Vec<String> {
+    let pages = files().into_iter().filter(|file| file.ends_with(".md") && read(file).starts_with("# "));
+    pages.filter_map(|page| Some(page.strip_prefix("docs/")?.to_owned())).filter(|page| page != "README.md").collect()
+}
+
 #[test]
-fn the_readme_links_to_every_page() {
-    let readme = read("README.md");
-    let pages = files().into_iter().filter(|file| file.starts_with("docs/") && file.ends_with(".md"));
-    let missing: Vec<String> = pages.filter(|page| !readme.contains(&format!("]({page})"))).collect();
-    assert!(missing.is_empty(), "add these to the README's table: {missing:?}");
+fn the_manual_has_every_page_in_its_index_and_its_site() {
+    let (index, site) = (read("docs/README.md"), read("packaging/site/src/SUMMARY.md"));
+    let is_listed = |page: &String| index.contains(&format!("]({page})")) && site.contains(&format!("](docs/{page})"));
+    let (listed, missing): (Vec<_>, Vec<_>) = manual().into_iter().partition(is_listed);
+    assert!(listed.len() > 50 && missing.is_empty(), "add to docs/README.md and SUMMARY.md: {missing:?}");
+}
+
+#[test]
+fn the_manual_keeps_the_paths_that_released_programs_print() {
+    let printed = "PROTOCOL alerts anchors attestation backup doctor errors from-compose https operating patroni proxy \
+                   replacing services traffic";
+    for page in printed.split(' ') {
+        assert!(read(format!("docs/{page}.md")).contains("]("), "{page}");
+    }
+    assert!(read("docs/replacing.md").contains("## With one intact cloud"));
+}
+
+#[test]
+fn the_manual_names_rules_only_where_it_explains_upgrades() {
+    let names_rules = |page: &String| {
+        let text = read(format!("docs/{page}")).to_lowercase();
+        text.split("rules ").skip(1).any(|rest| rest.starts_with(|it: char| it.is_ascii_digit()))
+    };
+    let pages = manual().into_iter().filter(|page| !page.starts_with("internals/")).filter(names_rules);
+    assert_eq!(Vec::from_iter(pages), ["operate/upgrade.md"]);
 }
 
 #[test]
