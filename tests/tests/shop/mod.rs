@@ -270,12 +270,13 @@ fn a_visitor_loses_no_request_in_updates_and_the_shop_survives_a_machine_and_a_c
 }
 
 #[test]
-fn the_shop_of_the_readme_works_as_typed() {
+fn the_shop_of_the_guide_to_rollouts_works_as_typed() {
     let Some(lab) = Lab::enter() else { return };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let readme = std::fs::read_to_string(root.join("README.md")).unwrap();
-    let blocks = readme.split("```sh\n").filter_map(|rest| rest.split("```").next());
-    let script: String = blocks.filter(|block| block.contains("docs/examples/rolling-update")).collect();
+    let page = std::fs::read_to_string(root.join("docs/services/rollouts.md")).unwrap();
+    let blocks: Vec<_> = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    assert_eq!(blocks.len(), 2, "one block starts the shop, and one updates it");
+    let script = blocks.concat();
     std::os::unix::fs::symlink(root.join("docs"), lab.folder().join("docs")).unwrap();
     let _engine = lab.engine("docker", "", "");
     let _cluster = lab.start("exec tercetd up --nodes-per-cloud 1 &> up.log");
