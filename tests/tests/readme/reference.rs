@@ -1,4 +1,4 @@
-//! Generates the tables of docs/errors.md and docs/reference/limits.md from the code, and compares them with the pages.
+//! Generates the tables of docs/reference/errors.md and docs/reference/limits.md from the code, and compares them with the pages.
 //! `UPDATE_GOLDENFILES=1 cargo test -p tercet-tests --test cluster readme::reference` rewrites them.
 
 use super::{read, root};
@@ -16,7 +16,7 @@ fn the_page_of_errors_lists_every_code() {
         let retryable = if code.retryable() { "yes" } else { "no" };
         table += &format!("| `{code}` | {} | {} | {retryable} | {} |\n", code.status(), code.exit(), code.title());
     }
-    compare("docs/errors.md", &table);
+    compare("docs/reference/errors.md", &table);
 }
 
 #[test]

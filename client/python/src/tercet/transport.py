@@ -16,7 +16,7 @@ RECONNECT_SECONDS = 0.1
 
 
 class Error(Exception):
-    """A failed request. `code` is one of docs/errors.md, or `proxy_unreachable`.
+    """A failed request. `code` is one of docs/reference/errors.md, or `proxy_unreachable`.
 
     `retryable` says that the same request may succeed later, and `outcome_unknown` that this one may take effect.
     """

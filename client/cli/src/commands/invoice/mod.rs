@@ -18,7 +18,7 @@ use clap::Subcommand;
 pub enum Command {
     /// List closed invoices and drafts
     List(list::List),
-    /// Show an invoice, or the draft of the open month
+    /// Show an invoice, or the draft of an open month
     Show(show::Show),
     /// Write an invoice as a printable page, CSV, FOCUS or an audit bundle
     Export(export::Export),
