@@ -82,12 +82,19 @@ fn the_chart_passes_its_lint_and_renders_each_cloud_of_the_guide() {
                 ("10.2.0.1:7101", 1),
                 ("secretName: \"tercet-aws\"", 1),
                 ("kind: PodDisruptionBudget", 1),
+                ("unhealthyPodEvictionPolicy: AlwaysAllow", 1),
             ][..],
         ),
         (
             "aws",
             all,
-            &[("kind: PodMonitor", 3), ("kind: CronJob", 1), ("nodePort: 30102", 1), ("loadBalancerIP", 0)][..],
+            &[
+                ("kind: PodMonitor", 3),
+                ("kind: CronJob", 1),
+                ("activeDeadlineSeconds", 1),
+                ("nodePort: 30102", 1),
+                ("loadBalancerIP", 0),
+            ][..],
         ),
     ] {
         let rendered = with("template", cloud, options).unwrap();

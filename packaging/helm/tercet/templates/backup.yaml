@@ -19,6 +19,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      # A pod that never starts would otherwise block all later backups.
+      activeDeadlineSeconds: 7200
       template:
         spec:
           {{- include "tercet.pod" . | nindent 10 }}

@@ -116,5 +116,7 @@ metadata:
   labels: {{- include "tercet.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
+  # Otherwise a cloud without a ready node blocks every drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "tercet.selector" . | nindent 6 }}
