@@ -3,6 +3,7 @@
 
 mod credentials;
 mod outages;
+mod replication;
 
 use super::{LIMIT, Lab, MACHINES};
 use std::path::{Path, PathBuf};

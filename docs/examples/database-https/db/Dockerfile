@@ -6,7 +6,7 @@ RUN pip install --no-cache-dir '/python[patroni]' 'psycopg[binary]'
 FROM postgres:15-bookworm
 COPY --from=patroni /usr/local /usr/local
 COPY --from=tercet /usr/bin/tercet /usr/bin/tercet
-COPY db/start /start
+COPY db/start db/sync_probe.py /
 ARG VERSION
 LABEL version=$VERSION
 STOPSIGNAL SIGTERM

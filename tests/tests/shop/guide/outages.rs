@@ -62,7 +62,7 @@ impl Guide {
     }
 
     /// Waits until one of these members is the primary, and exactly the others are its quorum standbys.
-    fn primary_of(&self, members: &[&'static str]) -> &'static str {
+    pub(super) fn primary_of(&self, members: &[&'static str]) -> &'static str {
         eventually(&format!("{members:?} are a primary and its standbys"), LIMIT, || {
             let mut primaries = Vec::new();
             for member in members {
