@@ -506,9 +506,23 @@ fn a_plan_warns_of_an_update_that_deletes_a_volume_of_the_image(device: Device) 
         cli.run(&["apply", "-f", &device.path("plan.toml"), "--plan"]).ok().stderr
     };
     let warning = "deletes the data of shop/web in its image's VOLUME \"/anonymous\"";
-    device.declare("web", "web:1", "sleep 999", "network = 'none'\nstop_grace = '1s'");
+    let key = device.path("key");
+    std::fs::write(&key, "hunter2").unwrap();
+    let set = ["secret", "set", "shop/key", "--file", key.as_str()];
+    cli.run(&set).ok();
+    cli.run(&set).ok();
+    device.declare("web", "web:1", "sleep 999", "network = 'none'\nstop_grace = '1s'\nsecrets = { KEY = 'key' }");
     eventually("the plan warns", LIMIT, || check(plan("restart = 1").contains(warning), || device.output()));
     assert!(!plan("min_healthy = '2s'").contains(warning), "this change replaces no container");
+
+    cli.run(&["service", "restart", "shop/web"]).ok();
+    let service = ["rollback", "service", "shop/web", "--to", "1"];
+    for command in [&set[..], &["rollback", "secret", "shop/key"], &service, &["device", "drain", "one"]] {
+        eventually(&command.join(" "), LIMIT, || {
+            let told = cli.run(&[command, &["--plan"]].concat()).ok().stderr;
+            check(told.contains(warning), || told)
+        });
+    }
 
     device.apply("service = [{ name = 'shop/web', volumes = ['data:/data'] }]");
     cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();

@@ -1,5 +1,6 @@
 //! `tercet rollback`.
 
+use crate::commands::service::advice::Advice;
 use crate::commands::service::rollout;
 use crate::declared::credentials::rolled_back;
 use crate::declared::plan::Step;
@@ -63,7 +64,10 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
     let spec = rolled_back(&wanted, &credential_versions(&cluster, &id, to, now.version).await?)?;
     let steps: Vec<Step> = Step::to(now, spec).into_iter().collect();
     let plan = Plan { unchanged: 1 - steps.len(), steps, after, ..Plan::default() };
-    carry_out(&cluster, &command.change, plan).await
+    let advice = Advice::of(&cluster, &plan).await;
+    carry_out(&cluster, &command.change, plan).await?;
+    advice.tell(!command.change.plan);
+    Ok(())
 }
 
 /// The versions from `latest` down to `first`, if the object has credentials that one of them may have taken away.

@@ -1,5 +1,6 @@
 //! `tercet device drain`.
 
+use crate::commands::service::advice::Advice;
 use crate::commands::service::{fleet, last_copy, rollout};
 use crate::declared::kinds::DEVICE;
 use crate::declared::{ChangeArgs, Cluster};
@@ -100,7 +101,11 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
         let services = list(&(&abandoned & &pinned));
         tercet::tell!("warning: {services} will start with empty volumes; the old ones stay on the disk of {device}");
     }
+    let is_here = |service: &String| fleet.placements.get(service).is_some_and(|placed| placed.contains(&device));
+    let moved = Vec::from_iter(fleet.definitions.keys().filter(|it| is_here(it) && !kept.contains(*it)).cloned());
+    let advice = Advice::of_containers(&cluster, &moved).await;
     cluster.put(&command.change, [(id, fields)]).await?;
+    advice.tell(!command.change.plan);
     let (stopping, staying): (BTreeSet<_>, BTreeSet<_>) = kept.into_iter().partition(|it| fleet.is_replicated(it));
     if command.wait {
         wait(&cluster, &fleet, &device, &staying).await?;

@@ -102,7 +102,7 @@ fn running(rollouts: &[Object]) -> BTreeMap<String, BTreeSet<(String, u64)>> {
 }
 
 /// The services that name each secret.
-fn users(services: Vec<Object>) -> BTreeMap<String, Vec<String>> {
+pub fn users(services: Vec<Object>) -> BTreeMap<String, Vec<String>> {
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for service in services {
         let definition = service.spec.and_then(|spec| serde_json::from_value::<ServiceDefinition>(spec).ok());

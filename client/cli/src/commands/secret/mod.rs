@@ -8,6 +8,7 @@ mod set;
 mod stale;
 
 pub use env::warn_about_env;
+pub use list::users;
 
 use crate::exit::Failure;
 use crate::session::Globals;

@@ -1,5 +1,6 @@
 //! `tercet secret set`.
 
+use crate::commands::service::advice::Advice;
 use crate::declared::{ChangeArgs, Cluster, in_force};
 use crate::exit::{Failure, REFUSED};
 use crate::output;
@@ -60,6 +61,7 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     let before = cluster.object(&id).await?;
     secret.replaces = before.as_ref().map(|before| tercet::plan::replaces(&id, before)).transpose()?;
     let version = before.map_or(0, |before| before.version) + 1;
+    let advice = if version > 1 { Advice::of_secret(&cluster, &id.name).await } else { Advice::default() };
     let (author, mut change) = (command.change.account.author(&cluster.context)?, None);
     secret.whole = command.whole;
     let warning = cluster.client.seal_secret(&mut secret).await?.warning();
@@ -72,6 +74,7 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
         cluster.follow(&answer.id, sent).await.say_who_follows();
         change = Some(answer.id);
     }
+    advice.tell(!command.change.plan);
     let is = if command.change.plan { "would be" } else { "is" };
     if let Some(why) = warning {
         tercet::tell!("warning: {id} {is} stored whole, so every cloud can read it: {why}");

@@ -15,6 +15,7 @@ use tercet_api::services::ServiceDetails;
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::{Command, shown};
 use tercet_core::register::motion;
+use tercet_core::secrets::SECRET;
 use tercet_core::services::kind::{PLACEMENT, SERVICE};
 use tercet_core::services::{Availability, DeviceId, Observed, PlacementSpec, Planner, ServiceDefinition};
 use tercet_core::traffic::ROUTE;
@@ -66,6 +67,12 @@ impl Advice {
             }
             advice.rollouts.push(step.id.name.clone());
         }
+        for step in steps(SECRET).take(MAX_ADVISED) {
+            advice.warnings.extend(Self::of_secret(cluster, &step.id.name).await.warnings);
+        }
+        let moved =
+            Vec::from_iter(steps(PLACEMENT).filter(|step| leaves_a_device(step)).map(|step| step.id.name.clone()));
+        advice.warnings.extend(Self::of_containers(cluster, &moved).await.warnings);
         routes.extend(steps(ROUTE).map(|step| (step.id.name.clone(), json!(step.after))));
         let routed = routes.iter().filter_map(|(host, spec)| Some((host, spec["service"].as_str()?)));
         for (host, service) in routed.take(MAX_ADVISED) {
@@ -74,6 +81,23 @@ impl Advice {
                 None => definition(cluster, service).await,
             };
             advice.warnings.extend(definition.and_then(|definition| unpublished(host, service, &definition)));
+        }
+        advice
+    }
+
+    /// The advice on a new value of a secret.
+    pub async fn of_secret(cluster: &Cluster<'_>, secret: &str) -> Self {
+        let services = fleet::of_kind(cluster, SERVICE).await.unwrap_or_default();
+        let users = crate::commands::secret::users(services).remove(secret).unwrap_or_default();
+        Self::of_containers(cluster, &users).await
+    }
+
+    /// The advice on a change that replaces or moves the containers of these services, but leaves their definitions.
+    pub async fn of_containers(cluster: &Cluster<'_>, services: &[String]) -> Self {
+        let mut advice = Self::default();
+        for service in services.iter().take(MAX_ADVISED) {
+            let Some(declared) = definition(cluster, service).await else { continue };
+            advice.warnings.extend(deleted_volumes(cluster, service, &declared).await);
         }
         advice
     }
@@ -111,7 +135,7 @@ pub fn unpublished(host: &str, service: &str, definition: &ServiceDefinition) ->
     })
 }
 
-/// The warning for an update that deletes the data in a `VOLUME` of the running image. Only the devices know the image.
+/// The warning for a change that deletes the data in a `VOLUME` of the running image. Only the devices know the image.
 async fn deleted_volumes(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinition) -> Option<String> {
     let read = |cloud: OneCloud| async move { cloud.service_details(service).await };
     let paths = |details: &ServiceDetails| Some(details.anonymous_volumes.clone());
@@ -119,7 +143,7 @@ async fn deleted_volumes(cluster: &Cluster<'_>, service: &str, definition: &Serv
     let later = if definition.keeps_data() { "" } else { ", and add the path to `volumes`" };
     (!paths.is_empty()).then(|| {
         format!(
-            "this update deletes the data of {service} in its image's VOLUME {}; to keep it, copy it out first{later}",
+            "this change deletes the data of {service} in its image's VOLUME {}; to keep it, copy it out first{later}",
             Vec::from_iter(paths.iter().map(|path| shown(path))).join(", ")
         )
     })
@@ -157,6 +181,11 @@ async fn has_spare(cluster: &Cluster<'_>, service: &str, device: &DeviceId) -> O
     unusable.extend(fleet.devices.keys().filter(|it| !fleet.agents.contains_key(*it)).cloned());
     let availability = Availability::new(unusable, BTreeSet::new());
     Some(Planner::new(&fleet, &availability).spare(service, device, &Observed::default()).is_some())
+}
+
+fn leaves_a_device(step: &Step) -> bool {
+    let before = step.before.as_ref().and_then(|before| read::<PlacementSpec>(before.spec.clone()?));
+    before.zip(after::<PlacementSpec>(step)).is_some_and(|(old, new)| !old.devices.is_subset(&new.devices))
 }
 
 fn after<T: DeserializeOwned>(step: &Step) -> Option<T> {

@@ -1,6 +1,7 @@
 //! `tercet service place`: computes a placement locally and proposes it. Every cloud validates it when the change is executed, so
 //! several instances can run at once, and an invalid or stale proposal changes nothing.
 
+use super::advice::Advice;
 use super::fleet;
 use super::picture;
 use super::reports::Reports;
@@ -98,7 +99,9 @@ pub async fn run(globals: &Globals, command: &Place) -> Result<(), Failure> {
         );
     }
     if obstacles.is_empty() || !plan.steps.is_empty() {
+        let advice = Advice::of(&cluster, &plan).await;
         carry_out(&cluster, &command.change, plan).await?;
+        advice.tell(!command.change.plan);
     }
     if obstacles.is_empty() { Ok(()) } else { Err(Failure::new(REFUSED, obstacles.join("\n"))) }
 }
