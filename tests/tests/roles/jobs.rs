@@ -64,6 +64,9 @@ fn a_job_outlasts_a_lost_quorum_and_shows_its_result() {
     cli.json(&["role", "create", "nightly", "--lease", "6s"]);
     assert_eq!(cli.role("nightly")["job"], Value::Null);
     let options = format!("nightly {ONCE_PER} --zone Europe/Berlin --alert-after 1h --timeout 5m --candidate web-1");
+    let missing = Vec::from_iter(["role", "run"].into_iter().chain(options.split(' ')).chain(["--", "./no-such-job"]));
+    exits(cli.start(&missing), 2, "cannot run");
+    assert_eq!(cli.role("nightly")["job"]["result"], "failed");
     exits(start(&cli, &options, "exit 9"), 9, "warning: the lease of nightly is 6s");
     let shown = cli.run(&["role", "show", "nightly"]).text();
     assert!(shown.contains("failed with exit code 9 on web-1") && shown.contains("none recorded"), "{shown}");

@@ -103,7 +103,11 @@ enum Ended {
 
 pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     // Check the command now. Otherwise a missing program would be noticed only at failover.
-    tercet::program::check(&command.command[0]).map_err(Failure::usage)?;
+    match tercet::program::check(&command.command[0]) {
+        // A periodic job goes on, because only a run that is recorded as failed raises an alert.
+        Err(why) if command.once_per.is_some() => tercet::tell!("warning: {why}"),
+        checked => checked.map_err(Failure::usage)?,
+    }
     let context = globals.context()?;
     let begun = Instant::now();
     let call = globals.timeout.map_or(CALL, |timeout| timeout.min(CALL));
