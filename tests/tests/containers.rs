@@ -476,7 +476,8 @@ fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_hol
 
     let cli = device.cluster.cli();
     let reset = ["service", "reset-volumes", "shop/web", "--device", "one"];
-    assert!(cli.run(&reset).expect(3).stderr.contains("no volume of shop/web is missing"));
+    let refused = cli.run(&reset).expect(3).stderr;
+    assert!(refused.contains("no volume of shop/web is missing") && refused.contains("has lasted 30 s"), "{refused}");
     stop_agent(&mut device);
     device.docker(&["rm", "-f", CONTAINER]);
     device.docker(&["volume", "rm", "tercet.shop.web.data"]);

@@ -148,8 +148,8 @@ async fn replicas_that_are_out_of_sync_are_named_by_an_alert_and_change_the_verd
     shop.play(60).await;
     shop.until("complete").await;
     let mut holder = shop.elect("a", 1).await;
-    for (behind, says, verdict) in [("c", "c is not in sync;", "degraded"), ("bc", "b, c are not in sync,", "critical")]
-    {
+    let none = "b, c are not in sync, so a failover would lose data";
+    for (behind, says, verdict) in [("c", "c is not in sync;", "degraded"), ("bc", none, "critical")] {
         shop.behind = behind;
         shop.hold(&mut holder, 36).await;
         let alerts = shop.get("/v1/alerts").await["alerts"].take();

@@ -52,7 +52,10 @@ pub async fn run(globals: &Globals, Args { service, device, force, change }: &Ar
         cluster.known(&ObjectId::new(DEVICE, device.as_str())).await?;
         let elsewhere =
             before.missing().next().map(|(other, _)| format!(", but one is on {other}")).unwrap_or_default();
-        let why = format!("no volume of {name} is missing on {device}{elsewhere}; nothing was changed");
+        let why = format!(
+            "no volume of {name} is missing on {device}{elsewhere}; nothing was changed\n\
+             a replica that fails its `sync_probe` can be reset once that has lasted 30 s"
+        );
         return Err(Failure::new(REFUSED, why));
     }
     if !force {

@@ -351,7 +351,7 @@ fn out_of_sync(name: &str, devices: &BTreeSet<DeviceId>, in_sync: usize) -> Opti
     let logs = Command::new("tercet service logs").arg(name).option("--device", first);
     let reset = Command::new("tercet service reset-volumes").arg(name).option("--device", first);
     let (severity, effect) = match in_sync < 2 {
-        true => (Severity::Critical, ", so the service cannot fail over"),
+        true => (Severity::Critical, ", so a failover would lose data or be refused"),
         false => (Severity::High, ""),
     };
     let named = Vec::from_iter(devices.iter().map(DeviceId::as_str)).join(", ");
@@ -367,7 +367,7 @@ fn pause_alert(name: &str, version: u64, pause: Pause) -> Raised {
     let why = match pause {
         Pause::OutOfSync => {
             "too few replicas are in sync to stop another one. It continues when they are; if this version \
-            is the repair, apply it without `sync_probe`"
+            is the repair, apply it with `sync_probe = \"\"`, and set the probe again afterwards"
                 .to_owned()
         }
         _ => format!(
