@@ -121,7 +121,8 @@ fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
     refuses(example("Verify a backup"), "lacks the current roots/gcp.key");
     refuses("tercetd pack aws.backup --passphrase-file backup.passphrase", "is not replaced");
     refuses("tercetd unpack cluster.recovery --passphrase-file .tercet/admin.token", "the passphrase is wrong");
-    sh("tercetd pack cluster.recovery --passphrase-file backup.passphrase").unwrap();
+    // Repeating the example must keep the passphrase of the earlier backup.
+    sh(example("What to keep")).unwrap();
     refuses("tercet backup create cluster.recovery --passphrase-file backup.passphrase", "cluster.recovery");
     refuses("tercet backup verify cluster.recovery --passphrase-file backup.passphrase", "it is a recovery file");
 
