@@ -19,7 +19,8 @@ const CONFIG: &str = "--config made/cluster.toml";
 
 /// Creates the guide's cluster in `made`, after `edit` has changed the command.
 fn create(edit: impl Fn(String) -> String) -> tempfile::TempDir {
-    let mut blocks = include_str!("../../../docs/start/helm.md").split("```sh\n").map(|it| it.split("```").next().unwrap());
+    let mut blocks =
+        include_str!("../../../docs/start/helm.md").split("```sh\n").map(|it| it.split("```").next().unwrap());
     let command = blocks.find(|it| it.starts_with("tercetd create")).unwrap().replace("dir federation", "dir made");
     let root = tempfile::tempdir().unwrap();
     shell(root.path(), &edit(command)).unwrap();
@@ -90,6 +91,8 @@ fn the_chart_passes_its_lint_and_renders_each_cloud_of_the_guide() {
             all,
             &[
                 ("kind: PodMonitor", 3),
+                ("targetLabel: job, replacement: tercet}", 3),
+                ("targetLabel: node_cloud, replacement: \"aws\"}", 3),
                 ("kind: CronJob", 1),
                 ("activeDeadlineSeconds", 1),
                 ("nodePort: 30102", 1),

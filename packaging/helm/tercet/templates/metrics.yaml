@@ -14,6 +14,10 @@ spec:
   podMetricsEndpoints:
     - port: client
       scheme: https
+      # The alerting rules and the Grafana dashboard expect these labels.
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: tercet}
+        - {action: replace, targetLabel: node_cloud, replacement: {{ quote $.Values.cloud }}}
       tlsConfig:
         # The certificate names the node's host, and not the pod's address.
         serverName: {{ quote .host }}
