@@ -64,7 +64,7 @@ pub(super) async fn write_archive(
     ensure!(
         !is_in_use || pending::epochs(root, cloud)?.is_empty(),
         "this folder has the keys of a renewal of {cloud} that never started, and {cloud} is running; first run `{}`",
-        renewing(cloud).words("--cancel")
+        renewing(config, cloud).words("--cancel")
     );
     ensure!(
         !dir.join(RAFT_DIR).exists() || !pending::epochs(root, cloud)?.is_empty(),
@@ -82,7 +82,7 @@ pub(super) async fn write_archive(
     if ran_before && !is_running_here && !is_new_successor && pending::epochs(root, cloud)?.is_empty() {
         eprintln!(
             "warning: {cloud} has run before, and none of its nodes answers; if it has lost its state, run `{}` first",
-            renewing(cloud)
+            renewing(config, cloud)
         );
     }
     signing_key::fetch(&file, node, reports, entropy).await?;

@@ -222,7 +222,7 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
     ensure!(
         pending::epochs(root, &cloud)?.is_empty(),
         "a renewal of {cloud} has not started; start its nodes, or run `{}`",
-        renewing(&cloud).words("--cancel")
+        renewing(config, &cloud).words("--cancel")
     );
     expect_own_host(&ClusterFile::read_current(config)?, &cloud, node, &request.client_addr)?;
     let openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;

@@ -109,7 +109,7 @@ impl Renew {
             self.force || !self.others(&file).all(|by| reports.convicts(by, &self.cloud)),
             "{cloud} is convicted, and a renewal does not end a conviction; see `tercet evidence list`, and replace it with `{}`. \
              Nothing was changed; --force overrides this",
-            super::renewing(&self.cloud).words("--replace"),
+            super::renewing(&self.config, &self.cloud).words("--replace"),
             cloud = self.cloud
         );
         let renewal = Renewal::prepare(&self.config, &file, &self.cloud, backup.as_ref(), entropy)?;
@@ -162,7 +162,7 @@ impl Renew {
             format!(
                 "- {other}: is reported as convicted, and {cloud} cannot vote while it is stopped. If `tercet status` confirms that, \
                  start {cloud}, and then run `{}`",
-                super::renewing(other).words("--replace")
+                super::renewing(&self.config, other).words("--replace")
             )
         });
         let is_behind = |other: &&CloudId| {

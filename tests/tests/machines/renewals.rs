@@ -56,7 +56,7 @@ fn a_restored_state_is_sent_until_its_epoch_has_started_and_never_afterwards() {
     machines.nodes[0].stop();
     let send = "tercetd join export --config made/cluster.toml --node aws-1 | tercetd join accept --data-dir aws";
     let lost = shell(&root, &format!("rm -r aws/nodes; {send}; rm -r aws/nodes")).unwrap();
-    assert!(lost.contains("run `tercetd renew --cloud aws` first"), "{lost}");
+    assert!(lost.contains("run `tercetd renew --cloud aws --config made/cluster.toml` first"), "{lost}");
     shell(&root, "tercetd renew --config made/cluster.toml --cloud aws --from-backup aws.backup").unwrap();
     shell(&root, send).unwrap();
     machines.nodes[0] = run(&machines.folder("aws"), "aws-1");

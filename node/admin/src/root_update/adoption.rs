@@ -177,7 +177,7 @@ impl Run<'_> {
         }
         format!(
             "The successor votes only while {third} runs too. If that has lost its state and is not renewed yet, run `{}`.\n\n",
-            renewing(third)
+            renewing(self.request.config, third)
         )
     }
 

@@ -248,7 +248,7 @@ impl Run<'_> {
         ensure!(
             replace || pending::epochs(self.file.root(), cloud)?.is_empty(),
             "a renewal of {cloud} has not started. Nothing was changed; start its nodes, or run `{}`",
-            renewing(cloud).words("--cancel")
+            renewing(self.request.config, cloud).words("--cancel")
         );
         draft.nodes.iter().try_for_each(NewNode::expect_free_addresses)?;
         let has_successor = self.roots.first_epoch(cloud) > 0;

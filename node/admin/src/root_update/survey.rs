@@ -203,7 +203,7 @@ impl<'a> Survey<'a> {
             let why = format!(
                 "no leader of {by} answers: it is down, or runs a version without root updates. {check} it; \
                  if it has lost its state, first run `{}`",
-                renewing(by)
+                renewing(self.request.config, by)
             );
             return (vec![why], Vec::new());
         };
