@@ -78,6 +78,7 @@ fn the_examples_of_the_guides_run_as_typed() {
         "VERIFIED",
         "web-2 cleans with token 1",
         "backing up",
+        "access-file of account dana",
         "refused: Bob was first",
         "shop/checkout (trusting)",
         "pay-17: {\"pay\":17}\nship-17: {\"ship\":17}",
@@ -196,6 +197,21 @@ fn the_curl_examples_of_the_proxy_run_as_typed() {
         r#""id":"order-1""#,
     ];
     run(&script(&["docs/use/proxy.md"]), &expected);
+}
+
+#[test]
+fn each_example_of_the_proxy_is_under_its_own_heading() {
+    let page = read("docs/use/proxy.md");
+    for (heading, call) in [
+        ("Statuses", "roles/cleaner/statuses"),
+        ("Queues", "api queues/default/jobs/messages -d"),
+        ("Events", "api tenants/default/events"),
+        ("Objects", "api 'objects"),
+        ("Usage", "api tenants/default/usage"),
+    ] {
+        let section = page.split_once(&format!("## {heading}\n")).unwrap().1;
+        assert!(section.split("```").nth(1).unwrap().contains(call), "{heading}");
+    }
 }
 
 #[test]
