@@ -31,7 +31,8 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 
 #[test]
 fn the_guide_runs_as_typed_and_shows_its_real_output() {
-    let (page, folder) = (std::fs::read_to_string(project("docs/records/what-if.md")).unwrap(), tempfile::tempdir().unwrap());
+    let (page, folder) =
+        (std::fs::read_to_string(project("docs/records/what-if.md")).unwrap(), tempfile::tempdir().unwrap());
     std::os::unix::fs::symlink(project("docs"), folder.path().join("docs")).unwrap();
     let done = Command::new("bash")
         .args(["-euc", &blocks(&page, "sh").concat()])

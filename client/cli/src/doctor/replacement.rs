@@ -212,8 +212,7 @@ fn of_devices(seen: &Observed, known: &Replacements) -> Vec<Old> {
         }
     }
     // A database that keeps the old password refuses the new one.
-    let how =
-        "after the steps above, give it a new value, also wherever it is checked (for a database, see docs/services/shop.md)";
+    let how = "after the steps above, give it a new value, also wherever it is checked (for a database, see docs/services/shop.md)";
     let new_value = |name: &str| Fix::new(how, credentials::new_value(seen, name).command);
     let secrets = secrets.into_iter().map(|(name, summary)| (summary, new_value(name)));
     agents.into_values().chain(secrets).map(|(summary, fix)| Old { status: Status::Warning, summary, fix }).collect()

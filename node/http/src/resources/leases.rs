@@ -220,7 +220,8 @@ fn refusal(answer: LeaseAnswer) -> Problem {
     match answer {
         LeaseAnswer::Refused(rejection) => rejection.into(),
         LeaseAnswer::BadSignature => {
-            let detail = "the claim is not signed by its session; sign docs/internals/PROTOCOL.md's claim bytes with that key";
+            let detail =
+                "the claim is not signed by its session; sign docs/internals/PROTOCOL.md's claim bytes with that key";
             Problem::new(Code::BadSignature, detail)
         }
         LeaseAnswer::Status(_) | LeaseAnswer::List(_) | LeaseAnswer::Voted(_) => {

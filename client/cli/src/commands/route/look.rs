@@ -15,8 +15,7 @@ use tercet_core::quote::{Command, escape};
 use tercet_core::services::Range;
 use tercet_core::traffic::{Health, Share, Shift, Subject, Traffic};
 
-pub const NO_HOST: &str =
-    "no matching host has an endpoint; declare a [[zone]] and its [[endpoint]]s with `tercet apply` (docs/services/traffic.md)";
+pub const NO_HOST: &str = "no matching host has an endpoint; declare a [[zone]] and its [[endpoint]]s with `tercet apply` (docs/services/traffic.md)";
 const ONE_ADDRESS: &str =
     "\nthe shares differ, so an answer has one address, and browsers can lose pages during a rollout";
 
