@@ -1,4 +1,4 @@
-"""Follows docs/start/helm.md on a real kubelet, and then changes the installation under load. Needs root, Docker and ./setup.
+"""Follows docs/start/helm.md on a real kubelet, and changes the installation under load. Needs root, Docker, ./setup.
 
 Three namespaces stand in for the three clusters. Each also runs the pod of docs/use/kubernetes.md, with
 kube-controller-manager as its controller. No acknowledged event may be lost, and no two controllers may lead at once.
