@@ -16,6 +16,7 @@ pub mod events;
 pub mod folder;
 pub mod lab;
 pub mod liar;
+pub mod markdown;
 pub mod process;
 pub mod programs;
 pub mod proxy;

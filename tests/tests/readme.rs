@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use tercet_tests::markdown;
 use tercet_tests::process::Process;
 use tercet_tests::{Cluster, programs};
 
@@ -42,8 +43,7 @@ fn read(page: impl AsRef<Path>) -> String {
 /// The commands in the `sh` blocks of these pages.
 fn script(pages: &[&str]) -> String {
     let pages: Vec<String> = pages.iter().map(read).collect();
-    let blocks =
-        pages.iter().flat_map(|page| page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()));
+    let blocks = pages.iter().flat_map(|page| markdown::blocks(page, "sh"));
     // This example needs a container engine and a downloaded image; services.rs tests its file.
     let blocks = blocks.filter(|block| !block.contains("docs/examples/placement.toml"));
     let commands = blocks.flat_map(str::lines).filter(|line| !SKIPPED.iter().any(|start| line.starts_with(start)));
@@ -89,7 +89,7 @@ fn the_examples_of_the_guides_run_as_typed() {
 #[test]
 fn the_readme_submits_confirms_and_verifies_an_event_and_injects_the_faults_that_the_tests_do() {
     let readme = read("README.md");
-    let blocks = Vec::from_iter(readme.split("```sh\n").skip(2).map(|rest| rest.split("```").next().unwrap()));
+    let blocks = &markdown::blocks(&readme, "sh")[1..];
     let script = Vec::from_iter(blocks[0].lines().filter(|line| !line.starts_with("cargo "))).join("\n");
     run(&script, &["waits for a confirmation", "cloud gcp confirms", "VERIFIED"]);
     let arguments = blocks[1].trim_end().strip_prefix("jepsen ").unwrap();
@@ -348,8 +348,7 @@ fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
         return;
     }
     let page = read("docs/operate/backup.md");
-    let example =
-        page.split_once("## Schedule backups").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("sh");
+    let example = markdown::blocks(page.split_once("## Schedule backups").unwrap().1, "sh")[0];
     // The event makes the file longer than a chunk of age.
     let script = format!(
         r#"tercet event submit --id big --payload "\"$(head -c 45000 /dev/urandom | base64 -w0)\"" --wait sealed

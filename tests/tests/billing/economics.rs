@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use tercet_tests::markdown;
 use tercet_tests::wait::check;
 use tercet_tests::{Cli, Cluster, eventually, programs};
 
@@ -25,17 +26,13 @@ fn simulate(cli: &Cli, arguments: &[&[&str]]) -> Value {
     cli.json(&[&["economics", "simulate"][..], &arguments.concat()].concat())
 }
 
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
-    page.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
-}
-
 #[test]
 fn the_guide_runs_as_typed_and_shows_its_real_output() {
     let (page, folder) =
         (std::fs::read_to_string(project("docs/records/what-if.md")).unwrap(), tempfile::tempdir().unwrap());
     std::os::unix::fs::symlink(project("docs"), folder.path().join("docs")).unwrap();
     let done = Command::new("bash")
-        .args(["-euc", &blocks(&page, "sh").concat()])
+        .args(["-euc", &markdown::blocks(&page, "sh").concat()])
         .current_dir(&folder)
         .env("PATH", format!("{}:{}", programs::folder().display(), std::env::var("PATH").unwrap()))
         .env_remove("TERCET_CONTEXT")
@@ -45,7 +42,7 @@ fn the_guide_runs_as_typed_and_shows_its_real_output() {
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     let mut rest = output.as_ref();
     // Suggested prices start next month.
-    let shown = blocks(&page, "text")
+    let shown = markdown::blocks(&page, "text")
         .into_iter()
         .flat_map(str::lines)
         .filter(|line| *line != "...")

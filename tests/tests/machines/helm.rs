@@ -10,6 +10,7 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::Hash;
 use tercet_core::signature::SigningKey;
 use tercet_tests::config::address;
+use tercet_tests::markdown;
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{Api, eventually};
@@ -19,8 +20,7 @@ const CONFIG: &str = "--config made/cluster.toml";
 
 /// Creates the guide's cluster in `made`, after `edit` has changed the command.
 fn create(edit: impl Fn(String) -> String) -> tempfile::TempDir {
-    let mut blocks =
-        include_str!("../../../docs/start/helm.md").split("```sh\n").map(|it| it.split("```").next().unwrap());
+    let mut blocks = markdown::blocks(include_str!("../../../docs/start/helm.md"), "sh").into_iter();
     let command = blocks.find(|it| it.starts_with("tercetd create")).unwrap().replace("dir federation", "dir made");
     let root = tempfile::tempdir().unwrap();
     shell(root.path(), &edit(command)).unwrap();

@@ -1,6 +1,7 @@
 //! docs/start/install.md, on three network namespaces whose firewalls open only the ports that the page names.
 
 use tercet_tests::lab::Lab;
+use tercet_tests::markdown;
 
 const PAGE: &str = include_str!("../../../docs/start/install.md");
 const UNIT: &str = include_str!("../../../packaging/systemd/tercetd@.service");
@@ -33,7 +34,7 @@ fn systemctl() -> String {
 }
 
 fn blocks(text: &str) -> String {
-    text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect()
+    markdown::blocks(text, "sh").concat()
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::replacement::{LIMIT, is_healthy, start, succeeds};
 use serde_json::json;
 use tercet_tests::liar::Deceived;
+use tercet_tests::markdown;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cluster, eventually};
 
@@ -10,8 +11,7 @@ use tercet_tests::{CLOUDS, Cluster, eventually};
 pub fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
     let page = include_str!("../../../docs/operate/replacing.md");
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).expect("the page has this section");
-    let blocks = section.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-    Vec::from_iter(blocks).try_into().expect("every script of the section is run")
+    markdown::blocks(section, "sh").try_into().expect("every script of the section is run")
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod replication;
 use super::{LIMIT, Lab, MACHINES};
 use std::path::{Path, PathBuf};
 use tercet_needs::Need;
+use tercet_tests::markdown;
 
 const PROGRAMS: [&str; 8] = ["caddy", "lego", "openssl", "pebble", "pg_ctlcluster", "psql", "python3", "strip"];
 
@@ -24,8 +25,7 @@ fn python() -> PathBuf {
 /// The code blocks of a page that are in this language.
 fn blocks<const N: usize>(page: &str, language: &str) -> [String; N] {
     let text = std::fs::read_to_string(root().join(page)).unwrap();
-    let fence = format!("```{language}\n");
-    let blocks = text.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap().to_owned());
+    let blocks = markdown::blocks(&text, language).into_iter().map(str::to_owned);
     blocks.collect::<Vec<_>>().try_into().unwrap_or_else(|_| panic!("{page} should have {N} blocks of {language}"))
 }
 

@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tercet_tests::lab::{LIMIT, Lab};
+use tercet_tests::markdown;
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, eventually};
@@ -274,7 +275,7 @@ fn the_shop_of_the_guide_to_rollouts_works_as_typed() {
     let Some(lab) = Lab::enter() else { return };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let page = std::fs::read_to_string(root.join("docs/services/rollouts.md")).unwrap();
-    let blocks: Vec<_> = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let blocks = markdown::blocks(&page, "sh");
     assert_eq!(blocks.len(), 2, "one block starts the shop, and one updates it");
     let script = blocks.concat();
     std::os::unix::fs::symlink(root.join("docs"), lab.folder().join("docs")).unwrap();

@@ -4,6 +4,7 @@ use super::{CLOUDS, LIMIT, apply, free_port, has_bind, primary, rfc2136};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use tercet_tests::markdown;
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{Cluster, eventually, programs};
@@ -137,9 +138,9 @@ fn the_manuals_scripts_get_a_certificate_from_pebble_and_renew_its_secret_even_w
     let _pebble = Process::start(pebble);
     eventually("pebble listens", LIMIT, || std::net::TcpStream::connect(&listen).map_err(|error| error.to_string()));
 
-    let blocks = include_str!("../../../docs/services/https.md").split("```bash\n").skip(1);
+    let blocks = markdown::blocks(include_str!("../../../docs/services/https.md"), "bash");
     for (name, block) in ["hook", "renew"].into_iter().zip(blocks) {
-        std::fs::write(folder.join(name), block.split("```").next().unwrap()).unwrap();
+        std::fs::write(folder.join(name), block).unwrap();
         std::fs::set_permissions(folder.join(name), std::fs::Permissions::from_mode(0o755)).unwrap();
     }
     // A name and its wildcard are two challenges for one record name.
