@@ -81,10 +81,9 @@ fn tercetd(words: &'static str, config: &Path) -> Command {
     program("tercetd").words(words).path_option("--config", config)
 }
 
-/// Returns the command that renews a cloud, for a message. It has `--config` unless the cluster is in `.tercet`.
+/// Returns the command that renews a cloud, for a message.
 fn renewing(config: &Path, cloud: &tercet_core::ids::CloudId) -> Command {
-    let command = Command::new("tercetd renew").option("--cloud", cloud);
-    if config.ends_with(".tercet/cluster.toml") { command } else { command.path_option("--config", config) }
+    tercetd("renew", config).option("--cloud", cloud)
 }
 
 /// Returns the command that runs one of Tercet's programs: its name if it is on `PATH`, or else its path beside this

@@ -3,6 +3,7 @@
 use crate::machines::{LIMIT, Machines, run, shell};
 use serde_json::json;
 use tercet_tests::config::address;
+use tercet_tests::markdown;
 use tercet_tests::wait::check;
 use tercet_tests::{Api, CLOUDS, Cli, eventually};
 
@@ -56,7 +57,7 @@ fn a_restored_state_is_sent_until_its_epoch_has_started_and_never_afterwards() {
     machines.nodes[0].stop();
     let send = "tercetd join export --config made/cluster.toml --node aws-1 | tercetd join accept --data-dir aws";
     let lost = shell(&root, &format!("rm -r aws/nodes; {send}; rm -r aws/nodes")).unwrap();
-    assert!(lost.contains("run `tercetd renew --cloud aws --config made/cluster.toml` first"), "{lost}");
+    assert!(lost.contains("run `tercetd renew --config made/cluster.toml --cloud aws` first"), "{lost}");
     shell(&root, "tercetd renew --config made/cluster.toml --cloud aws --from-backup aws.backup").unwrap();
     shell(&root, send).unwrap();
     machines.nodes[0] = run(&machines.folder("aws"), "aws-1");
@@ -99,7 +100,7 @@ fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
 fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
     let example = |heading: &str| {
         let section = include_str!("../../../docs/operate/backup.md").split_once(&format!("## {heading}")).unwrap().1;
-        section.split("```").nth(1).unwrap().trim_start_matches("sh")
+        markdown::blocks(section, "sh")[0]
     };
     let mut machines = Machines::start(|_| {});
     let (cli, root) = (machines.administer(), machines.root.path().to_owned());
