@@ -67,12 +67,9 @@ impl Advice {
             }
             advice.rollouts.push(step.id.name.clone());
         }
-        for step in steps(SECRET).take(MAX_ADVISED) {
-            advice.warnings.extend(Self::of_secret(cluster, &step.id.name).await.warnings);
-        }
-        let moved =
-            Vec::from_iter(steps(PLACEMENT).filter(|step| leaves_a_device(step)).map(|step| step.id.name.clone()));
-        advice.warnings.extend(Self::of_containers(cluster, &moved).await.warnings);
+        let mut replaced = users_of(cluster, &Vec::from_iter(steps(SECRET).map(|step| step.id.name.as_str()))).await;
+        replaced.extend(steps(PLACEMENT).filter(|step| leaves_a_device(step)).map(|step| step.id.name.clone()));
+        advice.warnings.extend(Self::of_containers(cluster, &Vec::from_iter(replaced)).await.warnings);
         routes.extend(steps(ROUTE).map(|step| (step.id.name.clone(), json!(step.after))));
         let routed = routes.iter().filter_map(|(host, spec)| Some((host, spec["service"].as_str()?)));
         for (host, service) in routed.take(MAX_ADVISED) {
@@ -87,15 +84,13 @@ impl Advice {
 
     /// The advice on a new value of a secret.
     pub async fn of_secret(cluster: &Cluster<'_>, secret: &str) -> Self {
-        let services = fleet::of_kind(cluster, SERVICE).await.unwrap_or_default();
-        let users = crate::commands::secret::users(services).remove(secret).unwrap_or_default();
-        Self::of_containers(cluster, &users).await
+        Self::of_containers(cluster, &Vec::from_iter(users_of(cluster, &[secret]).await)).await
     }
 
     /// The advice on a change that replaces or moves the containers of these services, but leaves their definitions.
     pub async fn of_containers(cluster: &Cluster<'_>, services: &[String]) -> Self {
         let mut advice = Self::default();
-        for service in services.iter().take(MAX_ADVISED) {
+        for service in services {
             let Some(declared) = definition(cluster, service).await else { continue };
             advice.warnings.extend(deleted_volumes(cluster, service, &declared).await);
         }
@@ -112,6 +107,15 @@ impl Advice {
             tercet::tell!("next: `{follow}` follows the rollout, and reports a failure");
         }
     }
+}
+
+/// The services that use any of these secrets.
+async fn users_of(cluster: &Cluster<'_>, secrets: &[&str]) -> BTreeSet<String> {
+    if secrets.is_empty() {
+        return BTreeSet::new();
+    }
+    let mut users = crate::commands::secret::users(fleet::of_kind(cluster, SERVICE).await.unwrap_or_default());
+    secrets.iter().filter_map(|secret| users.remove(*secret)).flatten().collect()
 }
 
 pub async fn definition(cluster: &Cluster<'_>, service: &str) -> Option<ServiceDefinition> {
