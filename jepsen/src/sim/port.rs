@@ -203,7 +203,7 @@ impl SimPort {
         body: Option<Vec<u8>>,
     ) -> (Tried, bool) {
         let begun = Instant::now();
-        let (mut unknown, mut last) = (false, "no node could be reached".to_owned());
+        let (mut unknown, mut last, mut redirected) = (false, None, None);
         while begun.elapsed() < PATIENCE {
             for step in 0..seats.len() {
                 let seat = &seats[(first + step) % seats.len()];
@@ -211,17 +211,21 @@ impl SimPort {
                     Reply::Said(200..=299, value, bytes) => return (Tried::Ok(value, bytes), unknown),
                     Reply::Said(status, problem, _) => {
                         unknown |= problem["outcome"] == "unknown";
-                        last = format!("{seat}: {status} {}", problem["code"]);
-                        if problem["retryable"] != true && problem["code"] != "not_leader" {
+                        let is_follower = problem["code"] == "not_leader";
+                        *if is_follower { &mut redirected } else { &mut last } =
+                            Some(format!("{seat}: {status} {}", problem["code"]));
+                        if problem["retryable"] != true && !is_follower {
                             return (Tried::Refused(problem), unknown);
                         }
                     }
-                    Reply::Lost => (unknown, last) = (true, format!("{seat}: no answer")),
+                    Reply::Lost => (unknown, last) = (true, Some(format!("{seat}: no answer"))),
                     Reply::Unreachable => {}
                 }
             }
             tokio::time::sleep(PAUSE).await;
         }
+        // A follower's refusal says least about the cause.
+        let last = last.or(redirected).unwrap_or_else(|| "no node could be reached".to_owned());
         let tried = if unknown { Tried::Unknown(last) } else { Tried::Nothing(last) };
         (tried, unknown)
     }
