@@ -344,6 +344,10 @@ impl<'a> Machine<'a> {
         }
         keys::load_identities(unpacked, incoming)
             .context("the certificates do not fit the node's keys, so nothing was changed")?;
+        newer::expect_current_certificates(
+            newer::Folders { root: unpacked, dir: incoming },
+            newer::Folders { root, dir },
+        )?;
         AUTHORITIES.into_iter().try_for_each(|name| put(&unpacked.join(name), &root.join(name)))?;
         for name in own_keys.into_iter().chain([keys::PEER_CERT, keys::CLIENT_CERT]) {
             put(&incoming.join(name), &dir.join(name))?;

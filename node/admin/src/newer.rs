@@ -6,7 +6,7 @@
 
 use super::copy::put;
 use super::signing_key::stored_set;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use std::path::Path;
 use tercetd_host::keys::admin_tokens::{self, PUBLIC_FILES, TOKEN_FILES};
 use tercetd_host::keys::{self, KeyError, SealingFile, files, fingerprint, load_authorities, write_private};
@@ -42,6 +42,27 @@ pub(super) fn take(archive: Folders<'_>, own: Folders<'_>) -> Result<Vec<&'stati
         ("sealing keys", take_sealing_keys(archive.dir, own.dir)?),
     ];
     Ok(taken.into_iter().filter(|(_, is_taken)| *is_taken).map(|(kind, _)| kind).collect())
+}
+
+/// Refuses an archive of certificates that would bring back an ended authority or an earlier certificate. Such an archive has no
+/// list of retired authorities. Own files that cannot be read are no obstacle, because the archive repairs them.
+pub(super) fn expect_current_certificates(archive: Folders<'_>, own: Folders<'_>) -> Result<()> {
+    const ADVICE: &str = "nothing was changed. Run `tercetd certificates renew` in the current cluster folder, and then the command that it prints";
+    for [ca, cert, _] in keys::PLANES {
+        let offered = load_authorities(&archive.root.join(ca))?;
+        let held = load_authorities(&own.root.join(ca)).unwrap_or_default();
+        ensure!(
+            offered.len() <= held.len() || offered.last().map(fingerprint) != held.last().map(fingerprint),
+            "the archive has an authority that this node no longer trusts, so {ADVICE}"
+        );
+        let expiry = |of: Folders<'_>| keys::certificate_order(&of.dir.join(cert), &[]);
+        ensure!(
+            Some(expiry(archive)?) >= expiry(own).ok(),
+            "the archive is older than {}, so {ADVICE}. If that file was issued under a wrong clock, delete it first",
+            own.dir.join(cert).display()
+        );
+    }
+    Ok(())
 }
 
 fn take_tls(archive: Folders<'_>, own: Folders<'_>, retired: &[String]) -> Result<bool> {

@@ -89,3 +89,35 @@ fn a_client_and_a_node_that_missed_a_rotation_are_told_what_to_copy() {
     machines.nodes[2] = run(&machines.folder("gcp"), "gcp-1");
     eventually("gcp is trusted again", LIMIT, || sh("tercet --context made/context.toml whoami --cloud gcp"));
 }
+
+#[test]
+fn an_old_archive_of_certificates_brings_back_no_ended_authority() {
+    let machines = Machines::start(|_| {});
+    let (cli, root) = (machines.administer(), machines.root.path());
+    let sh = |script: &str| shell(root, script);
+    let pack = |name: &str| {
+        let files = "genesis.json ca/{peer,client}.pem nodes/gcp-1/{peer,client}.{pem,key}";
+        sh(&format!("tar -C made -cf {name} {files}")).unwrap();
+    };
+    let accept = |name: &str| sh(&format!("tercetd join accept --data-dir gcp < {name}"));
+    pack("first.tar");
+    sh("date +%s > made-at").unwrap();
+    eventually("a new certificate expires later", LIMIT, || sh("test $(date +%s) -gt $(cat made-at)"));
+    sh(&format!("tercetd rotate tls --all --yes {CONFIG}; tercetd certificates renew {CONFIG}")).unwrap();
+    pack("current.tar");
+    sh("cp made/ca/peer.pem peer.pem; { tar -xOf first.tar ca/peer.pem; cat peer.pem; } > made/ca/peer.pem").unwrap();
+    pack("both.tar");
+
+    sh("cp -r gcp/ca trusted").unwrap();
+    for (archive, why) in [("first.tar", "the archive is older"), ("both.tar", "no longer trusts")] {
+        let told = accept(archive).unwrap_err();
+        assert!(told.contains(why), "{told}");
+        sh("diff -r trusted gcp/ca").unwrap();
+    }
+    cli.run(&["whoami", "--cloud", "gcp"]).ok();
+    for _ in 0..2 {
+        assert!(accept("current.tar").unwrap().contains("has new certificates"));
+    }
+    sh("rm gcp/nodes/gcp-1/{peer,client}.pem").unwrap();
+    accept("first.tar").unwrap();
+}
