@@ -110,7 +110,7 @@ fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
         assert!(text.contains(why), "{text}");
     };
     seal(&cli, "before");
-    sh(&["mv made .tercet", example("What to keep")].concat()).unwrap();
+    sh(&["mv made .tercet", example("What to keep")].join("\n")).unwrap();
     for (command, outdates) in [
         ("tercet account list", false),
         ("tercet account create ben", true),
@@ -130,7 +130,7 @@ fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
     for node in &mut machines.nodes {
         node.stop();
     }
-    sh(&["rm -r .tercet aws azure gcp", example("Verify a backup"), example("Restore after a total loss")].concat())
+    sh(&["rm -r .tercet aws azure gcp", example("Verify a backup"), example("Restore after a total loss")].join("\n"))
         .unwrap();
     for cloud in CLOUDS {
         sh(&format!("tercetd join export --node {cloud}-1 | tercetd join accept --data-dir {cloud}")).unwrap();
