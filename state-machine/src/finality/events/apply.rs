@@ -499,22 +499,29 @@ pub(crate) fn rewrite_void_leaves(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Res
 }
 
 /// After this cloud has recovered from lost data, votes on the stored events that are confirmed automatically and lack
-/// this cloud's vote. Also recomputes the levels of events below SEALED, because this cloud's old votes count again.
+/// this cloud's vote, and announces those that await a confirmation. Also recomputes the levels of events below SEALED,
+/// because this cloud's old votes count again.
 pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());
     }
     let (events, rest) = backlog::page(tx, tenants)?;
     tx.ledger.memory.backlog.held = rest;
+    let announces = learnt(tx.records)? >= PEERS_SINCE;
     for mut record in events {
         if record.level != Level::Sealed {
             tx.touched.push(record.tag);
         }
         let Some((tenant, key)) = &record.key else { continue };
-        let tenant = tx.ledger.tenants.get(tenant).filter(|tenant| tx.ledger.votes_at_once(tenant, key));
-        let Some(tenant) = tenant.cloned() else { continue };
+        let Some(tenant) = tx.ledger.tenants.get(tenant).cloned() else { continue };
         let Some(content_hash) = record.contents.first().copied() else { continue };
         if record.has_vote_of(&tx.ledger.me) {
+            continue;
+        }
+        if !tx.ledger.votes_at_once(&tenant, key) {
+            if announces && record.level == Level::Pending && !tenant.is_written_by_clouds() {
+                append_own(tx, &Leaf::Held { config: 0, tag: record.tag })?;
+            }
             continue;
         }
         let body = tx.ledger.body(tx.records, &record, 0)?;

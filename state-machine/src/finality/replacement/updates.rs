@@ -3,13 +3,15 @@
 use super::Retired;
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, EpochId};
+use crate::base::learnt::learnt;
 use crate::base::opening::{Closing, Opening};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::roots::{MAX_ROOT_UPDATES, RootUpdate, Roots};
+use crate::base::rules::PEERS_SINCE;
 use crate::base::table::{Prefix, Record, Table};
 use crate::finality::ledger::{Fact, Tx};
-use crate::finality::{epochs, evidence};
+use crate::finality::{epochs, events, evidence};
 
 /// All root updates, keyed by their serials.
 const UPDATES: Table<RootUpdate> = Table::new(Prefix::RootUpdates);
@@ -47,6 +49,11 @@ pub(crate) fn update_roots(tx: &mut Tx<'_>, update: &RootUpdate) -> Answer {
         forget_promises(tx, cloud);
         forget_abandoned(tx)?;
         evidence::touch_all_below_final(tx)?;
+        // The retired log may have the only announcement of an event, and the successor does not act on that one.
+        if learnt(tx.records)? >= PEERS_SINCE {
+            let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
+            events::vote_on_held(tx, tenants)?;
+        }
     }
     Ok(())
 }

@@ -255,3 +255,33 @@ fn a_successor_does_not_wait_for_a_body_that_only_its_predecessor_held() {
         assert_eq!(state(&clouds, "gcp").missing_bodies(9).len(), missing, "rules {rules}");
     }
 }
+
+#[test]
+fn an_event_that_awaits_confirmation_outlives_the_replacement_of_every_cloud_in_turn() {
+    let learn = |clouds: &mut Clouds, label: &str| {
+        clouds.must(label, Command::Register(register::Command::Learn { rules: register::RULES }));
+    };
+    for knows_rules_while_it_recovers in [true, false] {
+        let mut clouds = Clouds::default();
+        NAMES.iter().for_each(|label| learn(&mut clouds, label));
+        for event in ["unvoted", "voted"] {
+            clouds.submit("gcp", "bank", event, "A").unwrap();
+        }
+        clouds.decide("gcp", "voted", "A", Verdict::Confirm).unwrap();
+        clouds.exchange(&NAMES);
+        for label in ["azure", "aws", "gcp"] {
+            clouds.replace(label);
+            if knows_rules_while_it_recovers {
+                learn(&mut clouds, label);
+            }
+            clouds.exchange(&NAMES);
+            learn(&mut clouds, label);
+            assert_eq!(
+                ["unvoted", "voted"].map(|event| level(&clouds, label, "bank", event)),
+                ["PENDING"; 2],
+                "{label}"
+            );
+        }
+        assert_healthy(&clouds);
+    }
+}
