@@ -23,7 +23,7 @@ pub(crate) struct Backlog {
     pub leaves: BTreeMap<(CloudId, EpochId), (u64, u64)>,
     /// Cursors of the scan that re-evaluates events below FINAL after a conviction.
     pub unsettled: Places,
-    /// Cursors of the scan that casts the votes which this cloud could not cast while it was recovering from lost data.
+    /// Cursors of the scan that votes on stored events, or announces them, after a recovery or a replacement.
     pub held: Places,
 }
 
@@ -44,6 +44,11 @@ pub(crate) fn process_page(tx: &mut Tx<'_>) -> Result<(), Broken> {
     }
     evidence::touch_below_final(tx, left.unsettled)?;
     events::vote_on_held(tx, left.held)
+}
+
+/// The cursors of a scan over all events.
+pub(crate) fn start(ledger: &Ledger) -> Places {
+    ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect()
 }
 
 /// Returns the next page of a scan over the tenants' event lists, and the cursor of each tenant that may have more

@@ -9,7 +9,7 @@ use crate::base::records::{Broken, Records};
 use crate::base::transparency::{Predecessor, empty_root};
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, StoredNodes};
-use crate::finality::{events, mirrors, replacement};
+use crate::finality::{backlog, events, mirrors, replacement};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -77,8 +77,7 @@ pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
     events::rewrite_void_leaves(tx, &heads)?;
     // This cloud's old votes count again. The tenants' lists lack the events without a body, and an erased one never gets any.
     tx.touched.extend(&tx.ledger.memory.missing);
-    let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
-    events::vote_on_held(tx, tenants)
+    events::vote_on_held(tx, backlog::start(tx.ledger))
 }
 
 impl Ledger {

@@ -165,8 +165,7 @@ pub(crate) fn touch_unsettled(tx: &mut Tx<'_>, liar: &CloudId) -> Result<(), Bro
 }
 
 pub(crate) fn touch_all_below_final(tx: &mut Tx<'_>) -> Result<(), Broken> {
-    let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
-    touch_below_final(tx, tenants)
+    touch_below_final(tx, backlog::start(tx.ledger))
 }
 
 pub(crate) fn touch_below_final(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broken> {

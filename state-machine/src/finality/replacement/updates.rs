@@ -11,7 +11,7 @@ use crate::base::roots::{MAX_ROOT_UPDATES, RootUpdate, Roots};
 use crate::base::rules::PEERS_SINCE;
 use crate::base::table::{Prefix, Record, Table};
 use crate::finality::ledger::{Fact, Tx};
-use crate::finality::{epochs, events, evidence};
+use crate::finality::{backlog, epochs, evidence};
 
 /// All root updates, keyed by their serials.
 const UPDATES: Table<RootUpdate> = Table::new(Prefix::RootUpdates);
@@ -50,9 +50,9 @@ pub(crate) fn update_roots(tx: &mut Tx<'_>, update: &RootUpdate) -> Answer {
         forget_abandoned(tx)?;
         evidence::touch_all_below_final(tx)?;
         // The retired log may have the only announcement of an event, and the successor does not act on that one.
+        // A later command announces them, because a restore applies updates too, and must add no leaf to the old log.
         if learnt(tx.records)? >= PEERS_SINCE {
-            let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
-            events::vote_on_held(tx, tenants)?;
+            tx.ledger.memory.backlog.held = backlog::start(tx.ledger);
         }
     }
     Ok(())

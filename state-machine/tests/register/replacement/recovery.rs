@@ -47,6 +47,24 @@ fn each_clouds_backup_from_before_the_replacement_restores() {
 }
 
 #[test]
+fn a_restore_that_learns_of_a_replacement_adds_no_leaf_to_the_old_log() {
+    let mut clouds = Clouds::default();
+    for label in NAMES {
+        clouds.must(label, Command::Register(register::Command::Learn { rules: register::RULES }));
+    }
+    clouds.submit("azure", "bank", "undecided", "A").unwrap();
+    clouds.exchange(&NAMES);
+    let backup = clouds.back_up("azure");
+    assert_seals(&mut clouds, "later");
+    replace(&mut clouds, "gcp");
+    clouds.restore(&backup);
+    NAMES.iter().for_each(|label| clouds.introduce_all(label));
+    clouds.exchange(&NAMES);
+    assert_healthy(&clouds);
+    assert_seals(&mut clouds, "restored");
+}
+
+#[test]
 fn a_backup_from_before_the_replacement_restores_after_the_loss_of_all_clouds() {
     for label in ["aws", "gcp"] {
         let mut clouds = Clouds::default();
