@@ -179,6 +179,15 @@ impl State {
         self.register().needed_bodies(self, records, &Declarable)
     }
 
+    /// The events about which this cloud asks for testimony: the register's blocks, and then [`Ledger::wanted_testimony`].
+    /// The latter list lacks a block that had no body at the conviction, and the convicted cloud can fill it.
+    pub fn testimony_to_fetch(&self, records: &dyn Records) -> Result<Vec<Tag>, Broken> {
+        let mut wanted = self.register().wanted_testimony(self, records)?;
+        let blocks = BTreeSet::from_iter(wanted.iter().copied());
+        wanted.extend(self.wanted_testimony(MAX_TESTIMONY).into_iter().filter(|tag| !blocks.contains(tag)));
+        Ok(wanted)
+    }
+
     /// The ids of the requests whose replies are cached to deduplicate retries, oldest first.
     pub fn request_ids(&self) -> impl Iterator<Item = &RequestId> {
         self.replies.iter().map(|(id, _)| id)

@@ -474,31 +474,15 @@ impl<'a> Tx<'a> {
         news
     }
 
-    /// A convicted cloud with a forked log may have shown another cloud a vote that this cloud never saw. This adds the
-    /// event to those about which this cloud asks the others. It does so if an honest cloud audited a branch whose vote
-    /// on the event is unknown here, and the event is not SEALED or the honest clouds' votes differ.
+    /// Keeps the list of events about which this cloud asks the others for testimony.
     fn want_testimony(&mut self, record: &EventRecord, level: Level) {
-        // Every cloud stores all branches of a retired log, and needs no testimony about it.
-        let frozen = self.ledger.memory.frozen.iter().filter(|(_, epoch)| !self.ledger.is_retired(epoch));
-        let frozen = Vec::from_iter(frozen.cloned());
-        if frozen.is_empty() {
+        if self.ledger.convicted_logs().next().is_none() {
             return;
         }
-        let memory = &mut self.ledger.memory;
-        let known = |at: &(CloudId, EpochId), by: &CloudId| {
-            let mut votes = record.votes.iter().filter(|vote| (&vote.cloud, vote.epoch) == (&at.0, at.1));
-            votes.any(|vote| vote.branch.as_ref().is_some_and(|branch| branch.audited_by.contains(by)))
-        };
-        let unheard = |at| {
-            let mut by = memory.logs.get(at).into_iter().flat_map(|log| log.claims.keys());
-            by.any(|by| !memory.flagged.contains(by) && !known(at, by))
-        };
-        let honest: Vec<_> = record.votes.iter().filter(|vote| !memory.flagged.contains(&vote.cloud)).collect();
-        let differ = honest.windows(2).any(|pair| !pair[0].says_the_same(pair[1]));
-        if !(level < Level::Sealed || differ) || !frozen.iter().any(unheard) {
-            memory.testimony.remove(&record.tag);
-        } else if memory.testimony.len() < MAX_TESTIMONY {
-            memory.testimony.insert(record.tag);
+        if !self.ledger.lacks_testimony(record, level) {
+            self.ledger.memory.testimony.remove(&record.tag);
+        } else if self.ledger.memory.testimony.len() < MAX_TESTIMONY {
+            self.ledger.memory.testimony.insert(record.tag);
         }
     }
 

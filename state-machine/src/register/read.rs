@@ -11,7 +11,7 @@ use super::{CHANGES, MAX_JUMP, MOTIONS, Register, SECRETS, SYSTEM, accounts, rig
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::genesis::Genesis;
-use crate::base::ids::Hash;
+use crate::base::ids::{Hash, Tag};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Code, Rejection};
 use crate::base::signature::PublicKey;
@@ -89,6 +89,20 @@ impl Register {
             }
         }
         Ok(false)
+    }
+
+    /// The tags of the watched blocks on which a convicted cloud may have shown a vote only to the other cloud, highest
+    /// first. That cloud may be locked on such a block, and then takes no block that does not extend it.
+    pub(crate) fn wanted_testimony(&self, ledger: &Ledger, records: &dyn Records) -> Result<Vec<Tag>, Broken> {
+        let mut wanted = Vec::new();
+        if ledger.convicted_logs().next().is_some() {
+            for tag in self.index.heard.values().rev() {
+                wanted.extend(
+                    ledger.record(records, tag)?.filter(|it| ledger.lacks_testimony(it, it.level)).map(|_| *tag),
+                );
+            }
+        }
+        Ok(wanted)
     }
 
     /// The last executed block.

@@ -474,16 +474,17 @@ impl Clouds {
     }
 
     pub fn send_testimony(&mut self, from: &str, to: &str) -> bool {
-        let wanted = self.clouds[to].1.wanted_testimony(1000);
+        let knows = |(cloud, state): &(Cloud, State)| {
+            (state.evidence_ids().len(), state.testimony_to_fetch(&cloud.records).unwrap())
+        };
         let (sender, state) = &self.clouds[from];
-        let statements = state.testimony(&sender.records, &wanted).unwrap();
+        let statements = state.testimony(&sender.records, &knows(&self.clouds[to]).1).unwrap();
         let mut news = false;
         for statement in statements {
             let testify = evidence::Command::Testify(Box::new(statement));
-            let knows = |state: &State| (state.evidence_ids().len(), state.wanted_testimony(1000));
-            let before = knows(&self.clouds[to].1);
+            let before = knows(&self.clouds[to]);
             let _ = self.apply(to, Command::Evidence(testify));
-            news |= before != knows(&self.clouds[to].1);
+            news |= before != knows(&self.clouds[to]);
         }
         news
     }

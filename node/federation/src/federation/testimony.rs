@@ -28,8 +28,9 @@ const NOTES_PAUSE: Duration = Duration::from_secs(5);
 const MAX_STORED: usize = 16 * MAX_TESTIMONY;
 
 /// The statements that this task has committed, by epoch, root and leaf index. An event can stay on the wanted list for ever, and
-/// every round then fetches its statements again.
-type Stored = BTreeSet<(EpochId, Hash, u64)>;
+/// every round then fetches its statements again. The flag says whether the witness's audit of that root had arrived. If not, the
+/// statement is committed once more when it has, because only then does the vote count.
+type Stored = BTreeSet<(EpochId, Hash, u64, bool)>;
 
 pub(super) async fn run(shared: Arc<Shared>) {
     let (mut due, mut pause, mut asked) = (Instant::now(), PAUSE, (0, Vec::new()));
@@ -41,7 +42,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let read = shared.replica.read(|view| {
             // The checkpoints of a replaced cloud are exchanged like those of a convicted one.
             let convictions = view.state.evidence_ids().len() + usize::from(view.state.has_retired());
-            Ok((convictions, view.state.wanted_testimony(MAX_TESTIMONY)))
+            Ok((convictions, view.state.testimony_to_fetch(view.records)?))
         });
         let (convictions, wanted) = match read {
             Ok(read) => read,
@@ -86,8 +87,11 @@ pub(super) async fn ask(shared: &Shared, link: &Link, mut tags: Vec<Tag>, stored
     loop {
         let (statements, strays) = answer(shared, link, tags.clone()).await;
         let last = statements.last().and_then(|statement| statement.leaf.tag());
+        let audits = shared.replica.read(|view| Ok(view.state.note(&link.cloud).map(|note| note.body.audits.clone())));
+        let audits = audits.ok().flatten().unwrap_or_default();
         for statement in statements {
-            let key = (statement.note.body.origin.epoch, statement.note.body.root, statement.index);
+            let head = &statement.note.body;
+            let key = (head.origin.epoch, head.root, statement.index, audits.iter().any(|it| it.root == head.root));
             if !stored.contains(&key) && testify(shared, statement).await {
                 stored.insert(key);
             }

@@ -213,6 +213,30 @@ fn keep_proof(tx: &mut Tx<'_>, record: &EventRecord, latest: &Statement) -> Resu
 }
 
 impl Ledger {
+    /// The logs of convicted clouds that may have a branch which this cloud lacks. Every cloud stores all branches of a
+    /// retired log.
+    pub(crate) fn convicted_logs(&self) -> impl Iterator<Item = &(CloudId, EpochId)> {
+        self.memory.frozen.iter().filter(|(_, epoch)| !self.is_retired(epoch))
+    }
+
+    /// Whether a convicted cloud may have shown another cloud a vote on this event that this cloud never saw. That
+    /// matters if an honest cloud audited a branch whose vote on the event is unknown here, and the event is not SEALED
+    /// or the honest clouds' votes differ.
+    pub(crate) fn lacks_testimony(&self, record: &EventRecord, level: Level) -> bool {
+        let memory = &self.memory;
+        let known = |at: &(CloudId, EpochId), by: &CloudId| {
+            let mut votes = record.votes.iter().filter(|vote| (&vote.cloud, vote.epoch) == (&at.0, at.1));
+            votes.any(|vote| vote.branch.as_ref().is_some_and(|branch| branch.audited_by.contains(by)))
+        };
+        let unheard = |at| {
+            let mut by = memory.logs.get(at).into_iter().flat_map(|log| log.claims.keys());
+            by.any(|by| !memory.flagged.contains(by) && !known(at, by))
+        };
+        let honest: Vec<_> = record.votes.iter().filter(|vote| !memory.flagged.contains(&vote.cloud)).collect();
+        let differ = honest.windows(2).any(|pair| !pair[0].says_the_same(pair[1]));
+        (level < Level::Sealed || differ) && self.convicted_logs().any(unheard)
+    }
+
     /// Convicted clouds' votes on the event with this tag, from branches of their forked logs that this cloud does not
     /// mirror.
     pub(crate) fn shown(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Broken> {

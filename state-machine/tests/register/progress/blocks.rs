@@ -210,3 +210,43 @@ fn a_change_that_only_the_leader_has_admitted_holds_up_no_other() {
         liar.publish(register);
     });
 }
+
+#[test]
+fn a_vote_that_only_the_other_branch_of_a_fork_has_does_not_divide_the_other_clouds() {
+    // azure has only the block's tag when it convicts gcp, or has by then too many other events to ask about.
+    for is_crowded in [false, true] {
+        let mut register = under_rules(register::RULES);
+        let (mut liar, (next, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
+        let mut twin = liar.clone();
+        liar.vote(&register, block.content(1 << 50));
+        liar.show(&mut register, "aws");
+        for number in 0..if is_crowded { tercet_core::state::MAX_TESTIMONY as u64 } else { 1 } {
+            twin.vote(&register, block.content(1 << 40 | number));
+            twin.show(&mut register, "azure");
+        }
+        if is_crowded {
+            register.clouds.send("aws", "azure");
+        }
+        register.add_account("aws");
+        let written = register.blocks_numbered("aws", next).remove(0);
+        liar.vote(&register, written.clone());
+        liar.audit(&register, "aws");
+        liar.show(&mut register, "aws");
+        assert_eq!(register.at("aws").register().head().place.number, next);
+
+        // A node takes a block that is dated ahead of its clock only once it knows a quorum for it.
+        register.clouds.withheld = register.at("aws").tag(&written.tenant, &written.key);
+        let admit = |register: &mut Register| {
+            let (cloud, state) = &register.clouds.clouds["azure"];
+            if register::is_agreed(state, &cloud.records, &written).unwrap() {
+                register.clouds.withheld = None;
+            }
+        };
+        register.clouds.send_log(&id("aws"), "aws", "azure");
+        twin.audit(&register, "aws");
+        twin.show(&mut register, "azure");
+        assert_eq!(register.at("azure").is_flagged(&id("gcp")), is_crowded);
+        let change = register.add_account("azure");
+        assert!(register.time_to_execute(&PAIR, &change, admit) < 20_000);
+    }
+}
