@@ -15,6 +15,8 @@ case $* in
 "nextest --version") exit "$NO_NEXTEST" ;;
 *--no-run*) printf '{"executable":"%s"}\n' "$PWD"/debug/{jepsen,deps/jepsen-1} && exit "$BUILD_STATUS" ;;
 *no_such_test) echo "running 0 tests" && exit ;;
+*ignored_test) printf 'running 1 test\ntest result: ok. 0 passed; 0 failed; 1 ignored\n' && exit ;;
+*passing_test) printf 'running 0 tests\nrunning 10 tests\ntest result: ok. 10 passed; 0 failed\n' && exit ;;
 *--test\ cluster*--list) printf '%s: test\n' tutorial relay::a shop::a && exit "$LIST_STATUS" ;;
 *--lib*--list) echo 'http::in_library: test' && exit ;;
 *--list) printf '%s: test\n' unit client::http::a http::a tutorial relay::a shop::a && exit ;;
@@ -59,6 +61,8 @@ done
 NO_NEXTEST=0
 expect 0 'cargo nextest run --locked -p tercet.*' -p tercet
 NO_NEXTEST=1 expect 4 '*no test matches no_such_test*' no_such_test
+NO_NEXTEST=1 expect 4 '*no test matches ignored_test*--ignored*' ignored_test
+NO_NEXTEST=1 expect 0 '*10 passed*' passing_test
 expect 2 '*cannot go with*' --all one
 expect 0 'cargo test*'
 expect 0 'setup ran*setup failed*cargo nextest run*' --install
