@@ -326,7 +326,10 @@ fn the_manual_has_every_page_in_its_index_and_its_site() {
 fn the_manual_keeps_the_paths_that_released_programs_print() {
     let printed = "PROTOCOL alerts anchors attestation backup doctor errors from-compose https operating patroni proxy \
                    replacing services traffic";
-    for page in printed.split(' ') {
+    // The dashboard turns each link of its copy of alerts.md into a path, and compose.yaml names its page.
+    let linked = "api audit audit-log billing compliance compose containers devices erasure guarantees invoices members \
+                  name-servers notifications objects queues replicated rollouts rotation secrets";
+    for page in printed.split(' ').chain(linked.split(' ')) {
         assert!(read(format!("docs/{page}.md")).contains("]("), "{page}");
     }
     assert!(read("docs/replacing.md").contains("## With one intact cloud"));
