@@ -28,6 +28,8 @@
 //! - The caller applies only entries that Raft has committed, in order, and signs a checkpoint only after that.
 //!   `State::apply` in `state-machine/src/state.rs` is that caller: it applies the command, and then calls
 //!   `register::settle`.
+//! - The leader proposes another cloud's checkpoint or body only after it has verified the signatures, and admitted
+//!   the register's bodies by their form, key and time (`node/federation/src/peers/replication/verify.rs`).
 //! - Raft, the network, the disks, and the keeping of private keys are in `node/`, and are not part of this crate.
 //!
 //! # Invariants
@@ -85,6 +87,10 @@
 //! | flagged | convicted |
 //! | lease | role |
 //! | federation | cluster |
+//! | head, in `register/` | last executed block |
+//! | listen | watch a block number |
+//! | floor | start of the latest range of block numbers |
+//! | `has_peer_rules`, `has_seal_rules` | from rules 11 on, from rules 12 on |
 //!
 //! # Tests
 //!

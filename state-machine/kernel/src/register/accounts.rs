@@ -106,7 +106,7 @@ pub struct Named {
 pub struct Administrators {
     named: BTreeSet<AccountId>,
     /// The position in the register of the block that last changed the list of administrators. Accounts that it added
-    /// get their rights only once that block is sealed: audited by every cloud, so that it cannot be rolled back.
+    /// get their rights only once that block is sealed, so that it cannot be rolled back.
     pub(super) height: u64,
     /// The accounts that were administrators before the latest change to the list. While that change can still be
     /// rolled back, only accounts that are in both the old and the new list have an administrator's rights.

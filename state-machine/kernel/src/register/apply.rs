@@ -21,8 +21,7 @@ use crate::finality::ledger::{self, Tx};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of executed blocks whose votes are still tracked, to find out when every cloud has audited them and they
-/// can no longer be rolled back.
+/// The number of executed blocks whose votes are still tracked, to find out when they are sealed.
 const MAX_WATCHED: usize = 16;
 
 const REGISTER_ROW: Table<Register> = Table::new(Prefix::RegisterProgress);
@@ -34,7 +33,7 @@ impl Record for Register {}
 pub struct Register {
     /// The most recently executed blocks, oldest first. The last one is the head.
     pub(super) recent: VecDeque<Head>,
-    /// The height up to which every cloud has audited the register, so that no block can be rolled back.
+    /// The height of the highest sealed block. No block up to it can be rolled back.
     pub(super) sealed: u64,
     /// The changes and FINAL proposals that have not been executed yet, by id.
     pub(super) waiting: BTreeMap<Hash, Waiting>,
@@ -137,7 +136,7 @@ impl Register {
         self.recent.get(at).map_or(0, |head| head.place.number).max(self.replay.window_start)
     }
 
-    /// The height up to which every cloud has audited the register, so that no block can be rolled back.
+    /// The height of the highest sealed block. No block up to it can be rolled back.
     pub fn sealed(&self) -> u64 {
         self.sealed
     }

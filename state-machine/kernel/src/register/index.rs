@@ -270,7 +270,8 @@ impl Register {
             for recorded in record.votes.iter().filter(|vote| tx.ledger.counts_for_block(vote, *number)) {
                 let Some(vote) = tx.ledger.vote_fact(recorded) else { continue };
 
-                // A convicted peer's vote counts only if a cloud has audited it.
+                // A convicted peer's vote counts only if a cloud has audited it. A convicted epoch is audited no more,
+                // so its later votes give no block a quorum.
                 let counts = !convicted.contains(vote.cloud) || !vote.audited_by.is_empty() || Some(vote.cloud) == me;
                 if vote.verdict != Verdict::Confirm || !counts {
                     continue;

@@ -40,8 +40,7 @@ pub struct Block {
     pub results: Results,
     /// The version of the register rules under which the block is executed.
     pub rules: u32,
-    /// The height up to which the cloud that wrote the block knew the register to be sealed, that is, audited by every
-    /// cloud.
+    /// The height up to which the cloud that wrote the block knew the register to be sealed.
     pub sealed: u64,
     /// The wall-clock time of the cloud that wrote the block, but never earlier than the parent block's time. Execution
     /// uses it as the current time.

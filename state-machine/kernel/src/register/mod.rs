@@ -6,7 +6,8 @@
 //!
 //! - Rule 1: a cloud votes at most once per link number, in ascending order.
 //! - Rule 2: a cloud votes only for a link whose parent has a quorum of votes and is no lower than the cloud's
-//!   *lock*. If the parent or a change is missing, it waits. It never rejects a link.
+//!   *lock*, or for the highest link that has a quorum (its *tip*). If the parent or a change is missing, it waits. It
+//!   never rejects a link.
 //! - Rule 3: a cloud *passes over* a link when it votes for a higher link that does not descend from it. A link is *in
 //!   force* (committed), with all its ancestors, once a quorum has voted for it, audited those votes, and not passed it
 //!   over.

@@ -3,8 +3,8 @@
 //! - Rules 1 and 2 say which blocks a cloud may vote for: [`votable_from_lock`], and [`votable_tip`] for a late vote.
 //! - Rule 3 says which blocks are in force, and which are sealed: [`in_force_with_locks`].
 //!
-//! `jepsen model --config register` model-checks them; simpler rules lose acknowledged changes. The forms for rules 10
-//! and older are at the end of the file.
+//! `tests/order.rs` checks them in every order of votes; simpler rules lose acknowledged changes. The forms for rules
+//! 10 and older are at the end of the file.
 
 use super::link::Place;
 use crate::base::genesis::{CLOUDS, CloudSet, Genesis};
@@ -62,7 +62,7 @@ fn rank(place: Place) -> (u64, Reverse<Place>) {
     (place.number, Reverse(place))
 }
 
-/// The tip, which new blocks must extend (ordering.md, rule 2): the highest block with matching votes of a quorum,
+/// The tip, which a writer extends (ordering.md, "Rules"): the highest block with matching votes of a quorum,
 /// whether or not it is FINAL or in force. Model checking shows that requiring a FINAL parent fails.
 pub fn tip(genesis: &Genesis, known: &[Known], head: Place) -> Place {
     highest(known.iter().filter(|block| block.may_be_parent(genesis)), head)

@@ -242,7 +242,7 @@ pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> R
     Ok(ledger.genesis.is_quorum(ledger.genesis.set(votes.map(|vote| &vote.cloud))))
 }
 
-/// Whether the executed block at this height is sealed: every cloud has audited it, so it is never rolled back.
+/// Whether the executed block at this height is sealed, so that it is never rolled back.
 #[doc(hidden)]
 pub fn is_sealed(records: &dyn Records, height: u64) -> Result<bool, Fatal> {
     Ok(UNDO.get(records, &height.to_be_bytes())?.is_none())
