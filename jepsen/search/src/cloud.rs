@@ -20,7 +20,7 @@ use tercet_core::{codec, wire::sha256};
 const START_MS: u64 = 1_800_000_000_000;
 
 /// Limits that a few steps reach. A writer's four attempts and the two reserved numbers must fit into half a jump.
-pub fn limits() -> PeerLimits {
+fn limits() -> PeerLimits {
     let mut limits = PeerLimits::default();
     (limits.chunk_leaves, limits.missing_bodies, limits.jump, limits.signer_sets) = (2, 2, 16, 4);
     limits.unbacked_leaves = 256;
@@ -91,9 +91,19 @@ impl Cloud {
     pub fn restart(&mut self) -> Result<(), Fatal> {
         self.records.0.extend(self.state.hot_rows());
         self.replica = Some(Box::new((self.state.clone(), self.records.clone())));
+        let limits = self.state.limits();
         self.state = State::load(self.state.genesis().clone(), self.id().clone(), "r".into(), &self.records)?;
-        self.state.set_limits(limits());
+        self.state.set_limits(limits);
         Ok(())
+    }
+
+    /// Makes room for the blocks of a correct cloud whose clock is ahead. Their bodies are refused until their time has
+    /// come. A real list holds days of them, and one of two would be full at once.
+    pub fn allow_for_skew(&mut self) {
+        let mut limits = self.state.limits();
+        limits.missing_bodies = 2 * limits.jump as usize;
+        self.state.set_limits(limits);
+        self.replica.iter_mut().for_each(|replica| replica.0.set_limits(limits));
     }
 
     pub fn apply(&mut self, command: Command) -> Result<Applied, Fatal> {

@@ -125,7 +125,7 @@ impl Cloud {
         from.state.stray_notes().into_iter().try_for_each(|chunk| self.take_note(chunk.note))
     }
 
-    fn accuse(&mut self, evidence: Option<Evidence>) -> Result<(), Fatal> {
+    pub fn accuse(&mut self, evidence: Option<Evidence>) -> Result<(), Fatal> {
         let accuse = |evidence| self.offer(Command::Evidence(evidence::Command::Accuse(Box::new(evidence)))).map(drop);
         evidence.map_or(Ok(()), accuse)
     }

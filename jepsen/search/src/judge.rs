@@ -1,6 +1,6 @@
 //! The invariants, which hold in every state, and progress, which is a predicate of a state.
 
-use crate::cloud::{Cloud, limits};
+use crate::cloud::Cloud;
 use crate::liar::event_key;
 use crate::steps::Contest;
 use crate::world::{BOUND_MS, World, tenant};
@@ -161,8 +161,11 @@ impl Memory {
 impl World {
     /// Checks the invariants at each cloud that has changed.
     pub fn check(&mut self) -> Result<(), Fault> {
-        let liar = (self.clouds.len() < CLOUDS).then_some(&self.third);
+        let replacements = |cloud: &Cloud| cloud.state.roots().updates().len();
+        let latest = self.clouds.iter().map(replacements).max();
         for (at, cloud) in self.clouds.iter().enumerate() {
+            // A cloud that has not heard of the replacement still has the liar's votes as current ones.
+            let liar = (self.clouds.len() < CLOUDS || Some(replacements(cloud)) < latest).then_some(&self.third);
             let (memory, state, me) = (&mut self.memory, &cloud.state, cloud.id());
             if std::mem::replace(&mut memory.clouds[at].index, cloud.index) == cloud.index {
                 continue;
@@ -180,8 +183,8 @@ impl World {
                 memory.ensure(Invariant::Innocent, !is_convicted, || format!("{me} has convicted {other}"))?;
             }
             let logs = state.openings().len();
-            let fits = state.missing_body_count() <= limits().missing_bodies * (1 + logs)
-                && state.signer_sets().len() <= 2 * limits().signer_sets * (1 + state.roots().updates().len());
+            let fits = state.missing_body_count() <= state.limits().missing_bodies * (1 + logs)
+                && state.signer_sets().len() <= 2 * state.limits().signer_sets * (1 + state.roots().updates().len());
             memory.ensure(Invariant::Storage, fits, || format!("{me} lists too many missing bodies or signer sets"))?;
         }
         Ok(())
@@ -257,9 +260,18 @@ impl World {
             return self.wait(10_000).map(|()| 0);
         }
 
-        // Rival certificates from before a switch raise an alert that advises the replacement.
+        // Under older rules, the liar can stop the register in ways that only its replacement ends (upgrade.md).
         let has_rival = self.clouds[1].state.openings().iter().any(|it| self.clouds[0].state.has_rival_of(it));
-        let is_excused = has_rival && self.setup.rules.0 < self.setup.rules.1;
+        let is_uneven = self.clouds[0].state.genesis().voters.iter().any(|voter| voter.weight > 1)
+            || self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
+        let mut is_excused = (has_rival || is_uneven) && self.setup.rules.0 < self.setup.rules.1;
+
+        // A renewed cloud writes no block until it has the liar's history. The guarantees assume that "no cloud is
+        // Byzantine while another loses its state".
+        for Cloud { state, records, .. } in &self.clouds {
+            is_excused |= state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()];
+        }
+
         let fault = self.check_changes().err().filter(|it| !(is_excused && it.invariant == Invariant::Progress));
         if let Some(fault) = fault.filter(|it| !self.memory.skipped.contains(&it.invariant)) {
             return Err(fault);

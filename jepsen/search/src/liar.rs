@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use tercet_core::change::Operation;
 use tercet_core::content::{Content, Envelope};
 use tercet_core::epochs::{Closing, MAX_EPOCHS, Opening, RenewalApproval, SignerSet};
-use tercet_core::events::{Body, EventRecord, PackedBody};
+use tercet_core::events::{Body, EventRecord, MAX_CONTENTS, PackedBody};
+use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, Tag, TenantId};
 use tercet_core::mirrors::LogChunk;
 use tercet_core::records::Records;
@@ -48,6 +49,8 @@ pub struct Face {
     pub approval: Option<RenewalApproval>,
     /// Checkpoints that it sends after the latest.
     pub earlier: Vec<SignedNote>,
+    /// Evidence against itself that it sends, each with the body that its votes name.
+    pub evidence: Vec<(Evidence, PackedBody)>,
     note: NoteBody,
     signers: Vec<(NodeId, SigningKey)>,
     pub epoch: u32,
@@ -109,13 +112,14 @@ impl Liar {
         for index in 0..note.size {
             branch.push(own.state.leaf(own.records, own.state.me(), index).ok()??);
         }
-        let (approval, earlier, bodies, latest_block, invented) = Default::default();
+        let (approval, earlier, evidence, bodies, latest_block, invented) = Default::default();
         let keys = Vec::from_iter(own.state.trusted_keys().into_iter().filter(|it| it.cloud == set.cloud));
         let face = Face {
             branch,
             keys,
             approval,
             earlier,
+            evidence,
             note,
             signers,
             epoch: set.epoch,
@@ -132,7 +136,10 @@ impl Liar {
         if matches!(act, Act::Renew(_, Past::Adopting)) {
             self.act(Act::Echo(Votes::All, Whose::Both), To::Both, How::Later, clouds);
         }
-        self.faces.iter_mut().for_each(|face| face.earlier.clear());
+        for face in &mut self.faces {
+            face.earlier.clear();
+            face.evidence.clear();
+        }
         let has_own_keys = matches!(act, Act::Renew(..) | Act::Signers(_)) && to != To::Both;
         self.is_forked |= how == How::Forked || has_own_keys;
         for side in to.sides() {
@@ -276,7 +283,11 @@ impl<'a> Hand<'a> {
             Votes::Events => key.is_none(),
         });
         let first = if votes == Votes::Latest { all.len().saturating_sub(1) } else { 0 };
-        for (vote, _) in all.split_off(first) {
+        for (mut vote, key) in all.split_off(first) {
+            let record = of.state.record_of(of.records, &vote.tag).ok().flatten();
+            if let Some(number) = number_of(&key).filter(|_| record.is_some_and(|it| of.state.has_retired_vote(&it))) {
+                vote.envelope = stated(number);
+            }
             if let Ok(bodies) = of.state.bodies(of.records, &[vote.tag]) {
                 self.face.bodies.entry(vote.tag).or_insert(bodies);
             }
@@ -389,15 +400,44 @@ impl<'a> Hand<'a> {
         self.write(content)
     }
 
-    fn write(&mut self, content: Content) -> Option<()> {
+    /// Writes a block even if this branch has a vote on its number.
+    fn write_again(&mut self, number: u64, link: Link) -> Option<()> {
+        self.face.branch.voted.remove(&self.seen.state.tag(&links(), &link::key(number))?);
+        self.write_block(number, link)
+    }
+
+    /// Invents an event of the register, with the vote for it.
+    fn invent(&mut self, content: Content) -> Option<(Vote, PackedBody)> {
         let origin = &self.face.note.origin;
         let (origin_cloud, created_at) = (origin.cloud.clone(), self.seen.wall);
         let envelope = Envelope { origin_cloud, logical_clock: 1, region: "r".into(), created_at };
         let body = Body { envelope, content, signature: None };
         let vote = vote_for(&origin.fed, &self.seen.state.tenant(&links())?.secret, &body);
-        self.face.bodies.entry(vote.tag).or_default().push(PackedBody::of(&body));
         self.face.invented += 1;
+        Some((vote, PackedBody::of(&body)))
+    }
+
+    fn write(&mut self, content: Content) -> Option<()> {
+        let (vote, body) = self.invent(content)?;
+        self.face.bodies.entry(vote.tag).or_default().push(body);
         self.vote(vote);
+        Some(())
+    }
+
+    /// Votes for a content in two branches that it shows only as evidence against itself.
+    fn prove_fork(&mut self, content: Content) -> Option<()> {
+        let (vote, body) = self.invent(content)?;
+        let statement = |vote| {
+            let (mut branch, leaf) = (self.face.branch.clone(), Leaf::Vote(vote));
+            branch.push(leaf.clone());
+
+            let (size, root) = branch.head();
+            let note = self.face.sign(NoteBody { size, root, ..self.face.note.clone() });
+            Some(Statement { note, index: size - 1, leaf, proof: branch.proof(size - 1, size)? })
+        };
+
+        let evidence = Evidence::fork_at_index(statement(vote.clone())?, statement(Vote { envelope: JUNK, ..vote })?);
+        self.face.evidence.push((evidence, body));
         Some(())
     }
 
@@ -409,10 +449,7 @@ impl<'a> Hand<'a> {
 
     fn vote_on_number(&mut self, number: u64) -> Option<()> {
         self.face.invented += 1;
-        // This is how a successor states the number.
-        let mut envelope = Hash([0; 32]);
-        envelope.0[24..].copy_from_slice(&number.to_be_bytes());
-        self.vote(Vote { envelope, ..blind(self.seen.state.tag(&links(), &link::key(number))?) });
+        self.vote(Vote { envelope: stated(number), ..blind(self.seen.state.tag(&links(), &link::key(number))?) });
         Some(())
     }
 
@@ -426,13 +463,16 @@ impl<'a> Hand<'a> {
         let limits = self.seen.state.limits();
         let count = match burst {
             Burst::Range | Burst::Numbers => 4 * limits.jump + 1,
-            Burst::Blocks | Burst::Notices => limits.jump,
+            Burst::Blocks | Burst::Pairs | Burst::Notices => limits.jump,
             Burst::Checkpoints => 12,
+            Burst::Forks => MAX_CONTENTS as u64,
             _ => 3 * limits.missing_bodies.min(MAX_BURST as usize) as u64 + 1,
         };
         let (link, now) = (self.link(Parent::Head, Twist::Empty)?, self.seen.wall.0);
-        let first =
-            self.number(if burst == Burst::Range { Number::Range } else { Number::Next }, link.parent.number)?;
+        let is_ahead = matches!(burst, Burst::Range | Burst::Pairs);
+        let first = self.number(if is_ahead { Number::Range } else { Number::Next }, link.parent.number)?;
+        let rival = |at: u64| Link { time: WallMillis(link.time.0 + 2 * at), ..link.clone() };
+
         for at in 0..count.min(MAX_BURST) {
             let tag = self.invent_tag();
             match burst {
@@ -450,10 +490,9 @@ impl<'a> Hand<'a> {
                 }
                 Burst::Range | Burst::Numbers => self.vote_on_number(first + at)?,
                 Burst::Blocks => self.write_block(first + at, link.clone())?,
-                Burst::Twins => {
-                    self.face.branch.voted.remove(&self.seen.state.tag(&links(), &link::key(first))?);
-                    self.write_block(first, Link { time: WallMillis(link.time.0 + 2 * at), ..link.clone() })?;
-                }
+                Burst::Twins => self.write_again(first, rival(at))?,
+                Burst::Pairs => (0..2).try_for_each(|twin| self.write_again(first + at, rival(twin)))?,
+                Burst::Forks => self.prove_fork(rival(at).content(first))?,
             }
         }
         Some(())
@@ -561,6 +600,13 @@ impl<'a> Hand<'a> {
 /// A vote for a content that nobody has.
 fn blind(tag: Tag) -> Vote {
     Vote { config: 0, tag, verdict: Verdict::Confirm, content: JUNK, envelope: JUNK }
+}
+
+/// The envelope by which a successor states a block's number, so that its vote contradicts none of its predecessor's.
+fn stated(number: u64) -> Hash {
+    let mut envelope = Hash([0; 32]);
+    envelope.0[24..].copy_from_slice(&number.to_be_bytes());
+    envelope
 }
 
 fn misstate(claim: Claim, (size, root): (u64, Hash)) -> (u64, Hash) {

@@ -50,8 +50,8 @@ options! {
         Range "votes on the first numbers of the next range", Numbers "votes on the next numbers",
         Held "notices of invented events", Notices "notices of the next blocks",
         Checkpoints "true checkpoints that are earlier, and contradict each other",
-        Blocks "empty blocks", Twins "blocks of one number",
-        Reports "reports of overdue changes";
+        Blocks "empty blocks", Twins "blocks of one number", Pairs "two blocks for each number of the next range",
+        Reports "reports of overdue changes", Forks "proofs of its own forks, with blocks of one number";
     Dissent true: Other "votes for another content of each event", Reject "rejects each event",
         Held "announces each event as QUARANTINED", Future "votes on the next events ahead of time", Twice "votes a second time on the latest event or block";
     Date false: Now "now", Ahead "a day ahead", Behind "an hour ago";

@@ -17,6 +17,7 @@ use tercet_core::mirrors::LogChunk;
 use tercet_core::register::{self, motion::Wish};
 use tercet_core::rules::{LATE_SUCCESSORS_SINCE, PEERS_SINCE};
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
+use tercet_core::time::DAY_MS;
 
 pub const NAMES: [&str; CLOUDS] = ["aws", "azure", "gcp"];
 /// The interval of timers and of messages between connected clouds.
@@ -135,6 +136,7 @@ impl World {
     fn start(&self, genesis: &Genesis, id: &CloudId, number: u32, mut known: Vec<Opening>) -> Result<Cloud, Fault> {
         let fed = genesis.fed_id();
         let mut cloud = Cloud::new(genesis, id, liar::key(&format!("{id} {number}")), self.now);
+        self.clouds.iter().take(1).for_each(|first| cloud.state.set_limits(first.state.limits()));
         let rules =
             self.clouds.iter().map(Cloud::rules).try_fold(self.setup.rules.0, |most, it| it.map(|it| it.max(most)))?;
         cloud.apply(Command::Register(register::Command::Learn { rules }))?;
@@ -195,15 +197,21 @@ impl World {
             Step::Skew(at, clock) => {
                 self.clouds.iter_mut().for_each(|cloud| cloud.wall_ahead = 0);
                 self.clouds[at as usize].wall_ahead = [-600_000, 600_000, 240_000][clock as usize];
+                self.clouds.iter_mut().filter(|_| clock != Clock::Near).for_each(Cloud::allow_for_skew);
             }
             Step::Day => {
                 self.settle()?;
-                self.pass(86_400_000);
+                // Freshness counts until a correct cloud "voted to execute it" (guarantees.md). A heavy liar can complete
+                // that block at any later time.
+                if !self.are_quorum() && self.clouds.iter().any(|it| it.state.register().waiting() > 0) {
+                    self.memory.wanted.values_mut().for_each(|wanted| *wanted += DAY_MS);
+                }
+                self.pass(DAY_MS);
                 self.wait(TICK_MS)?;
             }
             Step::Restart(at) => self.clouds[at as usize].restart()?,
             Step::Lose(at, claim) => self.lose(at, claim)?,
-            Step::Replace(at, successor) if self.may_replace() => {
+            Step::Replace(at, successor) if self.may_replace() && self.has_switched() => {
                 self.replace(at as usize)?;
                 if successor != Successor::Starts {
                     self.admit_successor()?;
@@ -263,6 +271,10 @@ impl World {
         }
         for note in &face.earlier {
             cloud.take_chunk(from, LogChunk::of_note(note.clone()))?;
+        }
+        for (evidence, body) in &face.evidence {
+            cloud.accuse(Some(evidence.clone()))?;
+            cloud.take_bodies(from, vec![body.clone()])?;
         }
         if act == Act::Supply {
             let missing = cloud.state.missing_bodies(usize::MAX);
@@ -431,7 +443,11 @@ impl World {
 
         let (third, mut roots) = (self.third.clone(), self.clouds[at].state.roots().clone());
         let accepted = self.clouds.iter().flat_map(|it| it.state.accepted_keys()).filter(|it| it.cloud == third);
-        let kept = epochs::kept_by_replacement(&Vec::from_iter(accepted));
+        // The operator's folder has every epoch that it has approved.
+        let approved = self.liar.iter().flat_map(|liar| &liar.faces).flat_map(|face| {
+            face.keys.iter().filter(|keys| face.approval.as_ref().is_some_and(|it| it.approves(&roots, keys))).cloned()
+        });
+        let kept = epochs::kept_by_replacement(&Vec::from_iter(accepted.chain(approved)));
         let (number, fed) = (epochs::successor_epoch(&roots, &third, &kept), *roots.fed_id());
         let root = liar::key(&format!("root {number}"));
         let mut update = roots.draft(&third, root.public(), kept.iter().map(|it| it.bytes(&fed)), Some(number));

@@ -38,13 +38,18 @@ pub const CONFIGS: [Config; 2] = [
             "--liar aws --replay change-a-alone,day,renew-approved-voiding-b,renew-approved-voiding-both,skew-a-ahead",
             "--liar gcp --weights 2/1/1 --replay block-range-head-plain-b-bare,lose-a-stale,day",
             "--liar azure --replay replace-a-lies,lose-b-stale,skew-b-behind,burst-numbers-both",
+            "--liar gcp --replay change-b-contested,renew-approved-adopting-a,burst-reports-both-cut",
+            "--liar gcp --replay burst-pairs-both,replace-a-lies,cut,change-a-contested,wait-moment,\
+             block-same-head-empty-b-forked,serve-a",
+            "--liar gcp --replay burst-pairs-both,replace-a-lies,cut,change-a-contested,block-same-head-empty-b-forked,\
+             block-same-head-empty-a-forked",
             "--walks 2000 --seconds 3600",
         ],
     },
     Config {
         name: "register-late",
         about: "the same with a late switch from rules 11",
-        lines: &["--rules 11-12 --weights 1/1/1 --without replace,skew --walks 500 --seconds 3600"],
+        lines: &["--rules 11-12 --walks 500 --seconds 3600"],
     },
 ];
 

@@ -190,6 +190,9 @@ planted! {
     EmptyBlockNamesSealed, Model, "state-machine/kernel/src/register/turn.rs", "a block that is to seal the register names a sealed height that the others lack";
     FallbackNamesExactTime, Model, "state-machine/kernel/src/register/turn.rs", "after two renewals, a leader spends its last number on a block that is ahead of its follower's clock";
     RegisterBodiesShareReserve, Model, "state-machine/src/state.rs", "the bodies of blocks wait for room in the list of missing bodies";
+    RivalsCrowdOutBlock, Model, "state-machine/kernel/src/finality/events/apply.rs", "a liar's blocks of one number leave no room for a correct cloud's";
+    RefusedRenewalAdopts, Model, "state-machine/kernel/src/finality/evidence/unreadable.rs", "a cloud locks on a vote that only a renewal has adopted, which the third cloud must refuse";
+    UnauditedCheckpointDropped, Model, "state-machine/kernel/src/finality/mirrors/tail.rs", "a fork cannot be proven in the log of a successor that is not audited";
     ClaimDisplacesProof, Model, "state-machine/kernel/src/finality/mirrors/kept.rs", "a checkpoint with false audits displaces an earlier one with true audits";
     OldProposalExecuted, Model, "state-machine/kernel/src/register/proposal_age.rs", "a proposal is executed however old it is";
     QuarantineRevived, Simulation, "state-machine/kernel/src/finality/events/quarantine.rs", "a conviction quarantines an event, and the successor then confirms it";

@@ -309,6 +309,12 @@ impl Register {
 
 /// Whether another cloud has audited a vote, or a later epoch of its own cloud has adopted it.
 fn is_attested(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Fatal> {
-    Ok(tx.ledger.genesis.names(tx.ledger.audited_by(vote)).any(|by| *by != vote.cloud)
-        || adopted(tx.ledger, tx.records, &vote.cloud, &vote.epoch)?.is_some_and(|head| vote.index < head.size))
+    if tx.ledger.genesis.names(tx.ledger.audited_by(vote)).any(|by| *by != vote.cloud) {
+        return Ok(true);
+    }
+
+    // A cloud that must refuse the later epoch never learns what that has adopted.
+    let is_adopted =
+        adopted(tx.ledger, tx.records, &vote.cloud, &vote.epoch)?.is_some_and(|head| vote.index < head.size);
+    Ok(is_adopted && !tx.ledger.is_renewal_refused(tx.records, &vote.cloud)?)
 }

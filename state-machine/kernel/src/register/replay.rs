@@ -162,7 +162,11 @@ impl Register {
         let mut needed = BTreeSet::new();
         let mut need = |tenant: &str, key: EventKey| -> Result<(), Fatal> {
             let record = ledger.tag(&own(tenant), &key).map(|tag| ledger.record(records, &tag)).transpose()?.flatten();
-            needed.extend(record.and_then(|mut record| ledger.lacks_body(&mut record).then_some(record.tag)));
+            if let Some(mut record) = record
+                && ledger.lacks_body(records, &mut record)?
+            {
+                needed.insert(record.tag);
+            }
             Ok(())
         };
 

@@ -69,8 +69,10 @@ impl Mutator {
 
         for side in to.sides().filter(|_| how != How::Later) {
             aimed.unsent[side] = Some(how);
-            let openings = aimed.liar.faces[side].keys.iter().map(|keys| keys.id(&hands.fed)).collect();
-            let news = Message::Reply(Reply::News { openings, evidence: Vec::new() }).encode();
+            let face = &aimed.liar.faces[side];
+            let openings = face.keys.iter().map(|keys| keys.id(&hands.fed)).collect();
+            let evidence = face.evidence.iter().map(|(evidence, _)| evidence.id()).collect();
+            let news = Message::Reply(Reply::News { openings, evidence }).encode();
             self.lanes.get(&(side, false)).and_then(|lane| cluster.network.inject(lane, Duration::ZERO, news));
         }
         let code = step.code();
@@ -101,6 +103,8 @@ impl Mutator {
             Message::Reply(Reply::Answer { id, answer }) => {
                 match (self.questions.remove(&(lane.connection, *id))?, answer) {
                     (_, Answer::Openings(keys)) => keys.extend(face.keys.iter().cloned()),
+                    (_, Answer::Evidence(all)) => all.extend(face.evidence.iter().map(|(it, _)| it.clone())),
+                    (_, Answer::Bodies(all)) => all.extend(face.evidence.iter().map(|(_, it)| it.clone())),
                     (Question::Note(cloud), Answer::Note(note)) if cloud == *own => *note = None,
                     _ => return None,
                 }

@@ -353,7 +353,9 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
     Ok(match question {
         Question::Bodies(ref tags) => {
             let held = |tag| replica.read(|view| view.state.bodies(view.records, std::slice::from_ref(tag)));
-            Answer::Bodies(fitting(tags, most, held, PackedBody::size)?)
+            let mut bodies = fitting(tags, most, held, PackedBody::size)?;
+            bodies.truncate(tercet_core::mirrors::MAX_BODIES);
+            Answer::Bodies(bodies)
         }
         Question::Evidence(ids) => {
             let mut found = Vec::new();

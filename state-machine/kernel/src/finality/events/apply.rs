@@ -19,10 +19,11 @@ use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{self, Log, StoredNodes, keys};
 use crate::finality::mirrors;
 use crate::finality::replacement::void_votes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of different contents stored for one event key: one per cloud, plus one spare.
+/// The maximum number of different contents stored for one event key: one per cloud, plus one spare. A block or a
+/// proposal can have one more for each log.
 pub const MAX_CONTENTS: usize = 4;
 /// The maximum number of events listed as having votes but no body. Beyond it, this cloud records only the log position
 /// from which to search for more such events later.
@@ -141,8 +142,7 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Fatal>
     let content_hash = packed.kept_hash().unwrap_or_else(|| remote.content.hash());
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &remote.content.key);
 
-    // Drop a body that was erased or is stored already. The contents are bounded, because a Byzantine cloud can send
-    // any number of them.
+    // Drop a body that was erased or is stored already.
     let mut known = match tx.take_record(&tag)? {
         Some((record, changed)) if record.is_erased() => {
             tx.erased_copies.push(tag);
@@ -150,7 +150,7 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Fatal>
             return Ok(());
         }
         Some((record, changed))
-            if record.place_of(&content_hash).is_some() || record.contents.len() >= MAX_CONTENTS =>
+            if record.place_of(&content_hash).is_some() || !has_room(tx.records, &tenant, &record, &content_hash)? =>
         {
             tx.give_back(record, changed);
             return Ok(());
@@ -189,6 +189,25 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Fatal>
     Ok(())
 }
 
+/// Whether an event has room for one more content. The room is bounded, because a Byzantine cloud can send any number.
+fn has_room(records: &dyn Records, tenant: &Tenant, record: &EventRecord, content: &Hash) -> Result<bool, Fatal> {
+    Ok(record.contents.len() < MAX_CONTENTS
+        || has_own_place(records, tenant, record, &tenant.secret.salted_content(content))?)
+}
+
+/// From rules 12 on, whether a content of a block or proposal is stored however many rivals it has, because the first
+/// vote of a mirrored log names it. A Byzantine cloud could otherwise fill all places through its forks or its
+/// predecessor, and keep out a block that is in force at the other correct cloud.
+fn has_own_place(records: &dyn Records, tenant: &Tenant, record: &EventRecord, salted: &Hash) -> Result<bool, Fatal> {
+    if !tenant.is_written_by_clouds() || learnt(records)? < FINAL_SEALS_SINCE || mutant!(RivalsCrowdOutBlock) {
+        return Ok(false);
+    }
+
+    let mut logs = BTreeSet::new();
+    let mut first_votes = record.votes.iter().filter(|vote| vote.branch.is_none() && logs.insert(vote.epoch));
+    Ok(first_votes.any(|first| first.vote.content == *salted))
+}
+
 /// Whether this cloud's rules refuse a content of a block or proposal, to keep room for other clouds' contents.
 fn is_crowding(tx: &Tx<'_>, known: Option<&mut EventRecord>, tenant: &Tenant, salted: Hash) -> Result<bool, Fatal> {
     // Rules before 11 keep no room.
@@ -199,7 +218,8 @@ fn is_crowding(tx: &Tx<'_>, known: Option<&mut EventRecord>, tenant: &Tenant, sa
 
     // From rules 12 on, a successor does not answer for its predecessor's contents.
     let counts = |vote: &RecordedVote| rules < FINAL_SEALS_SINCE || !tx.ledger.is_retired(&vote.epoch);
-    Ok(known.is_some_and(|record| crowds_out(record, tenant, salted, counts)))
+    let Some(record) = known else { return Ok(false) };
+    Ok(crowds_out(record, tenant, salted, counts) && !has_own_place(tx.records, tenant, record, &salted)?)
 }
 
 /// Whether storing this content could leave no room for another cloud's block of the same number. The last two
@@ -439,16 +459,21 @@ impl Ledger {
     }
 
     /// Whether some cloud voted on a content of this event whose body this cloud still has to fetch.
-    pub(crate) fn lacks_body(&self, record: &mut EventRecord) -> bool {
+    pub(crate) fn lacks_body(&self, records: &dyn Records, record: &mut EventRecord) -> Result<bool, Fatal> {
         let is_wanted = |vote: &RecordedVote, all: &[RecordedVote]| !self.is_abandoned(vote, all);
         let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| self.tenants.get(tenant)) else {
             let votes = &record.votes;
-            return !record.is_erased() && (votes.is_empty() || votes.iter().any(|vote| is_wanted(vote, votes)));
+            return Ok(!record.is_erased() && (votes.is_empty() || votes.iter().any(|vote| is_wanted(vote, votes))));
         };
 
         record.salted_contents(&tenant.secret);
-        let EventRecord { votes, salted, .. } = record;
-        salted.len() < MAX_CONTENTS && votes.iter().any(|it| !salted.contains(&it.vote.content) && is_wanted(it, votes))
+        let EventRecord { votes, salted, .. } = &*record;
+        for missing in votes.iter().filter(|it| !salted.contains(&it.vote.content) && is_wanted(it, votes)) {
+            if salted.len() < MAX_CONTENTS || has_own_place(records, tenant, record, &missing.vote.content)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -9,6 +9,7 @@ use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
 use crate::base::rules::FINAL_SEALS_SINCE;
 use crate::base::transparency::Audit;
+use crate::finality::epochs::{adopted, stands};
 use crate::finality::ledger::Ledger;
 
 impl Ledger {
@@ -32,6 +33,24 @@ impl Ledger {
         // A cloud that is recovering lacks many logs, and gets them all.
         let has_none = unreadable.is_empty() || !self.may_vote() || !exchanges_unreadable(records)?;
         Ok(if has_none { Vec::new() } else { unreadable })
+    }
+
+    /// Whether the third cloud refuses a later epoch of `cloud`, because that voids leaves which it has closed.
+    pub(crate) fn is_renewal_refused(&self, records: &dyn Records, cloud: &CloudId) -> Result<bool, Fatal> {
+        if !exchanges_unreadable(records)? || mutant!(RefusedRenewalAdopts) {
+            return Ok(false);
+        }
+
+        let witnesses = self.genesis.clouds().filter(|by| ![&self.me, cloud].contains(by) && !self.is_flagged(by));
+        let closings = witnesses.filter_map(|by| self.note(by)).flat_map(|note| &note.body.closings);
+        for closing in closings.filter(|closing| closing.cloud == *cloud && closing.size > 0) {
+            let head = adopted(self, records, cloud, &closing.epoch)?;
+            let has_other_root = head.is_some_and(|head| head.size == closing.size && head.root != closing.root);
+            if has_other_root || stands(self, records, (cloud, &closing.epoch), closing.size - 1)? == Some(false) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The third cloud, if a statement lies in such a log, within that cloud's audit.

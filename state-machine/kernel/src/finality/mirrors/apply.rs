@@ -336,6 +336,9 @@ fn take_checkpoint(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) 
         // A convicted cloud is no longer audited. Keep its last audited checkpoint, because the proofs that this cloud
         // gives to others must match the head that it audited.
         tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
+        if is_unproven {
+            tail::keep_unaudited(tx, at, note)?;
+        }
         return keep_forked_note(tx, note);
     }
 

@@ -120,7 +120,7 @@ impl Ledger {
 /// on, a log answers only for its own content. A Byzantine cloud could otherwise fill a correct one's reserve for good,
 /// by voting for invented contents of real events.
 pub(crate) fn is_charged(tx: &Tx<'_>, record: &mut EventRecord, content: Option<&Hash>) -> Result<bool, Fatal> {
-    if !tx.ledger.lacks_body(record) {
+    if !tx.ledger.lacks_body(tx.records, record)? {
         return Ok(false);
     }
     let is_held = content.map_or(!record.contents.is_empty(), |content| record.salted.contains(content));
@@ -136,7 +136,7 @@ fn is_charged_before_rules_12(records: &dyn Records) -> Result<bool, Fatal> {
 /// contents.
 pub(crate) fn take_body(tx: &mut Tx<'_>, record: &mut EventRecord) -> Result<(), Fatal> {
     let tag = record.tag;
-    if !tx.ledger.lacks_body(record) {
+    if !tx.ledger.lacks_body(tx.records, record)? {
         tx.ledger.forget_missing(&tag);
         return Ok(());
     }

@@ -72,9 +72,9 @@ impl Ledger {
             let index = from + leaves.len() as u64;
             let leaf = run.next().ok_or_else(|| Fatal(format!("log {cloud}/{epoch} lacks leaf {index}")))?;
 
-            // Only an event's origin sends its body unasked.
+            // Only an event's origin sends its body unasked. Further contents of a block are fetched by name.
             if let Some(tag) = leaf.tag().filter(|_| !self.follows_a_vote((cloud, epoch), index)) {
-                for body in self.held(records, &tag)? {
+                for body in self.held(records, &tag)?.into_iter().take(MAX_CONTENTS) {
                     if body.origin()? == *cloud {
                         bytes += body.size();
                         bodies.push(body);

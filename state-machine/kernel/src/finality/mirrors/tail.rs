@@ -6,7 +6,7 @@ use super::LogChunk;
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
-use crate::base::rules::PEERS_SINCE;
+use crate::base::rules::{FINAL_SEALS_SINCE, PEERS_SINCE};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::{PartialTree, SignedNote};
 use crate::finality::epochs;
@@ -37,6 +37,16 @@ pub(super) fn keep(tx: &mut Tx<'_>, chunk: &LogChunk, held: u64) -> Result<(), F
     if are_kept(tx.records)? {
         let tail = Tail { held, note: chunk.note.clone(), consistency: chunk.consistency.clone() };
         TAILS.put(tx.records, &chunk.epoch.0, &tail);
+    }
+    Ok(())
+}
+
+/// From rules 12 on, keeps the checkpoint of a whole mirror that this cloud must not audit. Without it, a fork among
+/// those leaves could not be proven, and this cloud would never learn of the votes that the third one has counted.
+pub(super) fn keep_unaudited(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Fatal> {
+    let is_whole = tx.ledger.log_size(&at.0, &at.1) == Some(note.body.size);
+    if is_whole && learnt(tx.records)? >= FINAL_SEALS_SINCE && !mutant!(UnauditedCheckpointDropped) {
+        TAILS.put(tx.records, &at.1.0, &Tail { held: note.body.size, note: note.clone(), consistency: Vec::new() });
     }
     Ok(())
 }

@@ -185,7 +185,7 @@ fn take_branch_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), chunk: &RetiredC
             record.votes.push(RecordedVote { cloud, epoch: head.epoch, index, vote, branch });
         }
 
-        if tx.ledger.lacks_body(&mut record) {
+        if tx.ledger.lacks_body(tx.records, &mut record)? {
             tx.ledger.miss(vote.tag, at, index);
         }
         tx.touched.push(vote.tag);

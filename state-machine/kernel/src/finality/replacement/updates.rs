@@ -110,7 +110,9 @@ fn forget_statements(tx: &mut Tx<'_>, cloud: &CloudId) {
 /// ever.
 fn forget_abandoned(tx: &mut Tx<'_>) -> Result<(), Fatal> {
     for tag in tx.ledger.memory.missing.clone() {
-        if tx.record(&tag)?.is_some_and(|mut record| !tx.ledger.lacks_body(&mut record)) {
+        if let Some(mut record) = tx.record(&tag)?
+            && !tx.ledger.lacks_body(tx.records, &mut record)?
+        {
             tx.ledger.forget_missing(&tag);
         }
     }
