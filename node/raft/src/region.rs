@@ -8,6 +8,7 @@ use super::{Replica, Shared};
 use anyhow::bail;
 use futures::future::join_all;
 use std::time::Duration;
+use tercet_core::ids::NodeId;
 use tercet_core::mutant;
 use tercet_core::rules::REPLICAS_SINCE;
 use tercetd_host::mutex::lock;
@@ -20,6 +21,22 @@ impl Replica {
     /// The region in this node's cluster.toml.
     pub fn configured_region(&self) -> &str {
         &self.inner.shared.configured_region
+    }
+
+    /// Whether a majority of the voters has that region too. A typo at one node must not relabel its cloud's events.
+    pub async fn majority_has_region(&self) -> bool {
+        let (shared, voters) = (&self.inner.shared, self.voters());
+        let has_region = async |voter: &NodeId| {
+            if *voter == shared.known.node {
+                return true;
+            }
+            let answer =
+                call(&shared.peers, voter, Method::RaftSnapshot, &MemberRequest::ConfiguredRegion, ASK_TIMEOUT);
+            matches!(answer.await, Ok(MemberAnswer::Region { region, .. }) if region == shared.configured_region)
+        };
+
+        let answers = join_all(Vec::from_iter(voters.iter().map(&has_region))).await;
+        2 * answers.into_iter().filter(|has| *has).count() > voters.len()
     }
 }
 

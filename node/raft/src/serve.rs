@@ -141,6 +141,9 @@ async fn transfer(replica: &Replica, from: NodeId, request: Bytes) -> Result<Byt
         MemberRequest::Acknowledged => Ok(reverted::acknowledged(shared, &from)),
         MemberRequest::Progress => Ok(starting::answer(shared)),
         MemberRequest::Region => Ok(region::answer(shared)),
+        MemberRequest::ConfiguredRegion => {
+            Ok(MemberAnswer::Region { region: shared.configured_region.clone(), is_recorded: false })
+        }
         MemberRequest::Hash { entry } => Ok(divergence::answer(&shared.store, entry).await),
         MemberRequest::Lacks { index } if reverted::has_applied(shared, index) => Ok(MemberAnswer::Applied),
         MemberRequest::Lacks { .. } | MemberRequest::Rejoin => {

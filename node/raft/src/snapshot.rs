@@ -80,6 +80,8 @@ pub enum MemberRequest {
     Region,
     /// A member asks for the running hash after this entry, to compare it with its own.
     Hash { entry: LogId },
+    /// The leader asks for the region in a member's cluster.toml, before it changes the cloud's.
+    ConfiguredRegion,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -274,7 +274,13 @@ impl Wal {
     /// Wraps `done`, so that the log's synced length is recorded before `done` is called.
     fn recording_end(&self, last: Segment, done: Done) -> Done {
         let known_end = self.known_end.clone();
-        Done::new(move |result| {
+        let folder = self.metadata.with_extension("");
+        Done::new(move |mut result| {
+            // Deleted files still take writes and syncs, but nothing of them is there after a restart.
+            if known_end.is_unlinked() && !folder.exists() {
+                result = Err(io::Error::other(format!("{} was deleted while the node ran", folder.display())));
+            }
+
             if result.is_ok() {
                 known_end.write(last.end().0);
             }

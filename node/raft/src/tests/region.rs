@@ -32,6 +32,19 @@ async fn a_new_cloud_whose_nodes_disagree_takes_the_region_of_the_first() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_region_counts_only_if_most_nodes_run_with_it() {
+    let mut group = Group::new(3, memory(3));
+    group.regions = ["north", "north", "nroth"].map(String::from).into();
+    group.start_all().await;
+    group.open_for_events().await;
+    assert!(group.replica(0).majority_has_region().await);
+    assert!(!group.replica(2).majority_has_region().await);
+
+    group.kill(1).await;
+    assert!(!group.replica(0).majority_has_region().await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_edited_region_is_refused_and_an_emptied_node_takes_that_of_the_members() {
     let mut group = Group::started(3, memory(3)).await;
     group.open_for_events().await;

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 const CHECKSUM_BYTES: usize = 4;
@@ -35,6 +35,11 @@ impl KnownEnd {
         bytes[8..].copy_from_slice(&checksum(&end));
         // An error is ignored. It does not harm the log, although a later loss of its tail may go unnoticed.
         let _ = self.0.write_all_at(&bytes, 0);
+    }
+
+    /// Whether this file has been deleted since it was opened.
+    pub fn is_unlinked(&self) -> bool {
+        self.0.metadata().is_ok_and(|it| it.nlink() == 0)
     }
 
     pub fn sync(&self) {

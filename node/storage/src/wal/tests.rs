@@ -265,6 +265,18 @@ fn a_flipped_bit_in_an_entry_is_refused_and_never_shortens_the_log() {
 }
 
 #[test]
+fn a_log_whose_folder_was_deleted_calls_nothing_durable() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = reopen(&dir.path().join("wal"));
+    append(&log, vec![record(1, 0)]);
+    fs::remove_dir_all(dir.path()).unwrap();
+
+    let (tell, told) = mpsc::channel();
+    log.append(vec![record(1, 1)], Done::new(move |result| tell.send(result).unwrap())).unwrap();
+    assert!(told.recv().unwrap().unwrap_err().to_string().ends_with("wal was deleted while the node ran"));
+}
+
+#[test]
 fn whoever_waits_when_the_log_stops_gets_an_error() {
     let (tell, told) = mpsc::channel();
     drop(Done::new(move |result| tell.send(result.is_err()).unwrap()));

@@ -37,7 +37,7 @@ pub async fn run(globals: &Globals, command: &Doctor) -> Result<(), Failure> {
     let mut report = Report::of(&observed);
     let alerts = ClusterAlerts::new(observed.alerts.values().flatten().flatten().cloned().collect(), Vec::new());
     let is_distrusted = super::status::trusts_no_node(&observed.status, &observed.node_details);
-    report.verdict = client.verdict(&observed.status, &alerts.alerts).await.filter(|_| !is_distrusted);
+    report.set_verdict(client.verdict(&observed.status, &alerts.alerts).await.filter(|_| !is_distrusted));
     if globals.is_json() {
         output::json(&report)?;
     } else {

@@ -18,6 +18,7 @@ pub use observe::Observed;
 
 use serde::Serialize;
 pub use tercet::terminal::plural as count;
+use tercet_api::dashboard::{SystemHealth, SystemStatus};
 use tercet_cli_kit::output::grouped;
 use tercet_core::quote::inert;
 
@@ -41,8 +42,8 @@ pub enum Status {
 pub struct Report {
     /// The worst status of all findings.
     pub status: Status,
-    /// The verdict of `tercet status`. It covers only the present, whereas the findings also predict problems.
-    pub verdict: Option<tercet_api::dashboard::SystemHealth>,
+    /// The verdict of `tercet status`, but never healthy beside a problem.
+    pub verdict: Option<SystemHealth>,
     pub findings: Vec<Finding>,
     pub failures: Vec<failures::Failure>,
 }
@@ -70,6 +71,16 @@ struct Check {
 }
 
 impl Report {
+    /// `tercet status` sees only the present, whereas a problem may show with the next failure.
+    pub fn set_verdict(&mut self, mut verdict: Option<SystemHealth>) {
+        let is_wrong = |it: &&mut SystemHealth| it.status == SystemStatus::Healthy && self.status == Status::Problem;
+        if let Some(verdict) = verdict.as_mut().filter(is_wrong) {
+            verdict.status = SystemStatus::Degraded;
+            verdict.reasons.push("a check has found a problem".into());
+        }
+        self.verdict = verdict;
+    }
+
     pub fn of(seen: &Observed) -> Self {
         let failures = failures::all(seen);
         let checks = [

@@ -317,7 +317,10 @@ fn every_fault_is_found_and_comes_with_a_command_that_parses() {
         let mut seen = healthy();
         seen.context = Some("other.toml".into());
         plant(&mut seen);
-        let report = Report::of(&seen);
+        let mut report = Report::of(&seen);
+        report.set_verdict(Some(Default::default()));
+        assert_eq!(json!(report.verdict)["status"] == "healthy", report.status != Status::Problem, "{check}: {text}");
+
         let is_it = |it: &Finding| (it.check, it.status) == (*check, *status) && json!(it).to_string().contains(text);
         assert!(report.findings.iter().any(is_it), "{check}: {text}: {report:#?}");
         for finding in report.findings.iter().filter(|finding| finding.status != Status::Ok) {

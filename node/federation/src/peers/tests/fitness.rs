@@ -56,6 +56,17 @@ async fn a_leader_with_a_closed_port_hands_over_and_a_full_disk_does_not_bring_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_does_not_hand_over_to_a_follower_that_cannot_win_an_election() {
+    let mut sim = Sim::start(3).await;
+    let (closed, followers) = (sim.leader("aws").await, followers(&sim).await);
+    sim.kill(&followers[0]).await;
+    sim.close_port(&closed, &[outside_aws(&sim), followers[1..].to_vec()].concat());
+    sleep(Duration::from_secs(5)).await;
+    assert_no_leader_changes(&sim).await;
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_disk_is_nearly_full_hands_over_to_a_follower_with_room_and_a_route() {
     let sim = Sim::start(3).await;
     let followers = followers(&sim).await;
