@@ -16,7 +16,7 @@ pub(crate) const FIRST_PLACES: usize = 4;
 const MOST_PLACES: usize = 1024;
 /// How long batches wait for a place while no answer arrives. A refusal should arrive within it even on a busy machine.
 const SILENCE: Duration = Duration::from_secs(4);
-/// How often a waiting batch checks for a refusal. A node lets a request wait as long for admission.
+/// How often a waiting batch checks for a refusal.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a route counts as overloaded after a refusal, and how many answers add one place during that time.
 const OVERLOADED_FOR: Duration = Duration::from_secs(5);

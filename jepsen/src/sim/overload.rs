@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// What the disks take, and how many clients want more than that.
 const DISK_BYTES_PER_S: u64 = 1_000_000;
-const CLIENTS: u64 = 200;
+const CLIENTS: u64 = 400;
 const PAYLOAD_BYTES: usize = 16_000;
 const LOAD: Duration = Duration::from_secs(15);
 /// How often a client asks again, and how often it is looked whether all is FINAL.

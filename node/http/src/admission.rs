@@ -22,8 +22,9 @@ use tercetd_raft::Replica;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a request waits for admission before it is refused. The next constant limits how many may wait.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// How long a request waits for admission before it is refused. Waiting here costs no CPU. The next constant limits
+/// how many may wait.
+const PATIENCE: Duration = Duration::from_secs(1);
 const MAX_WAITING: usize = 1024;
 /// A request's fixed cost, added to its size, because single events cost more than events in a batch.
 const REQUEST_BYTES: u64 = 1024;

@@ -4,8 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an event may wait for FINAL, from its arrival, before less is let in.
+/// How long an admitted event may wait for FINAL before less is let in, however slow the links are.
 pub const TARGET: Duration = Duration::from_secs(1);
+/// The same, beyond the shortest time that events need. More events under way add no throughput, and cost CPU: each
+/// flush writes all that are not SEALED yet.
+const QUEUEING: Duration = Duration::from_millis(250);
 /// When nothing was audited for so long although something waits, FINAL stands still.
 pub const STANDSTILL: Duration = Duration::from_secs(5);
 /// Room in bytes of requests: the first, the least and the most. One request is let in at any rate.
@@ -51,6 +54,8 @@ pub struct Gate {
     was_full: bool,
     /// How long that took in the last round.
     pub took: Duration,
+    /// The shortest time that a request has taken, since one last had the clouds to itself.
+    least: Duration,
     /// When the last one that was refused comes back.
     returns: Instant,
     pub refused: Option<Instant>,
@@ -69,6 +74,7 @@ impl Gate {
             round: now,
             was_full: false,
             took: Duration::ZERO,
+            least: TARGET,
             returns: now,
             refused: None,
         }
@@ -88,7 +94,7 @@ impl Gate {
     /// When somebody shall come back for whom there is no room now. What there is room for is done within the target.
     pub fn refuse(&mut self, bytes: u64, now: Instant) -> Duration {
         self.refused = Some(now);
-        let turn = TARGET.mul_f64(bytes as f64 / self.room as f64 / OVERBOOKED);
+        let turn = self.target().mul_f64(bytes as f64 / self.room as f64 / OVERBOOKED);
         let next = self.returns.max(now + MIN_RETRY_AFTER) + turn;
         // A larger crowd is spread over the same time once more, so that it never comes all at once.
         self.returns = if next > now + MAX_RETRY_AFTER { now + MIN_RETRY_AFTER } else { next };
@@ -142,13 +148,26 @@ impl Gate {
         self.waiting.front().map_or(Duration::ZERO, |oldest| now - oldest.since)
     }
 
+    fn target(&self) -> Duration {
+        TARGET.min(self.least + QUEUEING)
+    }
+
     fn finish(&mut self, bytes: u64, since: Instant, now: Instant) {
         self.under_way -= bytes;
+        if !self.stands {
+            self.least = self.least.min(now - since);
+        }
         if since < self.round {
             return;
         }
+
+        // With the least room nothing queues, so a longer time means that the links or the disks have become slower.
         self.took = now - since;
-        let fits = TARGET.as_secs_f64() / self.took.as_secs_f64().max(f64::MIN_POSITIVE);
+        if self.room == MIN_ROOM {
+            self.least = self.took;
+        }
+
+        let fits = self.target().as_secs_f64() / self.took.as_secs_f64().max(f64::MIN_POSITIVE);
         if fits < 1.0 || self.was_full {
             let room = self.room as f64 * fits.clamp(SHRINK, GROW);
             self.room = (room as u64).clamp(MIN_ROOM, MAX_ROOM);
@@ -171,6 +190,8 @@ mod tests {
         /// End in the log and time of the admission of each that waits.
         log: Log,
         capacity: f64,
+        /// The least time from admission to FINAL.
+        delay: Duration,
         done: f64,
         took: Vec<Duration>,
         admitted: VecDeque<Instant>,
@@ -183,7 +204,16 @@ mod tests {
             // Another cloud has audited the opening.
             gate.look(Log { size: 1, audited: 1 }, now);
             let log = Log { size: 1, audited: 1 };
-            Self { gate, now, log, capacity, done: 0.0, took: Vec::new(), admitted: VecDeque::new() }
+            Self {
+                gate,
+                now,
+                log,
+                capacity,
+                delay: Duration::ZERO,
+                done: 0.0,
+                took: Vec::new(),
+                admitted: VecDeque::new(),
+            }
         }
 
         fn run(&mut self, time: Duration, asking: usize) {
@@ -198,7 +228,7 @@ mod tests {
                 }
                 self.now += STEP;
                 self.done += self.capacity * STEP.as_secs_f64();
-                while self.done >= 1.0 && self.log.audited < self.log.size {
+                while self.done >= 1.0 && self.admitted.front().is_some_and(|at| self.now - *at >= self.delay) {
                     self.log.audited += 1;
                     self.done -= 1.0;
                     self.took.push(self.now - self.admitted.pop_front().unwrap());
@@ -219,6 +249,21 @@ mod tests {
             let (count, worst) = (world.took.len() as f64, *world.took.iter().max().unwrap());
             assert!(count >= 0.9 * 60.0 * capacity, "{count} of {} at {capacity}/s", 60.0 * capacity);
             assert!(worst <= TARGET * 2, "{worst:?} at {capacity}/s");
+        }
+    }
+
+    #[test]
+    fn events_queue_briefly_and_all_capacity_is_used_also_after_the_links_have_become_slow() {
+        let mut world = World::new(100.0);
+        for delay in [10, 600, 10].map(Duration::from_millis) {
+            world.delay = delay;
+            world.run(Duration::from_secs(30), 10);
+            world.took.clear();
+            world.run(Duration::from_secs(30), 10);
+
+            let (count, worst) = (world.took.len(), *world.took.iter().max().unwrap());
+            assert!(count >= 2_700, "{count} of 3000 with a delay of {delay:?}");
+            assert!(worst <= delay + 2 * QUEUEING, "{worst:?} with a delay of {delay:?}");
         }
     }
 
