@@ -7,6 +7,7 @@ mod deletions;
 mod model;
 mod overload;
 mod peers;
+mod queues;
 mod real;
 mod restores;
 mod sickness;

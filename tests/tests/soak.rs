@@ -1,5 +1,5 @@
 //! Half an hour of full load, for what shows late: openraft #2116 (purging races applying, on 2 cores under load) with snapshots on
-//! disk, and a member that loses its disk in the middle of it. Not part of the suite:
+//! disk, a member that loses its disk in the middle of it, and a busy queue that must not move. Not part of the suite:
 //!
 //! ```sh
 //! cargo test --release -p tercet-tests --test cluster soak:: -- --ignored --nocapture     # TERCET_SOAK_MINUTES=30
@@ -15,7 +15,10 @@ use tercet_tests::{CLOUDS, Cluster, process};
 const SETTLE: Duration = Duration::from_secs(120);
 /// Until a member without a disk is up again.
 const REJOIN: Duration = Duration::from_secs(300);
-const LOOK: Duration = Duration::from_secs(5);
+const LOOK: Duration = Duration::from_secs(1);
+const QUEUE: &str = "tenant = [{ name = 'shop' }]
+queue = [{ name = 'shop/jobs', home = 'gcp' }]
+queue-policy = [{ name = 'shop/jobs', serve_alone = false }]";
 
 #[test]
 #[ignore = "half an hour of full load"]
@@ -25,6 +28,14 @@ fn nine_nodes_purge_their_logs_under_full_load_and_none_ends() {
     let nodes: Vec<String> = CLOUDS.into_iter().flat_map(|cloud| cluster.nodes(cloud)).collect();
     let oldest: BTreeMap<String, String> =
         nodes.iter().map(|node| (node.clone(), oldest_chunk(&cluster, node).expect("a log"))).collect();
+    let file = cluster.scratch().join("queue.toml");
+    std::fs::write(&file, QUEUE).unwrap();
+    cluster.cli().run(&["apply", "-f", file.to_str().unwrap()]).ok();
+
+    // Its requests always wait for the home, which is what makes a queue move early.
+    let consumers = ["aws", "azure"].map(|at| cluster.cli().start(&["queue", "consume", "shop/jobs", "--cloud", at]));
+    let mut published = 0;
+
     let duration = format!("{}s", minutes * 60);
     let options = ["bench", "events", "--clients", "256", "--batch", "1", "--duration", &duration, "-o", "json"];
     let mut load = cluster.cli().start(&options);
@@ -33,6 +44,9 @@ fn nine_nodes_purge_their_logs_under_full_load_and_none_ends() {
     let mut pids: BTreeMap<String, i32> = nodes.iter().map(|node| (node.clone(), cluster.pid(node))).collect();
     while load.has_ended().is_none() {
         std::thread::sleep(LOOK);
+        cluster.cli().run(&["queue", "publish", "shop/jobs", "a job", "--cloud", CLOUDS[published % 3]]).ok();
+        published += 1;
+
         for (node, pid) in &pids {
             assert!(process::is_alive(*pid), "{node} ended after {:?}", begun.elapsed());
         }
@@ -60,6 +74,14 @@ fn nine_nodes_purge_their_logs_under_full_load_and_none_ends() {
     let (done, failed) = (measured["events"].as_u64().unwrap(), measured["failed"].as_u64().unwrap());
     eprintln!("{done} events FINAL, {failed} failed; p99 {} ms", measured["latencyMs"]["p99"]);
     assert!(done > 100 * minutes * 60 / 10 && failed * 100 <= done, "{done} done, {failed} failed");
+
+    let moves = cluster.cli().run(&["history", "home", "shop/jobs"]);
+    assert!(moves.stderr.contains("was never declared"), "the queue has moved: {}", moves.text());
+    let consumed = consumers.iter().map(|it| it.output().matches("a job").count()).sum::<usize>();
+    eprintln!("{published} messages published, and {consumed} consumed");
+    assert!(consumed + 1 >= published, "{consumed} of {published} messages were consumed");
+    drop(consumers);
+
     cluster.equal_heads(SETTLE);
     let (wiped, ..) = wiped.expect("a third of the time passed");
     for node in nodes.iter().filter(|node| **node != wiped) {

@@ -17,6 +17,7 @@ pub mod network;
 pub mod overload;
 pub mod peers;
 pub mod port;
+pub mod queue_failovers;
 pub mod restores;
 pub mod run;
 pub mod sickness;

@@ -110,7 +110,7 @@ async fn read_at_stale_nodes(cluster: &Cluster, port: &SimPort, world: &World, c
 }
 
 /// Cuts or heals the links between these nodes and all others.
-fn links(cluster: &Cluster, inside: &[Seat], change: fn(&Network, &Seat, &Seat)) {
+pub(super) fn links(cluster: &Cluster, inside: &[Seat], change: fn(&Network, &Seat, &Seat)) {
     for other in cluster.seats().iter().filter(|seat| !inside.contains(seat)) {
         for seat in inside {
             change(&cluster.network, seat, other);

@@ -24,7 +24,7 @@ const NAME: &str = "placements";
 const SERVICE: &str = "fleet/web";
 /// Who signs: secrets are taken from accounts alone.
 pub(super) const ACCOUNT: &str = "mover";
-pub(super) const SECRET: [u8; 32] = [7; 32];
+pub(crate) const SECRET: [u8; 32] = [7; 32];
 /// Between two moves at one cloud.
 const PAUSE: Duration = Duration::from_secs(8);
 /// Network, trusted hardware and state of each device. No two states share a power region.
