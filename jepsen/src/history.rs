@@ -2,10 +2,12 @@
 //! each cloud's final state. All layers write the same records, and checkers read nothing else.
 
 mod edn;
+mod invocation;
 mod lines;
 pub mod run;
 
 use edn::to_edn;
+pub use invocation::Invocation;
 pub use lines::{load, save};
 
 use serde::{Deserialize, Serialize};

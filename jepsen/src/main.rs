@@ -47,7 +47,15 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let outcome = match Cli::parse().command {
+    let command = Cli::parse().command;
+
+    // A run without the bug would pass, and seem to have missed it.
+    if !cfg!(feature = "mutants") && std::env::var_os("TERCET_MUTANT").is_some_and(|name| !name.is_empty()) {
+        eprintln!("jepsen: TERCET_MUTANT needs a build with `--profile mutants --features mutants`");
+        return ExitCode::from(COULD_NOT_RUN);
+    }
+
+    let outcome = match command {
         Command::Sim(args) => commands::sim::run(&args),
         Command::Replay(args) => commands::replay::run(&args),
         Command::Model(args) => commands::model::run(&args),

@@ -90,6 +90,43 @@ fn check_fails_when_an_invariant_is_broken_or_the_file_is_none() {
 }
 
 #[test]
+fn a_history_without_its_end_gets_no_verdict_and_one_of_an_earlier_release_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("history.jsonl");
+    save(good(), &path);
+    let text = std::fs::read_to_string(&path).unwrap();
+
+    std::fs::write(&path, text.trim_end().rsplit_once('\n').unwrap().0).unwrap();
+    let output = jepsen(&["check", "history.jsonl"], folder.path());
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("records that its first line names"), "{output:?}");
+
+    let uncounted = text.replace(&format!(r#","records":{}"#, good().len()), "");
+    assert_ne!(uncounted, text);
+    std::fs::write(&path, uncounted).unwrap();
+    assert!(jepsen(&["check", "history.jsonl"], folder.path()).status.success());
+}
+
+#[test]
+fn a_later_check_and_report_say_what_the_run_said_and_no_old_report_stays() {
+    let folder = tempfile::tempdir().unwrap();
+    let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+
+    // The run ends before the last of its faults.
+    let run =
+        ["replay", "--seed", "6", "--sim-time", "1s", "--faults", "kill-cloud,slow-link,disk-full", "--out", "run"];
+    let told = String::from_utf8(jepsen(&run, folder.path()).stdout).unwrap();
+    assert!(told.contains("proves nothing") && read("run/report.html").contains("never took effect"), "{told}");
+    assert_eq!(jepsen(&["check", "run/history.jsonl"], folder.path()).status.code(), Some(1));
+
+    assert!(jepsen(&["report", "run/history.jsonl", "--out", "again"], folder.path()).status.success());
+    assert_eq!(read("again/repro.sh"), read("run/repro.sh"));
+
+    jepsen(&[&run[..], &["--only-failed"]].concat(), folder.path());
+    assert!(files(&folder.path().join("run")).is_empty());
+}
+
+#[test]
 fn report_writes_a_page_and_the_command_to_repeat_the_run() {
     let folder = tempfile::tempdir().unwrap();
     save(good(), &folder.path().join("history.jsonl"));

@@ -1,8 +1,8 @@
 //! Rejects a run that proves nothing. Its faults and lies must have taken effect, clients must have been served
 //! throughout (also during faults that allow it), and observers must have seen events become FINAL.
 
-use crate::history::What;
 use crate::history::run::{Fault, Outcome, Run, Submission};
+use crate::history::{Invocation, What};
 use crate::port::LAST_EVENT;
 use crate::verdict::Verdict;
 use std::collections::BTreeSet;
@@ -30,6 +30,10 @@ pub fn check(run: &Run<'_>) -> Verdict {
 }
 
 fn harmed(run: &Run<'_>) -> Result<(), String> {
+    if let Some(why) = Invocation::of(run.history).and_then(|asked| asked.unmet) {
+        return Err(why);
+    }
+
     let lied = run.history.iter().any(|record| matches!(record.what, What::Lied { .. }));
     if !run.liars.is_empty() && !lied {
         return Err(format!("{:?} may lie in this run, and never did", run.liars));

@@ -1,6 +1,7 @@
 //! `jepsen check FILE`: checks a saved history again. It starts no cluster and writes nothing.
 
 use super::not_shown;
+use super::verdict::Outcome;
 use anyhow::{Context as _, Result};
 use jepsen::checker::{self, Judged};
 use jepsen::history;
@@ -27,7 +28,7 @@ pub fn run(args: &Args) -> Result<()> {
         print!("{}", table(&judged));
     }
     if !judged.iter().any(|judged| judged.verdict.fails()) {
-        return Ok(());
+        return Outcome::Passed("no invariant was violated".into()).conclude(true, &args.output);
     }
     let count = judged.iter().filter(|judged| judged.verdict.fails()).count();
     not_shown(format!("{count} of {} invariants are not shown to hold", judged.len()))

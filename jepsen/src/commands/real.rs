@@ -126,7 +126,6 @@ fn fresh(seed: u64) -> Result<PathBuf> {
 
 /// The history in every form, and its report.
 fn keep(report: &Report, args: &Args, out: &Path) -> Result<()> {
-    history::save(&report.history, &out.join("history.jsonl"))?;
     let (time, seed) = (format!("{}s", args.time.as_secs()), args.seed.to_string());
     let nemesis = args.nemesis.join(",");
     let words = [
@@ -144,7 +143,11 @@ fn keep(report: &Report, args: &Args, out: &Path) -> Result<()> {
         "--seed",
         &seed,
     ];
-    Ok(report::write(out, &report.history, &report.judged, &Meta::here(words.map(str::to_owned).to_vec()))?)
+    let command = words.map(str::to_owned).to_vec();
+
+    let history = history::Invocation { command: command.clone(), unmet: None }.after(&report.history);
+    history::save(&history, &out.join("history.jsonl"))?;
+    Ok(report::write(out, &history, &report.judged, &Meta::here(command))?)
 }
 
 fn list(args: &Args) -> Result<()> {

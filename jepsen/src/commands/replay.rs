@@ -4,7 +4,7 @@ use super::verdict::{self, Outcome, line};
 use super::{Output, duration, not_shown};
 use anyhow::{Context as _, Result, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
-use jepsen::history;
+use jepsen::history::{self, Invocation};
 use jepsen::report::{self, Meta};
 use jepsen::sim::run::{self, Options, Report};
 use jepsen::sim::summary::Summary;
@@ -54,6 +54,9 @@ pub struct Args {
     /// With --out: only if an invariant does not hold
     #[arg(long, requires = "out")]
     only_failed: bool,
+    /// For `jepsen sim`, which leaves no seed running when it is killed
+    #[arg(long, hide = true)]
+    end_with_parent: bool,
     /// Fail if the run proves nothing: it had too few faults or too little work, or one of --faults had no effect
     #[arg(long)]
     check: bool,
@@ -126,6 +129,13 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(folder) = args.out.as_ref().filter(|_| !args.only_failed) {
         super::make_writable(folder)?;
     }
+    if let Some(folder) = &args.out {
+        clear(folder).with_context(|| format!("cannot write into {}", folder.display()))?;
+    }
+    if args.end_with_parent {
+        nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
+    }
+
     run::watch_panics();
     let clock = Simulated::default();
     if let Some(filter) = &args.log {
@@ -156,9 +166,11 @@ pub fn run(args: &Args) -> Result<()> {
         });
 
     let summary = Summary::of(&report);
+    let unmet = args.choice.without_effect(|name| summary.faults.contains_key(name));
     let folder = args.out.as_deref().filter(|_| !args.only_failed || !summary.failures.is_empty());
     if let Some(folder) = folder {
-        keep(&report, args, folder).with_context(|| format!("cannot write into {}", folder.display()))?;
+        keep(&report, args, unmet.clone(), folder)
+            .with_context(|| format!("cannot write into {}", folder.display()))?;
     }
     if args.output.json() {
         println!("{}", serde_json::to_string(&summary)?);
@@ -166,7 +178,7 @@ pub fn run(args: &Args) -> Result<()> {
         tell(&summary, folder);
     }
 
-    let quiet = summary.quiet.clone().or_else(|| args.choice.without_effect(|name| summary.faults.contains_key(name)));
+    let quiet = summary.quiet.clone().or(unmet);
     let outcome = match (summary.failures.len(), quiet) {
         (0, None) => Outcome::Passed("no invariant was violated".into()),
         (0, Some(why)) => Outcome::Quiet(why),
@@ -237,13 +249,21 @@ fn tell(summary: &Summary, folder: Option<&Path>) {
 }
 
 /// The history in every form, and its report.
-fn keep(report: &Report, args: &Args, folder: &Path) -> Result<()> {
-    std::fs::create_dir_all(folder)?;
-    history::save(&report.history, &folder.join("history.jsonl"))?;
+fn keep(report: &Report, args: &Args, unmet: Option<String>, folder: &Path) -> Result<()> {
     let bug = planted_bug();
     let build = if bug.is_empty() { "--release" } else { "--profile mutants --features mutants" };
     let cargo = format!("cargo run {build} -p jepsen --").split(' ').map(str::to_owned).collect();
-    let meta = Meta::here([bug, cargo, args.choice.replay(args.seed, args.sim_time)].concat());
-    report::write(folder, &report.history, &jepsen::checker::judge(&report.history), &meta)?;
+    let command = [bug, cargo, args.choice.replay(args.seed, args.sim_time)].concat();
+    let history = Invocation { command: command.clone(), unmet }.after(&report.history);
+
+    std::fs::create_dir_all(folder)?;
+    history::save(&history, &folder.join("history.jsonl"))?;
+    report::write(folder, &history, &jepsen::checker::judge(&history), &Meta::here(command))?;
     Ok(())
+}
+
+/// Removes what an earlier run has left in the folder. Its report would mislead if this run writes none.
+fn clear(folder: &Path) -> std::io::Result<()> {
+    let files = ["history.jsonl", "history.edn", "report.html", "repro.sh"].map(|name| folder.join(name));
+    files.iter().filter(|file| file.exists()).try_for_each(std::fs::remove_file)
 }

@@ -1,7 +1,7 @@
 //! `jepsen report FILE --out DIR`: checks a saved history and writes its HTML report.
 
 use anyhow::{Context as _, Result};
-use jepsen::history::{Record, What};
+use jepsen::history::{Invocation, Record, What};
 use jepsen::report::{self, Meta};
 use jepsen::{checker, history};
 use std::path::PathBuf;
@@ -43,6 +43,10 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// What repeats the run, as far as a history tells.
 fn command(history: &[Record]) -> Vec<String> {
+    if let Some(asked) = Invocation::of(history) {
+        return asked.command;
+    }
+
     let (layer, seed) = match history.first() {
         Some(Record { what: What::Run { layer, seed, .. }, .. }) => (layer.as_str(), *seed),
         _ => ("sim", 0),

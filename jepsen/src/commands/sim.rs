@@ -196,7 +196,7 @@ impl Batch<'_> {
         let output = Command::new(THIS_PROGRAM)
             .args(self.args.choice.replay(seed, self.args.sim_time))
             .args((!self.args.report).then_some("--only-failed"))
-            .args(["-o", "json", "--out"])
+            .args(["--end-with-parent", "-o", "json", "--out"])
             .arg(self.args.out.join(format!("sim-{seed}")))
             .stderr(Stdio::piped())
             .output()
@@ -232,7 +232,7 @@ impl Args {
             lines.extend(summary.failures.iter().map(|it| line("failed", &format!("{}: {}", it.invariant, it.why))));
         }
 
-        // A seed that died wrote no report, and an earlier run's would mislead.
+        // A seed that died wrote no report.
         if !summary.digest.is_empty() {
             lines.push(line("report", &self.report_of(seed).display().to_string()));
         }

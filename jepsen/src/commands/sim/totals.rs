@@ -65,9 +65,13 @@ impl<'a> Totals<'a> {
         if let Some(why) = self.quiet.first().filter(|_| self.quiet.len() == seeds).and_then(|it| it.quiet.clone()) {
             return Outcome::Quiet(why);
         }
+
+        let passed = format!("no invariant was violated in {}", counted(seeds, "seed"));
+        let skipped = self.args.seeds.end - self.args.seeds.start - seeds as u64;
         match self.args.choice.without_effect(|name| self.faults.contains_key(name)) {
             Some(why) => Outcome::Quiet(why),
-            None => Outcome::Passed(format!("no invariant was violated in {}", counted(seeds, "seed"))),
+            None if skipped == 0 => Outcome::Passed(passed),
+            None => Outcome::Passed(format!("{passed}; --within left no time for {skipped} more")),
         }
     }
 
