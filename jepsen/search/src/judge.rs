@@ -69,6 +69,8 @@ pub struct Memory {
     /// When a correct cloud last wanted each cloud's outage.
     pub wanted: BTreeMap<CloudId, u64>,
     pub has_lost: bool,
+    /// Whether the liar has sent a burst of checkpoints that contradict each other.
+    pub has_many_checkpoints: bool,
     outages: BTreeSet<CloudId>,
     sealed_blocks: BTreeMap<u64, Place>,
     sealed_events: BTreeMap<u64, Option<Hash>>,
@@ -218,6 +220,9 @@ impl World {
                         format!("the certificate of event {event} at {} proved {before}, and now {level}", state.me());
                     return Err(Invariant::Certificates.broken(why));
                 }
+
+                // Of the checkpoints that arrive after a conviction, "only twelve are kept" (guarantees.md).
+                let level = if self.memory.has_many_checkpoints { level.min(Some(Level::Final)) } else { level };
                 self.memory.clouds[at].certificates.extend(level.max(before).map(|level| (event, level)));
             }
         }
@@ -262,13 +267,13 @@ impl World {
 
         // Under older rules, the liar can stop the register in ways that only its replacement ends (upgrade.md).
         let has_rival = self.clouds[1].state.openings().iter().any(|it| self.clouds[0].state.has_rival_of(it));
-        let is_uneven = self.clouds[0].state.genesis().voters.iter().any(|voter| voter.weight > 1)
-            || self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
-        let mut is_excused = (has_rival || is_uneven) && self.setup.rules.0 < self.setup.rules.1;
+        let is_weighted = self.clouds[0].state.genesis().voters.iter().any(|voter| voter.weight > 1);
+        let is_skewed = self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
+        let mut is_excused = (has_rival || is_weighted || is_skewed) && self.setup.rules.0 < self.setup.rules.1;
 
-        // A renewed cloud writes no block until it has the liar's history. The guarantees assume that "no cloud is
-        // Byzantine while another loses its state".
-        for Cloud { state, records, .. } in &self.clouds {
+        // A renewed cloud writes no block until it has the liar's history, and a wrong clock can spoil the other's. The
+        // guarantees assume that "no cloud is Byzantine while another loses its state".
+        for Cloud { state, records, .. } in self.clouds.iter().filter(|_| is_skewed) {
             is_excused |= state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()];
         }
 

@@ -3,7 +3,9 @@
 use crate::cloud::Cloud;
 use crate::judge::{Fault, Invariant, Memory};
 use crate::liar::{self, Liar, Roots};
-use crate::steps::{Act, Claim, Clock, Contest, How, Prefix, Renewal, Side, Step, Subject, Successor, To, Whose};
+use crate::steps::{
+    Act, Burst, Claim, Clock, Contest, How, Prefix, Renewal, Side, Step, Subject, Successor, To, Whose,
+};
 use serde::Serialize;
 use tercet_core::change::{Change, Operation, RootSignature};
 use tercet_core::command::Command;
@@ -164,6 +166,7 @@ impl World {
         match step {
             Step::Lie(act, to, how) => {
                 self.last_lie = Some((act, to, how));
+                self.memory.has_many_checkpoints |= act == Act::Burst(Burst::Checkpoints);
                 self.lie(act, to, how)?;
             }
             Step::Repeat => self.habits.extend(self.last_lie.take().filter(|_| self.habits.len() < MAX_HABITS)),

@@ -43,6 +43,7 @@ pub const CONFIGS: [Config; 2] = [
              block-same-head-empty-b-forked,serve-a",
             "--liar gcp --replay burst-pairs-both,replace-a-lies,cut,change-a-contested,block-same-head-empty-b-forked,\
              block-same-head-empty-a-forked",
+            "--liar azure --weights 2/1/1 --replay burst-pairs-a",
             "--walks 2000 --seconds 3600",
         ],
     },

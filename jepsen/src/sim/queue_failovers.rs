@@ -44,7 +44,7 @@ pub enum Case {
     FailedSend,
     /// A receive is repeated after the consumer has extended its lease.
     LateRepeat,
-    /// A cloud misses the extension of a lease beyond the message's TTL.
+    /// A cloud misses the extension of a lease beyond the message's TTL, and later becomes its home.
     MissedExtension,
     /// A cloud returns after a minute, copies a message that is in flight, and becomes its home.
     ReturningCloud,
@@ -158,6 +158,8 @@ impl Scenario<'_> {
 
         links(self.cluster, &[self.seat("azure")], Network::heal);
         sleep(2 * SETTLE).await;
+        self.declare(&[QUEUE.into()], "azure").await;
+        sleep(SETTLE).await;
         self.extend(&got).await
     }
 

@@ -176,7 +176,7 @@ planted! {
     HiddenRenewalCounts, Model, "state-machine/kernel/src/register/index.rs", "a cloud's audits count for blocks although it knows a renewal that the observer does not";
     PredecessorBlocksSuccessor, Model, "state-machine/kernel/src/register/successor.rs", "a successor does not vote on a block number that its predecessor voted on ahead of time";
     UnreadableVotesIgnored, Model, "state-machine/kernel/src/finality/evidence/unreadable.rs", "a cloud never learns of the votes in a renewed cloud's log that only the third cloud can mirror";
-    ProposalMustBeFinal, Model, "state-machine/kernel/src/register/motion.rs", "a cloud votes for a block only if its proposals are FINAL here";
+    ProposalMustBeFinal, Core, "state-machine/kernel/src/register/motion.rs", "a cloud votes for a block only if its proposals are FINAL here";
     LeaderSpendsLastNumber, Model, "state-machine/kernel/src/register/turn.rs", "a leader spends its last number on a block that its follower may refuse";
     ReservedNumberWasted, Model, "state-machine/kernel/src/register/leader.rs", "a light cloud votes on a leader's last number for a block that gets no quorum by that";
     FutureDateAnswered, Model, "state-machine/kernel/src/register/motion.rs", "a cloud agrees to a proposal under a date far in the future";

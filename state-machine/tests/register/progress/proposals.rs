@@ -144,6 +144,24 @@ fn a_proposal_that_is_final_at_the_leader_alone_stops_nothing() {
 }
 
 #[test]
+fn a_cloud_votes_for_a_listed_proposal_without_the_audit_that_made_it_final() {
+    let mut register = under_rules(register::RULES);
+    let mut liar = Liar::new(&register, "gcp");
+    let id = late_vote(&mut register, &mut liar, 0);
+    liar.show(&mut register, "azure");
+    liar.audit(&register, "aws");
+    liar.show(&mut register, "aws");
+
+    // Nothing of gcp is relayed, and no time passes for a fallback.
+    for _ in 0..4 {
+        register.step(&PAIR);
+        register.clouds.send_log(&crate::clouds::id("aws"), "aws", "azure");
+        register.clouds.send_log(&crate::clouds::id("azure"), "azure", "aws");
+    }
+    assert!(register.has_executed(&PAIR, &id));
+}
+
+#[test]
 fn a_cloud_answers_a_proposal_from_the_future_under_its_own_date() {
     let mut register = under_rules(register::RULES);
     let answer = |register: &mut Register, at: &str, now: u64| {
