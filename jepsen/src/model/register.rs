@@ -44,6 +44,8 @@ pub const CONFIGS: [Config; 2] = [
             "--liar gcp --replay burst-pairs-both,replace-a-lies,cut,change-a-contested,block-same-head-empty-b-forked,\
              block-same-head-empty-a-forked",
             "--liar azure --weights 2/1/1 --replay burst-pairs-a",
+            "--liar gcp --replay change-a-alone,renew-approved-adopting-a,bridge-a,repeat",
+            "--liar gcp --replay block-last-head-plain-both-forked",
             "--walks 2000 --seconds 3600",
         ],
     },
