@@ -271,9 +271,9 @@ impl World {
         let is_skewed = self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
         let mut is_excused = (has_rival || is_weighted || is_skewed) && self.setup.rules.0 < self.setup.rules.1;
 
-        // A renewed cloud writes no block until it has the liar's history, and a wrong clock can spoil the other's. The
-        // guarantees assume that "no cloud is Byzantine while another loses its state".
-        for Cloud { state, records, .. } in self.clouds.iter().filter(|_| is_skewed) {
+        // A renewed cloud writes no block until it has the liar's history, so it cannot lead. The guarantees assume
+        // that "no cloud is Byzantine while another loses its state".
+        for Cloud { state, records, .. } in &self.clouds {
             is_excused |= state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()];
         }
 

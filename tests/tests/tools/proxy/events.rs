@@ -91,10 +91,16 @@ fn further_pages_come_from_the_cloud_that_gave_the_first_even_through_another_pr
         let cloud = reply.head.lines().find_map(|line| line.strip_prefix("tercet-answered-by: ")).unwrap().to_owned();
         (format!("{path}?after={}", reply.ok("no")[name][0]["seq"]), cloud)
     };
-    let at_aws = lists.map(first);
+
+    // On a busy machine, a second request to another cloud can overtake the one to aws.
+    let at_aws = lists.map(|list| {
+        eventually("aws gives the first page", LIMIT, || {
+            let (path, cloud) = first(list);
+            check(cloud == "aws", || cloud.clone()).map(|()| path)
+        })
+    });
     cluster.kill_cloud("aws");
-    for (path, cloud) in &at_aws {
-        assert_eq!(cloud, "aws");
+    for path in &at_aws {
         proxy.get(path).refused("no_leader", "only aws can continue this list");
     }
 
