@@ -256,7 +256,9 @@ mod tests {
     fn events_queue_briefly_and_all_capacity_is_used_also_after_the_links_have_become_slow() {
         let mut world = World::new(100.0);
         for delay in [10, 600, 10].map(Duration::from_millis) {
+            // Shorter times show only in a lull.
             world.delay = delay;
+            world.run(Duration::from_secs(2), 0);
             world.run(Duration::from_secs(30), 10);
             world.took.clear();
             world.run(Duration::from_secs(30), 10);

@@ -63,7 +63,13 @@ async fn a_handover_to_a_node_that_has_just_died_ends_although_reads_go_on() {
     // The interrupted handover does not keep that node from leading later.
     group.start(dead).await;
     group.until_known(dead, "after").await;
-    group.replica(group.leader().await).transfer_to(leader as u64 + 1).await;
-    assert_eq!(group.leader().await, leader);
-    group.put(leader, "later").await;
+    for (next, tenant) in [(dead, "next"), (leader, "later")] {
+        // A node that hands over to itself only starts an election.
+        let current = group.leader().await;
+        if current != next {
+            group.replica(current).transfer_to(next as u64 + 1).await;
+        }
+        assert_eq!(group.leader().await, next);
+        group.put(next, tenant).await;
+    }
 }
