@@ -308,7 +308,6 @@ async fn find_successor(shared: &Shared, faults: &Faults, due: &[Fault]) -> Opti
 
     let connected = BTreeSet::from_iter(shared.peer_status.peers().into_iter().filter_map(|peer| peer.via));
     for (_, follower, report) in candidates.into_iter().rev() {
-        // Raft takes no writes until the successor has the whole log, so one that is catching up would stop the cloud.
         let mut voters = shared.replica.voters();
         voters.remove(follower);
         let nodes = &connected | &voters;
@@ -317,6 +316,8 @@ async fn find_successor(shared: &Shared, faults: &Faults, due: &[Fault]) -> Opti
 
         // One that cannot ask a majority for their votes loses the election, and this node would hand over again and again.
         let can_win = 2 * reached.intersection(&voters).count() >= voters.len();
+
+        // Raft takes no writes until the successor has the whole log, so one that is catching up would stop the cloud.
         if can_win && reached.is_superset(&connected) && health == MemberHealth::Healthy {
             return Some((follower.clone(), report, reach));
         }
