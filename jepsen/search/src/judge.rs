@@ -265,18 +265,7 @@ impl World {
             return self.wait(10_000).map(|()| 0);
         }
 
-        // Under older rules, the liar can stop the register in ways that only its replacement ends (upgrade.md).
-        let has_rival = self.clouds[1].state.openings().iter().any(|it| self.clouds[0].state.has_rival_of(it));
-        let is_weighted = self.clouds[0].state.genesis().voters.iter().any(|voter| voter.weight > 1);
-        let is_skewed = self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
-        let mut is_excused = (has_rival || is_weighted || is_skewed) && self.setup.rules.0 < self.setup.rules.1;
-
-        // A renewed cloud writes no block until it has the liar's history, so it cannot lead. The guarantees assume
-        // that "no cloud is Byzantine while another loses its state".
-        for Cloud { state, records, .. } in &self.clouds {
-            is_excused |= state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()];
-        }
-
+        let is_excused = self.may_need_replacement()?;
         let fault = self.check_changes().err().filter(|it| !(is_excused && it.invariant == Invariant::Progress));
         if let Some(fault) = fault.filter(|it| !self.memory.skipped.contains(&it.invariant)) {
             return Err(fault);
@@ -298,6 +287,26 @@ impl World {
         }
         self.admit_successor()?;
         self.check_successor().map(|()| taken)
+    }
+
+    /// Whether the manual promises progress from this state only after the liar's replacement.
+    fn may_need_replacement(&self) -> Result<bool, Fault> {
+        // Under older rules, the liar can stop the register in ways that the switch alone does not end (upgrade.md).
+        let has_rival = self.clouds[1].state.openings().iter().any(|it| self.clouds[0].state.has_rival_of(it));
+        let is_weighted = self.clouds[0].state.genesis().voters.iter().any(|voter| voter.weight > 1);
+        let is_skewed = self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
+        if self.setup.rules.0 < self.setup.rules.1 && (has_rival || is_weighted || is_skewed) {
+            return Ok(true);
+        }
+
+        // A renewed cloud writes no block until it has the liar's history, so it cannot lead. The guarantees assume
+        // that "no cloud is Byzantine while another loses its state".
+        for Cloud { state, records, .. } in &self.clouds {
+            if state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()] {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn check_changes(&mut self) -> Result<(), Fault> {

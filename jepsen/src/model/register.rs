@@ -46,6 +46,8 @@ pub const CONFIGS: [Config; 2] = [
             "--liar azure --weights 2/1/1 --replay burst-pairs-a",
             "--liar gcp --replay change-a-alone,renew-approved-adopting-a,bridge-a,repeat",
             "--liar gcp --replay block-last-head-plain-both-forked",
+            "--liar azure --rules 10-12 --weights 2/1/1 --replay block-beyond-head-plain-both,change-a-contested,\
+             renew-approved-adopting-both-forked,block-last-head-plain-both",
             "--walks 2000 --seconds 3600",
         ],
     },

@@ -164,6 +164,11 @@ impl Register {
             self.index.heard.insert(number, tag);
             self.index.read(tx, number, tag)?;
             self.index.has_work = true;
+
+            // A parent beyond the window leads no further, or one cloud could have a whole tree of blocks watched.
+            if self.index.listening.get(&(number >> 32)).is_some_and(|upto| number <= *upto) {
+                self.watch_parents(tx, number)?;
+            }
         }
         self.listen(tx)?;
         self.slide_window(tx);
@@ -192,7 +197,8 @@ impl Register {
         let first = self.first();
         let latest = self.index.floor(tx).max(self.head().place.number) >> 32;
 
-        for renewals in first >> 32..=latest {
+        // The highest range comes first, because the parents of its blocks may extend the window of a lower one.
+        for renewals in (first >> 32..=latest).rev() {
             let begin = first.max(renewals << 32);
             let end = begin | u64::from(u32::MAX);
             let head = Some(self.head().place.number).filter(|head| (begin..=end).contains(head));
@@ -216,9 +222,30 @@ impl Register {
                     let Some(tag) = tx.ledger.tag(&links, &link::key(number)) else { return Ok(()) };
                     Arc::make_mut(&mut self.index.tags).insert(tag, number);
                     self.index.read(tx, number, tag)?;
+                    self.watch_parents(tx, number)?;
                 }
                 self.index.listening.insert(renewals, upto);
             }
+        }
+        Ok(())
+    }
+
+    /// From rules 12 on, also watches the parents that the blocks with this number have in an earlier range. Under
+    /// rules 10, a cloud may have given its vote to a block there that is beyond the window. It stays locked on that
+    /// block, and no cloud could vote for its children without knowing the quorum (ordering.md, rule 2).
+    fn watch_parents(&mut self, tx: &Tx<'_>, number: u64) -> Result<(), Fatal> {
+        if self.index.replacements.is_none() || mutant!(ParentBeyondWindow) {
+            return Ok(());
+        }
+
+        let blocks = Place { number, link: Hash([0; 32]) }..=Place { number, link: Hash([u8::MAX; 32]) };
+        let earlier = self.first()..number >> 32 << 32;
+        let parents = Vec::from_iter(self.index.parents.range(blocks).map(|(_, (parent, _))| parent.number));
+
+        for parent in parents.into_iter().filter(|parent| earlier.contains(parent)) {
+            let Some(tag) = tx.ledger.tag(&own(LINKS), &link::key(parent)) else { break };
+            Arc::make_mut(&mut self.index.tags).insert(tag, parent);
+            self.index.read(tx, parent, tag)?;
         }
         Ok(())
     }
