@@ -1,6 +1,7 @@
 //! Tests of the model checker: a small run passes, a run that explores too little is rejected, a violation prints its
 //! trace, and the known counterexample ends in a conviction.
 
+use clap::Parser as _;
 use jepsen::model::leases::{self, LeaseModel};
 use jepsen::model::replacement;
 use jepsen::model::{Action, CONFIGS, Config, FinalityModel, Limits, Outcome, Reach, What, explore, run};
@@ -190,4 +191,16 @@ fn a_queue_survives_two_moves_and_a_renewal_and_needs_each_of_its_rules() {
         let outcome = jepsen::model::queues::run(config, jepsen::model::Limits { threads: 1, depth: None }, |_| {});
         assert!(outcome.is_green() && outcome.complete == config.flaw.is_none(), "{outcome:#?}");
     }
+}
+
+#[test]
+fn a_replay_says_how_long_progress_took_or_that_it_was_not_checked() {
+    let report = |line: &str| jepsen_search::Args::parse_from(line.split(' ')).report();
+
+    let checked = report("search --liar gcp --replay skew-a-ahead,vote-last-both");
+    assert!(checked.slowest_ms > 0 && checked.unchecked == 0, "{checked:?}");
+
+    // No quorum remains without a liar of weight 2.
+    let unchecked = report("search --liar aws --weights 2/1/1 --replay change-a-alone");
+    assert!(unchecked.findings.is_empty() && unchecked.unchecked == 1, "{unchecked:?}");
 }

@@ -105,10 +105,7 @@ impl Args {
         let mut found = |finding: &Finding| eprintln!("{}", self.trace(finding));
         if let Some(steps) = &self.replay {
             let setup = search.setups[0];
-            (report.traces, report.steps) = (1, steps.len() as u64);
-            report
-                .findings
-                .extend(search.replay(setup, steps, |step, clouds| eprintln!("{}\n    {clouds}", words(&setup, step))));
+            let report = search.replay(setup, steps, |step, clouds| eprintln!("{}\n    {clouds}", words(&setup, step)));
             report.findings.iter().for_each(found);
             return report;
         }
@@ -127,10 +124,15 @@ impl Args {
             let broken = Vec::from_iter(report.findings.iter().map(|it| name(it.invariant))).join(", ");
             let outcome = if broken.is_empty() { "every invariant holds".into() } else { format!("BROKEN: {broken}") };
             let (traces, states, seconds) = (report.traces, report.steps, begun.elapsed().as_secs());
+            let slowest = report.slowest_ms / 1_000;
+            let progress = match report.unchecked {
+                0 => format!("changes took up to {slowest} s"),
+                all if all == traces => "progress was NOT checked".into(),
+                some => format!("changes took up to {slowest} s, and progress was not checked after {some} traces"),
+            };
             println!(
-                "rules {}: {traces} traces, {states} steps{lies}, in {seconds} s; changes took up to {} s; {outcome}",
-                self.rules,
-                report.slowest_ms / 1_000
+                "rules {}: {traces} traces, {states} steps{lies}, in {seconds} s; {progress}; {outcome}",
+                self.rules
             );
         }
         report.findings.is_empty()

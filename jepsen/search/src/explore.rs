@@ -55,11 +55,24 @@ pub struct Report {
     pub traces: u64,
     /// The longest time that the correct clouds needed for their changes.
     pub slowest_ms: u64,
+    /// The traces after which progress was not checked: the correct clouds were no quorum, or an ignored fault came
+    /// first.
+    pub unchecked: u64,
     /// The number of lies up to which the enumeration was complete.
     pub lies: Option<usize>,
     /// How often each invariant was broken, also by traces like those of earlier findings.
     pub broken: BTreeMap<Invariant, u64>,
     pub findings: Vec<Finding>,
+}
+
+impl Report {
+    /// Counts how long the changes took at the end of a trace without a finding.
+    fn count_progress(&mut self, ms: Option<u64>) {
+        match ms {
+            Some(ms) => self.slowest_ms = self.slowest_ms.max(ms),
+            None => self.unchecked += 1,
+        }
+    }
 }
 
 /// A panic would stop a node too.
@@ -79,19 +92,25 @@ impl Search {
     }
 
     /// Takes these steps, and then tests progress. `observe` gets a line about the clouds after each step.
-    pub fn replay(&self, setup: Setup, steps: &[Step], mut observe: impl FnMut(Step, String)) -> Option<Finding> {
-        let (fault, taken) =
-            self.follow(self.start(setup), steps, |step, world| observe(step, world.summary())).err()?;
-        Some(Finding { setup, invariant: fault.invariant, why: fault.why, steps: steps[..taken].to_vec() })
+    pub fn replay(&self, setup: Setup, steps: &[Step], mut observe: impl FnMut(Step, String)) -> Report {
+        let mut report = Report { traces: 1, steps: steps.len() as u64, ..Report::default() };
+        match self.follow(self.start(setup), steps, |step, world| observe(step, world.summary())) {
+            Ok(ms) => report.count_progress(ms),
+            Err((Fault { invariant, why }, taken)) => {
+                report.findings.push(Finding { setup, invariant, why, steps: steps[..taken].to_vec() });
+            }
+        }
+        report
     }
 
-    /// The time that the final changes took, or else the first fault and the number of steps before it.
+    /// The time that the final changes took, if that was checked. Otherwise the first fault, and the number of steps
+    /// before it.
     fn follow(
         &self,
         mut world: World,
         steps: &[Step],
         mut observe: impl FnMut(Step, &World),
-    ) -> Result<u64, (Fault, usize)> {
+    ) -> Result<Option<u64>, (Fault, usize)> {
         let mut taken = 0;
         let ended = steps.iter().try_for_each(|step| {
             taken += 1;
@@ -100,7 +119,7 @@ impl Search {
         let ended = ended.and_then(|()| guarded(|| world.check_progress()));
         // What breaks before a switch is a fault of the older rules.
         let is_ignored = |fault: &Fault| self.skipped.contains(&fault.invariant) || !world.has_switched();
-        ended.or_else(|fault| if is_ignored(&fault) { Ok(0) } else { Err((fault, taken)) })
+        ended.or_else(|fault| if is_ignored(&fault) { Ok(None) } else { Err((fault, taken)) })
     }
 
     /// Removes steps, and makes others more usual, for as long as the same invariant breaks.
@@ -155,8 +174,8 @@ impl Search {
         report.traces += 1;
         let (fault, taken) = match ended {
             Ok(ms) => {
-                report.slowest_ms = report.slowest_ms.max(ms);
-                differences.last_mut()?.extend(u8::try_from(ms / 5_000).ok().filter(|slow| *slow > 0));
+                report.count_progress(ms);
+                differences.last_mut()?.extend(u8::try_from(ms.unwrap_or(0) / 5_000).ok().filter(|slow| *slow > 0));
                 return Some(differences);
             }
             Err(fault) => fault,

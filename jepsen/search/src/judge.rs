@@ -255,14 +255,14 @@ impl World {
     }
 
     /// Whether the correct clouds go on from here, and can replace the liar. It is silent, but for what it repeats.
-    /// Returns the time that the changes took.
-    pub fn check_progress(&mut self) -> Result<u64, Fault> {
+    /// Returns the time that the changes took, or `None` if the correct clouds are no quorum and can promise nothing.
+    pub fn check_progress(&mut self) -> Result<Option<u64>, Fault> {
         let begun = self.now;
         self.is_cut = false;
         self.switch(0)?;
         self.exchange(true)?;
         if !self.are_quorum() {
-            return self.wait(10_000).map(|()| 0);
+            return self.wait(10_000).map(|()| None);
         }
 
         let is_excused = self.may_need_replacement()?;
@@ -279,14 +279,14 @@ impl World {
             .skipped
             .is_superset(&[Invariant::Quarantine, Invariant::Replacement, Invariant::Successor].into())
         {
-            return Ok(taken);
+            return Ok(Some(taken));
         }
 
         if self.clouds.len() < CLOUDS {
             self.replace(0)?;
         }
         self.admit_successor()?;
-        self.check_successor().map(|()| taken)
+        self.check_successor().map(|()| Some(taken))
     }
 
     /// Whether the manual promises progress from this state only after the liar's replacement.

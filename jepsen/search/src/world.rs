@@ -541,7 +541,7 @@ impl World {
         if due <= self.now
             || wish.is_shared(state, records, cloud.clock(), state.register().proposal_time(records, wall)?)?
         {
-            self.outage.iter_mut().for_each(|it| it[at] = (self.now + pause, 2 * pause));
+            self.outage.iter_mut().for_each(|it| it[at] = (self.now + pause, DAY_MS.min(2 * pause)));
             cloud.propose(&wish)?;
         } else {
             cloud.answer(wish)?;

@@ -151,7 +151,16 @@ pub(super) async fn approve(
             path.display(),
             renewing(config, cloud).words("--approve")
         );
+
+        // A bad signature does not block the good ones, but its holder must learn that it did not count.
+        let claimed = Vec::from_iter(copy.renewal.signatures.iter().map(|it| it.cloud.clone()));
         add_signatures(&mut approval, &roots, copy.renewal);
+        for by in claimed.iter().filter(|by| approval.signatures.iter().all(|it| it.cloud != **by)) {
+            say!(
+                "Warning: the signature of {by} in {} is not by its current root key, and does not count.",
+                path.display()
+            );
+        }
     }
 
     let is_signed = approval.is_signed(&roots);

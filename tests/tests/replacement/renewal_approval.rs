@@ -25,6 +25,10 @@ fn the_other_clouds_follow_a_renewal_once_a_second_root_key_has_signed_it() {
     let put = cluster.api().request("PUT", &format!("{}/v1/trust/roots", cluster.url("aws-1")));
     assert_eq!(put.json(&json!({ "lists": [], "renewals": [unsigned] })).send().json()["code"], "bad_signature");
 
+    // The signature of gcp does not count again under another name.
+    succeeds(&cluster, r#"sed '/"signatures"/,$ s/"gcp"/"aws"/' .tercet/renewal-gcp.json > relabelled.json"#);
+    changes_nothing(&cluster, "tercetd renew --cloud gcp --signed relabelled.json", "the signature of aws");
+
     // The key holder has no cluster folder.
     succeeds(&cluster, "mkdir holder; cp .tercet/renewal-gcp.json holder");
     let sign =

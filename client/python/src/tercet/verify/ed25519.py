@@ -15,6 +15,8 @@ SQRT_M1 = pow(2, (P - 1) // 4, P)
 IDENTITY = (0, 1, 1, 0)
 # Certificates repeat the signatures of root keys and checkpoints, so the latest verdicts are kept.
 MAX_VERDICTS = 1024
+# Only the base point and the nodes' few keys are multiplied, so their doublings are kept.
+MAX_POINTS = 64
 
 
 def add(a: Point, b: Point) -> Point:
@@ -24,13 +26,20 @@ def add(a: Point, b: Point) -> Point:
     return e * f % P, g * h % P, f * g % P, e * h % P
 
 
+@lru_cache(maxsize=MAX_POINTS)
+def doublings(point: Point) -> tuple[Point, ...]:
+    """The point times 1, 2, 4 and so on, for each bit of a scalar."""
+    found = [point]
+    while len(found) < 256:
+        found.append(add(found[-1], found[-1]))
+    return tuple(found)
+
+
 def multiply(scalar: int, point: Point) -> Point:
-    out = IDENTITY
-    while scalar:
-        if scalar & 1:
-            out = add(out, point)
-        point = add(point, point)
-        scalar >>= 1
+    out, powers = IDENTITY, doublings(point)
+    for bit in range(scalar.bit_length()):
+        if scalar >> bit & 1:
+            out = add(out, powers[bit])
     return out
 
 
@@ -43,7 +52,7 @@ def decompress(data: bytes) -> Point | None:
     sign, y = y >> 255, y & (2**255 - 1)
     if len(data) != 32 or y >= P:
         return None
-    square = (y * y - 1) * pow(D * y * y + 1, P - 2, P) % P
+    square = (y * y - 1) * pow(D * y * y + 1, -1, P) % P
     x = pow(square, (P + 3) // 8, P)
     if (x * x - square) % P:
         x = x * SQRT_M1 % P
@@ -58,7 +67,9 @@ BASE = cast(Point, decompress((4 * pow(5, P - 2, P) % P).to_bytes(32, "little"))
 
 
 def small_order(point: Point) -> bool:
-    return same(multiply(8, point), IDENTITY)
+    for _ in range(3):
+        point = add(point, point)
+    return same(point, IDENTITY)
 
 
 def ed25519_verify(key: bytes, message: bytes, signature: bytes) -> bool:
