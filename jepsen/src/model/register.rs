@@ -48,6 +48,10 @@ pub const CONFIGS: [Config; 2] = [
             "--liar gcp --replay block-last-head-plain-both-forked",
             "--liar azure --rules 10-12 --weights 2/1/1 --replay block-beyond-head-plain-both,change-a-contested,\
              renew-approved-adopting-both-forked,block-last-head-plain-both",
+            "--liar aws --replay serve-both-forked,burst-twins-both-cut,renew-approved-adopting-a",
+            "--liar gcp --weights 2/1/1 --replay event-a-alone,audit-true-both-both-forked,serve-both,audit-huge-both-a,\
+             audit-absent-both-both,block-last-head-plain-a,audit-stale-both-both-cut,block-next-head-plain-b-cut,send-a,\
+             audit-huge-both-b,serve-a,send-b",
             "--walks 2000 --seconds 3600",
         ],
     },

@@ -340,8 +340,8 @@ fn is_attested(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Fatal> {
         return Ok(true);
     }
 
-    // A cloud that must refuse the later epoch never learns what that has adopted.
+    // A cloud that must refuse the later epoch, or holds other leaves, never learns what that epoch has adopted here.
     let is_adopted =
         adopted(tx.ledger, tx.records, &vote.cloud, &vote.epoch)?.is_some_and(|head| vote.index < head.size);
-    Ok(is_adopted && !tx.ledger.is_renewal_refused(tx.records, &vote.cloud)?)
+    Ok(is_adopted && !tx.ledger.is_adoption_unshared(tx.records, &vote.cloud)?)
 }

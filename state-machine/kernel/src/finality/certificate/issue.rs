@@ -96,7 +96,12 @@ impl Ledger {
 
         let mut notes = self.notes_about(own, confirmations(record), &shown);
         let from_latest = build(&notes)?;
-        if from_latest.as_ref().is_some_and(|certificate| certificate.level >= record.level) {
+
+        // A convicted cloud's audits can prove SEALED for an event that stays FINAL here. Its next checkpoint must not
+        // take that certificate away.
+        let has_convicted = !self.memory.frozen.is_empty() && !mutant!(CertificateStopsAtLevel);
+        let wanted = if has_convicted { Level::Sealed } else { record.level };
+        if from_latest.as_ref().is_some_and(|certificate| certificate.level >= wanted) {
             return Ok(from_latest);
         }
 

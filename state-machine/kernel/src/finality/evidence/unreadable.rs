@@ -9,8 +9,9 @@ use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
 use crate::base::rules::FINAL_SEALS_SINCE;
 use crate::base::transparency::Audit;
-use crate::finality::epochs::{adopted, stands};
+use crate::finality::epochs::{Closing, adopted, stands};
 use crate::finality::ledger::Ledger;
+use crate::finality::logs::StoredNodes;
 
 impl Ledger {
     /// The third cloud's audits that go beyond a log which this cloud has closed, or whose first leaf it has not
@@ -35,8 +36,9 @@ impl Ledger {
         Ok(if has_none { Vec::new() } else { unreadable })
     }
 
-    /// Whether the third cloud refuses a later epoch of `cloud`, because that voids leaves which it has closed.
-    pub(crate) fn is_renewal_refused(&self, records: &dyn Records, cloud: &CloudId) -> Result<bool, Fatal> {
+    /// Whether the third cloud may never hold what a later epoch of `cloud` has adopted here: that epoch voids leaves
+    /// which it has closed, or those are not the leaves of this cloud's mirror.
+    pub(crate) fn is_adoption_unshared(&self, records: &dyn Records, cloud: &CloudId) -> Result<bool, Fatal> {
         if !exchanges_unreadable(records)? || mutant!(RefusedRenewalAdopts) {
             return Ok(false);
         }
@@ -49,8 +51,20 @@ impl Ledger {
             if has_other_root || stands(self, records, (cloud, &closing.epoch), closing.size - 1)? == Some(false) {
                 return Ok(true);
             }
+
+            // An epoch can adopt more than either cloud holds, so both accept it although their tails differ.
+            if head.is_some() && !self.holds_closed_leaves(records, closing)? && !mutant!(ForkedTailsAdopted) {
+                return Ok(true);
+            }
         }
         Ok(false)
+    }
+
+    /// Whether the mirror begins with the leaves that another cloud has closed.
+    fn holds_closed_leaves(&self, records: &dyn Records, closing: &Closing) -> Result<bool, Fatal> {
+        let Closing { cloud, epoch, size, root } = closing;
+        let Some(log) = self.memory.logs.get(&(cloud.clone(), *epoch)) else { return Ok(false) };
+        Ok(*size <= log.size() && StoredNodes { records, cloud, epoch }.root(&log.frontier, *size)? == *root)
     }
 
     /// The third cloud, if a statement lies in such a log, within that cloud's audit.
