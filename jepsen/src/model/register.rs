@@ -52,6 +52,8 @@ pub const CONFIGS: [Config; 2] = [
             "--liar gcp --weights 2/1/1 --replay event-a-alone,audit-true-both-both-forked,serve-both,audit-huge-both-a,\
              audit-absent-both-both,block-last-head-plain-a,audit-stale-both-both-cut,block-next-head-plain-b-cut,send-a,\
              audit-huge-both-b,serve-a,send-b",
+            "--liar gcp --replay skew-b-behind,change-a-contested,wait-overdue,audit-huge-both-b,\
+             audit-ahead-both-b-forked,vote-next-b,serve-a,lose-a-true",
             "--walks 2000 --seconds 3600",
         ],
     },

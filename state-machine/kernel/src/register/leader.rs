@@ -15,6 +15,7 @@ use super::{CHANGES, LINKS, MOTIONS, SECRETS, SYSTEM, accounts, change, link_at}
 use crate::base::ids::{CloudId, Hash};
 use crate::base::records::Fatal;
 use crate::base::time::Millis;
+use crate::finality::events::RecordedVote;
 use crate::finality::ledger::Tx;
 
 /// The last numbers of the allowed jump, which no ordinary block uses. Each of the two clouds that can lead has one for
@@ -150,9 +151,14 @@ impl Register {
 
     /// Whether a peer has voted for a proposal, or for a change and all its secrets.
     fn is_held_by(&self, tx: &Tx<'_>, peer: &CloudId, id: &Hash) -> Result<bool, Fatal> {
+        // A successor may never learn of a vote on another branch of its predecessor's log.
+        let is_its_own = |vote: &RecordedVote| {
+            vote.cloud == *peer && (!tx.ledger.is_retired(&vote.epoch) || mutant!(PredecessorHoldsChanges))
+        };
         let has_voted = |tenant: &str, source: &str, id: &Hash| -> Result<bool, Fatal> {
             let tag = tx.ledger.tag(&own(tenant), &change::key(source, id));
-            Ok(tag.map(|tag| tx.record(&tag)).transpose()?.flatten().is_some_and(|record| record.has_vote_of(peer)))
+            let record = tag.map(|tag| tx.record(&tag)).transpose()?.flatten();
+            Ok(record.is_some_and(|record| record.votes.iter().any(is_its_own)))
         };
 
         for secret in self.waiting.get(id).into_iter().flat_map(|waiting| &waiting.secrets) {
