@@ -54,6 +54,7 @@ pub const CONFIGS: [Config; 2] = [
              audit-huge-both-b,serve-a,send-b",
             "--liar gcp --replay skew-b-behind,change-a-contested,wait-overdue,audit-huge-both-b,\
              audit-ahead-both-b-forked,vote-next-b,serve-a,lose-a-true",
+            "--liar azure --replay renew-approved-adopting-b,burst-blocks-a-cut,renew-approved-adopting-both,change-a-alone",
             "--walks 2000 --seconds 3600",
         ],
     },

@@ -191,8 +191,7 @@ planted! {
     FallbackNamesExactTime, Model, "state-machine/kernel/src/register/turn.rs", "after two renewals, a leader spends its last number on a block that is ahead of its follower's clock";
     RegisterBodiesShareReserve, Model, "state-machine/src/state.rs", "the bodies of blocks wait for room in the list of missing bodies";
     RivalsCrowdOutBlock, Model, "state-machine/kernel/src/finality/events/apply.rs", "a liar's blocks of one number leave no room for a correct cloud's";
-    RefusedRenewalAdopts, Model, "state-machine/kernel/src/finality/evidence/unreadable.rs", "a cloud locks on a vote that only a renewal has adopted, which the third cloud must refuse";
-    ForkedTailsAdopted, Model, "state-machine/kernel/src/finality/evidence/unreadable.rs", "two clouds hold different unaudited leaves that a renewal seems to adopt, and each locks on its own";
+    AdoptionAlwaysCounts, Model, "state-machine/kernel/src/register/index.rs", "a cloud locks on a vote that only a renewal has adopted, and that the third cloud never holds";
     CertificateStopsAtLevel, Model, "state-machine/kernel/src/finality/certificate/issue.rs", "a convicted cloud's later checkpoint turns the SEALED certificate of a FINAL event into a FINAL one";
     PredecessorHoldsChanges, Model, "state-machine/kernel/src/register/leader.rs", "a leader keeps listing a proposal for a successor because its predecessor voted for it, which blocks all other changes";
     ParentBeyondWindow, Model, "state-machine/kernel/src/register/index.rs", "a cloud never learns the quorum of a block from rules 10 that lies beyond its window, and on which a peer is locked";

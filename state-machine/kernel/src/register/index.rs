@@ -303,7 +303,7 @@ impl Register {
                 if vote.verdict != Verdict::Confirm || !counts {
                     continue;
                 }
-                if only_attested && Some(vote.cloud) != me && !is_attested(tx, recorded)? {
+                if only_attested && Some(vote.cloud) != me && !self.is_attested(tx, recorded)? {
                     continue;
                 }
 
@@ -332,16 +332,39 @@ impl Register {
         }
         Ok(all)
     }
-}
 
-/// Whether another cloud has audited a vote, or a later epoch of its own cloud has adopted it.
-fn is_attested(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Fatal> {
-    if tx.ledger.genesis.names(tx.ledger.audited_by(vote)).any(|by| *by != vote.cloud) {
-        return Ok(true);
+    /// Whether another cloud has audited a vote, or a later epoch of its own cloud has adopted it.
+    fn is_attested(&self, tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Fatal> {
+        if tx.ledger.genesis.names(tx.ledger.audited_by(vote)).any(|by| *by != vote.cloud) {
+            return Ok(true);
+        }
+
+        let is_adopted =
+            adopted(tx.ledger, tx.records, &vote.cloud, &vote.epoch)?.is_some_and(|head| vote.index < head.size);
+        let always_counts = self.index.replacements.is_none() || mutant!(AdoptionAlwaysCounts);
+        Ok(is_adopted && (always_counts || self.needs_adopted_votes(tx, &vote.cloud)?))
     }
 
-    // A cloud that must refuse the later epoch, or holds other leaves, never learns what that epoch has adopted here.
-    let is_adopted =
-        adopted(tx.ledger, tx.records, &vote.cloud, &vote.epoch)?.is_some_and(|head| vote.index < head.size);
-    Ok(is_adopted && !tx.ledger.is_adoption_unshared(tx.records, &vote.cloud)?)
+    /// From rules 12 on, whether this cloud counts the votes that only the renewal of `renewed` vouches for. A correct
+    /// renewed cloud is locked by them. But a Byzantine one can keep the third cloud from ever holding them, so they
+    /// count only if this cloud cannot go on with the third (ordering.md, rule 2).
+    fn needs_adopted_votes(&self, tx: &Tx<'_>, renewed: &CloudId) -> Result<bool, Fatal> {
+        let ledger = &*tx.ledger;
+        let third = ledger.genesis.names(self.pace.responsive(tx)).filter(|cloud| *cloud != renewed);
+        if !ledger.genesis.is_quorum(ledger.genesis.set(third).with(position(tx))) {
+            return Ok(true);
+        }
+
+        // After its own renewal, this cloud may be locked by a vote that the third does not count either.
+        let is_own_earlier = |vote: &RecordedVote| {
+            let is_current = ledger.memory.current.get(&vote.cloud) == Some(&vote.epoch);
+            vote.cloud == ledger.me && !is_current && !ledger.is_retired(&vote.epoch)
+        };
+        for (_, tag) in self.index.heard.range(self.head().place.number + 1..) {
+            if tx.record(tag)?.is_some_and(|record| record.votes.iter().any(is_own_earlier)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }

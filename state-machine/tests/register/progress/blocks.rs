@@ -16,25 +16,51 @@ fn assert_freed(mut register: Register, rules: u32, change: &Hash) {
     assert!(register.time_to_execute(&PAIR, change, |_| ()) < 10_000);
 }
 
+/// Appends so many votes to a cloud's log that its next chunk ends before the checkpoint.
+fn fill_a_chunk(register: &mut Register, at: &str) {
+    let clouds = &mut register.clouds;
+    let mut tenant = clouds.tenant("busy", tercet_core::tenants::Confirm::Auto);
+    tenant.max_pending = 10_000;
+    clouds.must(at, Command::Tenants(tercet_core::tenants::Command::Put(tenant)));
+    let event =
+        |number: usize| Submission { content: clouds.content("busy", &number.to_string(), "1"), signature: None };
+    for items in Vec::from_iter((0..MAX_CHUNK_LEAVES).map(event)).chunks(256).map(<[_]>::to_vec) {
+        clouds.must(at, Command::Events(events::Command::Submit { created_at: WallMillis(1), items }));
+    }
+}
+
 #[test]
 fn a_vote_in_an_unfinished_chunk_does_not_divide_the_other_clouds() {
     for (rules, chunks) in [(10, 1), (register::RULES, 1), (register::RULES, 2)] {
         let mut register = under_rules(rules);
         let [_, change] = ["gcp", "azure"].map(|at| register.add_account(at));
         ["gcp", "azure"].iter().for_each(|at| register.pass(at, 1_100));
-        let clouds = &mut register.clouds;
-        let mut tenant = clouds.tenant("busy", tercet_core::tenants::Confirm::Auto);
-        tenant.max_pending = 10_000;
-        clouds.must("gcp", Command::Tenants(tercet_core::tenants::Command::Put(tenant)));
-        let event = |at: usize| Submission { content: clouds.content("busy", &at.to_string(), "1"), signature: None };
-        for items in Vec::from_iter((0..MAX_CHUNK_LEAVES).map(event)).chunks(256).map(<[_]>::to_vec) {
-            clouds.must("gcp", Command::Events(events::Command::Submit { created_at: WallMillis(1), items }));
-        }
+        fill_a_chunk(&mut register, "gcp");
         for _ in 0..chunks {
-            clouds.send_log(&id("gcp"), "gcp", "aws");
+            register.clouds.send_log(&id("gcp"), "gcp", "aws");
         }
         assert_freed(register, rules, &change);
     }
+}
+
+#[test]
+fn a_cloud_goes_on_with_a_renewed_one_that_is_locked_by_a_vote_which_nobody_audited() {
+    // Two rival blocks. The vote of gcp for the first reaches aws without its checkpoint.
+    let mut register = under_rules(register::RULES);
+    let [change, _] = PAIR.map(|at| register.add_account(at));
+    PAIR.iter().for_each(|at| register.pass(at, 1_100));
+    register.clouds.send_log(&id("aws"), "aws", "gcp");
+    fill_a_chunk(&mut register, "gcp");
+    register.clouds.send_log(&id("gcp"), "gcp", "aws");
+
+    register.clouds.lose("gcp");
+    register.clouds.reopen("gcp");
+    learn(&mut register, "gcp", register::RULES);
+    NAMES.iter().for_each(|at| register.clouds.introduce_all(at));
+    register.clouds.exchange(&NAMES);
+    assert!(register.at("gcp").may_vote() && !register.has_executed(&["aws"], &change));
+
+    register.time_to_execute(&["aws", "gcp"], &change, |_| ());
 }
 
 #[test]

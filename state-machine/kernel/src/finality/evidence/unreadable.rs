@@ -9,9 +9,7 @@ use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
 use crate::base::rules::FINAL_SEALS_SINCE;
 use crate::base::transparency::Audit;
-use crate::finality::epochs::{Closing, adopted, stands};
 use crate::finality::ledger::Ledger;
-use crate::finality::logs::StoredNodes;
 
 impl Ledger {
     /// The third cloud's audits that go beyond a log which this cloud has closed, or whose first leaf it has not
@@ -34,37 +32,6 @@ impl Ledger {
         // A cloud that is recovering lacks many logs, and gets them all.
         let has_none = unreadable.is_empty() || !self.may_vote() || !exchanges_unreadable(records)?;
         Ok(if has_none { Vec::new() } else { unreadable })
-    }
-
-    /// Whether the third cloud may never hold what a later epoch of `cloud` has adopted here: that epoch voids leaves
-    /// which it has closed, or those are not the leaves of this cloud's mirror.
-    pub(crate) fn is_adoption_unshared(&self, records: &dyn Records, cloud: &CloudId) -> Result<bool, Fatal> {
-        if !exchanges_unreadable(records)? || mutant!(RefusedRenewalAdopts) {
-            return Ok(false);
-        }
-
-        let witnesses = self.genesis.clouds().filter(|by| ![&self.me, cloud].contains(by) && !self.is_flagged(by));
-        let closings = witnesses.filter_map(|by| self.note(by)).flat_map(|note| &note.body.closings);
-        for closing in closings.filter(|closing| closing.cloud == *cloud && closing.size > 0) {
-            let head = adopted(self, records, cloud, &closing.epoch)?;
-            let has_other_root = head.is_some_and(|head| head.size == closing.size && head.root != closing.root);
-            if has_other_root || stands(self, records, (cloud, &closing.epoch), closing.size - 1)? == Some(false) {
-                return Ok(true);
-            }
-
-            // An epoch can adopt more than either cloud holds, so both accept it although their tails differ.
-            if head.is_some() && !self.holds_closed_leaves(records, closing)? && !mutant!(ForkedTailsAdopted) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether the mirror begins with the leaves that another cloud has closed.
-    fn holds_closed_leaves(&self, records: &dyn Records, closing: &Closing) -> Result<bool, Fatal> {
-        let Closing { cloud, epoch, size, root } = closing;
-        let Some(log) = self.memory.logs.get(&(cloud.clone(), *epoch)) else { return Ok(false) };
-        Ok(*size <= log.size() && StoredNodes { records, cloud, epoch }.root(&log.frontier, *size)? == *root)
     }
 
     /// The third cloud, if a statement lies in such a log, within that cloud's audit.
