@@ -69,6 +69,8 @@ pub struct Memory {
     /// When a correct cloud last wanted each cloud's outage.
     pub wanted: BTreeMap<CloudId, u64>,
     pub has_lost: bool,
+    /// Whether that loss took the only mirror of some of the liar's leaves.
+    pub has_lost_leaves: bool,
     /// Whether the liar has sent a burst of checkpoints that contradict each other.
     pub has_many_checkpoints: bool,
     outages: BTreeSet<CloudId>,
@@ -299,8 +301,13 @@ impl World {
             return Ok(true);
         }
 
-        // A renewed cloud writes no block until it has the liar's history, so it cannot lead. The guarantees assume
-        // that "no cloud is Byzantine while another loses its state".
+        // The guarantees assume that "no cloud is Byzantine while another loses its state". The other cloud may be
+        // locked by a vote that the renewed one never gets back.
+        if self.memory.has_lost_leaves {
+            return Ok(true);
+        }
+
+        // Likewise, a renewed cloud writes no block until it has the liar's history, so it cannot lead.
         for Cloud { state, records, .. } in &self.clouds {
             if state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()] {
                 return Ok(true);

@@ -398,6 +398,12 @@ impl World {
         }
         self.settle()?;
         let (at, state) = (at as usize, &self.clouds[at as usize].state);
+        let other = &self.clouds[1 - at].state;
+        self.memory.has_lost_leaves = state
+            .logs()
+            .iter()
+            .any(|(of, epoch, size, _)| *of == self.third && other.log_size(of, epoch) < Some(*size));
+
         let number = state.opening(state.me()).map_or(0, |it| it.number + 1);
         self.clouds[at] = self.start(state.genesis(), state.me(), number, state.trusted_keys())?;
         self.memory.forget(at);
