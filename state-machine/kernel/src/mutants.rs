@@ -194,6 +194,7 @@ planted! {
     AdoptionAlwaysCounts, Model, "state-machine/kernel/src/register/index.rs", "a cloud locks on a vote that only a renewal has adopted, and that the third cloud never holds";
     CertificateStopsAtLevel, Model, "state-machine/kernel/src/finality/certificate/issue.rs", "a convicted cloud's later checkpoint turns the SEALED certificate of a FINAL event into a FINAL one";
     PredecessorHoldsChanges, Model, "state-machine/kernel/src/register/leader.rs", "a leader keeps listing a proposal for a successor because its predecessor voted for it, which blocks all other changes";
+    LostRivalEpochAwaited, Model, "state-machine/kernel/src/finality/epochs/recovery.rs", "a successor waits for ever for a rival epoch that only a peer's lost state knew";
     ParentBeyondWindow, Model, "state-machine/kernel/src/register/index.rs", "a cloud never learns the quorum of a block from rules 10 that lies beyond its window, and on which a peer is locked";
     UnauditedCheckpointDropped, Model, "state-machine/kernel/src/finality/mirrors/tail.rs", "a fork cannot be proven in the log of a successor that is not audited";
     ClaimDisplacesProof, Model, "state-machine/kernel/src/finality/mirrors/kept.rs", "a checkpoint with false audits displaces an earlier one with true audits";

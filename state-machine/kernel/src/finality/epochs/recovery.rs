@@ -5,7 +5,9 @@
 use super::apply::{latest_beside, open, predecessor};
 use super::{Closing, MAX_EPOCHS, Opening};
 use crate::base::ids::{CloudId, EpochId};
+use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
+use crate::base::rules::FINAL_SEALS_SINCE;
 use crate::base::transparency::{Predecessor, empty_root};
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, StoredNodes};
@@ -112,9 +114,14 @@ impl Ledger {
 fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<Past, Fatal> {
     let me = &ledger.me;
 
+    // A peer that lost its state may have been the only one to know a rival epoch of this cloud's predecessor. Its
+    // closed log names that epoch for ever, so from rules 12 on a successor goes by the peers' open logs.
+    let skips_closed =
+        ledger.roots.first_epoch(me) > 0 && learnt(records)? >= FINAL_SEALS_SINCE && !mutant!(LostRivalEpochAwaited);
+
     // An audit of an epoch that is unknown here points to votes that this cloud cannot fetch yet.
-    let notes = ledger.memory.logs.iter().filter(|((_, epoch), _)| !ledger.is_retired(epoch));
-    let notes = notes.filter_map(|(_, log)| log.note.as_ref());
+    let logs = ledger.memory.logs.iter().filter(|((_, epoch), _)| !ledger.is_retired(epoch));
+    let notes = logs.filter(|(_, log)| !(skips_closed && log.closed)).filter_map(|(_, log)| log.note.as_ref());
     let mut audited = notes.flat_map(|note| &note.body.audits).filter(|audit| audit.cloud == *me);
     if audited.any(|audit| !ledger.epochs.iter().any(|(_, known)| *known == audit.epoch)) {
         return Ok(Past::Unclear);
