@@ -65,13 +65,16 @@ fn sign_with(approval: &mut RenewalApproval, roots: &Roots, keys: &[PathBuf]) ->
     Ok(())
 }
 
-/// Takes the valid signatures of a copy of the same approval.
-fn add_signatures(approval: &mut RenewalApproval, roots: &Roots, copy: RenewalApproval) {
+/// Takes the valid signatures of a copy of the same approval. Returns the clouds that the others claim to be from.
+fn add_signatures(approval: &mut RenewalApproval, roots: &Roots, copy: RenewalApproval) -> Vec<CloudId> {
     let message = approval.message(roots.fed_id());
-    let valid = copy.signatures.into_iter().filter(|it| roots.is_signed(&it.cloud, &message, &it.signature));
+    let (valid, refused): (Vec<_>, Vec<_>) =
+        copy.signatures.into_iter().partition(|it| roots.is_signed(&it.cloud, &message, &it.signature));
+
     approval.signatures.extend(valid);
     approval.signatures.sort_by(|a, b| a.cloud.cmp(&b.cloud));
     approval.signatures.dedup_by(|a, b| a.cloud == b.cloud);
+    refused.into_iter().map(|it| it.cloud).collect()
 }
 
 fn file_to_sign(root: &Path, cloud: &CloudId) -> PathBuf {
@@ -153,9 +156,7 @@ pub(super) async fn approve(
         );
 
         // A bad signature does not block the good ones, but its holder must learn that it did not count.
-        let claimed = Vec::from_iter(copy.renewal.signatures.iter().map(|it| it.cloud.clone()));
-        add_signatures(&mut approval, &roots, copy.renewal);
-        for by in claimed.iter().filter(|by| approval.signatures.iter().all(|it| it.cloud != **by)) {
+        for by in add_signatures(&mut approval, &roots, copy.renewal) {
             say!(
                 "Warning: the signature of {by} in {} is not by its current root key, and does not count.",
                 path.display()

@@ -113,6 +113,12 @@ impl Index {
         (self.tags, self.heard, self.backed, self.latest, self.parents, self.listening) = Default::default();
     }
 
+    /// Starts to watch a number, which may have votes already.
+    fn watch(&mut self, tx: &Tx<'_>, number: u64, tag: Tag) -> Result<(), Fatal> {
+        Arc::make_mut(&mut self.tags).insert(tag, number);
+        self.read(tx, number, tag)
+    }
+
     /// Indexes the votes and contents of a watched number.
     fn read(&mut self, tx: &Tx<'_>, number: u64, tag: Tag) -> Result<(), Fatal> {
         let Some(record) = tx.record(&tag)? else { return Ok(()) };
@@ -220,8 +226,7 @@ impl Register {
 
                 for number in from..=upto {
                     let Some(tag) = tx.ledger.tag(&links, &link::key(number)) else { return Ok(()) };
-                    Arc::make_mut(&mut self.index.tags).insert(tag, number);
-                    self.index.read(tx, number, tag)?;
+                    self.index.watch(tx, number, tag)?;
                     self.watch_parents(tx, number)?;
                 }
                 self.index.listening.insert(renewals, upto);
@@ -244,8 +249,7 @@ impl Register {
 
         for parent in parents.into_iter().filter(|parent| earlier.contains(parent)) {
             let Some(tag) = tx.ledger.tag(&own(LINKS), &link::key(parent)) else { break };
-            Arc::make_mut(&mut self.index.tags).insert(tag, parent);
-            self.index.read(tx, parent, tag)?;
+            self.index.watch(tx, parent, tag)?;
         }
         Ok(())
     }
