@@ -48,6 +48,9 @@ pub struct Args {
     /// Go on past violations of these invariants
     #[arg(long, value_name = "NAMES", value_delimiter = ',', hide_possible_values = true)]
     skip: Vec<Invariant>,
+    /// Report a stop even if a lie from before the switch caused it, and the replacement ends it
+    #[arg(long)]
+    strict: bool,
     /// Take no steps of these kinds
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = kinds())]
     without: Vec<String>,
@@ -79,6 +82,23 @@ fn name(invariant: Invariant) -> String {
     invariant.to_possible_value().map_or(String::new(), |it| it.get_name().to_owned())
 }
 
+/// What a run says about progress.
+fn progress(report: &Report) -> String {
+    let mut parts = Vec::new();
+    if report.unchecked + report.after_replacement + report.broken.values().sum::<u64>() < report.traces {
+        parts.push(format!("changes took up to {} s", report.slowest_ms / 1_000));
+    }
+    if report.after_replacement > 0 {
+        parts.push(format!("changes waited for the replacement after {} traces", report.after_replacement));
+    }
+    match report.unchecked {
+        0 => {}
+        all if all == report.traces => parts.push("progress was NOT checked".into()),
+        some => parts.push(format!("progress was not checked after {some} traces")),
+    }
+    String::from_iter(parts.iter().map(|part| format!("{part}; ")))
+}
+
 impl Args {
     pub fn search(&self) -> Search {
         let mut setups = Vec::new();
@@ -95,7 +115,7 @@ impl Args {
         let is_taken =
             |name: &str| !self.without.iter().any(|it| it == name) && (name != "switch" || rules.0 < rules.1);
         let kinds = LIES.into_iter().chain(OTHERS).filter(|(name, _)| is_taken(name)).collect();
-        Search { setups, skipped, kinds, most: self.findings.get() }
+        Search { setups, skipped, is_strict: self.strict, kinds, most: self.findings.get() }
     }
 
     /// Searches, and prints each finding to stderr at once.
@@ -124,14 +144,9 @@ impl Args {
             let broken = Vec::from_iter(report.findings.iter().map(|it| name(it.invariant))).join(", ");
             let outcome = if broken.is_empty() { "every invariant holds".into() } else { format!("BROKEN: {broken}") };
             let (traces, states, seconds) = (report.traces, report.steps, begun.elapsed().as_secs());
-            let slowest = report.slowest_ms / 1_000;
-            let progress = match report.unchecked {
-                0 => format!("changes took up to {slowest} s"),
-                all if all == traces => "progress was NOT checked".into(),
-                some => format!("changes took up to {slowest} s, and progress was not checked after {some} traces"),
-            };
+            let progress = progress(&report);
             println!(
-                "rules {}: {traces} traces, {states} steps{lies}, in {seconds} s; {progress}; {outcome}",
+                "rules {}: {traces} traces, {states} steps{lies}, in {seconds} s; {progress}{outcome}",
                 self.rules
             );
         }
@@ -147,10 +162,11 @@ impl Args {
         let list =
             |flag, all: &[Invariant]| all.iter().map(|it| format!(" --{flag} {}", name(*it))).collect::<String>();
         let (only, skip) = (list("only", &self.only), list("skip", &self.skip));
+        let strict = if self.strict { " --strict" } else { "" };
         let steps = Vec::from_iter(steps.iter().map(|step| step.code())).join(",");
         let (liar, steps) = (NAMES[setup.liar], if steps.is_empty() { "heal" } else { &steps });
         text + &format!(
-            "  jepsen model search --rules {} --liar {liar}{weights}{only}{skip} --replay {steps}\n",
+            "  jepsen model search --rules {} --liar {liar}{weights}{only}{skip}{strict} --replay {steps}\n",
             self.rules
         )
     }

@@ -1,8 +1,8 @@
 //! Chooses the steps: all placements of a few lies in a fair schedule, or random walks. Shrinks what it finds.
 
-use crate::judge::{Fault, Invariant};
+use crate::judge::{Ending, Fault, Invariant};
 use crate::steps::{self, Act, Contest, How, Kind, Side, Span, Step, Subject, To};
-use crate::world::{Setup, World};
+use crate::world::{BOUND_MS, Setup, World};
 use fastrand::Rng;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,8 @@ pub struct Search {
     pub setups: Vec<Setup>,
     /// The invariants that are not checked.
     pub skipped: BTreeSet<Invariant>,
+    /// Whether a lie under older rules excuses no stop.
+    pub is_strict: bool,
     /// The kinds of steps that it takes.
     pub kinds: Vec<Kind>,
     /// The number of findings after which it stops.
@@ -58,6 +60,8 @@ pub struct Report {
     /// The traces after which progress was not checked: the correct clouds were no quorum, or an ignored fault came
     /// first.
     pub unchecked: u64,
+    /// The traces after which changes went on only once the liar was replaced, as the manual allows.
+    pub after_replacement: u64,
     /// The number of lies up to which the enumeration was complete.
     pub lies: Option<usize>,
     /// How often each invariant was broken, also by traces like those of earlier findings.
@@ -66,11 +70,12 @@ pub struct Report {
 }
 
 impl Report {
-    /// Counts how long the changes took at the end of a trace without a finding.
-    fn count_progress(&mut self, ms: Option<u64>) {
-        match ms {
-            Some(ms) => self.slowest_ms = self.slowest_ms.max(ms),
-            None => self.unchecked += 1,
+    /// Counts the end of a trace without a finding.
+    fn count(&mut self, ending: Ending) {
+        match ending {
+            Ending::Progress(ms) => self.slowest_ms = self.slowest_ms.max(ms),
+            Ending::AfterReplacement => self.after_replacement += 1,
+            Ending::Unchecked => self.unchecked += 1,
         }
     }
 }
@@ -88,6 +93,7 @@ impl Search {
     fn start(&self, setup: Setup) -> World {
         let mut world = World::new(setup).unwrap_or_else(|fault| panic!("{setup:?}: {}", fault.why));
         world.memory.skipped = self.skipped.clone();
+        world.memory.is_strict = self.is_strict;
         world
     }
 
@@ -95,22 +101,22 @@ impl Search {
     pub fn replay(&self, setup: Setup, steps: &[Step], mut observe: impl FnMut(Step, String)) -> Report {
         let mut report = Report { traces: 1, steps: steps.len() as u64, ..Report::default() };
         match self.follow(self.start(setup), steps, |step, world| observe(step, world.summary())) {
-            Ok(ms) => report.count_progress(ms),
+            Ok(ending) => report.count(ending),
             Err((Fault { invariant, why }, taken)) => {
+                report.broken.insert(invariant, 1);
                 report.findings.push(Finding { setup, invariant, why, steps: steps[..taken].to_vec() });
             }
         }
         report
     }
 
-    /// The time that the final changes took, if that was checked. Otherwise the first fault, and the number of steps
-    /// before it.
+    /// How the trace ends, or its first fault and the number of steps before that.
     fn follow(
         &self,
         mut world: World,
         steps: &[Step],
         mut observe: impl FnMut(Step, &World),
-    ) -> Result<Option<u64>, (Fault, usize)> {
+    ) -> Result<Ending, (Fault, usize)> {
         let mut taken = 0;
         let ended = steps.iter().try_for_each(|step| {
             taken += 1;
@@ -119,7 +125,7 @@ impl Search {
         let ended = ended.and_then(|()| guarded(|| world.check_progress()));
         // What breaks before a switch is a fault of the older rules.
         let is_ignored = |fault: &Fault| self.skipped.contains(&fault.invariant) || !world.has_switched();
-        ended.or_else(|fault| if is_ignored(&fault) { Ok(None) } else { Err((fault, taken)) })
+        ended.or_else(|fault| if is_ignored(&fault) { Ok(Ending::Unchecked) } else { Err((fault, taken)) })
     }
 
     /// Removes steps, and makes others more usual, for as long as the same invariant breaks.
@@ -173,9 +179,14 @@ impl Search {
         report.steps += differences.len() as u64;
         report.traces += 1;
         let (fault, taken) = match ended {
-            Ok(ms) => {
-                report.count_progress(ms);
-                differences.last_mut()?.extend(u8::try_from(ms.unwrap_or(0) / 5_000).ok().filter(|slow| *slow > 0));
+            Ok(ending) => {
+                report.count(ending);
+                let ms = match ending {
+                    Ending::Progress(ms) => ms,
+                    Ending::AfterReplacement => BOUND_MS,
+                    Ending::Unchecked => 0,
+                };
+                differences.last_mut()?.extend(u8::try_from(ms / 5_000).ok().filter(|slow| *slow > 0));
                 return Some(differences);
             }
             Err(fault) => fault,

@@ -61,6 +61,17 @@ impl From<Fatal> for Fault {
     }
 }
 
+/// How the correct clouds went on at the end of a trace.
+#[derive(Debug, Clone, Copy)]
+pub enum Ending {
+    /// They executed their changes in so many milliseconds.
+    Progress(u64),
+    /// They stopped where the manual allows it, and went on after the liar's replacement.
+    AfterReplacement,
+    /// They were no quorum, or an ignored fault came first.
+    Unchecked,
+}
+
 /// What the correct clouds have reported so far.
 #[derive(Clone, Default)]
 pub struct Memory {
@@ -68,6 +79,10 @@ pub struct Memory {
     pub skipped: BTreeSet<Invariant>,
     /// When a correct cloud last wanted each cloud's outage.
     pub wanted: BTreeMap<CloudId, u64>,
+    /// Whether a lie under older rules excuses no stop.
+    pub is_strict: bool,
+    /// Whether the liar has lied before both correct clouds had switched.
+    pub has_lied_before_switch: bool,
     pub has_lost: bool,
     /// Whether that loss took the only mirror of some of the liar's leaves.
     pub has_lost_leaves: bool,
@@ -257,22 +272,22 @@ impl World {
     }
 
     /// Whether the correct clouds go on from here, and can replace the liar. It is silent, but for what it repeats.
-    /// Returns the time that the changes took, or `None` if the correct clouds are no quorum and can promise nothing.
-    pub fn check_progress(&mut self) -> Result<Option<u64>, Fault> {
+    pub fn check_progress(&mut self) -> Result<Ending, Fault> {
         let begun = self.now;
         self.is_cut = false;
         self.switch(0)?;
         self.exchange(true)?;
         if !self.are_quorum() {
-            return self.wait(10_000).map(|()| None);
+            return self.wait(10_000).map(|()| Ending::Unchecked);
         }
 
         let is_excused = self.may_need_replacement()?;
-        let fault = self.check_changes().err().filter(|it| !(is_excused && it.invariant == Invariant::Progress));
-        if let Some(fault) = fault.filter(|it| !self.memory.skipped.contains(&it.invariant)) {
-            return Err(fault);
-        }
-        let taken = self.now - begun;
+        let ending = match self.check_changes() {
+            Ok(()) => Ending::Progress(self.now - begun),
+            Err(fault) if self.memory.skipped.contains(&fault.invariant) => Ending::Unchecked,
+            Err(fault) if is_excused && fault.invariant == Invariant::Progress => Ending::AfterReplacement,
+            Err(fault) => return Err(fault),
+        };
         self.outage = None;
         self.exchange(true)?;
         self.check_certificates(true)?;
@@ -281,23 +296,20 @@ impl World {
             .skipped
             .is_superset(&[Invariant::Quarantine, Invariant::Replacement, Invariant::Successor].into())
         {
-            return Ok(Some(taken));
+            return Ok(ending);
         }
 
         if self.clouds.len() < CLOUDS {
             self.replace(0)?;
         }
         self.admit_successor()?;
-        self.check_successor().map(|()| Some(taken))
+        self.check_successor().map(|()| ending)
     }
 
     /// Whether the manual promises progress from this state only after the liar's replacement.
     fn may_need_replacement(&self) -> Result<bool, Fault> {
-        // Under older rules, the liar can stop the register in ways that the switch alone does not end (upgrade.md).
-        let has_rival = self.clouds[1].state.openings().iter().any(|it| self.clouds[0].state.has_rival_of(it));
-        let is_weighted = self.clouds[0].state.genesis().voters.iter().any(|voter| voter.weight > 1);
-        let is_skewed = self.clouds.iter().any(|cloud| cloud.wall_ahead != 0);
-        if self.setup.rules.0 < self.setup.rules.1 && (has_rival || is_weighted || is_skewed) {
+        // "A stop that a lie under older rules has caused may outlast the switch" (upgrade.md).
+        if self.memory.has_lied_before_switch && !self.memory.is_strict {
             return Ok(true);
         }
 

@@ -166,6 +166,7 @@ impl World {
         match step {
             Step::Lie(act, to, how) => {
                 self.last_lie = Some((act, to, how));
+                self.memory.has_lied_before_switch |= !self.has_switched();
                 self.memory.has_many_checkpoints |= act == Act::Burst(Burst::Checkpoints);
                 self.lie(act, to, how)?;
             }

@@ -1,14 +1,14 @@
 //! The search finds what is known to break rules 11, and none of it breaks the newest rules.
 
 use clap::Parser as _;
-use jepsen_search::{Args, Finding, Invariant, steps};
+use jepsen_search::{Args, Invariant, Report, steps};
 
-fn findings(line: &str) -> Vec<Finding> {
-    Args::parse_from(["search", "--seconds", "3600"].into_iter().chain(line.split(' '))).report().findings
+fn report(line: &str) -> Report {
+    Args::parse_from(["search", "--seconds", "3600"].into_iter().chain(line.split(' '))).report()
 }
 
 fn broken(line: &str) -> Option<Invariant> {
-    findings(line).first().map(|finding| finding.invariant)
+    report(line).findings.first().map(|finding| finding.invariant)
 }
 
 #[test]
@@ -31,8 +31,33 @@ fn what_breaks_rules_11_does_not_break_the_newest_rules() {
 }
 
 #[test]
+fn the_switch_ends_the_stops_that_are_known_from_rules_11() {
+    let traces = [
+        "propose-a-peer,audit-true-both-a,audit-huge-both-both,echo-all-both-both",
+        "renew-approved-b,block-next-head-plain-both",
+        "signers-all-both-forked,block-next-head-plain-both",
+    ];
+    for steps in traces {
+        assert_eq!(
+            broken(&format!("--liar gcp --rules 11-12 --strict --replay {steps},change-a-alone,wait-long")),
+            None,
+            "{steps}"
+        );
+    }
+}
+
+#[test]
+fn a_stop_that_outlasts_the_switch_is_counted_and_ends_with_the_replacement() {
+    let line = "--rules 10-12 --liar azure --replay signers-all-b,serve-b-cut,serve-a,repeat";
+
+    let report = report(line);
+    assert_eq!((report.after_replacement, report.findings.len()), (1, 0));
+    assert_eq!(broken(&format!("{line} --strict")), Some(Invariant::Progress));
+}
+
+#[test]
 fn a_walk_finds_a_fault_of_rules_11_and_needs_every_step_of_its_trace() {
-    let found = findings("--rules 11 --liar gcp --only quarantine --walks 2000").remove(0);
+    let found = report("--rules 11 --liar gcp --only quarantine --walks 2000").findings.remove(0);
     let replay = |steps: &[steps::Step]| {
         let codes = String::from_iter(steps.iter().map(|step| format!("{},", step.code())));
         broken(&format!("--rules 11 --liar gcp --only quarantine --replay {codes}heal"))

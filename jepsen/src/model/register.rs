@@ -55,7 +55,7 @@ pub const CONFIGS: [Config; 2] = [
             "--liar gcp --replay skew-b-behind,change-a-contested,wait-overdue,audit-huge-both-b,\
              audit-ahead-both-b-forked,vote-next-b,serve-a,lose-a-true",
             "--liar azure --replay renew-approved-adopting-b,burst-blocks-a-cut,renew-approved-adopting-both,change-a-alone",
-            "--liar gcp --rules 10-12 --replay change-a-contested,renew-next-adopting-both-forked,lose-b-stale,bridge-a",
+            "--liar gcp --rules 10-12 --strict --replay change-a-contested,renew-next-adopting-both-forked,lose-b-stale,bridge-a",
             "--walks 2000 --seconds 3600",
         ],
     },
