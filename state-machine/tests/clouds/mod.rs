@@ -13,7 +13,7 @@ use tercet_core::events::{self, Receipt, Submission};
 use tercet_core::evidence::{self, Evidence, Statement};
 use tercet_core::fact::Fact;
 use tercet_core::genesis::{Genesis, Voter};
-use tercet_core::ids::{CloudId, EventKey, FedId, NodeId, Tag, TenantId};
+use tercet_core::ids::{CloudId, EpochId, EventKey, FedId, NodeId, Tag, TenantId};
 use tercet_core::mirrors::{self, ChunkOutcome};
 use tercet_core::records::MemoryRecords;
 use tercet_core::rejection::Rejection;
@@ -464,20 +464,24 @@ impl Clouds {
     fn send_past(&mut self, from: &str, to: &str) -> bool {
         let mut news = false;
         for (log, epoch, _, _) in self.clouds[from].1.logs() {
-            let (sender, state) = &self.clouds[from];
-
-            let Some(have) = self.clouds[to].1.log_size(&log, &epoch) else { continue };
-            let receiver = &self.clouds[to].1;
-            let current = receiver.opening(&log).map(|opening| opening.id(&self.fed));
-            let lost = log == self.clouds[to].0.id && receiver.is_recovering();
-            let past = log != self.clouds[to].0.id && current != Some(epoch);
-            if !(lost || past) {
-                continue;
-            }
-            let Some(chunk) = state.mirror_chunk(&sender.records, &log, &epoch, have).unwrap() else { continue };
-            news |= matches!(self.ingest(to, chunk), Some(ChunkOutcome::Extended { .. }));
+            news |= self.send_closed(&log, &epoch, from, to);
         }
         news
+    }
+
+    /// Sends one chunk of a log, if that is a past epoch of another cloud, or one that the receiver has lost.
+    pub fn send_closed(&mut self, log: &CloudId, epoch: &EpochId, from: &str, to: &str) -> bool {
+        let ((sender, state), (cloud, receiver)) = (&self.clouds[from], &self.clouds[to]);
+        let Some(have) = receiver.log_size(log, epoch) else { return false };
+        let current = receiver.opening(log).map(|opening| opening.id(&self.fed));
+        let lost = *log == cloud.id && receiver.is_recovering();
+        let past = *log != cloud.id && current != Some(*epoch);
+        if !(lost || past) {
+            return false;
+        }
+
+        let Some(chunk) = state.mirror_chunk(&sender.records, log, epoch, have).unwrap() else { return false };
+        matches!(self.ingest(to, chunk), Some(ChunkOutcome::Extended { .. }))
     }
 
     pub fn send_testimony(&mut self, from: &str, to: &str) -> bool {

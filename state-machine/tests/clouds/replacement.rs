@@ -54,7 +54,7 @@ impl Clouds {
     }
 
     /// Sends one chunk under each head of a retired log that the receiver lacks.
-    pub(super) fn send_retired(&mut self, from: &str, to: &str) -> bool {
+    pub fn send_retired(&mut self, from: &str, to: &str) -> bool {
         let (mut news, lacking) = (false, self.lacking_heads(to));
         for head in &lacking {
             for cursor in self.clouds[to].1.cursors_of(head) {

@@ -525,7 +525,7 @@ impl<'a> Tx<'a> {
         let mut votes = self.vote_facts(record);
         let mut judged = events::judge(genesis, &votes, flagged);
         if judged.level == Level::Pending && self.ledger.has_retired_vote(record) {
-            votes = self.ledger.usable_votes(record);
+            votes = self.ledger.usable_votes(record, learnt(self.records)?);
             judged = events::judge(genesis, &votes, flagged);
         }
         if judged.level <= record.level {

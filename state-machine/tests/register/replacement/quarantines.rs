@@ -79,3 +79,62 @@ fn a_cloud_cannot_keep_a_running_successor_from_confirming_by_announcing_a_quara
     clouds.exchange(&["aws", "gcp"]);
     assert!(level(clouds, "gcp", "bank", "rejected").starts_with("FINAL"));
 }
+
+/// aws and gcp vote for one content, and azure for another. The event is SEALED, and gcp is replaced and renewed.
+/// Then both others are renewed, and catch up in a random order. Returns whether one showed a quarantine.
+fn quarantines_while_catching_up(rules: u32, seed: u64) -> bool {
+    let mut register = Register::default();
+    NAMES.iter().for_each(|at| learn(&mut register, at, rules));
+    for (at, payload) in [("aws", "A"), ("azure", "B"), ("gcp", "A")] {
+        register.clouds.submit(at, "shop", "race", payload).unwrap();
+    }
+    for later in 0..8 {
+        register.clouds.submit("aws", "shop", &format!("later-{later}"), "A").unwrap();
+    }
+    register.clouds.exchange(&NAMES);
+    for change in [Clouds::replace, Clouds::renew] {
+        change(&mut register.clouds, "gcp");
+        learn(&mut register, "gcp", rules);
+        register.clouds.exchange(&NAMES);
+    }
+    for at in PEERS {
+        register.clouds.renew(at);
+        learn(&mut register, at, rules);
+    }
+
+    // With short chunks, a vote arrives before the checkpoint that has its cloud's audits.
+    let (clouds, mut random) = (&mut register.clouds, fastrand::Rng::with_seed(seed));
+    for (_, state) in clouds.clouds.values_mut() {
+        let mut limits = state.limits();
+        limits.chunk_leaves = 4;
+        state.set_limits(limits);
+    }
+
+    let levels = |clouds: &Clouds| NAMES.map(|at| level(clouds, at, "shop", "race"));
+    let mut has_quarantined = false;
+    for _ in 0..600 {
+        let from = random.usize(..3);
+        let (from, to) = (NAMES[from], NAMES[(from + random.usize(1..3)) % 3]);
+        let logs = state(clouds, from).logs();
+        let (log, epoch, ..) = &logs[random.usize(..logs.len())];
+        match random.u8(..6) {
+            0 => _ = clouds.send_retired(from, to),
+            1 => _ = clouds.send_rest(from, to),
+            2 => _ = clouds.send_log(&id(from), from, to),
+            _ => _ = clouds.send_closed(log, epoch, from, to),
+        }
+        has_quarantined |= levels(clouds).iter().any(|level| level.starts_with("QUARANTINED"));
+    }
+
+    clouds.exchange(&NAMES);
+    assert_eq!(levels(clouds), ["SEALED dissent"; 3], "rules {rules}, seed {seed}");
+    has_quarantined
+}
+
+#[test]
+fn renewed_clouds_never_quarantine_an_event_that_a_replaced_cloud_helped_to_seal() {
+    let seeds = |rules| Vec::from_iter((0..60).filter(|seed| quarantines_while_catching_up(rules, *seed)));
+
+    assert_eq!(seeds(register::RULES), [0; 0]);
+    assert_ne!(seeds(11), [0; 0], "the orders no longer reach the fault of rules 11");
+}

@@ -93,6 +93,8 @@ pub fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Fatal> {
     mirrors::drop_void_claims(tx, &opening.cloud)?;
     events::rewrite_void_leaves(tx, &heads)?;
 
+    mirrors::take_last_audits(tx, &opening.cloud)?;
+
     // This cloud's old votes count again. The tenants' lists lack the events without a body, and an erased one never
     // gets any.
     tx.touched.extend(&tx.ledger.memory.missing);

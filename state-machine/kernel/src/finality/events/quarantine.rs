@@ -32,7 +32,7 @@ impl Tx<'_> {
             // A quarantine never ends in PENDING.
             (Level::Quarantined, Level::Pending) => (Level::Quarantined, record.marks),
             // It begins only if the audited votes alone rule out a quorum.
-            (Level::Pending, Level::Quarantined) if !self.votes_rule_out_quorum(record) => {
+            (Level::Pending, Level::Quarantined) if !self.votes_rule_out_quorum(record)? => {
                 (Level::Pending, Marks::default())
             }
             _ => return Ok(older),
@@ -44,7 +44,7 @@ impl Tx<'_> {
     /// Whether an event was reported as QUARANTINED, although further confirmations could give it a quorum.
     pub(super) fn could_be_revived(&self, record: &EventRecord) -> Result<bool, Fatal> {
         Ok(record.level == Level::Quarantined
-            && !self.votes_rule_out_quorum(record)
+            && !self.votes_rule_out_quorum(record)?
             && self.has_permanent_quarantine(record)?)
     }
 
@@ -57,15 +57,15 @@ impl Tx<'_> {
     }
 
     /// Whether no content can reach a quorum, unless a cloud contradicts an audited vote.
-    fn votes_rule_out_quorum(&self, record: &EventRecord) -> bool {
-        let ledger = &*self.ledger;
-        let mut audited = ledger.usable_votes(record);
+    fn votes_rule_out_quorum(&self, record: &EventRecord) -> Result<bool, Fatal> {
+        let (ledger, rules) = (&*self.ledger, learnt(self.records)?);
+        let mut audited = ledger.usable_votes(record, rules);
         audited.retain(|vote| !vote.audited_by.is_empty());
 
         // A successor casts no vote where its predecessor did, even if that vote never counts.
-        let is_lost = |vote: &&RecordedVote| ledger.is_retired(&vote.epoch) && ledger.has_all_audits(vote);
+        let is_lost = |vote: &&RecordedVote| ledger.is_retired(&vote.epoch) && ledger.has_all_audits(vote, rules);
         let unable = ledger.genesis.set(record.votes.iter().filter(is_lost).map(|vote| &vote.cloud));
-        judge(&ledger.genesis, &audited, unable).level == Level::Quarantined
+        Ok(judge(&ledger.genesis, &audited, unable).level == Level::Quarantined)
     }
 }
 

@@ -4,8 +4,10 @@
 use super::kept::{self, Kept};
 use super::{ChunkOutcome, Command, LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES, MAX_CHUNKS, missing, tail};
 use crate::base::ids::{CloudId, EpochId, Hash, Tag};
+use crate::base::learnt::learnt;
 use crate::base::records::Fatal;
 use crate::base::rejection::{Answer, Rejection};
+use crate::base::rules::PERMANENT_QUARANTINE_SINCE;
 use crate::base::transparency::{Frontier, Leaf, SignedNote, verify_consistency};
 use crate::finality::backlog::{self, PAGE};
 use crate::finality::events::{self, EventRecord, RecordedVote};
@@ -147,6 +149,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Fatal> {
         take_leaves(tx, &at, fresh, run)?;
         if matches!(fresh.first(), Some(Leaf::Open(_))) {
             drop_void_claims(tx, &at.0)?;
+            take_last_audits(tx, &at.0)?;
         }
 
         // A checkpoint is audited only once all of its leaves are here. Until then it only vouches for the tail.
@@ -532,13 +535,30 @@ fn advance_audit(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (
 
     // The first audit of a successor's log shows that `by` will audit no more of the predecessor's votes.
     if before == 0 && *by != at.0 && tx.ledger.replacements_before(&at.1) > 0 {
-        let logs = tx.ledger.memory.logs.iter().filter(|(it, log)| it.0 == at.0 && log.audited(by) < log.size());
-        let retired = logs.filter(|(it, _)| tx.ledger.is_retired(&tx.ledger.epoch_in(&it.1)));
-        for (at, unaudited) in Vec::from_iter(retired.map(|(at, log)| (at.clone(), (log.audited(by), log.size())))) {
-            touch(tx, &at, unaudited, &mut room)?;
-        }
+        touch_unaudited(tx, &at.0, by, &mut room)?;
     }
 
+    Ok(())
+}
+
+/// From rules 12 on, a cloud's audits of retired logs are complete only once its epoch is open. Runs at that moment.
+pub(crate) fn take_last_audits(tx: &mut Tx<'_>, by: &CloudId) -> Result<(), Fatal> {
+    if !tx.ledger.has_retired() || learnt(tx.records)? < PERMANENT_QUARANTINE_SINCE {
+        return Ok(());
+    }
+
+    let mut room = PAGE as u64;
+    let others = Vec::from_iter(tx.ledger.genesis.clouds().filter(|cloud| *cloud != by).cloned());
+    others.iter().try_for_each(|cloud| touch_unaudited(tx, cloud, by, &mut room))
+}
+
+/// Marks the events in a cloud's retired logs that `by` has not audited, for re-evaluation of their level.
+fn touch_unaudited(tx: &mut Tx<'_>, cloud: &CloudId, by: &CloudId, room: &mut u64) -> Result<(), Fatal> {
+    let logs = tx.ledger.memory.logs.iter().filter(|(at, log)| at.0 == *cloud && log.audited(by) < log.size());
+    let retired = logs.filter(|(at, _)| tx.ledger.is_retired(&tx.ledger.epoch_in(&at.1)));
+    for (at, unaudited) in Vec::from_iter(retired.map(|(at, log)| (at.clone(), (log.audited(by), log.size())))) {
+        touch(tx, &at, unaudited, room)?;
+    }
     Ok(())
 }
 

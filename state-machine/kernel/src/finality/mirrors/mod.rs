@@ -12,7 +12,9 @@ mod tail;
 pub use admit::Checked;
 #[doc(hidden)]
 pub use apply::apply;
-pub(crate) use apply::{check_claims, drop_void_claims, keep_forked_note, take_forked_notes, take_leaves, touch};
+pub(crate) use apply::{
+    check_claims, drop_void_claims, keep_forked_note, take_forked_notes, take_last_audits, take_leaves, touch,
+};
 pub(crate) use kept::KeptCheckpoints;
 pub use limits::{MAX_JUMP, MAX_UNBACKED_BYTES, MAX_UNBACKED_LEAVES, PeerLimits};
 pub(crate) use missing::{Reserves, take_body};

@@ -4,6 +4,7 @@ use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::opening::Closing;
 use crate::base::records::{Fatal, Records};
+use crate::base::rules::PERMANENT_QUARANTINE_SINCE;
 use crate::base::transparency::{Leaf, Predecessor, SignedNote, Verdict};
 use crate::finality::events::{EventRecord, Level, PerVote, RecordedVote, VoteFact};
 use crate::finality::ledger::Ledger;
@@ -41,9 +42,10 @@ impl Ledger {
 
     /// The votes on an undecided event. One that can join no quorum counts as a rejection, or the event would stay
     /// PENDING for ever.
-    pub(crate) fn usable_votes(&self, record: &EventRecord) -> PerVote<VoteFact> {
+    pub(crate) fn usable_votes(&self, record: &EventRecord, rules: u32) -> PerVote<VoteFact> {
         let usable = |vote: &RecordedVote| {
-            let verdict = if self.cannot_join_quorum(record, vote) { Verdict::RejectOperator } else { vote.verdict() };
+            let is_lost = self.cannot_join_quorum(record, vote, rules);
+            let verdict = if is_lost { Verdict::RejectOperator } else { vote.verdict() };
             Some(VoteFact { verdict, ..self.vote_fact(vote)? })
         };
         record.votes.iter().filter_map(usable).collect()
@@ -51,7 +53,7 @@ impl Ledger {
 
     /// Whether a replaced cloud's vote can never be part of a quorum, whose members must audit each other. That is so
     /// once every other cloud has voted differently, or has finished with the retired log without auditing the vote.
-    fn cannot_join_quorum(&self, record: &EventRecord, vote: &RecordedVote) -> bool {
+    fn cannot_join_quorum(&self, record: &EventRecord, vote: &RecordedVote, rules: u32) -> bool {
         if self.is_recovering() || self.retired_size(&vote.epoch).is_none() {
             return false;
         }
@@ -63,7 +65,7 @@ impl Ledger {
             let may_be_late = self.is_retired(&other.epoch) && record.level == Level::Pending;
             auditors.holds_all(self.genesis.set([&other.cloud]))
                 || may_be_late
-                || !self.has_audited_successor(&other.cloud, vote)
+                || !self.has_last_audit(&other.cloud, vote, rules)
         };
 
         let mut agreeing = record.votes.iter().filter(|it| it.cloud != vote.cloud && it.says_the_same(vote));
@@ -71,15 +73,28 @@ impl Ledger {
     }
 
     /// Whether no further audit of this retired vote can arrive, because both other clouds have finished with its log.
-    pub(crate) fn has_all_audits(&self, vote: &RecordedVote) -> bool {
-        self.genesis.clouds().all(|cloud| *cloud == vote.cloud || self.has_audited_successor(cloud, vote))
+    pub(crate) fn has_all_audits(&self, vote: &RecordedVote, rules: u32) -> bool {
+        self.genesis.clouds().all(|cloud| *cloud == vote.cloud || self.has_last_audit(cloud, vote, rules))
     }
 
-    /// Whether cloud `by` has audited a successor of this vote's cloud. The checkpoint that said so also had its last
-    /// audit of the retired log.
-    fn has_audited_successor(&self, by: &CloudId, vote: &RecordedVote) -> bool {
-        let mut audited = self.memory.logs.iter().filter(|(at, log)| at.0 == vote.cloud && log.audited(by) > 0);
-        audited.any(|(at, _)| self.replacements_before(&at.1) > self.replacements_before(&vote.epoch))
+    /// Whether this cloud knows the last audit of this vote's retired log by cloud `by`. It came with the checkpoint in
+    /// which `by` audited a successor.
+    fn has_last_audit(&self, by: &CloudId, vote: &RecordedVote, rules: u32) -> bool {
+        let audited = self.memory.logs.iter().filter(|(at, log)| at.0 == vote.cloud && log.audited(by) > 0);
+        let mut successors = audited
+            .map(|((_, epoch), _)| epoch)
+            .filter(|epoch| self.replacements_before(epoch) > self.replacements_before(&vote.epoch));
+        if rules < PERMANENT_QUARANTINE_SINCE {
+            return successors.next().is_some();
+        }
+
+        // A renewed cloud audits logs before it has its earlier audits back. It has them once its epoch is open.
+        let is_open = self.log(by).is_some_and(|log| log.size() > 0);
+
+        // Audits of the retired log count only beside its leaves. A cloud needs those to store the successor's first
+        // epoch, but not a later one.
+        let first = self.replaced.admitted.get(&vote.cloud).map(|admitted| admitted.epoch);
+        is_open && successors.any(|epoch| self.opening_of(epoch).is_some_and(|it| Some(it.number) == first))
     }
 
     /// Whether a replaced cloud voted on this event, so that its successor never will.
