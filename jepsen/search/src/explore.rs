@@ -28,7 +28,7 @@ pub struct Search {
     pub setups: Vec<Setup>,
     /// The invariants that are not checked.
     pub skipped: BTreeSet<Invariant>,
-    /// Whether a lie under older rules excuses no stop.
+    /// Whether a lie under older rules excuses nothing after the switch.
     pub is_strict: bool,
     /// The kinds of steps that it takes.
     pub kinds: Vec<Kind>,
@@ -123,8 +123,7 @@ impl Search {
             take(&mut world, *step).map(|()| observe(*step, &world))
         });
         let ended = ended.and_then(|()| guarded(|| world.check_progress()));
-        // What breaks before a switch is a fault of the older rules.
-        let is_ignored = |fault: &Fault| self.skipped.contains(&fault.invariant) || !world.has_switched();
+        let is_ignored = |fault: &Fault| self.skipped.contains(&fault.invariant) || world.is_of_older_rules(fault);
         ended.or_else(|fault| if is_ignored(&fault) { Ok(Ending::Unchecked) } else { Err((fault, taken)) })
     }
 

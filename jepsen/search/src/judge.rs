@@ -79,10 +79,12 @@ pub struct Memory {
     pub skipped: BTreeSet<Invariant>,
     /// When a correct cloud last wanted each cloud's outage.
     pub wanted: BTreeMap<CloudId, u64>,
-    /// Whether a lie under older rules excuses no stop.
+    /// Whether a lie under older rules excuses nothing after the switch.
     pub is_strict: bool,
     /// Whether the liar has lied before both correct clouds had switched.
     pub has_lied_before_switch: bool,
+    /// Whether one correct cloud had sealed more than the other at the switch.
+    pub has_sealed_alone: bool,
     pub has_lost: bool,
     /// Whether that loss took the only mirror of some of the liar's leaves.
     pub has_lost_leaves: bool,
@@ -180,6 +182,11 @@ impl Memory {
 impl World {
     /// Checks the invariants at each cloud that has changed.
     pub fn check(&mut self) -> Result<(), Fault> {
+        if !self.has_switched() {
+            self.memory.has_sealed_alone =
+                self.clouds[0].state.register().sealed() != self.clouds[1].state.register().sealed();
+        }
+
         let replacements = |cloud: &Cloud| cloud.state.roots().updates().len();
         let latest = self.clouds.iter().map(replacements).max();
         for (at, cloud) in self.clouds.iter().enumerate() {
@@ -207,6 +214,14 @@ impl World {
             memory.ensure(Invariant::Storage, fits, || format!("{me} lists too many missing bodies or signer sets"))?;
         }
         Ok(())
+    }
+
+    /// Whether a fault is one of the older rules: it comes before the switch, or it may contradict a block that the liar
+    /// had one cloud seal before it. "The switch does not undo what it did before" (guarantees.md).
+    pub fn is_of_older_rules(&self, fault: &Fault) -> bool {
+        let Memory { is_strict, has_lied_before_switch, has_sealed_alone, .. } = self.memory;
+        let may_be_misled = has_lied_before_switch && has_sealed_alone && !is_strict;
+        !self.has_switched() || (may_be_misled && matches!(fault.invariant, Invariant::Sealed | Invariant::Running))
     }
 
     /// Builds each event's certificate as a node does, with what the other correct clouds hold. A checkpoint can

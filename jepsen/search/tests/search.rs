@@ -56,6 +56,18 @@ fn a_stop_that_outlasts_the_switch_is_counted_and_ends_with_the_replacement() {
 }
 
 #[test]
+fn a_block_that_one_cloud_was_misled_into_sealing_is_excused_only_before_the_switch() {
+    let steps = "change-b-contested,renew-next-a,block-next-head-plain-a,bridge-b";
+    let line = |first: &str| format!("--rules 10-12 --liar gcp --replay {first}{steps}");
+
+    assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Running));
+    assert_eq!(report(&line("")).unchecked, 1);
+
+    let switched = report(&line("switch-a,switch-b,"));
+    assert_eq!((switched.unchecked, switched.findings.len()), (0, 0));
+}
+
+#[test]
 fn a_walk_finds_a_fault_of_rules_11_and_needs_every_step_of_its_trace() {
     let found = report("--rules 11 --liar gcp --only quarantine --walks 2000").findings.remove(0);
     let replay = |steps: &[steps::Step]| {
