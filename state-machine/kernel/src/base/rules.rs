@@ -157,7 +157,8 @@ pub const APPROVED_RENEWALS_SINCE: u32 = 12;
 /// From this version of the register rules, each other cloud has its own quota of signer sets, and a successor starts
 /// with an empty one.
 pub const SIGNER_QUOTAS_SINCE: u32 = 12;
-/// From this version of the register rules, a cloud that has used all its epoch numbers can still be replaced.
+/// From this version of the register rules, a cloud that has used all its epoch numbers can still be replaced, and no
+/// cloud waits for an event that only the replaced one announced.
 pub const LATE_SUCCESSORS_SINCE: u32 = 12;
 /// From this version of the register rules, no cloud can hide a correct cloud's vote on a block, or leave a leader
 /// without a block that its follower can vote for. Old proposals are refused, and a successor ignores its predecessor's

@@ -200,6 +200,26 @@ fn nobody_waits_for_a_body_that_only_the_predecessor_voted_for_and_a_retry_still
     assert_eq!(NAMES.map(|label| level(&clouds, label, "shop", "lost")), ["SEALED"; 3]);
 }
 
+#[test]
+fn nobody_waits_for_a_body_that_only_the_predecessor_announced_and_those_of_others_still_arrive() {
+    let mut clouds = Clouds::default();
+    let learn = |clouds: &mut Clouds, at| clouds.must(at, Command::Register(register::Command::Learn { rules: 12 }));
+    NAMES.iter().for_each(|at| _ = learn(&mut clouds, at));
+    clouds.exchange(&NAMES);
+    for (at, event) in [("gcp", "lost"), ("azure", "kept")] {
+        clouds.submit(at, "bank", event, "A").unwrap();
+        let without_body = extended(&clouds, at, []);
+        clouds.ingest("aws", without_body);
+    }
+    assert_eq!(state(&clouds, "aws").missing_bodies(9).len(), 2);
+
+    clouds.replace("gcp");
+    learn(&mut clouds, "gcp");
+    clouds.exchange(&NAMES);
+    assert_eq!(NAMES.map(|label| state(&clouds, label).missing_bodies(9).len()), [0; 3]);
+    assert_eq!(NAMES.map(|label| level(&clouds, label, "bank", "kept")), ["PENDING"; 3]);
+}
+
 /// aws and gcp vote for one content of an event, and azure for another. Only azure has audited gcp's vote.
 fn contested() -> Clouds {
     let mut clouds = Clouds::default();

@@ -9,7 +9,7 @@ use crate::base::opening::{Closing, Opening};
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::roots::{MAX_ROOT_UPDATES, RootUpdate, Roots};
-use crate::base::rules::PEERS_SINCE;
+use crate::base::rules::{LATE_SUCCESSORS_SINCE, PEERS_SINCE};
 use crate::base::table::{Prefix, Record, Table};
 use crate::finality::ledger::{Fact, Tx};
 use crate::finality::{backlog, epochs, evidence};
@@ -106,13 +106,18 @@ fn forget_statements(tx: &mut Tx<'_>, cloud: &CloudId) {
     }
 }
 
-/// Stops asking for the bodies that only a replaced cloud voted for. The list is bounded, and they would fill it for
-/// ever.
+/// Stops asking for the bodies that only a replaced cloud voted for or announced. The list is bounded, and they would
+/// fill it for ever.
 fn forget_abandoned(tx: &mut Tx<'_>) -> Result<(), Fatal> {
+    let drops_announced = learnt(tx.records)? >= LATE_SUCCESSORS_SINCE;
+
     for tag in tx.ledger.memory.missing.clone() {
-        if let Some(mut record) = tx.record(&tag)?
-            && !tx.ledger.lacks_body(tx.records, &mut record)?
-        {
+        let is_abandoned = match tx.record(&tag)? {
+            Some(mut record) => !tx.ledger.lacks_body(tx.records, &mut record)?,
+            // No cloud has voted on it. One that holds it announces it again after the replacement.
+            None => drops_announced,
+        };
+        if is_abandoned {
             tx.ledger.forget_missing(&tag);
         }
     }
