@@ -85,18 +85,34 @@ impl Held {
 impl QueueIndex {
     /// The messages of groups that a home accepted after it was replaced, in their order. Their older token puts them before
     /// messages that were confirmed earlier.
-    pub fn late_messages(&self) -> Vec<u64> {
+    pub fn late_messages(&self, has_rules_12: bool) -> Vec<u64> {
         let (mut late, mut next) = (Vec::new(), None::<&Held>);
         for held in self.grouped().rev().filter(|held| held.follows_stamps()) {
-            let Stamps { changed, placed, .. } = held.stamps;
-            match next.filter(|next| next.group == held.group).map(|next| next.stamps) {
-                // A home that has changed the message knew it, and may have confirmed it in this place.
-                Some(next) if changed.home() < next.placed.home() && placed > next.follows => late.push(held.seq),
+            match next.filter(|next| next.group == held.group) {
+                Some(next) if self.was_unknown(held, next, has_rules_12) => late.push(held.seq),
                 _ => next = Some(held),
             }
         }
         late.reverse();
         late
+    }
+
+    /// Whether the home that placed `next` did not know `held`, which stands directly before it in its group.
+    fn was_unknown(&self, held: &Held, next: &Held, has_rules_12: bool) -> bool {
+        let (Stamps { changed, placed, .. }, follows) = (held.stamps, next.stamps.follows);
+
+        // A home that has changed the message knew it, and may have confirmed it in this place.
+        if changed.home() >= next.stamps.placed.home() {
+            return false;
+        }
+        if !has_rules_12 {
+            return placed > follows;
+        }
+
+        // A group is delivered in order. So once the message that `next` follows is gone, so are all that its home knew,
+        // even those of an earlier home. Only an expiry ends a message out of turn.
+        let was_in_turn = self.counters.totals.expired == 0 || next.tries > 0;
+        placed > follows || (placed.home() < follows.home() && was_in_turn)
     }
 }
 

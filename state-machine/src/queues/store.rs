@@ -181,7 +181,9 @@ impl Queues {
                 }
                 FENCE.put_extended(tx.records, &[], fence, Some(fence.renewals).filter(|renewals| *renewals > 0));
                 for name in names {
-                    self.work((tx, facts), &name, None, |work| work.take_over(work.line.late_messages()))?;
+                    self.work((tx, facts), &name, None, |work| {
+                        work.take_over(work.line.late_messages(work.has_rules_12))
+                    })?;
                 }
             }
             Step::Moved { queue, seqs } => self.work((tx, facts), queue, None, |work| work.remove_moved(seqs)),
