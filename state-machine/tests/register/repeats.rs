@@ -84,6 +84,24 @@ fn a_vote_is_repeated_when_its_body_comes_back_late() {
 }
 
 #[test]
+fn an_event_that_is_sent_again_during_a_recovery_keeps_its_certificate_when_its_first_envelope_is_lost() {
+    let mut register = half_confirmed(register::RULES);
+    confirm(&mut register, "aws");
+    assert_eq!(proven(&register), SEALED);
+
+    // Each cloud in turn loses the body, and gets the event from its client before a peer returns it.
+    register.clouds.withheld = Some(record(&register, "aws").tag);
+    for label in NAMES {
+        renew(&mut register, label, register::RULES);
+        register.clouds.submit(label, "bank", "p1", "900").unwrap();
+        register.clouds.exchange(&NAMES);
+    }
+
+    // azure has not voted, so its node asks the others for an envelope.
+    assert_eq!(proven(&register), [Some(Level::Sealed), None, Some(Level::Sealed)]);
+}
+
+#[test]
 fn a_half_confirmed_event_gets_a_certificate_after_a_restore_of_all_clouds() {
     let mut register = half_confirmed(register::RULES);
     let backup = register.clouds.back_up("aws");

@@ -6,10 +6,11 @@
 
 use super::apply::append_own;
 use super::{EventRecord, Level, RecordedVote};
+use crate::base::ids::Hash;
 use crate::base::learnt::learnt;
 use crate::base::records::Fatal;
 use crate::base::rules::REPEATED_VOTES_SINCE;
-use crate::base::transparency::{Leaf, SignedNote, Verdict};
+use crate::base::transparency::{Leaf, SignedNote, Verdict, Vote};
 use crate::finality::backlog;
 use crate::finality::ledger::{Ledger, Tx};
 
@@ -22,14 +23,14 @@ impl Ledger {
 
         self.has_retired_vote(record)
             && !record.marks.conflict
-            && confirmations.next().is_some_and(|vote| !self.has_provable_quorum(record, vote))
+            && confirmations.next().is_some_and(|vote| !self.has_provable_quorum(record, vote, None))
     }
 
     /// Whether a quorum has voted like `vote`, and the checkpoints for its certificate are stored or can still be
-    /// signed.
-    fn has_provable_quorum(&self, record: &EventRecord, vote: &RecordedVote) -> bool {
+    /// signed. With `envelope`, one of those votes must name it.
+    fn has_provable_quorum(&self, record: &EventRecord, vote: &RecordedVote, envelope: Option<Hash>) -> bool {
         let alike = || record.votes.iter().filter(|other| other.says_the_same(vote));
-        alike().any(|one| {
+        alike().filter(|one| envelope.is_none_or(|it| it == one.vote.envelope)).any(|one| {
             let partners = alike().filter(|other| self.can_audit(one, other) && self.can_audit(other, one));
             self.genesis.is_quorum(self.genesis.set(partners.map(|other| &other.cloud)))
         })
@@ -78,17 +79,32 @@ pub(super) fn repeat_vote(tx: &mut Tx<'_>, record: &mut EventRecord) -> Result<b
     let can_count = old.verdict() == Verdict::Confirm
         && record.level != Level::Quarantined
         && record.settled.is_none_or(|settled| settled == old.vote.content);
-    if !ledger.may_vote() || !is_undisputed || !can_count || ledger.has_provable_quorum(record, old) {
-        return Ok(false);
-    }
-    if !tx.has_repeats(record)? || mutant!(VoteNotRepeated) {
+    if !ledger.may_vote() || !is_undisputed || !can_count || !tx.has_repeats(record)? || mutant!(VoteNotRepeated) {
         return Ok(false);
     }
 
-    let vote = old.vote.clone();
+    // A certificate shows an envelope that one of its votes names. This cloud may hold another one now, if a client
+    // sent the event again before its body was back, and the first may be lost with the next cloud's state.
+    let old = old.clone();
+    let envelope = held_envelope(tx, record, &old.vote.content)?;
+    if tx.ledger.has_provable_quorum(record, &old, envelope) {
+        return Ok(false);
+    }
+
+    let vote = Vote { envelope: envelope.unwrap_or(old.vote.envelope), ..old.vote };
     let (epoch, index) = append_own(tx, &Leaf::Vote(vote.clone()))?;
     record.votes.push(RecordedVote { cloud: tx.ledger.me.clone(), epoch, index, vote, branch: None });
     Ok(true)
+}
+
+/// The salted envelope of the stored body with this salted content, if there is one.
+fn held_envelope(tx: &Tx<'_>, record: &mut EventRecord, content: &Hash) -> Result<Option<Hash>, Fatal> {
+    let tenant = record.key.as_ref().and_then(|(tenant, _)| tx.ledger.tenant(tenant));
+    let Some(tenant) = tenant.filter(|_| !record.is_erased()) else { return Ok(None) };
+    let Some(at) = record.salted_contents(&tenant.secret).iter().position(|it| it == content) else { return Ok(None) };
+
+    let body = tx.ledger.body(tx.records, record, at)?;
+    Ok(Some(tenant.secret.salted_envelope(&body.envelope.hash(&record.contents[at]))))
 }
 
 /// At the switch, schedules the repeats of a cloud that was renewed under older rules.
