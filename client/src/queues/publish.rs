@@ -3,7 +3,7 @@
 use super::verify::Event;
 use super::{Guarantee, MAX_BATCH, NewMessage, Queue, millis, refusal_of};
 use crate::connection::client::{Patience, Route};
-use crate::connection::error::Error;
+use crate::connection::error::{self, Error};
 use crate::connection::http::{ATTEMPT_TIMEOUT, Answer};
 use crate::connection::one_cloud::OneCloud;
 use crate::finality::sign::{SALT_REFUSED, SaltedSignature};
@@ -176,7 +176,11 @@ impl Queue {
             }
             sleep(PAUSE).await;
             let again = self.ask(messages, how).await.unwrap_or_else(|error| vec![Err(error); places.len()]);
-            places.into_iter().zip(again).for_each(|(place, result)| *place = result);
+            for (place, result) in places.into_iter().zip(again) {
+                // A refusal or a timeout speaks only for its own attempt, and an earlier one may have reached another home.
+                let may_be_accepted = place.as_ref().is_err_and(|it| it.outcome() == error::Outcome::Unknown);
+                *place = if may_be_accepted { result.map_err(Error::after_a_lost_attempt) } else { result };
+            }
         }
         Ok(outcomes)
     }

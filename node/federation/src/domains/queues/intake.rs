@@ -1,7 +1,8 @@
 //! Stores another cloud's parcel, within the bounds that depend on this cloud's state.
 //!
-//! A parcel with an unknown or overfull queue is deferred while its sender is ahead in the register, so this cloud claims no copy
-//! that it lacks. After that, such copies can only come from a faulty cloud. They are dropped, and the sender's other queues go on.
+//! A parcel with an unknown or overfull queue is deferred while its sender is ahead in the register or on another branch, so this
+//! cloud claims no copy that it lacks. After that, such copies can only come from a faulty cloud. They are dropped, and the
+//! sender's other queues go on.
 //!
 //! While the disk is nearly full, a parcel that needs space is refused. Its sender then offers the same and later pages as
 //! [updates](Extent::HeldOnly), so that consumers and purges can go on making room.
@@ -10,6 +11,7 @@ use super::serve::until;
 use super::upkeep::{PROBE_TIMEOUT, ReadClock};
 use super::{Failed, QueueLeader, expect_honest, refusal};
 use crate::peers::Shared;
+use crate::peers::health::stuck::AskPosition;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::ids::CloudId;
@@ -17,7 +19,10 @@ use tercet_core::mutant;
 use tercet_core::queues::Step;
 use tercet_core::queues::admission::{Excess, MIN_COPIES_ROOM};
 use tercet_core::queues::copies::Parcel;
+use tercet_core::records::Fatal;
+use tercet_core::register::waits::Position;
 use tercet_core::rejection::Code;
+use tercet_core::rules::PEERS_SINCE;
 use tercetd_raft::{ProposeError, View};
 use tokio::time::timeout;
 
@@ -113,6 +118,13 @@ async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Opt
     let (_, theirs) = shared.request(from, ReadClock, PROBE_TIMEOUT).await.and_then(Result::ok).ok_or_else(deferred)?;
     let caught_up = until(shared, |view| view.state.register().head().results.height >= theirs);
     timeout(MAX_WAIT, caught_up).await.map_err(|_| deferred())??;
+
+    // A Byzantine cloud can have the other two execute different blocks, of which only the sender's declares the queue.
+    let is_unknown = shared.replica.read(|view| excess(&view, parcel))?.values().any(|it| *it == Excess::Undeclared);
+    if is_unknown && !is_level_with(shared, from).await? {
+        return Err(deferred());
+    }
+
     let first = shared.replica.read(|view| {
         let mut excess = excess(&view, parcel)?;
         view.state.queues().remove_excess(parcel, &excess);
@@ -123,4 +135,21 @@ async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Opt
         Excess::UnknownToken => format!("copies of queue {name} name a fencing token that the register never gave"),
         Excess::Full => format!("queue {name} or the cluster is far above its capacity; purge it, or raise its limits"),
     }))
+}
+
+/// Whether this cloud has executed the same blocks as another, and no change waits. After a rollback, the changes of the
+/// undone blocks wait again.
+async fn is_level_with(shared: &Shared, cloud: &CloudId) -> Result<bool, Fatal> {
+    let Some(rules) = shared.rules_of(cloud, PROBE_TIMEOUT).await else { return Ok(false) };
+    let theirs =
+        if rules < PEERS_SINCE { None } else { shared.request(cloud, AskPosition, PROBE_TIMEOUT).await.flatten() };
+
+    shared.replica.read(|View { state, records, .. }| {
+        let ours = state.register().position(state, records)?;
+        let is_same = |it: Position| (it.height, it.tip, it.tip_hash) == (ours.height, ours.tip, ours.tip_hash);
+
+        // A cloud before 0.4.0 tells only its height.
+        let is_level = rules < PEERS_SINCE || theirs.is_some_and(is_same);
+        Ok(is_level && state.register().longest_waiting(state, records)?.is_none())
+    })
 }

@@ -194,7 +194,12 @@ async fn run(shared: &Shared, mut request: ForwardedRequest, is_from_other_cloud
         }
 
         match forward::forward(shared, &leader, request, &goal, held_since).await? {
-            Forwarded::Served(served) => return Ok(served),
+            Forwarded::Served(mut served) => {
+                if held_since.is_some() {
+                    quorum::doubt_timeouts(&mut served.found);
+                }
+                return Ok(served);
+            }
             Forwarded::Again(held) => request = held,
         }
         held_since.get_or_insert_with(Instant::now);
@@ -205,7 +210,10 @@ async fn run(shared: &Shared, mut request: ForwardedRequest, is_from_other_cloud
         intake::expect_free_disk(shared)?;
     }
 
-    let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
+    let mut found = serve::serve(shared, &leader, &request.queue, request.task).await?;
+    if held_since.is_some() {
+        quorum::doubt_timeouts(&mut found);
+    }
     Ok(Served { path: request.route.path, found })
 }
 

@@ -1,7 +1,7 @@
 //! Checks the messages of a `global-quorum` queue that another cloud accepts or delivers through this one. The home checks
 //! each quorum too, but a Byzantine home could give any answer.
 
-use super::{Failed, ForwardedRequest, Published, refusal};
+use super::{Failed, ForwardedRequest, Found, Published, refusal};
 use crate::peers::Shared;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,6 +56,16 @@ pub async fn check_accepted(
         *results[at] = Err(Rejection::Refused { code: Code::OutcomeUnknown, detail });
     }
     Ok(())
+}
+
+/// Replaces the timeouts in the answer to a repeated publish. They rule out a delivery only for that attempt, and an
+/// earlier one may have reached another home.
+pub fn doubt_timeouts(found: &mut Found) {
+    let Found::Published { results, .. } = found else { return };
+    for result in results.iter_mut().filter(|result| matches!(result, Ok(Published::TimedOut { .. }))) {
+        let detail = "the message missed its quorum, but an earlier attempt may have succeeded; retry with the same id";
+        *result = Err(Rejection::Refused { code: Code::OutcomeUnknown, detail: detail.into() });
+    }
 }
 
 /// Removes the messages whose events this cloud does not see as FINAL, and fails if that leaves none. An honest home
