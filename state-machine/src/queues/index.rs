@@ -325,7 +325,14 @@ impl QueueIndex {
         self.seqs_of(group).map(|seq| &*self.held[&seq])
     }
 
-    /// The same for all groups, one after the other.
+    /// The message that stands directly before this one in its group.
+    pub fn before(&self, held: &Held) -> Option<&Held> {
+        let group = held.group?;
+        let (_, (_, seq)) = self.groups.range((group, (Stamp::default(), 0))..(group, held.rank())).next_back()?;
+        Some(&self.held[seq])
+    }
+
+    /// The messages of all groups that are not done, one group after the other.
     pub fn grouped(&self) -> impl DoubleEndedIterator<Item = &Held> {
         self.groups.iter().map(|(_, (_, seq))| &*self.held[seq])
     }

@@ -105,14 +105,10 @@ impl QueueIndex {
         if changed.home() >= next.stamps.placed.home() {
             return false;
         }
-        if !has_rules_12 {
-            return placed > follows;
-        }
 
-        // A group is delivered in order. So once the message that `next` follows is gone, so are all that its home knew,
-        // even those of an earlier home. Only an expiry ends a message out of turn.
-        let was_in_turn = self.counters.totals.expired == 0 || next.tries > 0;
-        placed > follows || (placed.home() < follows.home() && was_in_turn)
+        // The message that `next` follows may be gone. Those that its home knew have then left the group before it, or were
+        // stamped when it left (`stamp_predecessor`).
+        placed > follows || (has_rules_12 && changed.home() < follows.home())
     }
 }
 
@@ -132,6 +128,18 @@ impl Work<'_, '_> {
             let mut held = self.line.remove(held.seq);
             self.stamp(&mut held);
             self.keep(held);
+        }
+    }
+
+    /// Stamps the message before one that leaves its group out of turn, as when it expires. Without the one that leaves,
+    /// only this stamp shows the next home that the earlier one is not late.
+    pub(super) fn stamp_predecessor(&mut self, leaving: &Held) {
+        let Some(own) = self.stamp.filter(|_| self.has_rules_12 && self.has_merged) else { return };
+
+        let before =
+            self.line.before(leaving).filter(|it| it.follows_stamps() && it.stamps.changed.home() < own.home());
+        if let Some(key) = before.map(|it| it.key) {
+            self.stamp_again(key);
         }
     }
 

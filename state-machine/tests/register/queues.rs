@@ -544,6 +544,7 @@ scripts!(
     a_former_homes_unconfirmed_message_is_dropped_everywhere,
     a_former_homes_message_stays_if_it_may_have_been_answered,
     a_message_of_a_home_that_missed_two_moves_joins_the_end_of_its_group,
+    an_expiry_neither_hides_a_late_message_nor_moves_an_earlier_one,
     an_unconfirmed_message_does_not_return_under_a_reused_id,
     an_unconfirmed_message_does_not_outlive_its_queue,
     a_repeated_receive_never_shortens_a_lease,
