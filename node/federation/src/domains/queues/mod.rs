@@ -187,34 +187,29 @@ async fn run(shared: &Shared, mut request: ForwardedRequest, is_from_other_cloud
     request.route.arrive(&shared.me).inspect_err(|_| Stats::add(&stats.errands_looped))?;
 
     let mut held_since = None;
-    loop {
+    let mut served = loop {
         let goal = goal_of(shared, &request)?;
         if goal.cloud == shared.me {
-            break;
+            expect_readable(shared, &request.task).await?;
+            if is_from_other_cloud && request.task.request().and_then(Request::messages).is_some() {
+                intake::expect_free_disk(shared)?;
+            }
+
+            let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
+            break Served { path: request.route.path, found };
         }
 
         match forward::forward(shared, &leader, request, &goal, held_since).await? {
-            Forwarded::Served(mut served) => {
-                if held_since.is_some() {
-                    quorum::doubt_timeouts(&mut served.found);
-                }
-                return Ok(served);
-            }
+            Forwarded::Served(served) => break served,
             Forwarded::Again(held) => request = held,
         }
         held_since.get_or_insert_with(Instant::now);
-    }
+    };
 
-    expect_readable(shared, &request.task).await?;
-    if is_from_other_cloud && request.task.request().and_then(Request::messages).is_some() {
-        intake::expect_free_disk(shared)?;
-    }
-
-    let mut found = serve::serve(shared, &leader, &request.queue, request.task).await?;
     if held_since.is_some() {
-        quorum::doubt_timeouts(&mut found);
+        quorum::doubt_timeouts(&mut served.found);
     }
-    Ok(Served { path: request.route.path, found })
+    Ok(served)
 }
 
 fn goal_of(shared: &Shared, request: &ForwardedRequest) -> Result<Goal, Failed> {
