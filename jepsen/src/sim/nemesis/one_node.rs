@@ -113,14 +113,21 @@ impl Nemesis {
         let disk = filled.map(|seat| self.cluster.with(seat, |place| place.disk.clone()));
         disk.iter().for_each(|disk| disk.add_trouble(harm.number, Trouble { nearly_full: true, ..Trouble::default() }));
 
-        sleep(time.min(HANDOVER_LIMIT)).await;
-        let next = self.cluster.leader(&self.cluster.seats_of(cloud));
-        let has_sound_leader = next.as_ref().is_some_and(|next| !faulty.contains(next));
-        if is_alone && !has_sound_leader {
-            let why = format!("under {}, the leader of {cloud} is {next:?} after {HANDOVER_LIMIT:?}", fault.name());
-            self.monitor.violated("a leader that cannot work hands over", why);
+        // A leader hands over "to a follower that lacks the fault" (troubleshoot.md, "A leader cannot work"). That follower may
+        // have another fault, and then hands over in turn.
+        let (mut waited, mut next, mut has_sound_leader) = (Duration::ZERO, None, false);
+        for handovers in 1..=faulty.len() {
+            sleep(time.saturating_sub(waited).min(HANDOVER_LIMIT)).await;
+            waited += HANDOVER_LIMIT;
+
+            next = self.cluster.leader(&self.cluster.seats_of(cloud));
+            has_sound_leader = next.as_ref().is_some_and(|next| !faulty[..handovers].contains(next));
+            if is_alone && !has_sound_leader {
+                let why = format!("under {}, the leader of {cloud} is {next:?} after {waited:?}", fault.name());
+                self.monitor.violated("a leader that cannot work hands over", why);
+            }
         }
-        sleep(time.saturating_sub(HANDOVER_LIMIT)).await;
+        sleep(time.saturating_sub(waited)).await;
 
         let held = self.cluster.network.count(&ways).since(before).held;
         let took_effect = held > 0 || (ways.is_empty() && has_sound_leader);
