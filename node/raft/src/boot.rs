@@ -98,8 +98,8 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
         // openraft never purges the log by itself; `retention.rs` does that.
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        // A leader that lost power may have lost the end of its log, so it must win a new election after a restart.
-        enable_leader_restore: Some(mutant!(LeaderRestoreOn)),
+        // Otherwise a restarted leader would campaign at once, even if `enable_elect` forbids it (`starting.rs`).
+        enable_leader_restore: Some(false),
         // By default, the leader does not accept that a follower's Raft log has shrunk. `reverted.rs` allows one
         // exception at a time, after a follower that lost entries has stopped voting.
         allow_log_reversion: Some(false),

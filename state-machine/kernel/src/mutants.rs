@@ -65,7 +65,6 @@ planted! {
     ReceivedVotesNotSynced, Simulation, "node/raft/src/log_store.rs", "what other clouds sent counts as durable before it is synced";
     VotesNotSynced, Node, "node/raft/src/log_store.rs", "a Raft vote is given before it is synced";
     CommitPointerAhead, Node, "node/raft/src/log_store.rs", "the committed pointer names the end of the log, whether or not that is committed";
-    LeaderRestoreOn, Simulation, "node/raft/src/boot.rs", "a restarted leader goes on leading without an election";
     WipedNodeVotesAtOnce, Node, "node/raft/src/boot.rs", "a node that lost its log votes before it has caught up";
     ReadWithoutReadIndex, Node, "node/raft/src/lib.rs", "a read trusts the local state without asking whether this node still leads";
     WallClockForAt, Simulation, "node/raft/src/propose.rs", "the logged time is the leader's wall clock";
