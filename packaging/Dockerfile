@@ -4,7 +4,7 @@
 #   docker build -f packaging/Dockerfile -t tercet --build-arg PROGRAMS=target/release .    # programs that are already built
 #
 # Programs that are already built must not need a newer glibc than BASE has.
-ARG BUILDER=rust:1.90-bookworm
+ARG BUILDER=rust:1.100-bookworm
 ARG BASE=debian:bookworm-slim
 
 FROM $BUILDER AS build

@@ -32,7 +32,7 @@ jobs:
         if: contains(matrix.parts, 'chart')
       - name: Compile on Debian 12, whose glibc is older than the runner's
         run: |
-          docker run --rm --user "$(id -u):$(id -g)" -e CARGO_HOME=/tmp/cargo -v "$PWD:/src" -w /src rust:1.90-bookworm \
+          docker run --rm --user "$(id -u):$(id -g)" -e CARGO_HOME=/tmp/cargo -v "$PWD:/src" -w /src rust:1.100-bookworm \
             cargo build --release --locked --bin tercetd --bin tercet
       - name: Check that the tag is the version
         run: test "v$(target/release/tercet --version | cut -d' ' -f2)" = "$GITHUB_REF_NAME"

@@ -31,7 +31,7 @@ jobs:
     # .ci/setup installs Debian's packages. The tests create namespaces, control groups and containers, whose overlay file systems cannot
     # be on the container's own.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     env:
@@ -47,7 +47,7 @@ jobs:
         run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -60,7 +60,7 @@ jobs:
         if: env.HEAVY == 'false'
         with:
           path: ~/.cache/tercet
-          key: dependencies-1.95-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          key: dependencies-1.100-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
       - name: CI's stages
         if: env.HEAVY == 'false'
         run: .ci/run

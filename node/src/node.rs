@@ -387,7 +387,7 @@ async fn listen(entry: &NodeEntry, address: &Address, key: &str) -> Result<TcpLi
 }
 
 fn api_tls(shown: Arc<Shown>) -> Result<rustls::ServerConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tercet_api::tls::provider());
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()

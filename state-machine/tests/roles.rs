@@ -2,7 +2,7 @@
 //! hold, lose and hand over leases. `UPDATE_GOLDENFILES=1` rewrites the expected output.
 
 use crate::clouds::{Clouds, NAMES, id};
-use goldenscript::Command;
+use goldenscript::{Argument, Command, Context};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -38,19 +38,18 @@ fn secret(of: &str) -> AgentSecret {
 }
 
 fn option<T: std::str::FromStr>(command: &Command, key: &str, otherwise: T) -> Result<T, Box<dyn Error>> {
-    let Some(argument) = command.args.iter().find(|argument| argument.key.as_deref() == Some(key)) else {
-        return Ok(otherwise);
-    };
-    argument.value.parse().map_err(|_| format!("{key}={} is not valid", argument.value).into())
+    let Some(value) = command.consume_args().take_key(key) else { return Ok(otherwise) };
+    value.parse().map_err(|_| format!("{key}={value} is not valid").into())
 }
 
 fn word(command: &Command, at: usize) -> Result<String, Box<dyn Error>> {
-    let plain: Vec<_> = command.args.iter().filter(|argument| argument.key.is_none()).collect();
-    Ok(plain.get(at).ok_or_else(|| format!("{} needs {} arguments", command.name, at + 1))?.value.clone())
+    let mut args = command.consume_args();
+    let word = std::iter::from_fn(|| args.next_pos()).nth(at);
+    Ok(word.ok_or_else(|| format!("{} needs {} arguments", command.name, at + 1))?.to_owned())
 }
 
 fn has(command: &Command, flag: &str) -> bool {
-    command.args.iter().any(|argument| argument.key.is_none() && argument.value == flag)
+    command.args.contains(&Argument::Positional(flag.to_owned()))
 }
 
 impl Script {
@@ -174,7 +173,9 @@ fn answer(answer: &Result<Reply, Rejection>) -> String {
 }
 
 impl goldenscript::Runner for Script {
-    fn run(&mut self, command: &Command) -> Outcome {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> Outcome {
         let mut out = String::new();
         match command.name.as_str() {
             // lease NAME [scope=global] [ms=3000] [preferred=AGENT] [frozen]

@@ -2,7 +2,7 @@
 //! them, and what each of them then knows. `UPDATE_GOLDENFILES=1` rewrites the expected output.
 
 use crate::clouds::{Clouds, NAMES, id};
-use goldenscript::Command;
+use goldenscript::{Command, Context};
 use std::error::Error;
 use std::fmt::Write as _;
 use tercet_core::certificate::Certificate;
@@ -19,11 +19,13 @@ impl Default for Script {
 }
 
 impl goldenscript::Runner for Script {
-    fn run(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         let mut next = |what: &str| {
             let argument = args.next_pos().ok_or(format!("{} needs {what}", command.name));
-            argument.map(|argument| argument.value.clone())
+            argument.map(str::to_owned)
         };
         let clouds = &mut self.0;
         let mut out = String::new();
@@ -31,7 +33,7 @@ impl goldenscript::Runner for Script {
             // submit CLOUD EVENT PAYLOAD: a client submits at a cloud.
             "submit" => {
                 let (cloud, event, payload) = (next("a cloud")?, next("an event")?, next("a payload")?);
-                match clouds.submit(&cloud, tenant(command), &event, &payload) {
+                match clouds.submit(&cloud, tenant(context), &event, &payload) {
                     Ok(receipt) => writeln!(out, "{}", if receipt.new { "new" } else { "existing" })?,
                     Err(rejection) => writeln!(out, "{}", rejection.code().as_str())?,
                 }
@@ -48,9 +50,8 @@ impl goldenscript::Runner for Script {
             // log CLOUD TO [via=CLOUD]: sends one log, as far as its note reaches.
             "log" => {
                 let (log, to) = (next("a log")?, next("a receiver")?);
-                let via = command.args.iter().find(|arg| arg.key.as_deref() == Some("via"));
-                let via = via.map_or(log.clone(), |via| via.value.clone());
-                writeln!(out, "{:?}", clouds.send_log(&id(&log), &via, &to))?;
+                let via = args.take_key("via").unwrap_or(&log);
+                writeln!(out, "{:?}", clouds.send_log(&id(&log), via, &to))?;
             }
             // send FROM TO: everything that one has, once.
             "send" => {
@@ -59,16 +60,16 @@ impl goldenscript::Runner for Script {
             }
             // exchange CLOUD...: these talk until nobody has news.
             "exchange" => {
-                let labels: Vec<String> = args.rest_pos().iter().map(|arg| arg.value.clone()).collect();
+                let labels: Vec<String> = std::iter::from_fn(|| args.next_pos()).map(str::to_owned).collect();
                 clouds.exchange(&labels.iter().map(String::as_str).collect::<Vec<_>>());
             }
             // show EVENT [CLOUD...]: level, marks and votes.
             "show" => {
                 let event = next("an event")?;
-                let labels: Vec<String> = args.rest_pos().iter().map(|arg| arg.value.clone()).collect();
+                let labels: Vec<String> = std::iter::from_fn(|| args.next_pos()).map(str::to_owned).collect();
                 let labels = if labels.is_empty() { NAMES.map(String::from).to_vec() } else { labels };
                 for label in labels {
-                    writeln!(out, "{label}: {}", clouds.show(&label, tenant(command), &event))?;
+                    writeln!(out, "{label}: {}", clouds.show(&label, tenant(context), &event))?;
                 }
             }
             // heads: every cloud's view of every log.
@@ -94,7 +95,7 @@ impl goldenscript::Runner for Script {
                 let note = clouds.note(&cloud).ok_or("no note")?;
                 let (entry, state) = &clouds.clouds[&cloud];
                 let key = EventKey::new("", event)?;
-                match state.certificate(&entry.records, &note, &TenantId::new(tenant(command))?, &key)? {
+                match state.certificate(&entry.records, &note, &TenantId::new(tenant(context))?, &key)? {
                     None => writeln!(out, "none")?,
                     Some(certificate) => {
                         let verified = Certificate::verify(&certificate.bytes(), &clouds.trust())?;
@@ -163,8 +164,8 @@ impl goldenscript::Runner for Script {
     }
 }
 
-fn tenant(command: &Command) -> &str {
-    command.prefix.as_deref().unwrap_or("shop")
+fn tenant(context: &Context) -> &str {
+    context.prefix.as_deref().unwrap_or("shop")
 }
 
 #[test]

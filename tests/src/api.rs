@@ -63,8 +63,7 @@ impl Api {
 
     /// Trusts only the authorities in `pem`, and sends this token unchanged.
     pub fn trusting(pem: &[u8], token: &str) -> Self {
-        // It fails if another test of this process was first, which chose the same.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let client = reqwest::Client::builder()
             .tls_certs_only(reqwest::Certificate::from_pem_bundle(pem).expect("the authority is PEM"))
             .no_proxy()

@@ -24,6 +24,9 @@ pub mod slots;
 pub mod stand_in;
 pub mod wait;
 
+// Cargo.toml says why this is a dependency.
+use scopeguard as _;
+
 pub use api::{Api, Reply};
 pub use cli::{Cli, Output};
 pub use cluster::{CLOUDS, Cluster};

@@ -77,11 +77,13 @@ struct Mock {
 
 impl Mock {
     fn new(authority: &Authority, answer: Option<String>, delay: Duration) -> Arc<Self> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, authority).unwrap();
         let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let config = rustls::ServerConfig::builder_with_provider(tercet_api::tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth();
         let tls = Arc::new(config.with_single_cert(vec![certificate.der().clone()], key).unwrap()).into();
         Arc::new(Self { tls, answer, delay, received: Mutex::default() })
     }

@@ -25,7 +25,7 @@ const PRODUCTS: [(&str, &str); 5] =
 pub async fn place(shop: Shop, emails: Queue) {
     let (mut ticks, clouds) = (interval(ORDER_EVERY), shop.client.clouds());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    for number in 1_usize.. {
+    for number in 1..=usize::MAX {
         ticks.tick().await;
         let (id, (product, amount)) = (format!("order-{number}"), PRODUCTS[number % PRODUCTS.len()]);
         let (merchant, ..) = CUSTOMERS[number % CUSTOMERS.len()];

@@ -77,7 +77,7 @@ pub async fn resolve(layout: &Layout, host: &str) -> Vec<String> {
 }
 
 async fn visit(layout: &Layout, browser: &reqwest::Client, counts: &Mutex<Counts>, visits: &Mutex<Visits>) {
-    for number in 0_usize.. {
+    for number in 0..=usize::MAX {
         let host = if number % SEARCH_EVERY == 0 { SEARCH } else { WEB };
         let (customer, ..) = CUSTOMERS[number % CUSTOMERS.len()];
         let addresses = resolve(layout, host.name).await;

@@ -2,7 +2,7 @@
 
 use crate::PROVIDERS;
 use crate::report::{Counts, Report};
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 /// The chart's dimensions in SVG units: the left edge of the bars, their full width, and a row's height with and
 /// without its gap.
@@ -27,7 +27,7 @@ pub fn html(report: &Report) -> String {
             meta charset="utf-8";
             meta name="viewport" content="width=device-width";
             title { "Region failover, " (report.started_at) }
-            style { (PreEscaped(STYLE)) }
+            style { (Html::from_already_escaped_const(STYLE)) }
             h1 { "Region failover" }
             p { "A drill of Tercet, started at " (report.started_at) "." }
             figure { (picture(report)) figcaption { (CAPTION) } }
@@ -36,7 +36,7 @@ pub fn html(report: &Report) -> String {
     })
 }
 
-fn picture(report: &Report) -> Markup {
+fn picture(report: &Report) -> Html {
     let Report { plan, liar, .. } = report;
     let (right, failover, turn) = (LEFT + WIDTH, x(report, plan.failover_at), x(report, liar.from));
     html! {
@@ -62,28 +62,28 @@ fn picture(report: &Report) -> Markup {
     }
 }
 
-fn bars(report: &Report, row: usize, name: &str, colour: &str, count: impl Fn(&Counts) -> u64) -> Markup {
+fn bars(report: &Report, row: usize, name: &str, colour: &str, count: impl Fn(&Counts) -> u64) -> Html {
     let ground = TOP + ROW * row as f64 + BAR;
-    let mut out = text(0.0, ground - BAR * 0.4, "start", name);
+    let mut shapes = vec![text(0.0, ground - BAR * 0.4, "start", name)];
     let mut first = 0;
     for slice in report.slices.iter().filter(|slice| slice.total > 0) {
         let (from, to) = (x(report, first), x(report, first + slice.total));
         let height = BAR * count(slice) as f64 / slice.total as f64;
-        out.0 += &rect(from + 1.0, ground - height, to - from - 2.0, height, colour).0;
+        shapes.push(rect(from + 1.0, ground - height, to - from - 2.0, height, colour));
         first += slice.total;
     }
-    out
+    html! { @for shape in shapes { (shape) } }
 }
 
 fn x(report: &Report, index: u64) -> f64 {
     LEFT + WIDTH * index as f64 / report.plan.requests as f64
 }
 
-fn rect(x: f64, y: f64, width: f64, height: f64, colour: &str) -> Markup {
+fn rect(x: f64, y: f64, width: f64, height: f64, colour: &str) -> Html {
     let [x, y, width, height] = [x, y, width, height].map(|it| format!("{it:.1}"));
     html! { rect x=(x) y=(y) width=(width) height=(height) fill=(colour) {} }
 }
 
-fn text(x: f64, y: f64, anchor: &str, words: &str) -> Markup {
+fn text(x: f64, y: f64, anchor: &str, words: &str) -> Html {
     html! { text x=(format!("{x:.1}")) y=(format!("{y:.1}")) text-anchor=(anchor) { (words) } }
 }

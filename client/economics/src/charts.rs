@@ -5,7 +5,7 @@ use crate::figures::{self, percent, points, units};
 use crate::monte_carlo::Range;
 use crate::report::text;
 use crate::sensitivity::Driver;
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use tercet_core::billing::economics::MARGIN_FLOOR_PPM;
 
 const WIDTH: f64 = 880.0;
@@ -28,7 +28,7 @@ struct Chart {
 }
 
 /// Each bar is the revenue, divided into profit, penalty and cost. A loss extends it to the left of zero.
-pub(crate) fn steps(steps: &[Step]) -> Markup {
+pub(crate) fn steps(steps: &[Step]) -> Html {
     let margins: Vec<f64> = steps.iter().map(|step| step.outcome.margin_ppm().unwrap_or(0) as f64 / 1e4).collect();
     let mut chart = Chart::new(margins.iter().copied().fold(0.0, f64::min), 100.0, TOP + 48.0 * steps.len() as f64);
     chart.grid(" %");
@@ -48,7 +48,7 @@ pub(crate) fn steps(steps: &[Step]) -> Markup {
 }
 
 /// A line from each customer's baseline margin to its margin under the scenario. Margins below -100 % are drawn at -100 %.
-pub(crate) fn customers(rows: &[CustomerRow]) -> Markup {
+pub(crate) fn customers(rows: &[CustomerRow]) -> Html {
     let share = |ppm: i64| (ppm as f64 / 1e4).max(-100.0);
     let margins = |row: &CustomerRow| row.figures.baseline.margin_ppm().zip(row.figures.scenario.margin_ppm());
     let low = rows.iter().filter_map(margins).map(|(before, after)| share(before.min(after))).fold(0.0, f64::min);
@@ -74,7 +74,7 @@ pub(crate) fn customers(rows: &[CustomerRow]) -> Markup {
 }
 
 /// A tornado chart.
-pub(crate) fn drivers(drivers: &[Driver]) -> Markup {
+pub(crate) fn drivers(drivers: &[Driver]) -> Html {
     let reach = drivers.iter().map(Driver::largest_ppm).max().unwrap_or(1) as f64 / 1e4 * 1.2;
     let mut chart = Chart::new(-reach, reach, TOP + 32.0 * drivers.len() as f64);
     chart.right = WIDTH - 20.0;
@@ -94,7 +94,7 @@ pub(crate) fn drivers(drivers: &[Driver]) -> Markup {
     chart.finish("The change in the total margin if one input falls or rises by 10 %")
 }
 
-pub(crate) fn range(range: &Range) -> Markup {
+pub(crate) fn range(range: &Range) -> Html {
     let share = |ppm: i64| ppm as f64 / 1e4;
     let low = range.histogram.first().map_or(FLOOR, |bin| share(bin.from_ppm)).min(FLOOR);
     let high = range.histogram.last().map_or(FLOOR, |bin| share(bin.to_ppm)).max(FLOOR);
@@ -173,8 +173,8 @@ impl Chart {
         self.shapes += &html! { text class=(class) x=(x) y=(y) { (text(words)) } }.into_string();
     }
 
-    fn finish(self, description: &str) -> Markup {
+    fn finish(self, description: &str) -> Html {
         let frame = format!("0 0 {WIDTH} {}", self.bottom + 26.0);
-        html! { div.wide { svg viewBox=(frame) role="img" aria-label=(text(description)) { (PreEscaped(self.shapes)) } } }
+        html! { div.wide { svg viewBox=(frame) role="img" aria-label=(text(description)) { (Html::from_already_escaped(self.shapes)) } } }
     }
 }

@@ -4,7 +4,7 @@ use crate::analysis::{Analysis, Comparison, CustomerRow};
 use crate::charts;
 use crate::figures::{chance, grouped, margin, money, percent};
 use crate::monte_carlo::Range;
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 use tercet_core::billing::Money;
 use tercet_core::billing::economics::{MARGIN_FLOOR_PPM, Outcome};
 use tercet_core::quote::{escape, escape_lines};
@@ -22,7 +22,7 @@ pub fn html(analysis: &Analysis) -> String {
             meta name="viewport" content="width=device-width, initial-scale=1";
             meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
             title { (question) }
-            style { (PreEscaped(STYLE)) }
+            style { (Html::from_already_escaped_const(STYLE)) }
             main {
                 header {
                     p.eyebrow { "Tercet what-if report" (month) " · amounts in " (text(&analysis.currency)) }
@@ -45,7 +45,7 @@ pub fn html(analysis: &Analysis) -> String {
     })
 }
 
-fn cards(total: &Comparison) -> Markup {
+fn cards(total: &Comparison) -> Html {
     let of = |name, figure: &dyn Fn(&Outcome) -> String, class| {
         let (before, after) = (figure(&total.baseline), figure(&total.scenario));
         card(name, &after, &if before == after { "unchanged".into() } else { format!("baseline {before}") }, class)
@@ -58,13 +58,13 @@ fn cards(total: &Comparison) -> Markup {
     } }
 }
 
-fn steps(analysis: &Analysis) -> Markup {
+fn steps(analysis: &Analysis) -> Html {
     let mut keys = vec![("profit", "profit"), ("penalty", "penalty"), ("cost", "cost")];
     keys.extend(analysis.steps.iter().any(|step| step.outcome.is_below(0)).then_some(("loss", "loss")));
     section("Where the revenue goes", legend(&keys), charts::steps(&analysis.steps))
 }
 
-fn customers(analysis: &Analysis) -> Markup {
+fn customers(analysis: &Analysis) -> Html {
     let rows = &analysis.customers;
     let row = |name: &str, figures: &Comparison, below: Option<i64>| {
         let amount = |of: fn(&Outcome) -> Money| change(&money(of(&figures.baseline)), &money(of(&figures.scenario)));
@@ -88,7 +88,7 @@ fn customers(analysis: &Analysis) -> Markup {
     section(&title, keys, html! { (charts::customers(&rows[..rows.len().min(MAX_CHARTED)])) (table) })
 }
 
-fn latency(analysis: &Analysis) -> Markup {
+fn latency(analysis: &Analysis) -> Html {
     let rows = analysis.latency.iter().map(|it| {
         html! {
             td { (text(&it.customer)) } td { (it.source.as_str()) }
@@ -103,12 +103,12 @@ fn latency(analysis: &Analysis) -> Markup {
     section("From latency to penalties", "", body)
 }
 
-fn drivers(analysis: &Analysis) -> Markup {
+fn drivers(analysis: &Analysis) -> Html {
     let keys = legend(&[("lower", "10 % lower"), ("higher", "10 % higher")]);
     section("What moves the margin most", keys, charts::drivers(&analysis.drivers))
 }
 
-fn range(range: &Range) -> Markup {
+fn range(range: &Range) -> Html {
     let class = if range.below_floor_ppm > 50_000 { "bad" } else { "" };
     let cards = html! { div.cards {
         (card("P5", &percent(range.p5_ppm), "1 in 20 is worse", ""))
@@ -120,7 +120,7 @@ fn range(range: &Range) -> Markup {
     section("The range of the margin", draws, html! { (charts::range(range)) (cards) })
 }
 
-fn changes(analysis: &Analysis) -> Markup {
+fn changes(analysis: &Analysis) -> Html {
     let changes = &analysis.changes;
     let rows = changes.prices.iter().map(|it| {
         html! {
@@ -136,34 +136,34 @@ fn changes(analysis: &Analysis) -> Markup {
     section("What to change ahead of time", "", body)
 }
 
-fn section(title: &str, aside: impl Render, body: impl Render) -> Markup {
+fn section(title: &str, aside: impl ToHtml, body: impl ToHtml) -> Html {
     html! { section { div.head { h2 { (title) } p { (aside) } } (body) } }
 }
 
-fn card(name: &str, value: &str, note: &str, class: &str) -> Markup {
+fn card(name: &str, value: &str, note: &str, class: &str) -> Html {
     html! { div { h2 { (name) } p class={ "value " (class) } { (text(value)) } p { (text(note)) } } }
 }
 
-fn legend(keys: &[(&str, &str)]) -> Markup {
+fn legend(keys: &[(&str, &str)]) -> Html {
     html! { @for (class, name) in keys { span { i class=(class) {} (name) } } }
 }
 
-fn change(before: &str, after: &str) -> Markup {
+fn change(before: &str, after: &str) -> Html {
     html! { @if before != after { small { (before) " →" } " " } (after) }
 }
 
-fn table(class: &str, header: &[&str], rows: impl Iterator<Item = Markup>) -> Markup {
+fn table(class: &str, header: &[&str], rows: impl Iterator<Item = Html>) -> Html {
     html! { div.wide { table class=(class) {
         thead { tr { @for name in header { th { (name) } } } }
         tbody { @for cells in rows { tr { (cells) } } }
     } } }
 }
 
-fn folded(summary: &str, body: impl Render) -> Markup {
+fn folded(summary: &str, body: impl ToHtml) -> Html {
     html! { details { summary { (summary) } (body) } }
 }
 
-fn list(sentences: &[String]) -> Markup {
+fn list(sentences: &[String]) -> Html {
     html! { ul { @for sentence in sentences { li { (text(sentence)) } } } }
 }
 

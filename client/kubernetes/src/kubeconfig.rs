@@ -44,7 +44,7 @@ fn load(path: &Path) -> Result<(ServerConfig, String), Box<dyn std::error::Error
     let section = pem.split_once(CERTIFICATE_START).and_then(|(_, rest)| rest.split_once(CERTIFICATE_END));
     let certificate = format!("{CERTIFICATE_START}{}{CERTIFICATE_END}\n", section.ok_or("it has no certificate")?.0);
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(tercet_api::tls::provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::from_pem_slice(pem.as_bytes())?)?;

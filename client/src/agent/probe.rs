@@ -59,7 +59,7 @@ pub struct Target {
 
 impl Prober {
     pub fn new() -> Result<Self, Error> {
-        http::install_provider();
+        tercet_api::tls::install_provider();
         Ok(Self(builder().build().map_err(|error| Error::Invalid(error.to_string()))?))
     }
 
@@ -201,10 +201,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_https_probe_accepts_any_certificate_and_judges_the_status() {
-        http::install_provider();
         let issued = rcgen::generate_simple_self_signed(["shop.example".to_owned()]).unwrap();
         let key = rustls::pki_types::PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let config = rustls::ServerConfig::builder_with_provider(tercet_api::tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth();
         let config = config.with_single_cert(vec![issued.cert.der().clone()], key).unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

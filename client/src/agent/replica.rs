@@ -321,8 +321,7 @@ impl Replica {
     fn fetch(&mut self, wanted: Option<&Wanted>) {
         let Some(wanted) = wanted else { return };
         let Assignment { run, prepare, .. } = &wanted.assignment;
-        let needed: Vec<&Revision> =
-            Some(run).filter(|_| self.needs_container(wanted)).into_iter().chain(prepare).collect();
+        let needed: Vec<&Revision> = self.needs_container(wanted).then_some(run).into_iter().chain(prepare).collect();
         self.fetches.retain(|id, _| needed.iter().any(|revision| revision.id() == *id));
         for revision in needed {
             self.fetches.entry(revision.id()).or_insert_with(|| {

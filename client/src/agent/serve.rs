@@ -53,7 +53,7 @@ pub async fn bind(
 ) -> Result<impl Future<Output = ()> + Send, Error> {
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(|error| Error::Invalid(format!("cannot listen on {address}: {error}")))?;
-    let local = listener.local_addr().map_or(address, |local| local);
+    let local = listener.local_addr().unwrap_or(address);
     crate::tell!("answers leader-only requests on http://{local}");
     let fixed =
         Some(format!("Bearer {token}")).filter(|given| shared.client.transport().current_bearer() != given.as_str());

@@ -101,7 +101,7 @@ pub struct Socket {
 
 impl Socket {
     pub async fn connect(socket: &Path) -> Result<Self, Error> {
-        http::install_provider();
+        tercet_api::tls::install_provider();
         // The container engine's Unix socket needs no TLS. An empty list of TLS root certificates keeps reqwest from
         // loading the system's.
         let client = reqwest::Client::builder().unix_socket(socket).tls_certs_only([]).no_proxy();

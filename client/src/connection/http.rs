@@ -15,7 +15,7 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY
 use reqwest::{Method, StatusCode, Url};
 use serde_json::Map;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Once, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet_api::authorities::ClientAuthorities;
 use tercet_api::health::{STALE_HEADER, Stale};
@@ -254,7 +254,7 @@ impl Transport {
 
     /// A transport that reads these files again when its credentials are refused.
     pub(crate) fn reloading(ca_pem: &[u8], token: &str, files: Option<Files>) -> Result<Self, Error> {
-        install_provider();
+        tercet_api::tls::install_provider();
         let credentials = Arc::new(Mutex::new(Credentials::new(ca_pem, token, files)?));
         let this = Self {
             credentials,
@@ -577,15 +577,6 @@ pub(super) async fn whole_body(mut response: reqwest::Response, max_bytes: usize
         body.extend_from_slice(&chunk);
     }
     Ok(body)
-}
-
-/// Installs the rustls crypto provider. reqwest needs one for every connection, even without TLS.
-pub(crate) fn install_provider() {
-    static PROVIDER: Once = Once::new();
-    PROVIDER.call_once(|| {
-        // It fails only if the program has chosen a provider already, which is then used.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-    });
 }
 
 /// Decodes a refusal. A response that is not a problem document, such as a proxy's, is converted into one, with an

@@ -26,7 +26,7 @@ type Run = Box<dyn FnOnce(String) -> BoxFuture<'static, Result<String, Failure>>
 /// What an action will do, and the code that does it.
 pub struct Plan {
     title: String,
-    body: Markup,
+    body: Html,
     confirm: String,
     back: Href,
     asks_why: bool,
@@ -36,7 +36,7 @@ pub struct Plan {
 
 impl Plan {
     /// `run` gets the user's reason, and returns a message for the user.
-    pub fn new<F, Fut>(title: impl Into<String>, body: Markup, confirm: impl Into<String>, run: F) -> Self
+    pub fn new<F, Fut>(title: impl Into<String>, body: Html, confirm: impl Into<String>, run: F) -> Self
     where
         F: FnOnce(String) -> Fut + Send + 'static,
         Fut: Future<Output = Result<String, Failure>> + Send + 'static,
@@ -90,7 +90,7 @@ impl Plan {
 
     /// An explanation above the rest.
     #[must_use]
-    pub fn note(self, note: impl Render) -> Self {
+    pub fn note(self, note: impl ToHtml) -> Self {
         Self { body: html! { div { (note) } (self.body) }, ..self }
     }
 
@@ -102,7 +102,7 @@ impl Plan {
 }
 
 /// Every field that the edit changes, a guard's warning, and the losses.
-fn render(edit: &Edit, warning: Option<&str>, losses: &Losses) -> Markup {
+fn render(edit: &Edit, warning: Option<&str>, losses: &Losses) -> Html {
     let [before, after] = [edit.held(), edit.after.clone()].map(|spec| spec.map(Value::Object));
     html! {
         p.row {
@@ -217,7 +217,7 @@ mod tests {
 
     fn offered(actions: &Actions) -> Href {
         let plan = Plan::new("Do it", html! {}, "Do", |why| async move { Ok(why) });
-        let page = actions.offer(plan).body.0;
+        let page = actions.offer(plan).body.into_string();
         let token = page.split("name=\"plan\" value=\"").nth(1).unwrap().split('"').next().unwrap();
         Href::default().with("plan", token)
     }

@@ -2,7 +2,7 @@
 
 use crate::components::{Tone, none, text};
 use crate::format::relative;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 /// The number of colours that `assets/style.css` has for series.
 const COLOURS: usize = 6;
@@ -30,7 +30,7 @@ pub struct Span {
 }
 
 /// Values over time. `show` writes a value.
-pub fn line_chart(label: &str, series: &[Series], show: impl Fn(f64) -> String) -> Markup {
+pub fn line_chart(label: &str, series: &[Series], show: impl Fn(f64) -> String) -> Html {
     let points = || series.iter().flat_map(|series| &series.points);
     let times = || points().map(|(time, _)| *time);
     let Some((from, to)) = times().min().zip(times().max()).filter(|(from, to)| from < to) else {
@@ -75,7 +75,7 @@ pub fn line_chart(label: &str, series: &[Series], show: impl Fn(f64) -> String) 
 }
 
 /// Horizontal bars, each as its label, its value, the value as text, and its colour.
-pub fn bars(bars: impl IntoIterator<Item = (String, f64, String, Tone)>) -> Markup {
+pub fn bars(bars: impl IntoIterator<Item = (String, f64, String, Tone)>) -> Html {
     let bars: Vec<_> = bars.into_iter().collect();
     let longest = bars.iter().map(|(_, value, ..)| value.abs()).fold(f64::MIN_POSITIVE, f64::max);
     html! {
@@ -90,12 +90,12 @@ pub fn bars(bars: impl IntoIterator<Item = (String, f64, String, Tone)>) -> Mark
 }
 
 /// A small bar with a label beside it.
-pub fn meter(fraction: f64, tone: Tone, label: impl Render) -> Markup {
+pub fn meter(fraction: f64, tone: Tone, label: impl ToHtml) -> Html {
     html! { span.meter { (bar(fraction, tone)) span { (label) } } }
 }
 
 /// Periods over time, in one row for each lane.
-pub fn timeline(label: &str, from_ms: u64, to_ms: u64, lanes: &[Lane]) -> Markup {
+pub fn timeline(label: &str, from_ms: u64, to_ms: u64, lanes: &[Lane]) -> Html {
     html! {
         figure.timeline aria-label=(label) {
             @for lane in lanes {
@@ -127,12 +127,12 @@ fn placed(spans: &[Span], from: u64, to: u64) -> Vec<(&Span, f64, f64)> {
     placed.collect()
 }
 
-fn bar(fraction: f64, tone: Tone) -> Markup {
+fn bar(fraction: f64, tone: Tone) -> Html {
     let width = if fraction.is_nan() { 0.0 } else { fraction.clamp(0.0, 1.0) * 100.0 };
     html! { svg.bar aria-hidden="true" { rect.(tone.class()) width=(at(width)) height="100%" rx="3" {} } }
 }
 
-fn time_axis(from: u64, to: u64) -> Markup {
+fn time_axis(from: u64, to: u64) -> Html {
     let now = tercet::clock::now().0;
     html! { div.axis { @for time in [from, from.midpoint(to), to] { span { (relative(time, now)) } } } }
 }

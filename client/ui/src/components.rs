@@ -2,7 +2,7 @@
 //! characters and keeps its writing direction from affecting its surroundings.
 
 use crate::href::Href;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_api::kinds::{self, Kind};
@@ -35,27 +35,27 @@ impl Tone {
     }
 }
 
-pub fn text(text: impl ToString) -> Markup {
+pub fn text(text: impl ToString) -> Html {
     html! { bdi { (escape(&text.to_string())) } }
 }
 
 /// An identifier.
-pub fn name(name: impl ToString) -> Markup {
+pub fn name(name: impl ToString) -> Html {
     html! { bdi.mono { (escape(&name.to_string())) } }
 }
 
-pub fn link(href: impl Into<Href>, label: impl ToString) -> Markup {
+pub fn link(href: impl Into<Href>, label: impl ToString) -> Html {
     html! { a href=(href.into()) { (text(label)) } }
 }
 
 /// The start of a hash, with all of it as the tooltip.
-pub fn hash(hash: impl ToString) -> Markup {
+pub fn hash(hash: impl ToString) -> Html {
     let whole = hash.to_string();
     html! { span.mono.nowrap title=(whole) { (text(whole.chars().take(12).collect::<String>())) } }
 }
 
 /// A message in which commands stand between backticks.
-pub fn prose(message: &str) -> Markup {
+pub fn prose(message: &str) -> Html {
     let is_paired = message.matches('`').count().is_multiple_of(2);
     html! {
         @if is_paired {
@@ -67,15 +67,15 @@ pub fn prose(message: &str) -> Markup {
 }
 
 /// A message that a cloud or a device wrote. It cannot pass off shell syntax as a command.
-pub fn reported(message: &str) -> Markup {
+pub fn reported(message: &str) -> Html {
     prose(&inert(message))
 }
 
-pub fn badge(tone: Tone, label: impl Render) -> Markup {
+pub fn badge(tone: Tone, label: impl ToHtml) -> Html {
     html! { span.badge.(tone.class()) { (label) } }
 }
 
-pub fn severity(severity: Severity) -> Markup {
+pub fn severity(severity: Severity) -> Html {
     let tone = match severity {
         Severity::Critical | Severity::High => Tone::Bad,
         Severity::Medium => Tone::Warn,
@@ -84,44 +84,44 @@ pub fn severity(severity: Severity) -> Markup {
     html! { span.badge.(tone.class()).solid[severity == Severity::Critical] { (severity.as_str()) } }
 }
 
-pub fn notice(tone: Tone, body: impl Render) -> Markup {
+pub fn notice(tone: Tone, body: impl ToHtml) -> Html {
     html! { div.notice.(tone.class()) { (body) } }
 }
 
 /// For a feature that is not used yet, with the command that begins to use it.
-pub fn empty(message: impl Render, command: impl Render) -> Markup {
+pub fn empty(message: impl ToHtml, command: impl ToHtml) -> Html {
     html! { p.empty { (message) " Begin with " code { (command) } } }
 }
 
 /// For a list that is empty.
-pub fn none(message: impl Render) -> Markup {
+pub fn none(message: impl ToHtml) -> Html {
     html! { p.empty { (message) } }
 }
 
-pub fn card(title: impl Render, body: impl Render) -> Markup {
+pub fn card(title: impl ToHtml, body: impl ToHtml) -> Html {
     card_with(title, "", body)
 }
 
 /// A card with something to the right of its title.
-pub fn card_with(title: impl Render, aside: impl Render, body: impl Render) -> Markup {
+pub fn card_with(title: impl ToHtml, aside: impl ToHtml, body: impl ToHtml) -> Html {
     html! { section.card { header { h2 { (title) } div.row { (aside) } } (body) } }
 }
 
 /// A row of [`stat`]s.
-pub fn stats(stats: impl IntoIterator<Item = Markup>) -> Markup {
+pub fn stats(stats: impl IntoIterator<Item = Html>) -> Html {
     html! { dl.stats { @for stat in stats { (stat) } } }
 }
 
-pub fn stat(label: impl Render, value: impl Render, hint: impl Render) -> Markup {
+pub fn stat(label: impl ToHtml, value: impl ToHtml, hint: impl ToHtml) -> Html {
     html! { div { dt { (label) } dd.value { (value) } dd.hint { (hint) } } }
 }
 
-pub fn facts<L: Render>(facts: impl IntoIterator<Item = (L, Markup)>) -> Markup {
+pub fn facts<L: ToHtml>(facts: impl IntoIterator<Item = (L, Html)>) -> Html {
     html! { dl.facts { @for (label, value) in facts { dt { (label) } dd { (value) } } } }
 }
 
 /// A heading that starts with `>` is right-aligned. An empty one is that of a column of buttons.
-pub fn table(caption: &str, headings: &[&str], rows: Markup) -> Markup {
+pub fn table(caption: &str, headings: &[&str], rows: Html) -> Html {
     html! {
         // A table that is wider than the screen scrolls, also by keyboard.
         div.table tabindex="0" role="group" aria-label=(caption) {
@@ -143,7 +143,7 @@ pub fn table(caption: &str, headings: &[&str], rows: Markup) -> Markup {
 }
 
 /// The links under a list that has several pages.
-pub fn page_links(place: &str, previous: Option<(&str, Href)>, next: Option<(&str, Href)>) -> Markup {
+pub fn page_links(place: &str, previous: Option<(&str, Href)>, next: Option<(&str, Href)>) -> Html {
     html! {
         @if previous.is_some() || next.is_some() {
             div.pager {
@@ -155,7 +155,7 @@ pub fn page_links(place: &str, previous: Option<(&str, Href)>, next: Option<(&st
 }
 
 /// Each tab is its label, its link, and whether it is the current one.
-pub fn tabs<L: Render>(tabs: impl IntoIterator<Item = (L, Href, bool)>) -> Markup {
+pub fn tabs<L: ToHtml>(tabs: impl IntoIterator<Item = (L, Href, bool)>) -> Html {
     html! {
         div.tabs {
             @for (label, href, is_current) in tabs { a href=(href) aria-current=[is_current.then_some("true")] { (label) } }
@@ -163,11 +163,11 @@ pub fn tabs<L: Render>(tabs: impl IntoIterator<Item = (L, Href, bool)>) -> Marku
     }
 }
 
-pub fn field(label: &str, name: &str, value: &str) -> Markup {
+pub fn field(label: &str, name: &str, value: &str) -> Html {
     html! { label.field { span { (label) } input type="text" name=(name) value=(value) autocomplete="off" spellcheck="false"; } }
 }
 
-pub fn select(label: &str, name: &str, options: impl IntoIterator<Item = impl AsRef<str>>, chosen: &str) -> Markup {
+pub fn select(label: &str, name: &str, options: impl IntoIterator<Item = impl AsRef<str>>, chosen: &str) -> Html {
     html! {
         label.field {
             span { (label) }
@@ -181,12 +181,12 @@ pub fn select(label: &str, name: &str, options: impl IntoIterator<Item = impl As
     }
 }
 
-pub fn json(value: &Value) -> Markup {
+pub fn json(value: &Value) -> Html {
     pre(format!("{value:#}"))
 }
 
 /// Text that keeps its lines.
-pub fn pre(text: impl AsRef<str>) -> Markup {
+pub fn pre(text: impl AsRef<str>) -> Html {
     let text = text.as_ref();
     let end = text.char_indices().nth(MAX_PRE_CHARS).map_or(text.len(), |(end, _)| end);
     html! {
@@ -196,11 +196,11 @@ pub fn pre(text: impl AsRef<str>) -> Markup {
 }
 
 /// The fields in which two specs differ, with names and values as a file of this kind writes them.
-pub fn difference_of(kind: &str, before: Option<&Value>, after: Option<&Value>) -> Markup {
+pub fn difference_of(kind: &str, before: Option<&Value>, after: Option<&Value>) -> Html {
     difference_up_to(MAX_DIFFERENCE_ROWS, kind, before, after)
 }
 
-pub fn difference_up_to(rows: usize, kind: &str, before: Option<&Value>, after: Option<&Value>) -> Markup {
+pub fn difference_up_to(rows: usize, kind: &str, before: Option<&Value>, after: Option<&Value>) -> Html {
     let fields = changed_fields(kinds::find(kind), before, after);
     if fields.is_empty() {
         return html! { p.muted { "No field differs." } };
@@ -280,8 +280,8 @@ mod tests {
 
     #[test]
     fn markup_and_direction_marks_stay_text() {
-        assert_eq!(text("<b>\"a\u{202e}\n").0, r"<bdi>&lt;b&gt;&quot;a\u202e\n</bdi>");
-        assert_eq!(prose("run `<x>`").0, "<bdi>run </bdi><code><bdi>&lt;x&gt;</bdi></code><bdi></bdi>");
+        assert_eq!(text("<b>\"a\u{202e}\n").into_string(), r"<bdi>&lt;b&gt;&quot;a\u202e\n</bdi>");
+        assert_eq!(prose("run `<x>`").into_string(), "<bdi>run </bdi><code><bdi>&lt;x&gt;</bdi></code><bdi></bdi>");
     }
 
     #[test]

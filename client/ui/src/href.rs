@@ -1,6 +1,6 @@
 //! Links between pages. All pages are in one directory and all links are relative, so the dashboard works under any path prefix.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use std::fmt;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Href {
     }
 
     /// The parameters as fields of a form, because a GET form drops the query of its `action`.
-    pub fn hidden_fields(&self) -> Markup {
+    pub fn hidden_fields(&self) -> Html {
         html! { @for (name, value) in &self.query { input type="hidden" name=(name) value=(value); } }
     }
 }
@@ -60,9 +60,9 @@ impl fmt::Display for Href {
     }
 }
 
-impl Render for Href {
-    fn render_to(&self, buffer: &mut String) {
-        self.to_string().render_to(buffer);
+impl ToHtml for Href {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(self.to_string());
     }
 }
 

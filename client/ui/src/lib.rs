@@ -45,7 +45,7 @@ mod prelude {
     pub(crate) use crate::page::{Failure, Page};
     pub(crate) use crate::reads::Reads;
     pub(crate) use crate::view::{ROWS, View};
-    pub(crate) use maud::{Markup, Render, html};
+    pub(crate) use maud::{Html, ToHtml, html};
     pub(crate) use tercet::client::{Client, Route};
     pub(crate) use tercet::http::Call;
     pub(crate) use tercet::one_cloud::Reply;

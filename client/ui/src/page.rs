@@ -3,7 +3,7 @@
 use crate::href::Href;
 use axum::http::StatusCode;
 use bytes::Bytes;
-use maud::Markup;
+use maud::Html;
 use tercet::Error;
 use tercet::error::OperationError;
 use tercet::one_cloud::ReplyError;
@@ -11,17 +11,17 @@ use tercet::one_cloud::ReplyError;
 #[derive(Default)]
 pub struct Page {
     pub title: String,
-    pub body: Markup,
+    pub body: Html,
     pub lead: Option<String>,
     pub parent: Option<(String, Href)>,
-    pub actions: Option<Markup>,
+    pub actions: Option<Html>,
     pub is_still: bool,
     /// A file with its content type, which is sent instead of a page. `title` is its name.
     pub file: Option<(&'static str, Bytes)>,
 }
 
 impl Page {
-    pub fn new(title: impl Into<String>, body: Markup) -> Self {
+    pub fn new(title: impl Into<String>, body: Html) -> Self {
         Self { title: title.into(), body, ..Self::default() }
     }
 
@@ -47,7 +47,7 @@ impl Page {
 
     /// Buttons beside the title.
     #[must_use]
-    pub fn actions(self, actions: Markup) -> Self {
+    pub fn actions(self, actions: Html) -> Self {
         Self { actions: Some(actions), ..self }
     }
 

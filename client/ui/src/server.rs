@@ -11,7 +11,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::response::{self, IntoResponse, Redirect, Response};
 use futures::TryFutureExt;
 use hyper_util::service::TowerToHyperService;
 use std::io;
@@ -217,7 +217,7 @@ async fn respond(app: Arc<App>, request: Request) -> Response {
         if text("sec-fetch-mode").is_none_or(|mode| mode == "navigate") {
             app.session.turn_away();
         }
-        return (StatusCode::FORBIDDEN, Html(shell::signed_out().0)).into_response();
+        return (StatusCode::FORBIDDEN, response::Html(shell::signed_out().into_string())).into_response();
     };
     if name.contains('/') {
         return (StatusCode::NOT_FOUND, "there is no such page; behind a reverse proxy, check --public-url\n")

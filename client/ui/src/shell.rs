@@ -5,7 +5,7 @@ use crate::pages::{SECTIONS, Section};
 use crate::prelude::*;
 use crate::view::Freshness;
 use axum::http::{StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{self, IntoResponse, Response};
 use maud::DOCTYPE;
 use tercet::status::ClusterAlerts;
 use tercet_core::quote::escape;
@@ -26,7 +26,7 @@ pub fn respond(view: &View, page: Result<Page, Failure>, alerts: Option<&Cluster
     }
     page.is_still |= view.has_bypassed_cache();
     let open = alerts.map_or(0, |all| all.alerts.iter().filter(|alert| is_unanswered(alert)).count());
-    (status, Html(render(view, &page, open).0)).into_response()
+    (status, response::Html(render(view, &page, open).into_string())).into_response()
 }
 
 fn failure_page(view: &View, failure: &Failure) -> Page {
@@ -43,7 +43,7 @@ fn section_of(view: &View) -> Option<&'static Section> {
     SECTIONS.iter().flat_map(|(_, sections)| *sections).find(|section| section.path == view.path())
 }
 
-fn render(view: &View, page: &Page, open_alerts: usize) -> Markup {
+fn render(view: &View, page: &Page, open_alerts: usize) -> Html {
     let body = html! {
         a.skip href="#content" { "Skip to content" }
         div #app data-live[!page.is_still] {
@@ -73,7 +73,7 @@ fn render(view: &View, page: &Page, open_alerts: usize) -> Markup {
     document(&page.title, !page.is_still, &body)
 }
 
-fn document(title: &str, is_live: bool, body: &Markup) -> Markup {
+fn document(title: &str, is_live: bool, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -90,7 +90,7 @@ fn document(title: &str, is_live: bool, body: &Markup) -> Markup {
     }
 }
 
-fn navigation(view: &View, open_alerts: usize) -> Markup {
+fn navigation(view: &View, open_alerts: usize) -> Html {
     html! {
         nav.side aria-label="Pages" {
             a.brand href="./" { img src="icon.svg" alt="" width="26" height="26"; "Tercet" }
@@ -113,7 +113,7 @@ fn navigation(view: &View, open_alerts: usize) -> Markup {
     }
 }
 
-fn age(view: &View, cloud: &CloudId, freshness: Freshness) -> Markup {
+fn age(view: &View, cloud: &CloudId, freshness: Freshness) -> Html {
     let since = |at: Instant| span((at.elapsed().as_millis() as u64).max(1_000));
     let old = freshness.answered.map(since);
     // This page may have been read last long before the cloud was lost.
@@ -129,12 +129,12 @@ fn age(view: &View, cloud: &CloudId, freshness: Freshness) -> Markup {
     html! { li.(tone.class()) { b { (cloud.as_str()) } " " (said) } }
 }
 
-fn observers(view: &View) -> Markup {
+fn observers(view: &View) -> Html {
     let clouds = Vec::from_iter(view.observers().iter().map(CloudId::to_string));
     html! { @if !clouds.is_empty() { "Observations on this page are as reported by " (clouds.join(" and ")) ". No second cloud confirms them." } }
 }
 
-fn notices(view: &View) -> Markup {
+fn notices(view: &View) -> Html {
     let result = view.param("done").and_then(|token| view.app.actions.result(token));
     // The Overview says it itself.
     let outage = view.status().filter(|_| !view.path().is_empty()).and_then(|status| Health::of_outage(&status));
@@ -162,7 +162,7 @@ fn notices(view: &View) -> Markup {
 }
 
 /// For a browser without a session. It tells nothing about the cluster.
-pub fn signed_out() -> Markup {
+pub fn signed_out() -> Html {
     let body = html! {
         main.alone {
             h1 { "Sign in to Tercet" }

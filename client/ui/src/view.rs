@@ -395,12 +395,12 @@ impl View {
     }
 
     /// A button that leads to the plan of an action.
-    pub fn action(&self, action: &str, params: &[(&str, &str)], label: &str) -> Markup {
+    pub fn action(&self, action: &str, params: &[(&str, &str)], label: &str) -> Html {
         html! { @if self.may_act() { a.button.small href=(plan_href(action, params)) { (label) } } }
     }
 
     /// The same for an action with inputs.
-    pub fn action_form(&self, action: &str, params: &[(&str, &str)], inputs: Markup, label: &str) -> Markup {
+    pub fn action_form(&self, action: &str, params: &[(&str, &str)], inputs: Html, label: &str) -> Html {
         html! {
             @if self.may_act() {
                 form.form action="plan" {
@@ -411,7 +411,7 @@ impl View {
     }
 
     /// The rows that `?page=` selects, and the links to the other pages.
-    pub fn paged<'a, T>(&self, rows: &'a [T]) -> (&'a [T], Markup) {
+    pub fn paged<'a, T>(&self, rows: &'a [T]) -> (&'a [T], Html) {
         let pages = rows.len().div_ceil(ROWS).max(1);
         let page = self.parsed::<usize>("page").ok().flatten().unwrap_or(1).clamp(1, pages);
         let (from, to) = ((page - 1) * ROWS, rows.len().min(page * ROWS));
@@ -422,13 +422,13 @@ impl View {
     }
 
     /// The links of a list that continues at `?after=`.
-    pub fn pager(&self, next: Option<&str>) -> Markup {
+    pub fn pager(&self, next: Option<&str>) -> Html {
         let first = self.param("after").map(|_| ("First page", self.here().without("after")));
         page_links("", first, next.map(|next| ("Next", self.here().with("after", next))))
     }
 
     /// A search field for `?q=`.
-    pub fn filter(&self, label: &str) -> Markup {
+    pub fn filter(&self, label: &str) -> Html {
         html! {
             form.search role="search" aria-label=(label) {
                 (self.here().without("q").without("page").without("after").hidden_fields())
@@ -444,7 +444,7 @@ impl View {
     }
 
     /// "3 min ago", with the exact time as its tooltip.
-    pub fn ago(&self, time: WallMillis) -> Markup {
+    pub fn ago(&self, time: WallMillis) -> Html {
         let exact = time.to_rfc3339();
         html! { time datetime=(exact) title=(exact) { (relative(time.0, self.now().0)) } }
     }

@@ -56,7 +56,7 @@ fn serves(need: Need) -> Vec<&'static str> {
 
 fn print(found: &[(Need, Result<String, String>)]) {
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING).set_header(["CAPABILITY", "WORKS", "SHOWN BY", "FOR"]);
+    table.load_style(comfy_table::presets::NOTHING).set_header(["CAPABILITY", "WORKS", "SHOWN BY", "FOR"]);
     table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic);
     table.set_width(super::WIDTH);
     for (need, probed) in found {

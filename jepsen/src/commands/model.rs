@@ -198,7 +198,7 @@ fn clear() {
 
 fn table(outcomes: &[Outcome]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["config", "states", "unique", "cloud states", "depth", "all", "restarts", "seconds", "outcome"]);
     for outcome in outcomes {
         let reached: Vec<String> = outcome.reached.iter().map(|(name, steps)| format!("{name} in {steps}")).collect();

@@ -158,7 +158,7 @@ fn list(args: &Args) -> Result<()> {
         return Ok(());
     }
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING).set_header(["NEMESIS", "WHAT IT DOES", "NEEDS"]);
+    table.load_style(comfy_table::presets::NOTHING).set_header(["NEMESIS", "WHAT IT DOES", "NEEDS"]);
     for nemesis in real::nemesis::ALL {
         let needs = nemesis.needs.iter().map(|need| need.name()).collect::<Vec<_>>().join(", ");
         table.add_row([nemesis.name.to_owned(), nemesis.about.to_owned(), needs]);
@@ -283,7 +283,7 @@ fn print(report: &Report, args: &Args, out: &Path) {
 
 fn print_details(report: &Report) {
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING).set_header(["NEMESIS", "TIMES", "PROVEN", "LAST PROOF"]);
+    table.load_style(comfy_table::presets::NOTHING).set_header(["NEMESIS", "TIMES", "PROVEN", "LAST PROOF"]);
     table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic);
     table.set_width(super::WIDTH);
     for (name, line) in lines(&report.history) {

@@ -65,7 +65,7 @@ fn chunk(clouds: &Clouds, from: &Cloud, to: &Cloud, log: &CloudId, whole: bool) 
 /// What the receiver may still learn of closed epochs: of this log, and a recovering cloud of its own.
 fn past(from: &Cloud, to: &Cloud, log: &CloudId) -> Vec<Command> {
     let mut commands = Vec::new();
-    let own = Some(to.state.me()).filter(|_| to.state.is_recovering());
+    let own = to.state.is_recovering().then_some(to.state.me());
     let current = to.state.opening(log).map(|opening| opening.id(&to.state.genesis().fed_id()));
     for (cloud, epoch, _, _) in from.state.logs() {
         let is_past = Some(&cloud) == own || (cloud == *log && current != Some(epoch));

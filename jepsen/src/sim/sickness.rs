@@ -141,7 +141,7 @@ async fn watch(nemesis: &Nemesis, world: &World, at: &str) {
 /// Each round begins at the cloud where the last one ended. No payload fits into one packet.
 async fn keep_working(world: &World, mut well: [&str; 2], work: Work) {
     let mut random = world.random(NAME, 1 + work as u64);
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let (id, payload) = (format!("{}-{round}", work as u64), payload(&mut random));
         let is_done = match work {
             Work::Final => reach(world, well, &id, payload, Seen::is_final).await,

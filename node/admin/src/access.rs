@@ -118,7 +118,7 @@ async fn a_node_can_neither_redirect_a_command_nor_answer_without_end() {
             let _ = stream.write_all(answer.as_bytes()).await;
         }
     });
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tercet_api::tls::install_provider();
     let (client, aws) = (builder().tls_certs_only([]).build().unwrap(), "aws".parse().unwrap());
     let status = async || {
         send(&aws, client.get(&url)).await.map(|it| it.map_or_else(|why| why.to_string(), |it| it.detail())).to_string()

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tercet_core::rejection::Code;
 use tokio::time::timeout;
 use utoipa::openapi::path::{Operation, PathItem};
-use utoipa::openapi::{ContentBuilder, OpenApi, Ref, Required, ResponseBuilder};
+use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, Required, ResponseBuilder};
 
 /// How long a request may take until its answer begins: longer than the longest wait.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
@@ -185,7 +185,7 @@ fn describe_errors(path: &str, operation: &mut Operation, access: Access, own: &
     if operation.parameters.is_some() || operation.request_body.is_some() {
         codes.push(Code::InvalidRequest);
     }
-    if let Some(body) = &mut operation.request_body {
+    if let Some(RefOr::T(body)) = &mut operation.request_body {
         body.required = Some(Required::True);
         codes.extend([Code::BodyTooLarge, Code::UnsupportedMediaType, Code::EpochNotOpen]);
     }

@@ -19,7 +19,7 @@ use tercet_core::records::{Fatal, TagHashes};
 use tercet_core::rows::{Item, RecordParts, Tile, VoteHashes};
 
 /// Most packed rows belong to the index. Their keys and values are short, and need no allocation.
-type Bytes = SmallVec<[u8; 16]>;
+type Bytes = SmallVec<u8, 16>;
 pub type PackedRow = (Bytes, Bytes);
 
 /// What a write changes in the store.
@@ -170,15 +170,15 @@ impl Packed<'_> {
         self.rows.reserve(events.new.len());
         let mut value = Vec::new();
         for event in &events.new {
-            let mut key = Bytes::from_slice(&[INDEX]);
+            let mut key = Bytes::from([INDEX]);
             if event.is_prefix_taken || self.new_events.last() == Some(&event.prefix) {
-                key.extend_from_slice(&events.by_tag.keys()[event.position].0);
+                key.extend_from_slice_copy(&events.by_tag.keys()[event.position].0);
             } else {
-                key.extend_from_slice(&event.prefix);
+                key.extend_from_slice_copy(&event.prefix);
             }
             value.clear();
             put_number(&mut value, event.number);
-            self.rows.push((key, Bytes::from_slice(&value)));
+            self.rows.push((key, Bytes::from(&value[..])));
             self.new_events.push(event.prefix);
         }
     }

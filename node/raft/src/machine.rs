@@ -66,7 +66,7 @@ impl Stored {
 }
 
 /// A row's key. Keys of the usual length are stored inline, so comparing them in a map follows no pointer.
-type Key = SmallVec<[u8; 40]>;
+type Key = SmallVec<u8, 40>;
 
 /// The tables with a row for each event. They are packed fastest in the order of their writes.
 const UNSORTED: [u8; 3] = [EVENTS, BODIES, Prefix::AuditPositions as u8];

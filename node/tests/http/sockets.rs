@@ -36,7 +36,7 @@ impl Server {
     async fn start_with(settings: ApiSection) -> Self {
         let clouds = Clouds::one().await;
         let issued = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tercet_api::tls::provider());
         let key = PrivateKeyDer::try_from(issued.signing_key.serialize_der()).unwrap();
         let tls = rustls::ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])

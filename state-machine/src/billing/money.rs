@@ -107,11 +107,13 @@ macro_rules! decimal {
 
 decimal!(
     /// An amount in 10⁻¹² units of the cluster's currency.
-    Money, 12
+    Money,
+    12
 );
 decimal!(
     /// An amount of usage in 10⁻⁹ units of its meter.
-    Quantity, 9
+    Quantity,
+    9
 );
 
 /// Computes `a * b / c`, rounded half to even. The intermediate product may exceed `i128`. Returns `None` if the result

@@ -37,7 +37,9 @@ const SOURCES: &str = "/queues/";
 
 name_id!(
     /// The name of a queue within its tenant.
-    QueueId, "queue", 64
+    QueueId,
+    "queue",
+    64
 );
 
 /// A queue's full name, written `TENANT/QUEUE`, such as `shop/jobs`.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 /// The key of a queue's row. With names of the usual length it needs no allocation.
-pub(super) type RowKey = SmallVec<[u8; 64]>;
+pub(super) type RowKey = SmallVec<u8, 64>;
 
 pub(super) const LINES: Table<StoredQueue> = Table::new(Prefix::Queues);
 /// The metadata and the contents of the messages that have not ended, by queue and storage slot.
@@ -60,10 +60,10 @@ impl QueueName {
     pub(super) fn row(&self, of: &[u8]) -> RowKey {
         let mut row = RowKey::new();
         for name in [self.tenant.as_bytes(), self.queue.as_bytes()] {
-            row.extend_from_slice(name);
+            row.extend_from_slice_copy(name);
             row.push(b'/');
         }
-        row.extend_from_slice(of);
+        row.extend_from_slice_copy(of);
         row
     }
 

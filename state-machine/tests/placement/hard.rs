@@ -143,7 +143,7 @@ fn a_million_devices_are_gone_through_in_a_blink() {
                 device.vendor = Some(Known::verified(vendors[random.below(3) as usize]));
                 device.power_region = place.power.map(Known::verified);
                 device.country = Some(Known::verified(place.country));
-                device.hardware = Some(Hash([(index % 251) as u8; 32])).filter(|_| index % 1000 == 0);
+                device.hardware = (index % 1000 == 0).then_some(Hash([(index % 251) as u8; 32]));
                 device.cost_milli = cost(random, index);
                 device
             })

@@ -2,7 +2,7 @@
 //! `UPDATE_GOLDENFILES=1` rewrites the expected output.
 
 use super::*;
-use goldenscript::Command as Line;
+use goldenscript::{Command as Line, Context};
 use serde_json::Value;
 use std::error::Error;
 use tercet_core::canonical;
@@ -185,14 +185,17 @@ impl Script {
 }
 
 impl goldenscript::Runner for Script {
-    fn run(&mut self, line: &Line) -> Result<String, Box<dyn Error>> {
-        let words: Vec<&str> = line.args.iter().filter(|arg| arg.key.is_none()).map(|arg| arg.value.as_str()).collect();
+    type Command = Line;
+
+    fn run(&mut self, line: &Line, _: &Context) -> Result<String, Box<dyn Error>> {
+        let mut args = line.consume_args();
+        let words: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
         let field = |name: &str, text: &str| match name {
             "after" | "targets" => json!(text.split_whitespace().collect::<Vec<_>>()),
             _ => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
         };
         let mut fields: serde_json::Map<_, _> =
-            line.args.iter().filter_map(|arg| Some((arg.key.clone()?, field(arg.key.as_ref()?, &arg.value)))).collect();
+            std::iter::from_fn(|| args.next_key()).map(|(key, text)| (key.to_owned(), field(key, text))).collect();
         let ms = fields.get("ms").and_then(Value::as_u64);
         let mut said = String::new();
         match (line.name.as_str(), &words[..]) {

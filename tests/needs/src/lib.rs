@@ -37,10 +37,10 @@ needs! {
     Age: "Install age (.ci/setup).",
     Alertmanager: "Install prometheus-alertmanager (.ci/setup).",
     Bind: "Install dig and BIND (.ci/setup).",
-    Browser: "Install Node.js, then Chromium, chromedriver and axe-core (tests/browser/setup).",
+    Browser: "Install Node.js 26, then Chromium, chromedriver and axe-core (tests/browser/setup).",
     Busybox: "Install busybox-static (.ci/setup).",
     Cgroup: "Run on Linux 5.14 or newer, as a user who may create a version 2 control group.",
-    Chains: "Install Node.js, then ots, bcoin and anvil (tests/stock/anchors/setup).",
+    Chains: "Install Node.js 26, then ots, bcoin and anvil (tests/stock/anchors/setup).",
     Containers: "Run as root on a kernel that lets Docker and Podman start containers.",
     Curl: "Install curl.",
     Docker: "Install Docker with its daemon (.ci/setup).",
@@ -66,7 +66,7 @@ needs! {
     Root: "Run as root.",
     SharedData: "Set TERCET_TEST_DATA to the absolute path of the third-party data files.",
     Signers: "Install softhsm2, opensc, python3-pykcs11 and openssh-client (.ci/setup).",
-    SqsClients: "Install Node.js and micromamba, then the workers and OpenTofu (tests/sqs/setup).",
+    SqsClients: "Install Node.js 26 and micromamba, then the workers and OpenTofu (tests/sqs/setup).",
     Strace: "Install strace (jepsen/setup).",
 }
 

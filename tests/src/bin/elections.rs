@@ -173,8 +173,7 @@ struct Etcd {
 
 impl Etcd {
     fn start() -> Self {
-        // Plain HTTP: no certificates are looked at.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let http = reqwest::Client::builder().no_proxy().build().expect("a client without TLS");
         Self { peer: etcd::Etcd::start(None), http }
     }

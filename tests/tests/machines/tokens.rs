@@ -19,14 +19,22 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// Stands in for the API of aws-1 with that node's certificate, and records every byte that clients send to it.
 fn record(machine: &Path, node: SocketAddr, runtime: &tokio::runtime::Runtime) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let certificate = |file: &str| CertificateDer::from_pem_file(machine.join(file)).unwrap();
     let key = PrivateKeyDer::from_pem_file(machine.join("nodes/aws-1/client.key")).unwrap();
-    let server = rustls::ServerConfig::builder().with_no_client_auth();
+    let server = rustls::ServerConfig::builder_with_provider(tercet_api::tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let server = Arc::new(server.with_single_cert(vec![certificate("nodes/aws-1/client.pem")], key).unwrap());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate("ca/client.pem")).unwrap();
-    let client = Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
+    let client = Arc::new(
+        rustls::ClientConfig::builder_with_provider(tercet_api::tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    );
     let listener = runtime.block_on(TcpListener::bind((node.ip(), 0))).unwrap();
     let (address, received) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Vec::new())));
     let noted = received.clone();

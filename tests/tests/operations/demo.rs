@@ -54,7 +54,7 @@ struct Dashboard {
 
 impl Dashboard {
     fn open(link: &str) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let http = reqwest::Client::builder().tls_certs_only([]).no_proxy().redirect(reqwest::redirect::Policy::none());
         let (runtime, http) = (tokio::runtime::Runtime::new().unwrap(), http.build().unwrap());
         let answer = runtime.block_on(async { http.get(link).send().await }).unwrap();

@@ -75,7 +75,12 @@ pub fn start(
 fn acceptor(folder: &Path) -> Option<tokio_rustls::TlsAcceptor> {
     let chain = CertificateDer::pem_file_iter(folder.join("client.pem")).ok()?.collect::<Result<_, _>>().ok()?;
     let key = PrivateKeyDer::from_pem_file(folder.join("client.key")).ok()?;
-    let mut config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).ok()?;
+    let mut config = rustls::ServerConfig::builder_with_provider(tercet_api::tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .ok()?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Some(Arc::new(config).into())
 }

@@ -73,6 +73,6 @@ pub fn resolve(server: &str) -> io::Result<Vec<Ipv4Addr>> {
     socket.send_to(QUERY, (server, 53))?;
     let mut reply = [0; 512];
     let length = socket.recv(&mut reply)?;
-    let records = reply[QUERY.len()..length].chunks_exact(RECORD_BYTES).take(reply[7].into());
+    let records = reply[QUERY.len()..length].as_chunks::<RECORD_BYTES>().0.iter().take(reply[7].into());
     Ok(records.map(|record| Ipv4Addr::new(record[12], record[13], record[14], record[15])).collect())
 }

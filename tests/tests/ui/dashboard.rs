@@ -43,7 +43,7 @@ impl Reply {
 /// One request. It follows no redirect.
 pub fn request(method: &str, url: &str, headers: &[(&str, &str)], body: String) -> Reply {
     static HTTP: LazyLock<(Runtime, reqwest::Client)> = LazyLock::new(|| {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let client =
             reqwest::Client::builder().tls_certs_only([]).no_proxy().redirect(reqwest::redirect::Policy::none());
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();

@@ -175,7 +175,7 @@ fn cells(row: &[impl AsRef<str>]) -> Vec<String> {
 
 fn plain() -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table
 }
 
@@ -222,7 +222,7 @@ fn tag(ascii: u8) -> Option<char> {
 }
 
 fn mark(code: &str) -> String {
-    MARK.chars().chain(code.bytes().chain([b'm']).filter_map(tag)).collect()
+    MARK.chars().chain(code.bytes().chain(*b"m").filter_map(tag)).collect()
 }
 
 fn painted(colour: Colour, text: &str) -> String {

@@ -112,7 +112,6 @@ struct Mock {
 
 impl Mock {
     async fn start() -> Arc<Self> {
-        crate::connection::http::install_provider();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -142,7 +141,12 @@ impl Mock {
         params.distinguished_name.push(DnType::CommonName, format!("gcp-{}", running + 1));
         let chain = vec![params.signed_by(&key, &self.authority).unwrap().der().clone()];
         let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
+        let config = rustls::ServerConfig::builder_with_provider(tercet_api::tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain, key)
+            .unwrap();
         let mut stream = BufReader::new(tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(stream).await?);
         let mut head = String::new();
         while stream.read_line(&mut head).await? > "\r\n".len() {}

@@ -145,7 +145,7 @@ fn is_receipt_of(result: &ItemResult, sent: &Hash) -> bool {
 /// Whether two results agree in all that a caller acts on.
 fn is_alike(one: &ItemResult, other: &ItemResult) -> bool {
     // If a quorum holds another content, it does not matter whether a lost attempt reached the third cloud.
-    let outcome = |it: &Problem| Some(it.outcome).filter(|_| it.code != "id_reuse");
+    let outcome = |it: &Problem| (it.code != "id_reuse").then_some(it.outcome);
     let kind = |it: &Problem| (it.code.clone(), it.status, it.retryable, outcome(it), it.reason());
     match (one, other) {
         (Ok(one), Ok(other)) => one.content_hash == other.content_hash,

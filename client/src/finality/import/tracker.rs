@@ -322,7 +322,7 @@ impl Tracker {
         let met = quarantined || self.wait.is_none_or(|wait| wait.is_met_by(level));
         match (met, event.counted) {
             (_, Counted::Sealed) => {}
-            (true, _) => self.rest.push(Rest { line: Some(event.line).filter(|_| !quarantined), ..event.rest() }),
+            (true, _) => self.rest.push(Rest { line: (!quarantined).then_some(event.line), ..event.rest() }),
             (false, _) => self.reopen(event),
         }
     }

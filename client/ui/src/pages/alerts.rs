@@ -23,7 +23,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         .lead("Alerts resolve by themselves. Acknowledge one to tell others that you handle it."))
 }
 
-async fn active(view: &View) -> Result<Markup, Failure> {
+async fn active(view: &View) -> Result<Html, Failure> {
     let all = view.alerts().await?;
     let count =
         |wanted: &dyn Fn(&Alert) -> bool| number(all.alerts.iter().filter(|alert| wanted(alert)).count() as u64);
@@ -60,7 +60,7 @@ async fn active(view: &View) -> Result<Markup, Failure> {
     })
 }
 
-fn alert_link(name: &str) -> Markup {
+fn alert_link(name: &str) -> Html {
     link(Href::to("alerts").with("name", name), name)
 }
 
@@ -73,7 +73,7 @@ fn observer(alert: &Alert) -> String {
 }
 
 /// Who acknowledged or silenced it, or else the button to acknowledge it.
-fn answer(view: &View, alert: &Alert) -> Markup {
+fn answer(view: &View, alert: &Alert) -> Html {
     match (&alert.acknowledged_by, alert.silenced_until) {
         (Some(by), _) => badge(Tone::Muted, html! { "acknowledged by " (text(by)) }),
         (_, Some(until)) => badge(Tone::Muted, html! { "silence ends " (view.ago(until)) }),
@@ -81,7 +81,7 @@ fn answer(view: &View, alert: &Alert) -> Markup {
     }
 }
 
-async fn history(view: &View) -> Result<Markup, Failure> {
+async fn history(view: &View) -> Result<Html, Failure> {
     let log = log(view, Some(ALERT), None).await?;
     let rows = html! {
         @for change in &log.changes {
@@ -101,7 +101,7 @@ async fn history(view: &View) -> Result<Markup, Failure> {
 }
 
 /// The cells that tell how one version of an alert differs from the one before.
-fn transition(view: &View, version: &Object, previous: Option<&Value>) -> Markup {
+fn transition(view: &View, version: &Object, previous: Option<&Value>) -> Html {
     let spec =
         version.spec.as_ref().or(previous).and_then(|spec| serde_json::from_value::<AlertSpec>(spec.clone()).ok());
     html! {

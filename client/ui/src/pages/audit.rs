@@ -74,7 +74,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     }))
 }
 
-fn row(view: &View, it: &SnapshotView) -> Markup {
+fn row(view: &View, it: &SnapshotView) -> Html {
     html! {
         tr {
             td { (number(it.number)) }
@@ -94,7 +94,7 @@ fn row(view: &View, it: &SnapshotView) -> Markup {
 }
 
 /// Each cloud has its own anchors.toml and its own attempts.
-fn anchor_problems(reads: &Reads<Anchors>) -> Markup {
+fn anchor_problems(reads: &Reads<Anchors>) -> Html {
     html! {
         @for (cloud, anchors) in reads.each().filter_map(|(cloud, anchors)| Some((cloud, anchors?))) {
             @for error in &anchors.errors { (notice(Tone::Bad, text(format!("anchors.toml in {cloud}: {error}")))) }
@@ -107,7 +107,7 @@ fn anchor_problems(reads: &Reads<Anchors>) -> Markup {
     }
 }
 
-fn anchor_table(view: &View, reads: &Reads<Anchors>, latest: u64) -> Markup {
+fn anchor_table(view: &View, reads: &Reads<Anchors>, latest: u64) -> Html {
     let mut methods = BTreeMap::<(&str, &CloudId), &AnchorStatus>::new();
     for (cloud, anchors) in reads.credible_by_cloud() {
         methods.extend(anchors.anchors.iter().map(|status| ((status.method.as_str(), cloud), status)));

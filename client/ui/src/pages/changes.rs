@@ -91,12 +91,12 @@ fn author(object: &Object) -> &str {
 }
 
 /// Two cells of a table.
-pub fn time_and_author(view: &View, object: &Object) -> Markup {
+pub fn time_and_author(view: &View, object: &Object) -> Html {
     html! { td { (view.ago(object.time)) } td.nowrap { (text(author(object))) } }
 }
 
 /// The first fields that a version changed.
-fn summary(object: &Object, previous: Option<&Value>) -> Markup {
+fn summary(object: &Object, previous: Option<&Value>) -> Html {
     let short = |value: &str| match value.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => text(format!("{}…", &value[..end])),
         None => text(value),

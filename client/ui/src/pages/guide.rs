@@ -5,7 +5,7 @@ use tercet_api::alerts::guide::heading;
 
 const GUIDE: &str = include_str!("../../../../docs/alerts.md");
 
-pub fn advice(alert: &str) -> Option<Markup> {
+pub fn advice(alert: &str) -> Option<Html> {
     let heading = heading(alert)?;
     let section = GUIDE.split_once(&format!("\n### {heading}\n"))?.1.split("\n#").next()?;
     // A section begins with the severity in bold, which the page shows already.
@@ -32,6 +32,6 @@ fn plain(markdown: &str) -> String {
 #[test]
 fn an_alert_gets_its_section_without_markdown() {
     assert_eq!(plain("see [a\nb](c.md#d), [c.md](c.md) and `[x]`"), "see a b (docs/c.md), docs/c.md and `[x]`");
-    let text = advice("azure.down").unwrap().0;
+    let text = advice("azure.down").unwrap().into_string();
     assert!(text.contains("docs/operate/troubleshoot.md") && !text.contains(['*', '#']), "{text}");
 }

@@ -78,7 +78,7 @@ fn state(host: &HostRoute) -> State {
 }
 
 /// `weights` is `None` unless the host has the adaptive policy.
-fn host_card(view: &View, host: &HostRoute, weights: Option<&[ReducedWeight]>) -> Markup {
+fn host_card(view: &View, host: &HostRoute, weights: Option<&[ReducedWeight]>) -> Html {
     let route = &host.route;
     let badges = html! {
         .row {

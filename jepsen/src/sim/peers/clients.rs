@@ -64,7 +64,7 @@ impl Run {
     pub(super) async fn keep_working(&self, at: &str) {
         let place = CLOUDS.iter().position(|cloud| *cloud == at).unwrap_or(0);
         let (world, mut random, mut last) = (&self.world, self.world.random(NAME, place as u64), place * 1_000_000);
-        for round in 0_u64.. {
+        for round in 0..=u64::MAX {
             pause(&mut random, PAUSE).await;
             let name = format!("{at}-{round}");
             match random.below(if at == self.third { 8 } else { 16 }) {

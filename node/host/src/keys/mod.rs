@@ -184,7 +184,7 @@ fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyE
         cert: certificate,
         key: PrivateKeyDer::from_pem_slice(&key_bytes).map_err(|_| malformed(key, "a private key in PEM form"))?,
     };
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = tercet_api::tls::provider();
     CertifiedKey::from_der(vec![identity.cert.clone()], identity.key.clone_key(), &provider)
         .map_err(|_| malformed(key, &format!("the private key of {}", cert.display())))?;
     Ok(identity)
@@ -193,7 +193,7 @@ fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyE
 /// Whether the file holds the certificate's private key.
 fn fits(certificate: &CertificateDer<'static>, key: &Path) -> bool {
     let key = read_private(key).ok().and_then(|bytes| PrivateKeyDer::from_pem_slice(&bytes).ok());
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = tercet_api::tls::provider();
     key.is_some_and(|key| CertifiedKey::from_der(vec![certificate.clone()], key, &provider).is_ok())
 }
 

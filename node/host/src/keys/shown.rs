@@ -121,7 +121,7 @@ impl Shown {
 
 impl Current {
     fn of(identity: &TlsIdentity) -> Result<Self, rustls::Error> {
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = tercet_api::tls::provider();
         let certified = CertifiedKey::from_der(vec![identity.cert.clone()], identity.key.clone_key(), &provider)?;
         let ends = end_of(&identity.cert)?.min(end_of(&identity.ca)?);
         Ok(Self { certified: Arc::new(certified), issuer: identity.ca.clone(), ends })
@@ -159,7 +159,7 @@ pub(super) fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, rus
 
 /// Whether an authority signed a certificate, even if the certificate has expired.
 pub(super) fn is_issuer(ca: &CertificateDer<'_>, certificate: &CertificateDer<'_>) -> bool {
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = tercet_api::tls::provider().signature_verification_algorithms.all;
     let parsed =
         (webpki::anchor_from_trusted_cert(ca), webpki::EndEntityCert::try_from(certificate), end_of(certificate));
     let (Ok(anchor), Ok(parsed), Ok(end)) = parsed else { return false };

@@ -281,7 +281,7 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> FrameSource for TlsSource<S> {
 /// Builds the TLS configurations. They are built for each connection, with the authorities that are trusted at that
 /// moment.
 fn configs(shown: &Arc<Shown>) -> anyhow::Result<(ClientConfig, ServerConfig)> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tercet_api::tls::provider());
     let mut roots = RootCertStore::empty();
     shown.authorities().into_iter().try_for_each(|ca| roots.add(ca))?;
     let roots = Arc::new(roots);

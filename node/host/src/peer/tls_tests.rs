@@ -155,7 +155,7 @@ async fn a_client_without_a_certificate_is_refused() {
     let pairing = Pairing::new().await;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(pairing.certify("gcp-1").ca).expect("a certificate");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tercet_api::tls::provider());
     let verifier = NodeVerifier::new(Arc::new(roots), &provider);
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

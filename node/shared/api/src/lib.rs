@@ -69,6 +69,7 @@ pub mod status;
 #[doc(hidden)]
 pub mod statuses;
 pub mod tenants;
+pub mod tls;
 #[doc(hidden)]
 pub mod tolerant;
 pub mod traffic;

@@ -13,7 +13,7 @@ const COMMON_NAME: [u8; 6] = [0x06, 0x03, 0x55, 0x04, 0x03, 0x0c];
 
 /// The TLS settings for connections to these nodes alone. `None` accepts every certificate of the authorities.
 pub fn tls_config(authorities: RootCertStore, nodes: Option<Vec<NodeId>>) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::tls::provider());
     let usual = WebPkiServerVerifier::builder_with_provider(authorities.into(), provider.clone()).build();
     let usual = usual.map_err(|error| Error::General(error.to_string()))?;
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13])?;

@@ -204,7 +204,7 @@ impl Endpoint {
         if !path.is_empty() {
             url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
         }
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let client = Client::builder().redirect(Policy::none()).timeout(self.timeout).user_agent("tercet");
         let client = if bypasses_proxy(&url) { client.no_proxy() } else { client };
         let client = match self.authorities()? {

@@ -128,7 +128,7 @@ impl Read {
         self.batches += 1;
         self.clears |= batch.clears;
         // Sequence numbers may restart after a tree was cleared.
-        self.seqno = Some(batch.seqno).filter(|_| !batch.clears);
+        self.seqno = (!batch.clears).then_some(batch.seqno);
         if let Some(after) = batch.generation {
             let before = self.generation.replace(after);
             self.gap = self.gap.or(before.filter(|before| before + 1 != after).map(|before| [before, after]));

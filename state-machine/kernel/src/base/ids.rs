@@ -136,15 +136,21 @@ macro_rules! name_id {
 
 name_id!(
     /// The name of a cloud, such as `gcp`, `aws` or `azure`. A cloud is one voter, and runs its own Raft group.
-    CloudId, "cloud", 32
+    CloudId,
+    "cloud",
+    32
 );
 name_id!(
     /// The name of a node, such as `gcp-1`: one process, and one replica of its cloud's Raft group.
-    NodeId, "node", 48
+    NodeId,
+    "node",
+    48
 );
 name_id!(
     /// The name of a tenant: a namespace with its own policy and signing keys.
-    TenantId, "tenant", 64
+    TenantId,
+    "tenant",
+    64
 );
 impl TenantId {
     /// Whether the name is reserved for Tercet's own tenants, so that users cannot create it.
@@ -155,13 +161,18 @@ impl TenantId {
 
 name_id!(
     /// The name of a role within its tenant. A role has at most one holder at a time.
-    LeaseId, "lease", 64
+    LeaseId,
+    "lease",
+    64
 );
 name_id!(
     /// The name of a role's holder or candidate: an agent, a process or a person.
     ///
     /// Parsing and decoding accept host names. `new` accepts only plain names, which agents and other objects have.
-    HolderId, "holder", 64, host
+    HolderId,
+    "holder",
+    64,
+    host
 );
 impl HolderId {
     /// Validates a candidate's name, which may be a host name such as `pg_1` or `DB1.example.com`.
@@ -347,22 +358,27 @@ macro_rules! hash_id {
 
 hash_id!(
     /// A SHA-256 digest.
-    Hash, 32
+    Hash,
+    32
 );
 hash_id!(
     /// Names a federation: the hash of its genesis.
-    FedId, 32
+    FedId,
+    32
 );
 hash_id!(
     /// Names an epoch of a cloud's log: the first 16 bytes of the hash of the epoch certificate, which contains new
     /// keys.
-    EpochId, 16
+    EpochId,
+    16
 );
 hash_id!(
     /// Identifies an event in a log leaf without revealing the event: a salted hash of its tenant and event key.
-    Tag, 32
+    Tag,
+    32
 );
 hash_id!(
     /// A client's idempotency key for one command, so that a retry gets the earlier reply and is not executed again.
-    RequestId, 16
+    RequestId,
+    16
 );

@@ -61,18 +61,16 @@ pub fn utf8(bytes: &[u8], line: usize) -> Result<&str, NotText> {
 /// Decodes UTF-16 and appends it to `out`. Returns the number of bytes consumed, which excludes an incomplete character
 /// at the end, or `None` for invalid UTF-16.
 pub fn decode_utf16(bytes: &[u8], big_endian: bool, out: &mut String) -> Option<usize> {
-    let unit = |pair: &[u8]| {
-        let pair = [pair[0], pair[1]];
-        if big_endian { u16::from_be_bytes(pair) } else { u16::from_le_bytes(pair) }
+    let unit = |pair: &[u8; 2]| if big_endian { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) };
+    let is_first_half = |pair| (0xd800..0xdc00).contains(&unit(pair));
+    let whole = match bytes.as_chunks().0 {
+        [whole @ .., last] if is_first_half(last) => whole,
+        whole => whole,
     };
-    let is_first_half = |pair: &[u8]| (0xd800..0xdc00).contains(&unit(pair));
-    let whole = &bytes[..bytes.len() & !1];
-    let waits = whole.len() >= 2 && is_first_half(&whole[whole.len() - 2..]);
-    let whole = &whole[..whole.len() - if waits { 2 } else { 0 }];
-    for char in char::decode_utf16(whole.chunks_exact(2).map(unit)) {
+    for char in char::decode_utf16(whole.iter().map(unit)) {
         out.push(char.ok()?);
     }
-    Some(whole.len())
+    Some(size_of_val(whole))
 }
 
 fn lines(text: &[u8]) -> usize {

@@ -201,7 +201,7 @@ pub(crate) struct Run {
     /// The leaves as they are stored: each after its length.
     bytes: Vec<u8>,
     /// Where in `bytes` the leaves of each tile begin.
-    tiles: SmallVec<[usize; 2]>,
+    tiles: SmallVec<usize, 2>,
     /// The Merkle nodes that these leaves complete and that must be stored, as (level, index, hash).
     nodes: Vec<(u8, u64, Hash)>,
 }

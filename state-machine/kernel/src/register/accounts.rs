@@ -49,7 +49,9 @@ impl Record for Administrators {}
 
 name_id!(
     /// The name of an account, which identifies a person or a program.
-    AccountId, "account", 64
+    AccountId,
+    "account",
+    64
 );
 
 /// An account's right in a tenant. Each right includes the lower ones: viewer, then operator, then tenant

@@ -10,7 +10,9 @@ use std::str::FromStr;
 
 name_id!(
     /// A machine that can run services.
-    DeviceId, "device", 64
+    DeviceId,
+    "device",
+    64
 );
 
 /// How a fact about a device, such as its network or country, is known: declared or verified. An unknown fact is

@@ -207,6 +207,18 @@ mod tests {
     }
 
     #[test]
+    fn slips_that_earlier_releases_applied_are_still_read() {
+        for (command, read) in [
+            ("[sh, >out, |]", json!(["sh", ">out", "|"])),
+            ("\n    - \"echo\n    a\"", json!(["echo a"])),
+            ("[\"\u{1b}[1m\"]", json!(["\u{1b}[1m"])),
+        ] {
+            let entries = parse(&format!("service:\n  - name: t/s\n    command: {command}\n")).unwrap();
+            assert_eq!(entries[0].fields["command"].value, read);
+        }
+    }
+
+    #[test]
     fn mistakes_name_their_line() {
         let doubled = |at| format!("a{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 10].join(","));
         let bomb = format!("a0: &a0 {}\n{}", "x".repeat(1_000), (1..9).map(doubled).collect::<String>());

@@ -72,7 +72,7 @@ fn has_unpriced(report: &UsageReport) -> bool {
     report.unpriced.iter().any(Unpriced::is_outstanding)
 }
 
-fn totals(usage: &UsageReports, has_costs: bool) -> Markup {
+fn totals(usage: &UsageReports, has_costs: bool) -> Html {
     let sum =
         |of: fn(&UsageReport) -> Money| Money(usage.reports.iter().map(|it| of(it).0).fold(0, i128::saturating_add));
     let total = Outcome::new(sum(|it| it.cost.unwrap_or_default()), sum(|it| it.revenue), sum(|it| it.credits));
@@ -86,7 +86,7 @@ fn totals(usage: &UsageReports, has_costs: bool) -> Markup {
     stats(all)
 }
 
-fn margins(view: &View, usage: &UsageReports, has_costs: bool) -> Markup {
+fn margins(view: &View, usage: &UsageReports, has_costs: bool) -> Html {
     let reports = Vec::from_iter(usage.reports.iter().filter(|report| view.matches(&report.customer)));
     let (shown, pager) = view.paged(&reports);
     let mut header = vec!["Customer", "Tier", ">Usage events", ">Revenue", ">Credits"];
@@ -129,7 +129,7 @@ fn margin_tone(ppm: i64) -> Tone {
     }
 }
 
-fn margin_meter(ppm: Option<i64>) -> Markup {
+fn margin_meter(ppm: Option<i64>) -> Html {
     match ppm {
         Some(ppm) => meter((ppm.unsigned_abs() as f64 / 1e6).min(1.0), margin_tone(ppm), figures::percent(ppm)),
         None => html! { span.muted { "no revenue" } },

@@ -8,7 +8,7 @@ use tercet_core::billing::economics::Outcome;
 use tercet_core::billing::pricing::Verdict;
 use tercet_economics::figures::{margin, money};
 
-pub async fn section(view: &View) -> Result<Markup, Failure> {
+pub async fn section(view: &View) -> Result<Html, Failure> {
     let all = view.read("proposals", EVERY, read).await.best()?;
     if let Some(why) = &all.unavailable {
         return Ok(card("Proposals", none(reported(&format!("No proposals: {why}.")))));

@@ -21,7 +21,7 @@ const MAX_DRAWS: u64 = 2_000;
 const MIN_DRAWS: u64 = 200;
 const MAX_LISTED: usize = 15;
 
-pub async fn section(view: &View, usage: &UsageReports) -> Result<Markup, Failure> {
+pub async fn section(view: &View, usage: &UsageReports) -> Result<Html, Failure> {
     let lines = usage.reports.iter().flat_map(|report| &report.lines);
     let providers = BTreeSet::from_iter(lines.filter_map(|line| line.provider.as_deref()));
     let regions = BTreeSet::from_iter(usage.reports.iter().filter_map(|report| report.region.as_deref()));
@@ -88,7 +88,7 @@ async fn read(cloud: OneCloud, month: Month, scenario: ScenarioSpec) -> Reply<Bo
     Ok(Unverified::new(cloud.first(), books))
 }
 
-fn outcome(analysis: &Analysis) -> Markup {
+fn outcome(analysis: &Analysis) -> Html {
     let steps = analysis.steps.iter().filter_map(|step| {
         let ppm = step.outcome.margin_ppm()?;
         Some((step.name.clone(), ppm.max(0) as f64, figures::percent(ppm), margin_tone(ppm)))
@@ -139,7 +139,7 @@ fn outcome(analysis: &Analysis) -> Markup {
     }
 }
 
-fn sentences(all: &[String]) -> Markup {
+fn sentences(all: &[String]) -> Html {
     html! {
         ul.sentences {
             @for sentence in all.iter().take(MAX_LISTED) { li { (text(sentence)) } }

@@ -75,7 +75,7 @@ fn rank(level: Level) -> usize {
     }
 }
 
-fn steps(level: Level) -> Markup {
+fn steps(level: Level) -> Html {
     let steps = [
         ("Accepted", "A cloud has stored it."),
         ("FINAL", "Two clouds have confirmed it."),
@@ -91,7 +91,7 @@ fn steps(level: Level) -> Markup {
     }
 }
 
-fn warnings(event: &Event) -> Markup {
+fn warnings(event: &Event) -> Html {
     html! {
         @if event.marks.conflict {
             (notice(Tone::Bad, prose("Two different contents are FINAL, because a cloud lied. Choose one with `tercet event decide`.")))
@@ -108,7 +108,7 @@ fn warnings(event: &Event) -> Markup {
 }
 
 /// One row for each vote, and one for each cloud that has none.
-fn votes(view: &View, event: &Event, reads: &Reads<EventAnswer>) -> Markup {
+fn votes(view: &View, event: &Event, reads: &Reads<EventAnswer>) -> Html {
     let row = |cloud: &CloudId, vote: Option<&EventVote>, own: Option<&Event>| {
         html! {
             tr {
@@ -147,7 +147,7 @@ fn votes(view: &View, event: &Event, reads: &Reads<EventAnswer>) -> Markup {
 }
 
 /// Who has decided for each cloud, in a tenant with confirmers.
-fn decisions(view: &View, answer: &EventAnswer, reads: &Reads<EventAnswer>) -> Option<Markup> {
+fn decisions(view: &View, answer: &EventAnswer, reads: &Reads<EventAnswer>) -> Option<Html> {
     let confirmation = answer.confirmation.as_ref()?;
     let confirmers = confirmation.confirmers.as_ref()?;
     let is_agreed = |signed: &SignedDecision| {
@@ -187,11 +187,11 @@ fn confirmers_of(accounts: Option<&BTreeSet<AccountId>>) -> String {
     if names.is_empty() { "no confirmer".into() } else { names.join(" or ") }
 }
 
-fn verdict(vote: &EventVote) -> Markup {
+fn verdict(vote: &EventVote) -> Html {
     html! { @if vote.verdict == Verdict::Confirm { span.dot.ok.nowrap { "confirmed" } } @else { span.dot.bad.nowrap { "rejected" } } }
 }
 
-fn content(view: &View, envelope: &Envelope) -> Markup {
+fn content(view: &View, envelope: &Envelope) -> Html {
     let accepted = WallMillis::from_rfc3339(&envelope.created_at)
         .map_or_else(|| text(&envelope.created_at), |time| view.ago(time));
     let superseded =
@@ -206,7 +206,7 @@ fn content(view: &View, envelope: &Envelope) -> Markup {
     let rows = source.into_iter().chain(rows).chain(superseded.map(|link| ("Supersedes", link)));
     let attributes = envelope.attributes.iter().map(|(attribute, value)| (name(attribute), text(value)));
     html! {
-        (facts(rows.map(|(label, value)| (label.render(), value)).chain(attributes)))
+        (facts(rows.map(|(label, value)| (label.to_html(), value)).chain(attributes)))
         @if let Some(raw) = &envelope.payload {
             @match serde_json::from_str::<Value>(raw.get()) {
                 Ok(payload) => (json(&payload)),

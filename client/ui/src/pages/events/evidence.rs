@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tercet::evidence::EvidenceSummary;
 use tercet::exports::Proof;
 
-pub async fn list(view: &View) -> Result<Markup, Failure> {
+pub async fn list(view: &View) -> Result<Html, Failure> {
     let fetch = |cloud: OneCloud| async move { cloud.evidence_list().await };
     let reads = view.read("evidence", EVERY, fetch).await;
     let best = reads.best()?;

@@ -57,7 +57,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         .lead("An event is FINAL when two clouds confirm it, and SEALED when the third has checked their votes."))
 }
 
-fn look_up(tenants: &[TenantId], tenant: &TenantId, id: &str, source: &str) -> Markup {
+fn look_up(tenants: &[TenantId], tenant: &TenantId, id: &str, source: &str) -> Html {
     let others = tenants.iter().filter(|other| *other != tenant);
     let mut names: Vec<_> = others.chain([tenant]).map(TenantId::as_str).collect();
     names.sort_unstable();
@@ -76,7 +76,7 @@ fn listing_cloud(view: &View) -> Option<CloudId> {
     view.clouds().into_iter().find(|cloud| view.param("cloud") == Some(cloud.as_str()))
 }
 
-async fn newest(view: &View, tenant: &TenantId) -> Result<Markup, Failure> {
+async fn newest(view: &View, tenant: &TenantId) -> Result<Html, Failure> {
     let (before, owned, observed) = (view.parsed::<u64>("before")?, tenant.clone(), view.app.observed.subscribe());
     let fetch = move |cloud: OneCloud| {
         let status = observed.borrow().status.clone();
@@ -114,7 +114,7 @@ async fn newest(view: &View, tenant: &TenantId) -> Result<Markup, Failure> {
     ))
 }
 
-async fn at_level(view: &View, tenant: &TenantId, level: Level) -> Result<Markup, Failure> {
+async fn at_level(view: &View, tenant: &TenantId, level: Level) -> Result<Html, Failure> {
     let (after, owned) = (view.parsed::<u64>("after")?.unwrap_or(0), tenant.clone());
     let fetch = move |cloud: OneCloud| {
         let tenant = owned.clone();
@@ -161,7 +161,7 @@ async fn with_details(
     Unverified::new(cloud.first(), EventListing::new(page, details))
 }
 
-fn rows(view: &View, tenant: &TenantId, listing: &EventListing) -> Markup {
+fn rows(view: &View, tenant: &TenantId, listing: &EventListing) -> Html {
     let rows = html! {
         @for event in &listing.page.events {
             @let details = listing.details.iter().find(|it| it.seq == event.seq);
@@ -189,7 +189,7 @@ fn href(tenant: &TenantId, id: &str, source: &str) -> Href {
     Href::to("events").with("tenant", tenant).with("id", id).with("source", source)
 }
 
-fn level_badges(level: Level, marks: Marks) -> Markup {
+fn level_badges(level: Level, marks: Marks) -> Html {
     let tone = match level {
         Level::Pending => Tone::Muted,
         Level::Quarantined => Tone::Bad,

@@ -52,7 +52,7 @@ async fn access(cloud: OneCloud, token: String, tenant: TenantId, clouds: Vec<Cl
     Ok(account.zip(lists).map(access))
 }
 
-pub async fn list(view: &View, tenant: &TenantId) -> Result<Markup, Failure> {
+pub async fn list(view: &View, tenant: &TenantId) -> Result<Html, Failure> {
     let (token, owned, clouds) = (view.context().token().map_err(Error::from)?, tenant.clone(), view.clouds());
     let fetch = move |cloud| access(cloud, token.clone(), owned.clone(), clouds.clone());
     let reads = view.read(format!("deciders of {tenant}"), RIGHTS_EVERY, fetch).await;
@@ -103,7 +103,7 @@ fn reviewer(
     Ok(Arc::new(Reviewer::new(client, fed, tenant.clone(), cloud, author)))
 }
 
-fn rows(view: &View, cloud: &CloudId, page: &WaitingPage, may_decide: bool) -> Markup {
+fn rows(view: &View, cloud: &CloudId, page: &WaitingPage, may_decide: bool) -> Html {
     let button = |event: &WaitingEvent, verdict, label| {
         let (tenant, content) = (event.tenant.as_str(), event.content_hash.to_string());
         let event = [("tenant", tenant), ("id", event.key.id()), ("source", event.key.source()), ("content", &content)];
@@ -131,7 +131,7 @@ fn rows(view: &View, cloud: &CloudId, page: &WaitingPage, may_decide: bool) -> M
 }
 
 /// The other confirmers' decisions on an event, and its corrections.
-fn related(event: &WaitingEvent) -> Markup {
+fn related(event: &WaitingEvent) -> Html {
     html! {
         @for decision in &event.decisions {
             @if decision.verdict == Verdict::Reject { (notice(Tone::Bad, text(describe(decision)))) }
@@ -211,7 +211,7 @@ pub async fn plan_decide(view: &View) -> Result<Plan, Failure> {
 }
 
 /// Everything that the content hash covers, however long it is.
-fn content(event: &WaitingEvent) -> Markup {
+fn content(event: &WaitingEvent) -> Html {
     let (label, payload) = payload(&event.content());
     let source = (!event.key.source().is_empty()).then(|| ("Source", name(event.key.source())));
     let rows = [("Tenant", name(&event.tenant)), ("Id", name(event.key.id()))].into_iter().chain(source);
@@ -219,7 +219,7 @@ fn content(event: &WaitingEvent) -> Markup {
     let rows = rows.chain(event.supersedes.iter().map(|key| ("Supersedes", name(key))));
     let attributes = event.attributes.iter().map(|(attribute, value)| (name(attribute), text(value)));
     html! {
-        (facts(rows.map(|(label, value)| (label.render(), value)).chain(attributes)))
+        (facts(rows.map(|(label, value)| (label.to_html(), value)).chain(attributes)))
         h3 { (label) }
         @if !payload.is_empty() { pre.whole dir="ltr" { (visible(&escape_lines(&payload))) } }
     }

@@ -42,7 +42,7 @@ fn outcome(role: &Role, job: &Job) -> Outcome {
 }
 
 /// The table of the jobs among these roles, or nothing.
-pub fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
+pub fn card_of(view: &View, roles: &[Role<'_>]) -> Html {
     let jobs = Vec::from_iter(roles.iter().filter_map(|role| Some((role, role.job.as_ref()?))));
     if jobs.is_empty() {
         return html! {};

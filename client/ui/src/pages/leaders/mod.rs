@@ -148,7 +148,7 @@ impl<'a> Role<'a> {
         self.listed.summary.candidates.iter().filter(|it| it.ready && !self.is_holder(&it.agent)).collect()
     }
 
-    fn state(&self) -> Markup {
+    fn state(&self) -> Html {
         html! {
             @match self.holder {
                 Holder::Held(..) => (badge(Tone::Ok, "held")),
@@ -160,12 +160,12 @@ impl<'a> Role<'a> {
         }
     }
 
-    fn handover(&self, view: &View, to: &HolderId) -> Markup {
+    fn handover(&self, view: &View, to: &HolderId) -> Html {
         view.action("handover", &[("name", self.id), ("to", to.as_str())], "Hand over")
     }
 }
 
-fn row(view: &View, role: &Role) -> Markup {
+fn row(view: &View, role: &Role) -> Html {
     let standbys = role.standbys();
     html! {
         tr {
@@ -204,7 +204,7 @@ async fn agents(view: &View, tenants: BTreeSet<TenantId>) -> Vec<(TenantId, Agen
     agents
 }
 
-fn agent_table(view: &View, agents: &[(TenantId, AgentView)]) -> Markup {
+fn agent_table(view: &View, agents: &[(TenantId, AgentView)]) -> Html {
     if agents.is_empty() {
         return none(prose("No agents. Only an agent can take part in a handover; `tercet agent create` adds one."));
     }

@@ -44,7 +44,7 @@ pub async fn page(view: &View, role: &Role<'_>) -> Result<Page, Failure> {
     Ok(Page::new(role.id, body).parent("Leaders", "leaders").actions(role.state()))
 }
 
-fn candidates(view: &View, role: &Role, agents: &[(TenantId, AgentView)]) -> Markup {
+fn candidates(view: &View, role: &Role, agents: &[(TenantId, AgentView)]) -> Html {
     let summary = &role.listed.summary;
     if summary.candidates.is_empty() {
         return none(prose("No live agent is a candidate. A process under `tercet role run` is not listed here."));
@@ -73,7 +73,7 @@ fn candidates(view: &View, role: &Role, agents: &[(TenantId, AgentView)]) -> Mar
     )
 }
 
-fn votes(reads: &Reads<Record>) -> Markup {
+fn votes(reads: &Reads<Record>) -> Html {
     table(
         "The latest vote of each cloud",
         &["Cloud", "State", "For", ">Token"],
@@ -98,7 +98,7 @@ fn votes(reads: &Reads<Record>) -> Markup {
     )
 }
 
-fn history(view: &View, record: &Record) -> Markup {
+fn history(view: &View, record: &Record) -> Html {
     let (changes, pager) = view.paged(&record.changes);
     let rows = html! {
         @for Change { time, by, why, what, .. } in changes {

@@ -53,7 +53,7 @@ pub fn fullest(reads: &Reads<Record>, role: &Role<'_>) -> Result<Arc<Record>, Fa
     reads.best_by(|record| (token(record).is_some(), token(record) == held, reads.support(record, token)))
 }
 
-pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
+pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Html {
     let (now, mut reading) = (view.now().0, Vec::new());
     for role in roles {
         reading.push(read(view, role));
@@ -91,7 +91,7 @@ pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
 }
 
 /// The latest times without a holder. Most are too short to read in the timeline.
-fn gaps(view: &View, lanes: &[Lane], now: u64) -> Markup {
+fn gaps(view: &View, lanes: &[Lane], now: u64) -> Html {
     let spans = lanes.iter().flat_map(|lane| lane.spans.iter().map(move |span| (&lane.name, span)));
     let mut gaps = Vec::from_iter(spans.filter_map(|(role, span)| Some((role, span, span.label.strip_prefix(GAP)?))));
     if gaps.is_empty() {

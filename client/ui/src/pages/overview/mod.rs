@@ -86,7 +86,7 @@ fn rate(value: f64) -> String {
     if value < 10.0 && value.fract() != 0.0 { format!("{value:.1}") } else { number(value.round() as u64) }
 }
 
-fn figures(status: &ClusterStatus) -> Markup {
+fn figures(status: &ClusterStatus) -> Html {
     let count = |name: &str| status.counts.get(name).map_or_else(|| "–".to_owned(), |count| number(*count));
     let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);
     let latest = nodes.filter_map(|node| node.finality).map(|wait| wait.latest_ms).max().filter(|ms| *ms > 0);
@@ -100,7 +100,7 @@ fn figures(status: &ClusterStatus) -> Markup {
     html! { dl.figures { @for (label, value) in figures { div { dt { (label) } dd { (value) } } } } }
 }
 
-fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Markup {
+fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Html {
     let (tone, state) = State::of(cloud, &status.clouds).label();
     let controls = view.app.options.controls.as_ref().filter(|_| view.may_act());
     let controls = controls.map(|controls| controls.offers(&cloud.cloud)).unwrap_or_default();
@@ -130,7 +130,7 @@ fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Marku
 }
 
 /// Whether the two clouds receive each other's logs, as far as they tell, and how much of this one's log the other has to audit.
-fn link_state(cloud: &CloudStatus, other: &CloudStatus) -> Markup {
+fn link_state(cloud: &CloudStatus, other: &CloudStatus) -> Html {
     let [sent, received] =
         [(cloud, other), (other, cloud)].map(|(of, by)| of.mirrors.iter().find(|it| it.by == by.cloud));
     let behind = sent.map_or(0, |mirror| cloud.size.unwrap_or(0).saturating_sub(mirror.audited.unwrap_or(0)));
@@ -142,7 +142,7 @@ fn link_state(cloud: &CloudStatus, other: &CloudStatus) -> Markup {
     }
 }
 
-fn node_row(node: &NodeLine) -> Markup {
+fn node_row(node: &NodeLine) -> Html {
     let (tone, state) = match (node.reachable, node.ready) {
         (true, true) => (Tone::Ok, node.role.as_deref().unwrap_or("ready")),
         (true, false) => (Tone::Warn, "not ready"),

@@ -3,7 +3,7 @@
 use crate::Visitors;
 use crate::prelude::*;
 
-pub fn figures(Visitors { window, recently_served, recently_failed, served, failed }: Visitors) -> Markup {
+pub fn figures(Visitors { window, recently_served, recently_failed, served, failed }: Visitors) -> Html {
     let recent = recently_served + recently_failed;
     let tone = match (recently_served, recently_failed) {
         (0, 0) => Tone::Muted,

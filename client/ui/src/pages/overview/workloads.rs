@@ -35,7 +35,7 @@ impl Tile {
         Self { tone, hint: format!("{} {state}", number(count)), fault: Some(fault), ..self }
     }
 
-    pub fn render(&self) -> Markup {
+    pub fn render(&self) -> Html {
         stat(link(self.href.clone(), self.label), &self.value, html! { span.dot.(self.tone.class()) { (self.hint) } })
     }
 }

@@ -144,7 +144,7 @@ fn state(queue: &QueueStats) -> State {
     }
 }
 
-fn state_badge(queue: &QueueStats) -> Markup {
+fn state_badge(queue: &QueueStats) -> Html {
     match state(queue) {
         State::Stuck => badge(Tone::Bad, "stuck"),
         State::DeadLetters => badge(Tone::Warn, "dead letters"),
@@ -155,13 +155,13 @@ fn state_badge(queue: &QueueStats) -> Markup {
     }
 }
 
-fn redrive_button(view: &View, queue: &QueueStats) -> Markup {
+fn redrive_button(view: &View, queue: &QueueStats) -> Html {
     html! {
         @if count(queue, Stage::Dead) > 0 { (view.action("redrive", &[("name", &queue.name), ("cloud", queue.counted_at.as_str())], "Redrive")) }
     }
 }
 
-fn row(view: &View, queue: &QueueStats, failed: &QueueStats) -> Markup {
+fn row(view: &View, queue: &QueueStats, failed: &QueueStats) -> Html {
     let dead = count(failed, Stage::Dead);
     html! {
         tr {

@@ -81,7 +81,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
 }
 
 /// Each target of a broadcast delivers its own copies, and has its own dead letters.
-fn targets(view: &View, queue: &QueueStats, answers: &[&QueueStats]) -> Markup {
+fn targets(view: &View, queue: &QueueStats, answers: &[&QueueStats]) -> Html {
     table(
         "Target clouds",
         &["Cloud", "State", ">Yet to deliver", ">Dead letters", ""],
@@ -100,12 +100,12 @@ fn targets(view: &View, queue: &QueueStats, answers: &[&QueueStats]) -> Markup {
     )
 }
 
-async fn dead_letters(view: &View, named: &QueueName, queue: &QueueStats) -> Markup {
+async fn dead_letters(view: &View, named: &QueueName, queue: &QueueStats) -> Html {
     let (call, at) =
         (call(named, &["messages"]).query("stage", "dead").query("limit", MAX_LETTERS), queue.counted_at.clone());
     let key = format!("dead letters {named} {at}");
     // Any cloud forwards to the home, but the targets of a broadcast answer for themselves.
-    let only = Some(at).filter(|_| !queue.behind.is_empty());
+    let only = (!queue.behind.is_empty()).then_some(at);
     let peek = move |cloud: OneCloud| {
         let (call, cloud) = (call.clone(), cloud.only(only.as_ref().unwrap_or(cloud.first())));
         async move { Ok(cloud.json(&call).await?.map(previews)) }

@@ -57,7 +57,7 @@ impl Domain {
     }
 }
 
-pub fn section(view: &View, details: &ServiceDetails, compliance: &Compliance) -> Markup {
+pub fn section(view: &View, details: &ServiceDetails, compliance: &Compliance) -> Html {
     let (replicas, judgement) = (&details.summary.devices, &details.summary.judgement);
     if replicas.is_empty() {
         return html! {};
@@ -108,7 +108,7 @@ pub fn section(view: &View, details: &ServiceDetails, compliance: &Compliance) -
     }
 }
 
-fn matrix(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>, failed: Option<&Domain>) -> Markup {
+fn matrix(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>, failed: Option<&Domain>) -> Html {
     table(
         "Failure domains of each replica",
         &["Device", "Cloud", "Network", "Vendor", "Power region", "Country"],
@@ -139,7 +139,7 @@ fn matrix(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>, fail
 }
 
 /// The worst failure of each kind, the worst kind first.
-fn losses(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>) -> Markup {
+fn losses(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>) -> Html {
     let mut worst = Vec::from_iter(all.iter().map(|domain| (domain.remaining(replicas), domain)));
     worst.sort_by_key(|(remaining, domain)| (domain.column, *remaining));
     worst.dedup_by_key(|(_, domain)| domain.column);
@@ -159,7 +159,7 @@ fn losses(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>) -> M
     )
 }
 
-fn verdict(remaining: usize, replicas: usize) -> Markup {
+fn verdict(remaining: usize, replicas: usize) -> Html {
     match remaining {
         0 => badge(Tone::Bad, "outage"),
         _ if remaining > replicas / 2 => badge(Tone::Ok, "keeps a majority"),

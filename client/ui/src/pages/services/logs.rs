@@ -9,7 +9,7 @@ use tercet_core::services::DeviceId;
 /// A device answers within about a second. A dead one must not hold up the others for long.
 const DEVICE_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
+pub async fn section(view: &View, id: &str) -> Result<Html, Failure> {
     let call = super::service::call(id, &["logs", "devices"])?;
     let known = view.agreed(&format!("the devices of {id}"), call, LogDevices::clone).await?;
     let (chosen, all) = (view.param("device"), [&known.current[..], &known.former].concat());

@@ -89,7 +89,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     }))
 }
 
-fn lost_devices(worst: &[DeviceRow], lost: u64) -> Markup {
+fn lost_devices(worst: &[DeviceRow], lost: u64) -> Html {
     let named = Vec::from_iter(worst.iter().filter(|row| row.health < DeviceHealth::Alive));
     notice(
         Tone::Bad,
@@ -102,11 +102,11 @@ fn lost_devices(worst: &[DeviceRow], lost: u64) -> Markup {
     )
 }
 
-fn services_on(row: &DeviceRow) -> Markup {
+fn services_on(row: &DeviceRow) -> Html {
     link(Href::to("services").with("q", row.facts.id.as_str()), row.facts.id.as_str())
 }
 
-fn service_table(rows: &[ServiceRow]) -> Markup {
+fn service_table(rows: &[ServiceRow]) -> Html {
     table(
         "Services",
         &["Service", "Health", "Replicas", "Tier", "Diversity", "Problem"],
@@ -145,7 +145,7 @@ fn problem(row: &ServiceRow) -> String {
     if all.is_empty() { row.alert.clone().unwrap_or_default() } else { all.join("; ") }
 }
 
-fn device_table(view: &View, rows: &[DeviceRow]) -> Markup {
+fn device_table(view: &View, rows: &[DeviceRow]) -> Html {
     let header =
         ["Device", "Health", "Last heartbeat", "Cloud", "Network", "Vendor", "Power region", "Country", ">Services"];
     table(
@@ -172,7 +172,7 @@ fn device_table(view: &View, rows: &[DeviceRow]) -> Markup {
     )
 }
 
-fn distribution(title: &str, groups: &std::collections::BTreeMap<String, u64>) -> Markup {
+fn distribution(title: &str, groups: &std::collections::BTreeMap<String, u64>) -> Html {
     let mut largest = Vec::from_iter(groups);
     largest.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
     card(
@@ -185,7 +185,7 @@ fn distribution(title: &str, groups: &std::collections::BTreeMap<String, u64>) -
     )
 }
 
-fn health_badge(health: ServiceHealth) -> Markup {
+fn health_badge(health: ServiceHealth) -> Html {
     let tone = match health {
         ServiceHealth::Down | ServiceHealth::Unplaced => Tone::Bad,
         ServiceHealth::Degraded => Tone::Warn,
@@ -215,6 +215,6 @@ fn score(permille: u32) -> String {
     format!("{:.2}", f64::from(permille) / 1000.0)
 }
 
-fn score_meter(permille: u32, tone: Tone) -> Markup {
+fn score_meter(permille: u32, tone: Tone) -> Html {
     meter(f64::from(permille) / 1000.0, tone, score(permille))
 }

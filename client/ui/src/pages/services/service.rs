@@ -64,7 +64,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
     Ok(if tab == "logs" { page.still() } else { page })
 }
 
-fn replicas(details: &ServiceDetails, rollout: &Rollout) -> Markup {
+fn replicas(details: &ServiceDetails, rollout: &Rollout) -> Html {
     let tone = match rollout.state {
         RolloutState::Complete => Tone::Ok,
         RolloutState::Reverting | RolloutState::Reverted => Tone::Warn,

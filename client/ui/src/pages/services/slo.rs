@@ -10,7 +10,7 @@ const MILLION: u64 = 1_000_000;
 /// From this share of a budget on, it is shown as a warning.
 const NEARLY_SPENT: f64 = 0.75;
 
-pub async fn section(view: &View, id: &str, compliance: &Compliance) -> Result<Markup, Failure> {
+pub async fn section(view: &View, id: &str, compliance: &Compliance) -> Result<Html, Failure> {
     let reported = view.get::<ReportedRequests>(call(id, &["requests"])?).await.best()?;
     let Some(month) = compliance.windows.last().filter(|month| month.uptime_ppm.is_some()) else {
         return Ok(card(
@@ -49,7 +49,7 @@ pub async fn section(view: &View, id: &str, compliance: &Compliance) -> Result<M
     })
 }
 
-fn budgets(month: &ComplianceWindow, tier: &Tier) -> Markup {
+fn budgets(month: &ComplianceWindow, tier: &Tier) -> Html {
     let (uptime, errors) = (u64::from(tier.uptime_ppm), u64::from(tier.errors_ppm));
     let rows = [
         (
@@ -105,7 +105,7 @@ fn used(spent: u64, allowed: u64) -> f64 {
     if allowed == 0 { spent.min(1) as f64 } else { spent as f64 / allowed as f64 }
 }
 
-fn figure(value: Option<String>, is_missed: bool) -> Markup {
+fn figure(value: Option<String>, is_missed: bool) -> Html {
     html! { td.num.bad[is_missed] { (value.as_deref().unwrap_or("–")) @if is_missed { " (missed)" } } }
 }
 

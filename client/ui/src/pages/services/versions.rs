@@ -5,7 +5,7 @@ use tercet::plan::spec_of;
 use tercet_api::rollouts::Rollout;
 use tercet_core::services::kind::SERVICE;
 
-pub async fn section(view: &View, id: &str, rollout: &Rollout) -> Result<Markup, Failure> {
+pub async fn section(view: &View, id: &str, rollout: &Rollout) -> Result<Html, Failure> {
     let history = view.history(SERVICE, id, ROWS).await?;
     let rows = html! {
         @for version in &history {

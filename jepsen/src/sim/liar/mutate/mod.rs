@@ -352,7 +352,7 @@ impl Mutator {
                 let topic = self.requests.remove(&(lane.connection, id))?;
                 let format = self.topics.0.get(topic.as_str())?.1;
                 let body = self.rewrite(Some(format!("Answer {topic}")), format, &body?, to)?;
-                Extension::Response { id, body: Some(body).filter(|_| !self.forger.wants("unknown topic")) }.encode()
+                Extension::Response { id, body: (!self.forger.wants("unknown topic")).then_some(body) }.encode()
             }
             Message::Extension(Extension::Version { rules }) => {
                 Extension::Version { rules: self.forger.maybe_change("Version", rules, self.receivers[to]) }.encode()

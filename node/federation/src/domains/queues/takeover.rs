@@ -55,7 +55,8 @@ impl CloudRequest for Promise {
         expect_honest(shared, from)?;
         let can_promise = |view: View<'_>| self.token == 0 || (height(view) >= self.token && !must_recover(view));
         timeout(MAX_WAIT, until(shared, can_promise)).await.map_err(|_| ProposeError::Overloaded)??;
-        let leader = Some(leading(shared)?).filter(|_| shared.is_vouched_for()).ok_or(ProposeError::NoLeader)?;
+        let leader = leading(shared)?;
+        let leader = shared.is_vouched_for().then_some(leader).ok_or(ProposeError::NoLeader)?;
         let (height, end) = shared.replica.read(|view| Ok((height(view), view.state.queues().journal_end())))?;
         leader.urge(end.page);
         Ok(Promised { height, session: leader.session, end })

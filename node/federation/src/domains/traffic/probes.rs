@@ -190,7 +190,7 @@ impl Probes {
     #[allow(clippy::disallowed_methods, reason = "an endpoint is no cloud")]
     pub fn endpoint(&mut self, address: &str, host: &str, probe: &Probe) -> Asking {
         let http = self.http.get_or_insert_with(|| {
-            let _ = rustls::crypto::ring::default_provider().install_default();
+            tercet_api::tls::install_provider();
             let builder = reqwest::Client::builder().tls_certs_only([]).no_proxy().redirect(Policy::none());
             builder.pool_max_idle_per_host(0).build().expect("a client that needs no files")
         });

@@ -23,7 +23,7 @@ const MAX_NAMED: usize = 5;
 const CONFLICT: &str = "records that are not Tercet's are in the way; remove them at the server";
 
 /// The requests of one protocol.
-pub trait Session {
+pub(super) trait Session {
     /// The size limit of the marker. An update carries the marker twice, and must still have room for a failover.
     const MAX_MARKER_BYTES: usize;
 

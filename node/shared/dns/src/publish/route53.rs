@@ -115,7 +115,7 @@ impl Route53 {
         let mut url =
             url.ok().filter(is_private).ok_or("write the endpoint as https://HOST or http://127.0.0.1:PORT")?;
         url.set_path(&format!("/2013-04-01/hostedzone/{id}/rrset"));
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let client = Client::builder().redirect(Policy::none()).http1_only();
         let client = if tercet_outbound::bypasses_proxy(&url) { client.no_proxy() } else { client };
         let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };

@@ -118,7 +118,7 @@ impl Moto {
 
     #[allow(clippy::disallowed_methods, reason = "the server is no cloud")]
     async fn call(&self, service: &str, path: &str, body: &str) -> String {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let client = Client::builder().tls_certs_only([]).no_proxy().timeout(PATIENCE).build().unwrap();
         let method = if body.is_empty() { Method::GET } else { Method::POST };
         let kind = if service == "iam" { "application/x-www-form-urlencoded" } else { "application/xml" };

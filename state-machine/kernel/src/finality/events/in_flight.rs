@@ -364,8 +364,8 @@ impl Tx<'_> {
             // its level.
             let ledger = &mut *self.ledger;
             let slot = ledger.in_flight.slot(number).filter(|_| !self.changed.contains_key(&tag));
-            let Some((slot, votes)) = slot.and_then(|it| Some((it, it.votes.iter().map(fact).collect::<Option<_>>()?)))
-            else {
+            let votes: Option<PerVote<VoteFact>> = slot.and_then(|it| it.votes.iter().map(fact).collect());
+            let Some((slot, votes)) = slot.zip(votes) else {
                 others.push(tag);
                 continue;
             };

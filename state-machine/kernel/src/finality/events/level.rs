@@ -51,7 +51,7 @@ pub struct VoteFact {
 }
 
 /// A list with one item for each vote on an event. The list allocates only if a cloud has voted twice.
-pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
+pub(crate) type PerVote<T> = SmallVec<T, CLOUDS>;
 
 /// An event's level, marks and winning content, as computed from its votes and audits.
 #[derive(Debug, Clone, PartialEq, Eq)]

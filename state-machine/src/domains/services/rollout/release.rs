@@ -211,7 +211,7 @@ impl RolloutSpec {
     /// Whether a version is past its release step. That includes one with the same container as such a version, or one
     /// that differs from it only in the values of its secrets.
     fn has_released(&self, wanted: &RevisionRef) -> bool {
-        let mut running = self.stable.iter().chain(Some(&self.target).filter(|_| !self.awaits_release()));
+        let mut running = self.stable.iter().chain((!self.awaits_release()).then_some(&self.target));
         self.release.as_ref().is_some_and(|it| it.covers(wanted)) || running.any(|it| is_same_release(it, wanted))
     }
 

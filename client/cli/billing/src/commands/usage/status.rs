@@ -44,8 +44,7 @@ pub async fn run(globals: &Globals, Args { wait, limit }: Args) -> Result<(), Fa
         let page = cloud.malformed_usage(after.as_deref()).await?;
         Ok(page.map(|page| (count.unwrap_or(0) + page.events.len(), page)))
     };
-    let next =
-        |(count, page): &(usize, MalformedEvents)| Some((*count, page.next.clone()?)).filter(|_| *count <= limit);
+    let next = |(count, page): &(usize, MalformedEvents)| (*count <= limit).then_some((*count, page.next.clone()?));
     let read = |cloud: OneCloud| async move {
         let metering = cloud.metering().await?;
         let pages = cloud.only(metering.cloud()).pages(fetch, next).await?;

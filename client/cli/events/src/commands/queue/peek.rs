@@ -91,7 +91,7 @@ async fn list(globals: &Globals, named: &Named, stage: Option<Stage>, limit: usi
         let (seq, count) = after.unwrap_or_default();
         Ok(cloud.peek(name, stage, seq, limit + 1 - count).await?.map(|page| (count + page.len(), page)))
     };
-    let next = |(count, page): &(usize, Vec<Message>)| Some((page.last()?.seq?, *count)).filter(|_| *count <= limit);
+    let next = |(count, page): &(usize, Vec<Message>)| (*count <= limit).then_some((page.last()?.seq?, *count));
     let all = cloud.pages(fetch, next).await?.map(|pages| Vec::from_iter(pages.into_iter().flat_map(|page| page.1)));
     if all.as_ref().map(|all| all.len() > limit).believe("it only adds a note to this cloud's list") {
         tercet::tell!("showing the first {limit} messages; raise --limit to see more");

@@ -84,7 +84,7 @@ impl Ipinfo {
         let url =
             Url::parse(url).ok().filter(|url| url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url)));
         let url = url.ok_or("write --url as https://HOST, or as http://127.0.0.1:PORT")?;
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tercet_api::tls::install_provider();
         let http = Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
         let http = if url.scheme() == "http" { http.tls_certs_only([]) } else { http };
         let http = if tercet_anchor::bypasses_proxy(&url) { http.no_proxy() } else { http };
