@@ -31,7 +31,7 @@ impl Redactor {
         let found = self.0.iter().flat_map(|secret| text.match_indices(secret.as_str()));
         let mut found: Vec<(usize, usize)> = found.map(|(at, secret)| (at, at + secret.len())).collect();
         found.sort_unstable();
-        let cut = (0..=max_bytes.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+        let cut = text.floor_char_boundary(max_bytes);
         let (mut out, mut done) = (String::new(), 0);
         for (start, end) in found.into_iter().filter(|(start, _)| *start < cut) {
             if start >= done {

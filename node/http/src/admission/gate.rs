@@ -130,8 +130,7 @@ impl Gate {
         }
         self.log = log;
         self.stands |= !self.waiting.is_empty() && now - self.moved >= STANDSTILL;
-        while self.waiting.front().is_some_and(|oldest| oldest.end <= log.audited) {
-            let Some(oldest) = self.waiting.pop_front() else { break };
+        while let Some(oldest) = self.waiting.pop_front_if(|oldest| oldest.end <= log.audited) {
             self.finish(oldest.bytes, oldest.since, now);
         }
         if renewed || self.stands {

@@ -160,8 +160,8 @@ pub fn abridge(text: String) -> String {
         return text;
     }
     let kept = (MAX_REFUSAL_BYTES - GAP.len()) / 2;
-    let head = (0..=kept).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
-    let tail = (text.len() - kept..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    let head = text.floor_char_boundary(kept);
+    let tail = text.ceil_char_boundary(text.len() - kept);
     [&text[..head], GAP, &text[tail..]].concat()
 }
 

@@ -67,8 +67,7 @@ impl Standing {
     #[must_use]
     pub fn because(mut self, why: &str) -> Self {
         let mut why: String = why.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-        let most = why.len().min(MAX_CONTAINER_BYTES);
-        why.truncate((0..=most).rev().find(|end| why.is_char_boundary(*end)).unwrap_or(0));
+        why.truncate(why.floor_char_boundary(MAX_CONTAINER_BYTES));
         (self.ready, self.owns) = (false, Some(Owned { token: NO_TENURE, container: Some(why) }));
         self
     }

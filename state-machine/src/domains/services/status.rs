@@ -64,8 +64,8 @@ impl DeviceStatus {
         for error in errors.into_iter().filter(|error| error.len() > limit) {
             // Cut in the middle, because a container engine's error starts with the operation and ends with the cause.
             let half = limit.saturating_sub("...".len()) / 2;
-            let head = (0..=half).rfind(|at| error.is_char_boundary(*at)).unwrap_or(0);
-            let tail = (error.len() - half..error.len()).find(|at| error.is_char_boundary(*at)).unwrap_or(error.len());
+            let head = error.floor_char_boundary(half);
+            let tail = error.ceil_char_boundary(error.len() - half);
             error.replace_range(head..tail, "...");
         }
     }

@@ -97,8 +97,7 @@ pub async fn run(globals: &Globals, command: &Review) -> Result<(), Failure> {
             let superseded = event.superseded();
             let checked = match &superseded {
                 Some(by) if command.reject_superseded => {
-                    let end = (0..=MAX_REASON_BYTES).rev().find(|end| by.is_char_boundary(*end)).unwrap_or(0);
-                    Ok(event.choice(Verdict::Reject, &by[..end]))
+                    Ok(event.choice(Verdict::Reject, &by[..by.floor_char_boundary(MAX_REASON_BYTES)]))
                 }
                 _ => checker.check(&event).await,
             };
