@@ -10,7 +10,7 @@ use crate::resources::domains::traffic;
 use axum::Router;
 use axum::extract::Request;
 use axum::handler::Handler;
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use axum::middleware::{Next, from_fn, from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
@@ -98,6 +98,7 @@ impl Routes {
             rule.access == Access::Public,
             "{path}: `security(())` marks public routes"
         );
+        describe_answers(operation);
         describe_errors(&path, operation, rule.access, errors);
         self.mount(&path, method, handler, rule)
     }
@@ -171,6 +172,17 @@ pub fn operations(item: &mut PathItem) -> impl Iterator<Item = (Method, &mut Ope
         (Method::DELETE, &mut item.delete),
     ];
     all.into_iter().filter_map(|(method, operation)| Some((method, operation.as_mut()?)))
+}
+
+/// OpenAPI 3.1 requires a description of each response, and utoipa leaves out an empty one.
+fn describe_answers(operation: &mut Operation) {
+    for (status, response) in &mut operation.responses.responses {
+        if let RefOr::T(response) = response
+            && response.description.is_empty()
+        {
+            response.description = status.parse::<StatusCode>().expect("a response has one status").to_string();
+        }
+    }
 }
 
 /// Adds an operation's error responses, grouped by status: its own codes, and those that any similar request can get.
