@@ -145,7 +145,7 @@ impl Link {
     pub async fn post(&self, headers: &[(&str, &str)], body: String) -> Option<StatusCode> {
         let mut request = Request::post(&self.url);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         Some(self.client.request(request.body(body).ok()?).await.ok()?.status())
     }

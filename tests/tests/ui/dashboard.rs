@@ -51,7 +51,7 @@ pub fn request(method: &str, url: &str, headers: &[(&str, &str)], body: String) 
     });
     let (runtime, client) = &*HTTP;
     let request = client.request(method.parse().unwrap(), url).body(body);
-    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
     runtime.block_on(async {
         let response = request.send().await.unwrap_or_else(|error| panic!("{method} {url}: {error:?}"));
         let (status, headers) = (response.status().as_u16(), response.headers().clone());

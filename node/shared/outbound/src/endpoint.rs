@@ -1,7 +1,7 @@
 //! HTTP and JSON-RPC requests to one configured service. Replies are bounded in size and time, and redirects are not followed. Errors
 //! call the service by its role, because a URL may hold an API key.
 
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Certificate, Client, Response, StatusCode, Url, redirect::Policy};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -220,8 +220,8 @@ impl Endpoint {
         if let Some((user, password)) = self.credentials()? {
             request = request.basic_auth(user, Some(password));
         }
-        if let Some(token) = self.token()? {
-            request = request.bearer_auth(token);
+        if let Some(bearer) = self.bearer()? {
+            request = request.header(AUTHORIZATION, bearer);
         }
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
         request.send().await.map_err(|error| self.failure(error))
@@ -231,6 +231,15 @@ impl Endpoint {
         let Some(file) = &self.token_file else { return Ok(None) };
         let token = read_line(file).map_err(|why| format!("cannot read the token file of {}: {why}", self.name))?;
         Ok(Some(token))
+    }
+
+    /// reqwest's `bearer_auth` takes only ASCII, but the service decides what its tokens hold.
+    fn bearer(&self) -> Result<Option<HeaderValue>, String> {
+        let Some(token) = self.token()? else { return Ok(None) };
+        let mut bearer = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())
+            .map_err(|_| format!("the token file of {} holds a control character", self.name))?;
+        bearer.set_sensitive(true);
+        Ok(Some(bearer))
     }
 
     fn authorities(&self) -> Result<Option<Vec<Certificate>>, String> {

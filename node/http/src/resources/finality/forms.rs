@@ -207,7 +207,8 @@ fn binary(content: &Content) -> HeaderMap {
             headers.insert(name, value);
         }
     }
-    if let Ok(content_type) = HeaderValue::try_from(&content.content_type)
+    // As bytes, because a parameter need not be ASCII.
+    if let Ok(content_type) = HeaderValue::from_bytes(content.content_type.as_bytes())
         && !content.content_type.is_empty()
     {
         headers.insert(header::CONTENT_TYPE, content_type);
@@ -218,11 +219,20 @@ fn binary(content: &Content) -> HeaderMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
     use tercet_core::ids::TenantId;
 
     fn chosen(accept: &str, own: &str) -> Option<Form> {
         let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_str(accept).unwrap())]);
         choose(&headers, own).ok()
+    }
+
+    #[test]
+    fn a_content_type_that_is_not_ascii_comes_back_in_binary_mode() {
+        let (tenant, sent) = (TenantId::new("shop").unwrap(), "text/plain;name=\"café\"");
+        let event = json!({ "specversion": "1.0", "id": "1", "source": "/s", "type": "t", "datacontenttype": sent, "data": "x" });
+        let content = cloudevents::from_structured(&tenant, event.to_string().as_bytes()).unwrap();
+        assert_eq!(binary(&content)[header::CONTENT_TYPE].as_bytes(), sent.as_bytes());
     }
 
     #[test]
