@@ -1,5 +1,8 @@
 //! Text for people: numbers, and messages on stderr. Messages often quote text that other users chose, so it is escaped here, on output.
 
+use icu_properties::props::{
+    BinaryProperty, DefaultIgnorableCodePoint, EnumeratedProperty, GeneralCategory, GeneralCategoryGroup,
+};
 use std::io::Write;
 use std::sync::OnceLock;
 use tercet_core::quote::escape_lines;
@@ -38,15 +41,22 @@ pub fn plural(count: u64, noun: &str) -> String {
 
 /// Escapes the characters without a shape, such as a zero-width space, by which two payees could look alike.
 pub fn visible(text: &str) -> String {
-    // A combining mark is escaped only at the start of a text.
-    let escaped = |c: char| format!(" {c}").escape_debug().skip(1).collect::<String>();
-    text.chars().map(|c| if c.is_ascii() { c.to_string() } else { escaped(c) }).collect()
+    text.chars()
+        .map(|c| if c.is_ascii() || has_shape(c) { c.to_string() } else { c.escape_unicode().to_string() })
+        .collect()
+}
+
+/// `escape_debug` would also escape combining marks, which many scripts need.
+fn has_shape(c: char) -> bool {
+    let blank = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
+    !blank.contains(GeneralCategory::for_char(c)) && !DefaultIgnorableCodePoint::for_char(c)
 }
 
 #[cfg(test)]
 #[test]
 fn characters_without_a_shape_are_shown_and_other_scripts_stay() {
     assert_eq!(visible("\"b\u{200b}ob\u{e0041}\" Zoë हिंदी"), "\"b\\u{200b}ob\\u{e0041}\" Zoë हिंदी");
+    assert_eq!(visible("a\u{a0}b\u{3164}\u{fe0f}"), "a\\u{a0}b\\u{3164}\\u{fe0f}");
 }
 
 #[cfg(test)]
