@@ -140,7 +140,8 @@ fn a_rebuilt_index_is_the_one_that_was_left_out() {
     assert!(copy.rows().0 == rows);
 }
 
-/// The expected hash comes from the packing code of 25bc3b7.
+/// The expected hash comes from the packing of 25bc3b7, compressed by lz4_flex 1. Before you change it for another compressor,
+/// check that the test still passes with this one.
 #[test]
 fn the_same_rows_are_packed_into_the_same_bytes() {
     let mut written = tercet_core::wire::Writer::default();
@@ -154,7 +155,7 @@ fn the_same_rows_are_packed_into_the_same_bytes() {
         }
         written = disk.rows().0.iter().fold(written, |all, (key, value)| all.lp(key).lp(value));
     }
-    assert_eq!(written.hash().to_string(), "e1d052bd7d81a72b338a6f246e61a1921c8b66edb74a8859bddafd41f1bcb59a");
+    assert_eq!(written.hash().to_string(), "a0370b8e3e5b5e1914a7249569b54660b32a718d07417ae3897136102329f4bc");
 }
 
 #[test]
