@@ -1,5 +1,6 @@
 //! `tercetd up` and `tercetd run`: startup, refusals, restarts and recovery of nodes.
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -22,6 +23,40 @@ fn three_nodes_seal_their_first_event_and_restart_without_a_loss() {
     a_second_up_on_the_same_folder_is_refused(&cluster);
     secrets_are_for_their_owner_alone(&cluster);
     nothing_is_lost_by_a_restart(&mut cluster);
+}
+
+#[test]
+fn ctrl_c_during_the_creation_leaves_a_cluster_that_starts() {
+    let mut cluster = Cluster::prepared(slots::small(), &["--nodes-per-cloud", "1"]);
+    let folder = cluster.data_dir();
+    std::fs::create_dir_all(&folder).unwrap();
+    // `up` takes this lock after it has written .gitignore, and before it makes the first key.
+    let creation = std::fs::File::create(folder.join("up.lock")).unwrap();
+    creation.lock().unwrap();
+
+    let mut up = Process::start(cluster.up_command());
+    eventually("the creation has begun", LIMIT, || check(folder.join(".gitignore").exists(), || up.output()));
+    process::signal(up.pid(), Signal::SIGINT);
+    drop(creation);
+
+    assert!(up.wait(LIMIT).success(), "{}", up.output());
+    cluster.start();
+    assert!(cluster.output().contains("Starting the cluster in"), "{}", cluster.output());
+}
+
+#[test]
+fn up_ends_with_its_nodes_when_another_folder_takes_the_place_of_its_own() {
+    let cluster = Cluster::prepared(slots::small(), &["--nodes-per-cloud", "1"]);
+    let folder = cluster.data_dir();
+    let mut up = Process::start(cluster.up_command());
+    eventually("the cluster runs", LIMIT, || check(up.output().contains("SEALED in"), || up.output()));
+
+    std::fs::rename(&folder, cluster.scratch().join("moved")).unwrap();
+    std::fs::create_dir(&folder).unwrap();
+
+    assert_eq!(up.wait(LIMIT).code(), Some(1), "{}", up.output());
+    assert!(up.output().contains("was moved or deleted"), "{}", up.output());
+    eventually("the nodes are gone", LIMIT, || check(process::pids_of(&folder).is_empty(), String::new));
 }
 
 fn a_second_up_on_the_same_folder_is_refused(cluster: &Cluster) {
@@ -164,7 +199,7 @@ fn with_restart_a_killed_node_comes_back_by_itself() {
     let mut cluster = Cluster::prepared(slots::small(), &["--nodes-per-cloud", "1", "--restart"]);
     cluster.start();
     let before = cluster.pid("gcp-1");
-    process::signal(before, nix::sys::signal::Signal::SIGKILL);
+    process::signal(before, Signal::SIGKILL);
     let after = eventually("gcp-1 is back", LIMIT, || {
         let pid = cluster.status("gcp-1")?["pid"].as_i64().unwrap_or_default() as i32;
         check(pid != 0 && pid != before, || format!("pid {pid}"))?;

@@ -131,8 +131,8 @@ pub(super) fn create_with(
     if dir.join(ROOTS).exists() || holds_state(dir) {
         bail!(
             "{}: the directory contains keys or state of a cluster, but no cluster.toml; restore that file (each \
-             machine of the cluster has a copy), or choose another --data-dir. If you no longer need the cluster, \
-             remove the directory",
+             machine of the cluster has a copy), or choose another --data-dir. If the cluster's creation was \
+             interrupted, or you no longer need the cluster, remove the directory",
             dir.display()
         );
     }
@@ -194,7 +194,7 @@ fn place(template: &Template, addresses: &BTreeMap<NodeId, Addresses<Address>>) 
 }
 
 pub(super) fn place_node(node: &NodeId, address: IpAddr) -> Result<Placed> {
-    let listen = || TcpListener::bind((address, 0)).with_context(|| format!("no free port on {address}"));
+    let listen = || TcpListener::bind((address, 0)).with_context(|| format!("cannot listen on {address}"));
     let held = [listen()?, listen()?];
     let at = Addresses { peer: held[0].local_addr()?, client: held[1].local_addr()?, listen: None };
     Ok(Placed { node: node.clone(), at: at.into(), _held: Some(held) })

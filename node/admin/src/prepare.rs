@@ -6,8 +6,9 @@ use super::create::{Template, create_with};
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::{File, OpenOptions};
+use std::io::ErrorKind;
 use std::net::TcpListener;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tercet_core::ids::{CloudId, NodeId};
 use tercetd_host::config::{Address, CloudEntry, ClusterFile, Config, ConfigError, Directory, NodeEntry};
@@ -19,6 +20,8 @@ const DEFAULT_NODES_PER_CLOUD: usize = 3;
 /// A cluster that is ready to be started.
 pub struct Cluster {
     pub dir: PathBuf,
+    /// That folder, held open so that no new one can get its inode.
+    opened_dir: File,
     pub directory: Directory,
     /// The clouds to run here, sorted.
     pub running: Vec<CloudId>,
@@ -33,6 +36,14 @@ pub struct Cluster {
 impl Cluster {
     pub fn config_path(&self) -> PathBuf {
         self.dir.join("cluster.toml")
+    }
+
+    /// Whether the folder was moved or deleted. Another one may have its path by now.
+    pub fn is_gone(&self) -> bool {
+        match (self.opened_dir.metadata(), self.dir.metadata()) {
+            (Ok(opened), Ok(named)) => (opened.dev(), opened.ino()) != (named.dev(), named.ino()),
+            (_, named) => named.is_err_and(|error| error.kind() == ErrorKind::NotFound),
+        }
     }
 
     pub fn runs(&self, cloud: &CloudId) -> bool {
@@ -106,7 +117,8 @@ pub fn prepare(options: &Options) -> Result<Cluster> {
     let (running, locks) = running.into_iter().zip(locks).filter(|(cloud, _)| has_nodes(cloud)).unzip();
     // Children get an absolute path, so that it does not matter where they run.
     let dir = dir.canonicalize().with_context(|| format!("cannot find {}", dir.display()))?;
-    Ok(Cluster { dir, directory, running, made, lost, _locks: locks })
+    let opened_dir = File::open(&dir).with_context(|| format!("cannot open {}", dir.display()))?;
+    Ok(Cluster { dir, opened_dir, directory, running, made, lost, _locks: locks })
 }
 
 fn lock(dir: &Path, name: &str, how: FlockArg) -> Result<Flock<File>> {
