@@ -53,8 +53,9 @@ pub enum ContextError {
     LoosePermissions { path: PathBuf, mode: u32 },
     /// The signing key of `tenant` is not at `path`, and the tenant is not known to be unsigned.
     #[error(
-        "there is no key for tenant {tenant} at {path}; copy it there from the tenant's administrator, or pass --tenant-key. To create the \
-         tenant or replace a lost key, run `{}`",
+        "there is no key for tenant {tenant} at {path}; check the name with `tercet tenant list`. Then copy the key there \
+         from the tenant's administrator, or pass --tenant-key. To replace a lost key, or to create the tenant, which cannot be undone, \
+         run `{}`",
         Command::new("tercet tenant create").arg(tenant)
     )]
     NoTenantKey { tenant: TenantId, path: PathBuf },
@@ -121,7 +122,13 @@ impl Context {
         if let Some(path) = std::env::var_os(ENV).filter(|path| !path.is_empty()) {
             return Self::read(Path::new(&path));
         }
-        let found = from.ancestors().map(|folder| folder.join(DEFAULT_PATH)).find(|path| path.is_file());
+
+        // A cluster folder that cannot be read ends the search too. Otherwise the command would go to another cluster above it.
+        let ends_search = |path: &PathBuf| match path.try_exists() {
+            Ok(_) => path.is_file(),
+            Err(_) => path.parent().is_some_and(Path::is_dir),
+        };
+        let found = from.ancestors().map(|folder| folder.join(DEFAULT_PATH)).find(ends_search);
         Self::read(&found.ok_or_else(|| ContextError::NotFound(from.to_owned()))?)
     }
 
@@ -407,6 +414,21 @@ url = "https://127.0.3.1:4001"
         let below = folder.path().join("a/b");
         std::fs::create_dir_all(&below).unwrap();
         assert_eq!(Context::find(None, &below).unwrap().path, folder.path().join(DEFAULT_PATH));
+    }
+
+    #[test]
+    fn a_context_that_cannot_be_read_is_not_passed_over_for_one_above() {
+        let folder = tempfile::tempdir().unwrap();
+        write(folder.path(), DEFAULT_PATH, TEXT, 0o600);
+        let project = folder.path().join("project");
+        let nearest = project.join(DEFAULT_PATH);
+        std::fs::create_dir_all(nearest.parent().unwrap()).unwrap();
+        // Unlike a permission, a loop of links also stops root.
+        std::os::unix::fs::symlink(&nearest, &nearest).unwrap();
+
+        let error = Context::find(None, &project).unwrap_err();
+
+        assert!(matches!(&error, ContextError::Unreadable { path, .. } if *path == nearest), "{error}");
     }
 
     #[test]

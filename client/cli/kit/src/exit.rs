@@ -98,6 +98,10 @@ impl From<Error> for Failure {
                 let cloud = if let Error::Refused(it) = &error { it.text(ANSWERED_BY) } else { None };
                 cloud.map_or_else(|| advice.into(), |cloud| format!("{advice} (answered by {cloud})"))
             }
+            // The server advises creating the tenant, which would make a mistyped name permanent.
+            Some("unknown_tenant") => {
+                format!("{error}. A tenant cannot be deleted, so first check the name with `tercet tenant list`")
+            }
             _ => error.to_string(),
         };
         if let Error::Refused(problem) = &error
