@@ -74,6 +74,8 @@ fn advice_helps(cluster: &Cluster, command: &str, says: &str) {
 fn who_follows_the_advice_of_an_error_goes_on() {
     let mut cluster = Cluster::small();
     what_up_prints_can_be_pasted(&cluster);
+    a_mistyped_tenant(&cluster);
+    a_corrected_event(&cluster);
     a_tenants_lost_files(&cluster);
     a_secret_that_others_can_read(&cluster);
     roles_that_the_clouds_know_differently(&cluster);
@@ -93,6 +95,25 @@ fn what_up_prints_can_be_pasted(cluster: &Cluster) {
     assert_eq!(commands.len(), 4, "{next}");
     let said: String = commands.iter().map(|command| succeeds(cluster, command)).collect();
     assert!(said.contains("All clouds are up") && said.contains("VERIFIED"), "{said}");
+}
+
+fn a_mistyped_tenant(cluster: &Cluster) {
+    for command in ["submit --id 1 --payload 1", "list", "feed", "certificate 1"] {
+        let (done, text) = run(cluster, &format!("tercet event {command} --tenant defualt"));
+        assert!(!done && text.contains("check the name with `tercet tenant list`"), "{command}: {text}");
+    }
+    assert!(succeeds(cluster, "tercet tenant list").contains("default"));
+}
+
+fn a_corrected_event(cluster: &Cluster) {
+    succeeds(cluster, "tercet event submit --id pay-1 --payload 900 --wait sealed");
+    let (done, text) = run(cluster, "tercet event submit --id pay-1 --payload 90");
+    assert!(!done && text.contains("also pass --supersedes pay-1"), "{text}");
+
+    let corrected = succeeds(cluster, "tercet event submit --id pay-2 --payload 90 --supersedes pay-1");
+    assert!(!corrected.contains("warning"), "{corrected}");
+    let mistyped = succeeds(cluster, "tercet event submit --id pay-3 --payload 90 --supersedes pay1");
+    assert!(mistyped.contains("does not know; check that id"), "{mistyped}");
 }
 
 fn a_tenants_lost_files(cluster: &Cluster) {

@@ -117,9 +117,9 @@ pub async fn submit_body<F: Future<Output = Parsed>>(
     }
     let deadline = Instant::now() + request::wait(search.timeout_ms, cluster.timeout);
     let submission = Submission { cluster, signer: cluster.signer(tenant)?, wait, deadline };
-    let superseded = Vec::from_iter(events.iter().map(|event| event.content.supersedes.as_ref()));
+    let keys = Vec::from_iter(events.iter().map(|Event { content, .. }| (&content.key, content.supersedes.as_ref())));
     let (warnings, results) =
-        tokio::join!(correction_warnings(&cluster.client, tenant, &superseded), submission.run(&events));
+        tokio::join!(correction_warnings(&cluster.client, tenant, &keys), submission.run(&events));
 
     let mut results = results?;
     for (result, warning) in results.iter_mut().zip(warnings) {

@@ -1,10 +1,10 @@
-//! Which clouds have decided an event of a manual tenant, whose confirmation is missing, and whether a corrected event still waits.
+//! Which clouds have decided an event of a manual tenant, whose confirmation is missing, and whether a correction needs a warning.
 
 use super::confirmers::EventAnswer;
 use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::one_cloud::OneCloud;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 use tercet_api::events::MAX_LEVELS;
 use tercet_core::accounts::AccountId;
@@ -72,26 +72,37 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// For each event that is being superseded, a warning if it still waits for a decision: a confirmer's, or the vote of a cloud
-/// that is down or convicted. An outage costs only the warnings.
+/// Takes the keys of events that are submitted together, each with the key that it supersedes. An event gets a warning if the
+/// superseded one is unknown, or still waits for a decision: a confirmer's, or the vote of a cloud that is down or convicted.
+/// An outage costs only the warnings.
 pub async fn correction_warnings(
     client: &Client,
     tenant: &TenantId,
-    superseded: &[Option<&EventKey>],
+    events: &[(&EventKey, Option<&EventKey>)],
 ) -> Vec<Option<String>> {
-    let keys = Vec::from_iter(superseded.iter().flatten().copied());
+    let superseded = Vec::from_iter(events.iter().filter_map(|(_, superseded)| *superseded));
+    // An event that comes with its correction may not have arrived yet.
+    let is_submitted = |key: &EventKey| events.iter().any(|(submitted, _)| *submitted == key);
     let cloud = client.one_cloud(&Route::Any).with_patience(Patience::once(LOOK));
-    let mut levels = Vec::new();
-    for keys in keys.chunks(MAX_LEVELS) {
+
+    let mut warnings = HashMap::new();
+    for keys in superseded.chunks(MAX_LEVELS) {
         let Ok(answer) = cloud.known_keys(tenant, keys).await else { break };
-        levels.extend(answer.believe("it only adds a warning").known.levels);
+        let asked = answer.cloud().clone();
+        let answer = answer.believe("it only adds a warning");
+        for (index, (key, level)) in keys.iter().zip(answer.known.levels).enumerate() {
+            let warning = match level {
+                Some(Level::Pending) => format!(
+                    "{key} still waits for a decision, and a correction does not withdraw it; unless it ends QUARANTINED, both become FINAL"
+                ),
+                None if !answer.erased.contains(&index) && !is_submitted(key) => format!(
+                    "the event was submitted as a correction of {key}, which {asked} does not know; check that id and its source"
+                ),
+                _ => continue,
+            };
+            warnings.insert(*key, warning);
+        }
     }
 
-    let mut levels = levels.into_iter();
-    let mut warning = |key: &EventKey| {
-        (levels.next()? == Some(Level::Pending)).then(|| {
-            format!("{key} still waits for a decision, and a correction does not withdraw it; unless it ends QUARANTINED, both become FINAL")
-        })
-    };
-    superseded.iter().map(|key| key.and_then(&mut warning)).collect()
+    events.iter().map(|(_, superseded)| warnings.get((*superseded)?).cloned()).collect()
 }

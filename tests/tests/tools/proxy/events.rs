@@ -50,6 +50,19 @@ fn a_cloud_event_in_binary_mode_is_the_same_event_as_in_structured_mode() {
 }
 
 #[test]
+fn a_correction_of_an_unknown_event_gets_a_warning_unless_that_event_is_in_its_batch() {
+    let cluster = Cluster::small();
+    let proxy = Sidecar::on(&cluster.cli(), &cluster.scratch().join("proxy.sock"), &[]);
+    let correction = |id, of| json!({ "id": id, "payload": 6, "supersedes": { "source": "", "id": of } });
+    let batch = json!([{ "id": "p1", "payload": 5 }, correction("p2", "p1"), correction("p3", "p-1")]);
+
+    let answer = proxy.post(&format!("{EVENTS}?wait=none"), &batch).ok("no");
+
+    let is_unknown = |at: usize| answer["results"][at]["ok"]["warning"].to_string().contains("does not know");
+    assert_eq!([0, 1, 2].map(is_unknown), [false, false, true], "{answer}");
+}
+
+#[test]
 fn a_rejected_event_is_not_retryable_and_other_content_under_its_id_is_still_id_reuse() {
     let cluster = Cluster::small();
     let cli = cluster.cli();

@@ -53,8 +53,9 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
             (None, _) => (empty("There is no tenant that you may read.", "tercet tenant create NAME")),
         }
     };
-    Ok(Page::new("Events", body)
-        .lead("An event is FINAL when two clouds confirm it, and SEALED when the third has checked their votes."))
+    Ok(Page::new("Events", body).lead(
+        "An event is FINAL when two clouds have voted for it, and SEALED when the third has checked their votes.",
+    ))
 }
 
 fn look_up(tenants: &[TenantId], tenant: &TenantId, id: &str, source: &str) -> Html {

@@ -138,7 +138,7 @@ fn awaited(standing: &Standing<'_>, tenant: &TenantId, key: &EventKey) -> Option
     let source = Some(key.source()).filter(|source| !source.is_empty());
     let confirm = quote::Command::new("tercet event confirm").arg(key.id()).options("--source", source);
     Some(format!(
-        "it waits for {}: `{}`",
+        "it waits for {}. Whoever confirms there runs `{}` with their own context",
         standing.awaited()?,
         confirm.option("--tenant", tenant).words("--cloud CLOUD")
     ))

@@ -21,6 +21,7 @@ use tercet_core::cloudevents::{is_json, to_structured};
 use tercet_core::content::Content;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
+use tercet_core::quote::option;
 use tercet_core::text;
 
 /// How long the other clouds may take to say whether an event is QUARANTINED, as one cloud has answered.
@@ -95,10 +96,10 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
         Ok(accepted.receipt)
     };
 
-    let receipt = submit(client.one_cloud(&route)).await.map_err(|error| Failure::from(error).with_key(&draft.key))?;
+    let receipt = submit(client.one_cloud(&route)).await.map_err(|error| not_accepted(error.into(), &draft))?;
     if let Some(superseded) = &draft.supersedes {
         warn_at_submission(globals, &client, tenant).await;
-        correction_warnings(&client, tenant, &[Some(superseded)])
+        correction_warnings(&client, tenant, &[(&draft.key, Some(superseded))])
             .await
             .into_iter()
             .flatten()
@@ -114,7 +115,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
             globals.show(receipt, draw)?;
             if said == Level::Pending {
                 globals.tell(&format!(
-                    "PENDING promises one copy, at {cloud}; add `--wait final` to wait until two clouds confirm it"
+                    "PENDING promises one copy, at {cloud}; add `--wait final` to wait until two clouds have voted for it"
                 ));
             }
             return Ok(());
@@ -131,6 +132,16 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
             Err(super::missed(globals, &client, (&command.sign.tenant, signer.tenant(), &draft.key), wait, level).await)
         }
     }
+}
+
+fn not_accepted(failure: Failure, draft: &Draft) -> Failure {
+    let mut failure = failure.with_key(&draft.key);
+    // The server advises a new id. Without the link, confirmers and consumers would see two unrelated events.
+    if failure.is("id_reuse") && draft.supersedes.is_none() {
+        let link = option("--supersedes", draft.key.id());
+        failure.message += &format!(". If it corrects that event, also pass {link}");
+    }
+    failure
 }
 
 impl Submit {
