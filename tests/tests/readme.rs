@@ -174,7 +174,7 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
         "SEALED",
         "VERIFIED",
         "waits for a confirmation",
-        "piet",
+        "confirm   tom",
         "default/web (demo)",
         "azure.down",
         "order-2",
@@ -193,7 +193,7 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
 #[test]
 fn after_the_readme_the_tutorial_runs_twice_on_the_same_cluster() {
     let tutorial = script(&["docs/start/tutorial.md"]);
-    let expected = [r#"sending {"to":"ann"}"#, "piet", "azure.down", r#"sending {"to":"bob"}"#];
+    let expected = [r#"sending {"to":"ann"}"#, "confirm   tom", "azure.down", r#"sending {"to":"bob"}"#];
     run(&[readmes_payment(), tutorial.clone(), tutorial].join("\n"), &[expected, expected].concat());
 }
 
