@@ -1,4 +1,4 @@
-//! Finds `tercetd` and `tercet` next to the test executable, in `target/<profile>/`, after rebuilding them with cargo
+//! Finds `tercetd` and `tercet` in the `target/<profile>/` of the test executable, after rebuilding them with cargo
 //! (once per process, under a cross-process lock). They are optimised, unless `TERCET_CARGO_FLAGS` gives other flags. Set
 //! `TERCET_PROGRAMS` to a directory to use the executables there without building.
 
@@ -58,11 +58,15 @@ pub fn tercet() -> PathBuf {
     folder().join("tercet")
 }
 
+/// `target/<profile>`, which holds cargo's lock. A program lies in it, and a test some folders below.
+fn profile_folder() -> PathBuf {
+    let own = std::env::current_exe().expect("the operating system tells where this program is");
+    let locked = own.ancestors().find(|folder| folder.join(".cargo-lock").exists());
+    locked.or(own.parent()).expect("a program lies in a folder").to_owned()
+}
+
 fn build() -> PathBuf {
-    let test = std::env::current_exe().expect("the operating system tells where this program is");
-    let beside = test.parent().expect("a program lies in a folder");
-    // target/<profile>/deps/<test> for tests, target/<profile>/<program> for programs.
-    let profile = if beside.ends_with("deps") { beside.parent().unwrap_or(beside) } else { beside };
+    let profile = profile_folder();
     let target = profile.parent().expect("a profile's folder lies in the target folder");
     let name = profile.file_name().and_then(|name| name.to_str()).unwrap_or("debug");
     let lock = std::fs::File::create(target.join("tercet-programs.lock")).expect("the target folder is writable");
@@ -95,9 +99,18 @@ fn build() -> PathBuf {
         Err(_) if profile.join("tercetd").exists() => {}
         Err(error) => panic!("no tercetd in {}, and cargo cannot build it: {error}", profile.display()),
     }
-    profile.to_owned()
+    profile
 }
 
 fn is_about_this_package(variable: &str) -> bool {
     ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_"].iter().any(|prefix| variable.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_test_finds_the_folder_of_its_profile() {
+        let profile = super::profile_folder();
+        assert!(profile.join("build/tercet-tests").is_dir(), "{}", profile.display());
+    }
 }
