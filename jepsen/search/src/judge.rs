@@ -2,7 +2,7 @@
 
 use crate::cloud::Cloud;
 use crate::liar::event_key;
-use crate::steps::Contest;
+use crate::steps::{Contest, Side};
 use crate::world::{BOUND_MS, World, tenant};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,8 @@ impl From<Fatal> for Fault {
 pub enum Ending {
     /// They executed their changes in so many milliseconds.
     Progress(u64),
-    /// They stopped where the manual allows it, and went on after the liar's replacement.
+    /// They stopped where the manual allows it, and went on after the liar's replacement, and the renewal of a cloud
+    /// that it had misled.
     AfterReplacement,
     /// They were no quorum, or an ignored fault came first.
     Unchecked,
@@ -85,6 +86,8 @@ pub struct Memory {
     pub has_lied_before_switch: bool,
     /// Whether one correct cloud had sealed more than the other at the switch.
     pub has_sealed_alone: bool,
+    /// The changes that a correct cloud has voted to execute before it got the switch.
+    voted_before_switch: BTreeSet<Hash>,
     pub has_lost: bool,
     /// Whether that loss took the only mirror of some of the liar's leaves.
     pub has_lost_leaves: bool,
@@ -135,10 +138,15 @@ impl Memory {
 
         for about in cloud.state.genesis().clouds() {
             let outage = register::object(&cloud.records, &ObjectId::new("outage", about.as_str()))?;
-            if outage.is_some() && self.outages.insert(about.clone()) {
-                let is_wanted = self.wanted.get(about).is_some_and(|wanted| now - wanted <= MAX_PROPOSAL_AGE_MS);
+            if let Some(outage) = outage
+                && self.outages.insert(about.clone())
+            {
+                // Freshness counts until a correct cloud "voted to execute it" (guarantees.md). Older rules do not check
+                // it, and the switch takes no vote back.
+                let has_old_vote = !self.is_strict && self.voted_before_switch.contains(&outage.change);
+                let is_recent = |wanted: &u64| has_old_vote || now - wanted <= MAX_PROPOSAL_AGE_MS;
                 let why = || format!("{me} records that {about} is down, which no correct cloud has wanted lately");
-                self.ensure(Invariant::Proposals, is_wanted, why)?;
+                self.ensure(Invariant::Proposals, self.wanted.get(about).is_some_and(is_recent), why)?;
             }
         }
         Ok(())
@@ -196,6 +204,12 @@ impl World {
             if std::mem::replace(&mut memory.clouds[at].index, cloud.index) == cloud.index {
                 continue;
             }
+            if cloud.rules()? < self.setup.rules.1
+                && let Some(voted) = cloud.seen().voted()
+                && let Some(block) = register::link_at(&cloud.records, &voted)?
+            {
+                memory.voted_before_switch.extend(block.changes);
+            }
             memory.check_register(at, cloud, self.now)?;
             for event in 0..self.events {
                 let Some(tag) = state.tag(&tenant(), &event_key(event)) else { continue };
@@ -219,9 +233,20 @@ impl World {
     /// Whether a fault is one of the older rules: it comes before the switch, or it may contradict a block that the liar
     /// had one cloud seal before it. "The switch does not undo what it did before" (guarantees.md).
     pub fn is_of_older_rules(&self, fault: &Fault) -> bool {
-        let Memory { is_strict, has_lied_before_switch, has_sealed_alone, .. } = self.memory;
-        let may_be_misled = has_lied_before_switch && has_sealed_alone && !is_strict;
-        !self.has_switched() || (may_be_misled && matches!(fault.invariant, Invariant::Sealed | Invariant::Running))
+        !self.has_switched()
+            || (self.may_be_misled() && matches!(fault.invariant, Invariant::Sealed | Invariant::Running))
+    }
+
+    fn may_be_misled(&self) -> bool {
+        self.memory.has_lied_before_switch && self.memory.has_sealed_alone && !self.memory.is_strict
+    }
+
+    /// The cloud that refuses the others' blocks, because it alone has sealed one before the switch.
+    fn misled_cloud(&self) -> Option<Side> {
+        let register = |at: usize| self.clouds[at].state.register();
+        let refuses =
+            |at: usize| register(at).sealed() > register(1 - at).sealed() && !register(at).objections().is_empty();
+        [Side::A, Side::B].into_iter().find(|at| self.may_be_misled() && refuses(*at as usize))
     }
 
     /// Builds each event's certificate as a node does, with what the other correct clouds hold. A checkpoint can
@@ -318,7 +343,16 @@ impl World {
             self.replace(0)?;
         }
         self.admit_successor()?;
-        self.check_successor().map(|()| ending)
+        let Err(fault) = self.check_successor() else { return Ok(ending) };
+
+        // The manual's last step is to renew a misled cloud (troubleshoot.md). What it alone had sealed is then gone.
+        let Some(misled) = self.misled_cloud().filter(|_| fault.invariant == Invariant::Successor) else {
+            return Err(fault);
+        };
+        let shared = self.clouds[1 - misled as usize].state.register().sealed();
+        self.memory.sealed_blocks.retain(|height, _| *height <= shared);
+        self.renew(misled as usize)?;
+        self.check_successor().map(|()| Ending::AfterReplacement)
     }
 
     /// Whether the manual promises progress from this state only after the liar's replacement.

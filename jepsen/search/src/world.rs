@@ -405,13 +405,19 @@ impl World {
             .iter()
             .any(|(of, epoch, size, _)| *of == self.third && other.log_size(of, epoch) < Some(*size));
 
+        self.memory.has_lost = true;
+        self.renew(at)?;
+        self.lie(Act::Close(claim), To::Both, How::Whole)?;
+        self.lie(Act::Audit(Claim::True, Whose::Both), To::Both, How::Whole)?;
+        self.exchange(true)
+    }
+
+    /// Starts a correct cloud again without its state, in its next epoch.
+    pub fn renew(&mut self, at: usize) -> Result<(), Fault> {
+        let state = &self.clouds[at].state;
         let number = state.opening(state.me()).map_or(0, |it| it.number + 1);
         self.clouds[at] = self.start(state.genesis(), state.me(), number, state.trusted_keys())?;
         self.memory.forget(at);
-        self.memory.has_lost = true;
-        self.exchange(true)?;
-        self.lie(Act::Close(claim), To::Both, How::Whole)?;
-        self.lie(Act::Audit(Claim::True, Whose::Both), To::Both, How::Whole)?;
         self.exchange(true)
     }
 

@@ -68,6 +68,28 @@ fn a_block_that_one_cloud_was_misled_into_sealing_is_excused_only_before_the_swi
 }
 
 #[test]
+fn a_misled_cloud_that_refuses_every_block_goes_on_after_the_replacement_and_its_own_renewal() {
+    let steps = "block-range-head-plain-b,burst-range-a,change-a-alone,renew-next-adopting-a,bridge-b";
+    for rules in ["10-12", "11-12"] {
+        let line = format!("--rules {rules} --liar azure --weights 2/1/1 --replay {steps}");
+
+        let report = report(&line);
+        assert_eq!((report.after_replacement, report.findings.len()), (1, 0), "{rules}");
+        assert_eq!(broken(&format!("{line} --strict")), Some(Invariant::Progress), "{rules}");
+    }
+}
+
+#[test]
+fn an_old_proposal_is_executed_only_if_a_correct_cloud_voted_for_its_block_before_the_switch() {
+    let steps = "renew-next-adopting-b,propose-b-peer,serve-b,block-next-head-plain-both,day";
+    let line = |first: &str| format!("--rules 11-12 --liar azure --replay {first}{steps}");
+
+    assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Proposals));
+    assert_eq!(broken(&line("")), None);
+    assert_eq!(broken(&format!("{} --strict", line("switch-a,switch-b,"))), None);
+}
+
+#[test]
 fn a_walk_finds_a_fault_of_rules_11_and_needs_every_step_of_its_trace() {
     let found = report("--rules 11 --liar gcp --only quarantine --walks 2000").findings.remove(0);
     let replay = |steps: &[steps::Step]| {
