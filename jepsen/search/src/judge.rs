@@ -66,8 +66,8 @@ impl From<Fatal> for Fault {
 pub enum Ending {
     /// They executed their changes in so many milliseconds.
     Progress(u64),
-    /// They stopped where the manual allows it, and went on after the liar's replacement, and the renewal of a cloud
-    /// that it had misled.
+    /// They stopped where the manual allows it, and went on after the liar's replacement. If the liar had misled a
+    /// cloud, that one was renewed too.
     AfterReplacement,
     /// They were no quorum, or an ignored fault came first.
     Unchecked,
