@@ -3,40 +3,40 @@
 //!
 //! The library trusts only the context's certificate authority, sends the token only to nodes that this authority has certified, and
 //! never reports a success that no cloud confirmed. One cloud may lie, so its answer is [`Unverified`]: ask for it with [`Client::one_cloud`], and
-//! for what two clouds agree on with [`Client::quorum`]. The methods that return one cloud's answer as a plain value are deprecated.
+//! for what two clouds agree on with [`Client::quorum`].
 //!
 //! # The API
 //!
-//! The items in this documentation are meant for users, and later releases keep them. So are the types of `tercet-core` and
-//! `tercet-api` that their signatures name. Hidden items are public only because the `tercet` program needs them; do not use them in
-//! new code. A deprecated item still works, and names its replacement.
+//! The items in this documentation are meant for users. So are the types of `tercet-core` and `tercet-api` that their signatures name.
+//! Hidden items are public only because Tercet's own programs need them, and any release may change them. To operate a cluster from a
+//! program, run `tercet` with `-o json`, or send a documented route as an [`http::Call`].
 //!
-//! Start with [`Context::find`] and [`Client::new`]. Most operations are methods of [`Client`], which tasks can share.
+//! Start with [`Context::find`] and [`Client::new`]. Most operations are methods of [`Client`], which tasks can share, or of [`OneCloud`].
 //!
 //! | task | modules |
 //! |---|---|
-//! | Connect and handle errors | [`context`], [`client`], [`one_cloud`], [`error`]; [`http`] for a route that has no method |
-//! | Submit and read events | [`events`], [`sign`], [`import`], [`feed`], [`contents`], [`watch`] |
+//! | Connect and handle errors | [`context`], [`client`], [`one_cloud`], [`agreed`], [`error`]; [`http`] for a route that has no method |
+//! | Submit, confirm and read events | [`events`], [`sign`], [`confirmers`], [`feed`], [`contents`], [`watch`] |
 //! | Fetch and verify proofs | [`verify`], [`exports`], [`evidence`], [`audit_log`] |
-//! | Hold a role (leader election) | [`leases`], [`statuses`], [`agent`] |
+//! | Hold a role (leader election) | [`leases`], [`statuses`] |
 //! | Publish and consume messages | [`queues`] |
-//! | Read and change declared objects | [`objects`], [`plan`], [`agreed`], [`secrets`], [`pricing`] |
-//! | Observe services, and balance load | [`services`], [`logs`], [`traffic`], [`picker`] |
-//! | Operate a cluster | [`status`], [`tenants`], [`tokens`], [`backups`] |
+//! | Read and change declared objects and values | [`objects`], [`values`] |
+//! | Balance load | [`traffic`], [`picker`] |
 
 /// Writes a message to stderr like `eprintln!`, but escapes control characters and never panics.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! tell {
     () => { $crate::terminal::tell("") };
     ($($arg:tt)*) => { $crate::terminal::tell(&::std::format!($($arg)*)) };
 }
 
+#[doc(hidden)]
 pub mod agent;
 mod audit;
 mod base;
 mod billing;
 mod cluster;
-mod compat;
 mod connection;
 mod domains;
 mod finality;
@@ -47,19 +47,15 @@ mod register;
 // The folders group the modules for contributors. Users find each module at the top.
 pub use agreed::Agreed;
 pub use audit::{audit_log, feed};
-pub use billing::metering::import_source;
-pub use billing::pricing;
 pub use client::Client;
-pub use cluster::members::NextStep;
-pub use cluster::{backups, status};
-pub use connection::compat::ConnectionFault;
+pub use connection::fault::{ConnectionError, ConnectionFault};
 pub use connection::{agreed, client, context, error, http, one_cloud};
 pub use context::Context;
-pub use domains::{leases, logs, picker, secrets, services, statuses, tenants, tokens, traffic, values};
+pub use domains::{leases, picker, statuses, traffic, values};
 pub use error::Error;
-pub use finality::{confirmers, contents, events, evidence, exports, import, sign, verify, watch};
+pub use finality::{confirmers, contents, events, evidence, exports, sign, verify, watch};
 pub use one_cloud::{OneCloud, Reply, ReplyError};
-pub use register::{objects, plan};
+pub use register::objects;
 pub use tercet_api::unverified::Unverified;
 
 #[doc(hidden)]
@@ -68,20 +64,19 @@ pub use audit::{consistency, rehash};
 pub use base::{clock, duration, files, loopback, terminal};
 #[cfg(feature = "economics")]
 #[doc(hidden)]
-pub use billing::{what_if, what_if as books};
+pub use billing::what_if;
 #[doc(hidden)]
-pub use connection::certificates;
+pub use billing::{metering::import_source, pricing};
 #[doc(hidden)]
-pub use domains::{last_copy, periods};
+pub use cluster::{backups, members::NextStep, status};
 #[doc(hidden)]
-pub use finality::{quarantine, standing};
+pub use domains::{last_copy, logs, periods, secrets, services, tenants, tokens};
 #[doc(hidden)]
-pub use process::{cgroup, descendants, program};
+pub use finality::{import, quarantine, standing};
 #[doc(hidden)]
-pub use process::{supervised, supervised as kept};
-#[cfg(feature = "bench")]
+pub use process::{cgroup, descendants, program, supervised};
 #[doc(hidden)]
-pub use tercet_bench::{load, plot, usage};
+pub use register::plan;
 
 /// Locks a mutex and ignores poisoning. That is safe because no holder panics halfway through a change.
 #[doc(hidden)]

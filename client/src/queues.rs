@@ -23,7 +23,7 @@ use crate::connection::context::Context;
 use crate::connection::error::{Error, Problem};
 use crate::connection::http::{Answer, Call};
 use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
-use crate::finality::sign::{SaltRefusal, Signer};
+use crate::finality::sign::Signer;
 use crate::lock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::Method;
@@ -59,8 +59,6 @@ struct Opened {
     fencing: AtomicU64,
     /// The tenant's signer. An error here is reported only on publishing, because consumers need no key.
     signer: Result<Signer, Error>,
-    /// While it is recent, each signed message is published alone.
-    salt_refusal: SaltRefusal,
 }
 
 /// What a handle waits for. Only calls that agree on that share a batch.
@@ -139,7 +137,6 @@ impl Client {
             fans_out,
             fencing: fencing.into(),
             signer,
-            salt_refusal: SaltRefusal::default(),
         };
         Ok(Queue(Arc::new(opened), Arc::default(), Mode::new(None)))
     }
@@ -215,8 +212,7 @@ impl Queue {
         Self(self.0, earlier.1.clone(), self.2)
     }
 
-    /// This handle, with every call failing unless a second cloud has stored its change. Until an upgrade to rules 11 is finished,
-    /// that holds only for publishing.
+    /// This handle, with every call failing unless a second cloud has stored its change.
     #[must_use]
     pub fn never_alone(self) -> Self {
         Self(self.0, self.1, Mode::new(Some(true)))

@@ -298,7 +298,7 @@ impl Cluster {
         applied(node).zip(applied(leader)).is_some_and(|(own, leaders)| own > 0 && own + CAUGHT_UP >= leaders)
     }
 
-    /// What a cloud knows about all logs: cloud to (size, root, flagged).
+    /// What a cloud knows about all logs: cloud to (size, root, convicted).
     pub fn heads(&self, cloud: &str) -> BTreeMap<String, (u64, String)> {
         self.try_heads(cloud).unwrap_or_else(|why| panic!("heads of {cloud}: {why}"))
     }

@@ -151,7 +151,7 @@ fn a_secret_that_others_can_read(cluster: &Cluster) {
 fn roles_that_the_clouds_know_differently(cluster: &Cluster) {
     advice_helps(cluster, "tercet role show primary", "has no role primary");
     let put = |cloud: &str, frozen: bool, preferred: Value| {
-        let url = format!("{}/v1/tenants/default/leases/primary", cluster.leader_url(cloud));
+        let url = format!("{}/v1/tenants/default/roles/primary", cluster.leader_url(cloud));
         let lease = json!({ "scope": "global", "durationMs": 3000, "preferred": preferred, "frozen": frozen });
         cluster.api().request("PUT", &url).json(&lease).send().ok();
     };

@@ -17,7 +17,7 @@ fn every_use_of_one_clouds_answer_is_listed() {
             let reason = code[at + call.len()..].trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next());
             uses.push(format!("believe: {}", reason.unwrap_or_else(|| panic!("{path}: write the reason at the call"))));
         }
-        assert!(!code.replace("::believed", "").contains("::believe"), "{path}: call `believe` as a method");
+        assert!(!code.contains("::believe"), "{path}: call `believe` as a method");
         uses.extend(
             code.match_indices(".verify_with(").map(|(at, _)| format!("verify: {}", function_around(&code, at))),
         );
@@ -33,33 +33,6 @@ fn every_use_of_one_clouds_answer_is_listed() {
     let known = read(LIST);
     let new = Vec::from_iter(listed.lines().filter(|line| !known.contains(line)));
     assert!(known == listed, "{LIST} differs from the code, and UPDATE_GOLDENFILES=1 rewrites it. New: {new:#?}");
-}
-
-#[test]
-fn each_function_that_believes_one_cloud_is_deprecated_and_no_program_calls_it() {
-    let mut found = 0;
-    for (path, code) in sources(&["client"]) {
-        if !path.starts_with("client/src/compat/") {
-            // CI denies warnings, so only an attribute would let a program call a deprecated function.
-            let mut attributes = code.lines().filter(|line| line.contains("allow(") || line.contains("expect("));
-            let allowed = attributes.find(|line| line.contains("deprecated") && !line.contains("cfg_attr(test,"));
-            assert_eq!(allowed, None, "{path}: use the replacement that the warning names");
-            continue;
-        }
-
-        for (at, start) in code.match_indices("pub async fn ") {
-            let attribute = code[..at].trim_end().lines().last().unwrap().trim_start();
-            let names_replacement = attribute.starts_with("#[deprecated") && attribute.contains("use `");
-            assert!(names_replacement, "{path}: deprecate {}", identifier(&code[at + start.len()..]));
-            found += 1;
-        }
-        assert!(!code.contains("pub fn ") && !code.contains("pub("), "{path}: export only deprecated methods");
-
-        // The macro's own method was checked above.
-        let blocks = code.split("\nreleased! {").skip(1).map(|block| block.split("\n}").next().unwrap());
-        found += blocks.map(|block| block.matches("fn ").count()).sum::<usize>();
-    }
-    assert!(found > 120, "only {found} were found");
 }
 
 #[test]

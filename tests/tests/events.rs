@@ -24,14 +24,14 @@ fn cluster() -> Arc<Cluster> {
     })
 }
 
-fn flagged(cluster: &Cluster) -> Vec<Value> {
+fn convicted(cluster: &Cluster) -> Vec<Value> {
     let status = cluster.cli().json(&["status"]);
     let clouds = status["clouds"].as_array().unwrap().clone();
-    clouds.into_iter().filter(|cloud| cloud["flagged"] != false).collect()
+    clouds.into_iter().filter(|cloud| cloud["convicted"] != false).collect()
 }
 
 #[test]
-fn the_same_id_with_other_content_is_refused_and_nobody_is_flagged() {
+fn the_same_id_with_other_content_is_refused_and_nobody_is_convicted() {
     let cluster = cluster();
     let first = cluster.submit("gcp", "reused-1", &json!({ "amount": 1 })).ok();
     cluster.wait_level("aws", "reused-1", "SEALED", LIMIT);
@@ -47,7 +47,7 @@ fn the_same_id_with_other_content_is_refused_and_nobody_is_flagged() {
     let event = cluster.event("aws", "reused-1").unwrap();
     assert_eq!(event["contents"].as_array().unwrap().len(), 1, "{event}");
     assert_eq!(event["votes"].as_array().unwrap().len(), 3, "{event}");
-    assert_eq!(flagged(&cluster), Vec::<Value>::new());
+    assert_eq!(convicted(&cluster), Vec::<Value>::new());
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn the_same_content_sent_to_two_clouds_at_once_is_one_event() {
             everywhere["votes"].as_array().unwrap().iter().filter_map(|vote| vote["contentHash"].as_str()).collect();
         assert_eq!(said.len(), 1, "{everywhere}");
     }
-    assert_eq!(flagged(&cluster), Vec::<Value>::new());
+    assert_eq!(convicted(&cluster), Vec::<Value>::new());
 }
 
 /// An event of a tenant as a cloud sees it.

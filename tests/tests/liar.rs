@@ -48,10 +48,10 @@ fn convicted_at(lie: &Deceived, cloud: &str) -> BTreeSet<String> {
     });
     eventually(&format!("{cloud} flags gcp"), LIMIT, || {
         let status = lie.cluster.status(&format!("{cloud}-1"))?;
-        let flagged = |name: &str| seen(&status, name)["flagged"].clone();
-        check(flagged("gcp") == true, || status.to_string())?;
+        let convicted = |name: &str| seen(&status, name)["convicted"].clone();
+        check(convicted("gcp") == true, || status.to_string())?;
         for honest in HONEST {
-            assert_eq!(flagged(honest), false, "nobody else is accused: {status}");
+            assert_eq!(convicted(honest), false, "nobody else is accused: {status}");
         }
         Ok(())
     });

@@ -258,7 +258,7 @@ fn what_was_put_on_each_cloud_alone_is_taken_over_as_it_is() {
     cli.run(&["tenant", "create", "books"]).ok();
     cli.run(&["tenant", "create", "bank"]).ok();
     for (cloud, lasts) in [("aws", 3_000), ("gcp", 5_000)] {
-        let url = format!("{}/v1/tenants/shop/leases/odd", cluster.leader_url(cloud));
+        let url = format!("{}/v1/tenants/shop/roles/odd", cluster.leader_url(cloud));
         cluster.api().request("PUT", &url).json(&json!({"scope": "global", "durationMs": lasts})).send().ok();
     }
     cli.run(&["get", "tenant", "shop"]).expect(3);

@@ -154,7 +154,7 @@ fn a_leader_that_hangs_is_replaced_and_does_no_harm_when_it_wakes() {
     assert_eq!(cluster.api().post(&url).json(&event).send().ok()["level"], "SEALED");
     cluster.equal_heads(LIMIT);
     let status = cluster.cli().json(&["status"]);
-    assert!(status["clouds"].as_array().unwrap().iter().all(|cloud| cloud["flagged"] == false), "{status}");
+    assert!(status["clouds"].as_array().unwrap().iter().all(|cloud| cloud["convicted"] == false), "{status}");
     assert!(cluster.stop().success());
 }
 

@@ -289,9 +289,9 @@ fn a_grant_is_verified_offline_and_a_changed_one_is_not() {
     let trust = cluster.data_dir().join("trust.json");
     let offline = tercet_tests::Cli::offline();
     let verify =
-        |grant: &str| offline.run(&["lease", "verify", grant, "--trust", trust.to_str().unwrap(), "-o", "json"]);
+        |grant: &str| offline.run(&["role", "verify", grant, "--trust", trust.to_str().unwrap(), "-o", "json"]);
     let said = verify(&grant).ok().json();
-    assert_eq!((&said["holder"], &said["lease"]), (&"ada".into(), &"primary".into()));
+    assert_eq!((&said["holder"], &said["role"]), (&"ada".into(), &"primary".into()));
     assert!(said["clouds"].as_array().unwrap().len() >= 2, "{said}");
     let swapped = grant.replacen(&grant[40..41], if &grant[40..41] == "A" { "B" } else { "A" }, 1);
     let refused = verify(&swapped);

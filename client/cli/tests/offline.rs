@@ -391,7 +391,7 @@ fn the_help_fits_on_one_screen() {
 }
 
 #[test]
-fn a_grant_verifies_as_a_file_and_under_both_nouns() {
+fn a_grant_verifies_as_a_file_and_as_a_text() {
     let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
     let vector = &vector_list("leases.json", "grants")[0];
     let grant = vector["text"].as_str().unwrap();
@@ -399,15 +399,14 @@ fn a_grant_verifies_as_a_file_and_under_both_nouns() {
     let json = |args: &[&str]| -> serde_json::Value {
         serde_json::from_str(&run(folder.path(), &[args, &["--trust", &trust, "-o", "json"]].concat(), OK).0).unwrap()
     };
-    let mut shown = json(&["role", "verify", grant]);
+    let shown = json(&["role", "verify", grant]);
     assert_eq!(json(&["verify", &file]), shown);
     assert_eq!(json(&["verify", grant]), shown);
     assert_eq!(shown["kind"], "grant");
     assert!(run(folder.path(), &["verify", &file], USAGE).1.contains("--trust"));
     let (_, err) = run(folder.path(), &["role", "verify", &file, "--trust", &trust], REFUSED);
     assert!(err.contains("a file's name"), "{err}");
-    assert_eq!(shown.as_object_mut().unwrap().remove("role").unwrap(), vector["lease"]);
-    assert_eq!(json(&["lease", "verify", grant]), shown);
+    assert_eq!(shown["role"], vector["lease"]);
     let cut = write(folder.path(), "cut", &grant.as_bytes()[..100]);
     let (_, err) = run(folder.path(), &["verify", &cut, "--trust", &trust], REFUSED);
     assert!(err.contains("REFUSED grant"), "{err}");

@@ -210,8 +210,8 @@ fn expect_sealed(certificate: &[u8], trust: &TrustBundle) -> Result<(), String> 
 async fn expect_verdict(client: &Client, judges: &[&'static str], cloud: &str, convicted: bool) -> Result<(), String> {
     for &judge in judges {
         for seen in status(client, judge).await?.clouds {
-            if seen.flagged != (convicted && seen.cloud.as_str() == cloud) {
-                let verdict = if seen.flagged { "has convicted" } else { "has not convicted" };
+            if seen.convicted != (convicted && seen.cloud.as_str() == cloud) {
+                let verdict = if seen.convicted { "has convicted" } else { "has not convicted" };
                 return Err(format!("{judge} {verdict} {}", seen.cloud));
             }
         }

@@ -1,6 +1,6 @@
 //! Redrive policies. A queue's home moves its dead letters to the queue that its `queue-policy` names.
 //!
-//! Only at-least-once queues under rules 11 get that object. Any other source keeps its dead letters, and its dead-letter queue only
+//! Only at-least-once queues get that object. Any other source keeps its dead letters, and its dead-letter queue only
 //! counts, purges and redrives them. An action that would need them to have moved is refused.
 
 use crate::error::{Error, Kind, invalid};
@@ -10,11 +10,9 @@ use crate::stored::Definition;
 use crate::{Answer, Call, Sqs};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tercet::OneCloud;
 use tercet::queues::{Guarantee, Queue, Stage};
-use tercet::{OneCloud, http};
-use tercet_api::status::StatusWithReplaced;
 use tercet_core::quote::Command;
-use tercet_core::rules::FENCED_QUEUES_SINCE;
 
 const MAX_ALLOWED_SOURCES: usize = 10;
 
@@ -86,7 +84,7 @@ impl Call<'_> {
             }
         }
         let is_plain = |queue: &Definition| queue.spec.guarantee == Guarantee::AtLeastOnce;
-        if !(is_plain(after) && target.as_ref().is_some_and(is_plain) && self.sqs.can_move_dead_letters().await?) {
+        if !(is_plain(after) && target.as_ref().is_some_and(is_plain)) {
             after.policy.dead_letter_queue = None;
         }
         Ok(())
@@ -94,14 +92,6 @@ impl Call<'_> {
 }
 
 impl Sqs {
-    async fn can_move_dead_letters(&self) -> Result<bool, Error> {
-        let read = |cloud: OneCloud| async move {
-            let status = cloud.json::<StatusWithReplaced>(&http::Call::get(&["v1", "status"])).await?;
-            Ok(status.map(|it| it.adopted_rules >= Some(FENCED_QUEUES_SINCE)))
-        };
-        Ok(*self.cluster.client.quorum("whether the upgrade is finished", read).await?)
-    }
-
     /// The sources that keep their dead letters. Settings outlive a queue that was deleted through another API, and are skipped.
     pub(crate) async fn keeping_sources(&self, opened: &Opened) -> Result<Vec<(Name, Queue)>, Error> {
         let mut sources = Vec::new();
@@ -132,11 +122,10 @@ impl Sqs {
             let why = format!("the dead letters of queue {name} have not moved yet; try again, or see `{show}`");
             return Err(Kind::ServiceUnavailable.because(why));
         }
-        let finish = tercet_api::rules::switch_command(None);
         Err(Kind::UnsupportedOperation.because(format!(
             "queue {name} holds dead letters, which cannot move to its dead-letter queue; read them with \
              `{show}`, then call StartMessageMoveTask or PurgeQueue on the dead-letter queue. Between at-least-once \
-             queues they move if you set the RedrivePolicy again, after `{finish}`"
+             queues they move if you set the RedrivePolicy again"
         )))
     }
 }

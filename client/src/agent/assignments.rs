@@ -2,7 +2,6 @@
 //! agrees (`tercet_core::services::agreement`). The register height of each accepted assignment is stored before the
 //! device acts, so that after a restart the device still rejects older assignments.
 
-use super::container::revision_of_spec;
 use super::host::Host;
 use super::replica::Order;
 use crate::base::files::{self, Readers};
@@ -21,7 +20,6 @@ use tercet_api::devices::{DeviceDetails, MAX_REMOVALS};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, FedId};
-use tercet_core::services::Assignment;
 use tercet_core::services::agreement::{Heights, Offer};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
@@ -225,17 +223,12 @@ async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Of
         host.logs.serve(cloud, &details.log_requests);
         let missing = held.iter().filter(|service| !details.assignments.contains_key(*service));
         let missing: Vec<&str> = missing.map(String::as_str).take(MAX_REMOVALS).collect();
-        if missing.is_empty() || details.changed.is_none() {
+        if missing.is_empty() {
             return Ok(details);
         }
         get(call.clone().query("removed", missing.join(","))).await
     };
-    let mut details = timeout(TIMEOUT, read).await.map_err(no_answer)??;
-    // A node from before register rules 6 sends no assignments, so derive them from the services that it lists.
-    if details.assignments.is_empty() {
-        let assignment = |(name, spec)| Some((String::clone(name), Assignment::new(revision_of_spec(spec)?, None)));
-        details.assignments = details.view.services.iter().filter_map(assignment).collect();
-    }
+    let details = timeout(TIMEOUT, read).await.map_err(no_answer)??;
     Ok(details.into_offer())
 }
 

@@ -236,9 +236,8 @@ fn published<'a>(definition: &'a ServiceDefinition, check: &HealthCheck) -> Opti
     definition.ports.iter().find(|port| port.protocol == Protocol::Tcp && port.container == check.port())
 }
 
-/// Builds a revision from a service's spec, for nodes of older versions, which send no revisions. The revision's
-/// version is 0 (unknown).
-pub fn revision_of_spec(spec: &ServiceSpec) -> Option<Revision> {
+/// The revision that has only the fields of a service's spec. Its version is 0 (unknown).
+fn revision_of_spec(spec: &ServiceSpec) -> Option<Revision> {
     Some(Revision::new(0, serde_json::from_value(json!(spec)).ok()?, BTreeMap::new()))
 }
 

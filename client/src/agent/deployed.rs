@@ -205,7 +205,7 @@ impl Deployed {
     }
 
     fn call(&self, method: Method) -> Call {
-        Call::new(method, &["v1", "tenants", self.shared.tenant.as_str(), "leases", self.role.as_str(), "deployment"])
+        Call::new(method, &["v1", "tenants", self.shared.tenant.as_str(), "roles", self.role.as_str(), "deployment"])
     }
 }
 

@@ -92,7 +92,7 @@ impl Host {
         }
     }
 
-    /// Copies the replicas' states into the agent's heartbeat report, which elections and nodes of older versions read.
+    /// Copies the replicas' states into the agent's heartbeat report, which elections read.
     /// It says whether each replica is healthy, its position, and why a failed one failed.
     fn update_heartbeat(&self, replicas: &BTreeMap<String, ReplicaStatus>) {
         let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());

@@ -37,8 +37,7 @@ impl AgentKey {
         context.folder().join("agents").join(format!("{agent}.json"))
     }
 
-    /// The path of the signing key that belongs to an agent's key file. The signing key has its own file because
-    /// earlier versions reject unknown fields in the key file.
+    /// The path of the signing key that belongs to an agent's key file.
     pub fn signing_path(key_file: &Path) -> PathBuf {
         key_file.with_extension("key")
     }
@@ -117,8 +116,7 @@ impl AgentKey {
     }
 }
 
-/// The extension of the file that records the tenant of an agent's key file. The tenant has its own file because
-/// earlier versions reject unknown fields in the key file.
+/// The extension of the file that records the tenant of an agent's key file.
 const OWNER: &str = "tenant";
 
 fn owner(key: &Path) -> Option<String> {

@@ -40,20 +40,15 @@ mod serve;
 mod socket;
 mod tenure;
 mod volumes;
-#[doc(hidden)]
 pub mod watchdog;
 mod wish;
 
 pub use config::{Config, ContainerConfig, RoleConfig, Standby};
-#[doc(hidden)]
 pub use engine::Engine;
 pub use key::AgentKey;
 pub use placed::{Containers, Placed};
-#[doc(hidden)]
 pub use role::variables;
-#[doc(hidden)]
 pub use socket::Error as EngineError;
-pub use tercet_core::services::standing_name;
 
 use crate::connection::client::{Client, Patience};
 use crate::connection::error::Error;
@@ -218,20 +213,6 @@ impl Shared {
 }
 
 /// Runs the agent until `stop` becomes true, and then releases every role.
-#[deprecated(note = "use `run_with_key_file`")]
-pub async fn run(
-    client: Arc<Client>,
-    trust: TrustBundle,
-    tenant: TenantId,
-    key: AgentKey,
-    config: Config,
-    token: String,
-    stop: watch::Receiver<bool>,
-) -> Result<(), Error> {
-    run_with(client, trust, tenant, Secret::new(key, None)?, config, token, stop).await
-}
-
-/// Runs the agent until `stop` becomes true, and then releases every role.
 ///
 /// It reads the agent's HMAC secret from `key_file`, and again whenever a cloud refuses the secret. Only
 /// this function uses the agent's signing key, which is stored next to that file.
@@ -245,18 +226,7 @@ pub async fn run_with_key_file(
     stop: watch::Receiver<bool>,
 ) -> Result<(), Error> {
     let secret = Secret::new(AgentKey::read(&key_file)?, Some(key_file))?;
-    run_with(client, trust, tenant, secret, config, token, stop).await
-}
 
-async fn run_with(
-    client: Arc<Client>,
-    trust: TrustBundle,
-    tenant: TenantId,
-    secret: Secret,
-    config: Config,
-    token: String,
-    stop: watch::Receiver<bool>,
-) -> Result<(), Error> {
     if config.engine.is_none() {
         if config.roles.iter().any(|role| role.container.is_some()) {
             let text = "a role has a container, but the agent has no engine; set engine = \"/var/run/docker.sock\"";

@@ -28,7 +28,7 @@ pub fn add_variables(body: &mut Value, service: &str, device: &DeviceId, wanted:
     }
 }
 
-/// Writes the file if it has changed. An older node names no replicas, and the file then stays as it is.
+/// Writes the file if it has changed. If the assignment names no replicas, the file stays as it is.
 pub fn write_file(folder: &Path, device: &DeviceId, wanted: &Assigned) -> Result<(), String> {
     let peers = &wanted.assignment.peers;
     let text = format!("{:#}\n", json!({ "replica": device, "replicas": peers }));

@@ -69,25 +69,6 @@ struct Replicas {
 }
 
 impl Placed {
-    /// Runs the device's agent with the default options for containers, and without a key file from which to reload a
-    /// rotated HMAC secret.
-    #[deprecated(note = "use `Placed::run_with_key_file`")]
-    pub async fn run(self, client: Arc<Client>, trust: TrustBundle, stop: watch::Receiver<bool>) -> Result<(), Error> {
-        self.run_with_key_file(None, Containers::default(), client, trust, stop).await
-    }
-
-    /// Runs the device's agent without a key file from which to reload a rotated HMAC secret.
-    #[deprecated(note = "use `Placed::run_with_key_file`")]
-    pub async fn run_with(
-        self,
-        containers: Containers,
-        client: Arc<Client>,
-        trust: TrustBundle,
-        stop: watch::Receiver<bool>,
-    ) -> Result<(), Error> {
-        self.run_with_key_file(None, containers, client, trust, stop).await
-    }
-
     /// Runs the agent until `stop` becomes true. Containers keep running afterwards, so that the agent can be upgraded
     /// without an outage.
     ///
@@ -198,7 +179,7 @@ impl Replicas {
 
 #[cfg(test)]
 mod tests {
-    use tercet_api::agents::{Ambiguous, report_keys, reported};
+    use tercet_api::agents::{report_keys, reported};
     use tercet_core::agents::{MAX_STANDING, Standing};
 
     const TWINS: [&str; 2] = ["shop/eu-web", "shop-eu/web"];
@@ -209,29 +190,20 @@ mod tests {
         report_keys(services).into_iter().map(entry).collect()
     }
 
-    fn is_ready(report: &[Standing], service: &str, placed: &[&str]) -> Result<Option<bool>, Ambiguous> {
-        Ok(reported(report, service, placed)?.map(|entry| entry.ready))
+    fn is_ready(report: &[Standing], service: &str) -> Option<bool> {
+        reported(report, service).map(|entry| entry.ready)
     }
 
     #[test]
     fn services_whose_names_join_to_the_same_text_are_reported_apart() {
         let report = report_of(&TWINS);
-        assert_eq!(TWINS.map(|it| is_ready(&report, it, &TWINS)), [Ok(Some(true)), Ok(Some(false))]);
-        assert!(report.iter().all(|entry| entry.lease.as_str() != "shop-eu-web"), "earlier nodes would misread it");
+        assert_eq!(TWINS.map(|it| is_ready(&report, it)), [Some(true), Some(false)]);
     }
 
     #[test]
     fn a_running_service_still_counts_before_the_device_learns_of_its_twin() {
         let report = report_of(&TWINS[..1]);
-        assert!(report.iter().any(|entry| entry.lease.as_str() == "shop-eu-web"), "earlier nodes need it");
-        assert_eq!(TWINS.map(|it| is_ready(&report, it, &TWINS)), [Ok(Some(true)), Err(Ambiguous)]);
-    }
-
-    #[test]
-    fn a_report_of_an_earlier_agent_counts_only_where_it_is_unambiguous() {
-        let report = [Standing { lease: "shop-eu-web".parse().unwrap(), epoch: 0, ready: true, owns: None }];
-        assert_eq!(is_ready(&report, TWINS[0], &[TWINS[0], "shop/us-web"]), Ok(Some(true)));
-        assert_eq!(TWINS.map(|it| is_ready(&report, it, &TWINS)), [Err(Ambiguous); 2]);
+        assert_eq!(TWINS.map(|it| is_ready(&report, it)), [Some(true), None]);
     }
 
     #[test]
@@ -240,6 +212,6 @@ mod tests {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let report = report_of(&names);
         assert_eq!(report.len(), MAX_STANDING);
-        assert!(names.iter().all(|it| matches!(is_ready(&report, it, &names), Ok(Some(_)))));
+        assert!(names.iter().all(|it| is_ready(&report, it).is_some()));
     }
 }

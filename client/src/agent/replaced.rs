@@ -24,7 +24,7 @@ impl Replaced {
     /// The id of the image that this service revision last ran with. Returns `None` if the revision has a later version
     /// number than it had then, because applying a service again asks for the image that the image tag names now.
     pub fn image_of(&self, revision: &Revision) -> Option<&str> {
-        // A node of an older Tercet release sends every service revision with version 0 (unknown). Such a revision
+        // An older container's label may have a revision with version 0 (unknown). Such a revision
         // never matches a remembered one.
         let is_it = |id: RevisionId, version: u64| id == revision.id() && (1..=version).contains(&revision.version);
         self.0.iter().find(|(id, version, _)| is_it(*id, *version)).map(|(.., image)| image.as_str())

@@ -66,8 +66,7 @@ pub struct Replica {
     /// The expiry time of the TLS certificate that the latest probe saw, if that time is near.
     certificate_expires: Option<WallMillis>,
     /// This replica's turn to restart a running container, as two clouds last assigned it. Turns keep a service's
-    /// replicas from restarting together. The turn is never cleared, because one cloud could withhold it by posing as a
-    /// node of an older version.
+    /// replicas from restarting together. The turn stays while the clouds agree on no assignment.
     turn: Option<RestartTurn>,
     fetches: BTreeMap<RevisionId, Fetch>,
     replaced: Replaced,
@@ -208,8 +207,8 @@ impl Replica {
             }
         };
         // If the assigned service revision differs from the container's only in its version number, take that number: a
-        // new version may change nothing in the container. A node of an older Tercet release sends version 0 (unknown).
-        let is_newer = |run: &&Revision| run.version > 0 && revision.as_ref().is_some_and(|it| it.id() == run.id());
+        // new version may change nothing in the container.
+        let is_newer = |run: &&Revision| revision.as_ref().is_some_and(|it| it.id() == run.id());
         let revision = run.filter(is_newer).cloned().or(revision);
         if self.become_revision(revision) || is_new {
             self.attach_logs();

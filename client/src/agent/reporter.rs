@@ -23,7 +23,7 @@ use tokio::time::timeout;
 /// The minimum number of heartbeat reports that an agent sends within the time after which a cloud considers the agent
 /// stale.
 const REPORTS: u32 = 4;
-/// How often a device's unchanged status is sent again, for a cloud that has lost its state or was upgraded.
+/// How often a device's unchanged status is sent again, for a cloud that has lost its state.
 const RESEND: Duration = Duration::from_secs(10);
 /// The pause before a device's status is sent again after a failure, and the longest that the first heartbeat waits for
 /// the status to be sent.
@@ -41,8 +41,8 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
     join_all(shared.client.clouds().iter().map(|cloud| async move {
         let (boot, sent) = (boot(), Notify::new());
         let heartbeats = async {
-            // Send the device's status before the first heartbeat. A cloud that gets a heartbeat without a status from
-            // the same run of the agent assumes that the agent is of an older version, which sends no status.
+            // Send the device's status before the first heartbeat. A heartbeat of a new run of the agent makes a cloud
+            // disregard the status from the run before.
             let _ = timeout(RETRY, sent.notified()).await;
             report_to(shared, &cloud.name, &boot).await;
         };
@@ -93,8 +93,6 @@ async fn send_status(
                 RESEND
             }
             Err(error) if has_code(&error, "bad_signature") && secret.reload() => continue,
-            // A node of an older version has no route for a device's status, and reads the agent's heartbeats instead.
-            Err(error) if has_code(&error, "not_found") => RESEND,
             Err(error) => {
                 if !std::mem::replace(&mut complained, true) {
                     crate::tell!("cannot send the status of the replicas to cloud {cloud}: {error}; retrying");

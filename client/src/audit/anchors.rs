@@ -7,6 +7,7 @@ use tercet_api::anchors::{Anchors, EventAnchors};
 use tercet_core::audit::anchors::Method;
 use tercet_core::ids::{EventKey, TenantId};
 
+#[doc(hidden)]
 impl OneCloud {
     /// Lists the latest anchor receipts, and the anchoring attempts of the cloud that answers.
     pub async fn anchors(&self) -> Reply<Anchors> {

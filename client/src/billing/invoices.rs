@@ -5,6 +5,7 @@ use crate::connection::one_cloud::{OneCloud, Reply};
 use tercet_api::billing::{InvoiceView, Invoices, UsageReport, UsageReports};
 use tercet_core::billing::Month;
 
+#[doc(hidden)]
 impl OneCloud {
     /// Reads a customer's usage for a month, by default the current one. Each event counts in the month of its own
     /// time.

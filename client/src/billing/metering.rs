@@ -28,6 +28,7 @@ pub fn import_source(event_type: &str, customer: &str) -> String {
     format!("/usage/{plain}/{customer}")
 }
 
+#[doc(hidden)]
 impl OneCloud {
     /// Reads how far a cloud has counted usage.
     pub async fn metering(&self) -> Reply<Metering> {
@@ -96,6 +97,7 @@ impl OneCloud {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Returns the last counted cut, once the usage that was confirmed before the call is counted. A cloud could name an old cut, so a
     /// quorum of clouds must each make one and count it.

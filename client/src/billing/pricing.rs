@@ -8,6 +8,7 @@ use crate::connection::http::Call;
 use crate::connection::one_cloud::{OneCloud, Reply};
 use tercet_api::pricing::{PricingHistory, PricingProposals};
 
+#[doc(hidden)]
 impl OneCloud {
     /// The proposals for one customer, or for the page of customers after `after`.
     pub async fn pricing_proposals(&self, customer: Option<&str>, after: Option<&str>) -> Reply<PricingProposals> {

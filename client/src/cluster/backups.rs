@@ -60,6 +60,7 @@ pub struct BackupOptions {
     pub allow_stale: bool,
 }
 
+#[doc(hidden)]
 impl OneCloud {
     /// Starts a backup at the leader of the first cloud that can make one. It needs an administrator's token and, unless the cluster has
     /// no accounts, an administrator as `author`. With a backup policy, the token of the policy's account is enough.

@@ -3,8 +3,9 @@
 use crate::connection::http::Call;
 use crate::connection::one_cloud::{OneCloud, Reply};
 use std::ops::Range;
-use tercet_api::dashboard::{Dashboard, DeviceRows, ServiceRows};
+use tercet_api::dashboard::{Dashboard, ServiceRows};
 
+#[doc(hidden)]
 impl OneCloud {
     /// Health, alerts and diversity, as far as the token may see them.
     pub async fn dashboard(&self) -> Reply<Dashboard> {
@@ -14,11 +15,6 @@ impl OneCloud {
     /// Reads a range of the services whose name contains `search`, or that are placed on a device of that name.
     pub async fn service_rows(&self, search: &str, rows: Range<usize>) -> Reply<ServiceRows> {
         self.json(&page("services", search, rows)).await
-    }
-
-    /// Reads a range of the devices whose name contains `search`.
-    pub async fn device_rows(&self, search: &str, rows: Range<usize>) -> Reply<DeviceRows> {
-        self.json(&page("devices", search, rows)).await
     }
 }
 

@@ -36,6 +36,7 @@ pub struct NextStep {
     pub signers: SignerSet,
 }
 
+#[doc(hidden)]
 impl OneCloud {
     /// A cloud's nodes, as its leader sees them. Only for administrators, like the other calls here.
     pub async fn membership(&self) -> Reply<Membership> {
@@ -75,6 +76,7 @@ impl OneCloud {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Builds the next step of a change, without changing anything. The cloud decides only whether to wait or to refuse. For its first
     /// list, it also supplies its nodes' addresses, unless cluster.toml is beside the context.

@@ -4,6 +4,5 @@ pub mod backups;
 pub(crate) mod dashboard;
 pub(crate) mod members;
 pub(crate) mod notifications;
-pub(crate) mod rules;
 pub(crate) mod signers;
 pub mod status;

@@ -11,6 +11,7 @@ use tercet_api::notifications::{Receivers, TestResult};
 /// The timeout of a test notification. It exceeds the 20 s that a node gives the receiver.
 const TEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
 
+#[doc(hidden)]
 impl OneCloud {
     /// Makes a node of this cloud reload its notifications.toml, and lists its receivers.
     pub async fn receivers(&self, node: &Node) -> Reply<Receivers> {
@@ -29,8 +30,8 @@ impl OneCloud {
         let answer = transport.ask_node(cloud, node.id.as_str(), &node.url, call, call.attempt_timeout).await;
         Ok(answer.try_map(|answer| match answer {
             Ok(answer) => answer.json(),
-            Err(Failure::Unsent(why)) => Err(Error::NoQuorum(why)),
-            Err(Failure::Lost(why)) => Err(Error::OutcomeUnknown(why)),
+            Err(Failure::Unsent(why)) => Err(Error::NoQuorum(why.text)),
+            Err(Failure::Lost(why)) => Err(Error::OutcomeUnknown(why.text)),
             Err(Failure::Refused { problem, .. }) => Err(Error::Refused(problem)),
         })?)
     }

@@ -15,6 +15,7 @@ const TRUST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the third cloud may take for that after a quorum has answered.
 const TRUST_GRACE: Duration = Duration::from_millis(250);
 
+#[doc(hidden)]
 impl OneCloud {
     /// A cloud's signer set, and the sets that it has seen the others use.
     pub async fn signers(&self) -> Reply<Signers> {
@@ -36,6 +37,7 @@ impl OneCloud {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Adds the root updates, epochs and signer sets that the clouds of the route know to `trust`, as far as the root keys in force
     /// have signed them. Returns whether any was new.

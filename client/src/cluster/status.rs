@@ -3,7 +3,7 @@
 //! Any program may call `cluster_status*`, `cluster_alerts` and `verdict`. The result is a report in which each claim stands under the
 //! name of the node or cloud that made it, with its texts escaped. A cloud can say anything about itself, so its `ready`, `epoch`, `size`,
 //! `root` and `counts` are for display, and for choosing whom to ask. One cloud cannot change what is said about another, except for
-//! `flagged`, which is an accusation until its evidence is verified, and the head of a log whose cloud does not answer.
+//! `convicted`, which is an accusation until its evidence is verified, and the head of a log whose cloud does not answer.
 
 mod alerts;
 mod clocks;
@@ -12,14 +12,12 @@ mod replaced;
 mod verdict;
 
 use crate::connection::client::{Client, Cloud, Node};
-use crate::connection::compat::ConnectionFault;
+use crate::connection::fault::ConnectionFault;
 use crate::connection::http::{Answer, Call, Failure};
-use crate::connection::node_name;
 pub use alerts::ClusterAlerts;
 pub use clocks::Clock;
 pub use details::NodeDetails;
 use futures::future::join_all;
-pub use replaced::AWAITS_SUCCESSOR;
 use replaced::Replaced;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -81,7 +79,7 @@ pub struct NodeStatus {
     /// When the node's TLS certificates expire.
     #[serde(default)]
     pub certificates: Vec<CertificateEnd>,
-    /// How long the node's clients wait for FINAL. Older nodes do not report it.
+    /// How long the node's clients wait for FINAL.
     pub finality: Option<Finality>,
 }
 
@@ -116,7 +114,7 @@ pub struct CloudSeen {
     pub audited: BTreeMap<String, Value>,
     /// Whether the cloud is convicted: evidence proves that it signed contradictory statements.
     #[serde(default)]
-    pub flagged: bool,
+    pub convicted: bool,
     /// Whether a stream from the cloud is up. Only a leader has such streams; it is true for the node's own cloud.
     #[serde(default)]
     pub connected: bool,
@@ -166,9 +164,11 @@ pub struct CloudStatus {
     pub lives_without: Option<bool>,
     /// Whether two conflicting contents cannot both become FINAL, even if this cloud is Byzantine.
     pub safe_if_it_lies: Option<bool>,
-    /// Whether any cloud reports this one as convicted. JSON has it as `convicted`, and under its former name `flagged`.
-    #[serde(flatten, serialize_with = "convicted")]
-    pub flagged: bool,
+    /// Whether any cloud reports this one as convicted.
+    pub convicted: bool,
+    /// Whether the cloud has been replaced, and most clouds that answer still wait for its successor.
+    #[serde(skip)]
+    pub awaits_successor: bool,
     /// The other clouds' mirrors of this cloud's log, and how far they have audited them.
     pub mirrors: Vec<MirrorStatus>,
     /// The number of tenants that the cloud knows.
@@ -177,10 +177,6 @@ pub struct CloudStatus {
     pub counts: BTreeMap<String, u64>,
     /// Every node of the cloud, including those that do not answer.
     pub nodes: Vec<NodeLine>,
-}
-
-fn convicted<S: serde::Serializer>(is_convicted: &bool, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_map([("convicted", is_convicted), ("flagged", is_convicted)])
 }
 
 /// Another cloud's copy of a cloud's log.
@@ -276,10 +272,16 @@ impl CloudStatus {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Asks every node of every cloud at the same time.
     pub async fn cluster_status(&self) -> ClusterStatus {
         self.cluster_status_within(NODE_TIMEOUT).await
+    }
+
+    /// Like `cluster_status`, with the details of every node.
+    pub async fn cluster_status_with_details(&self) -> (ClusterStatus, BTreeMap<NodeId, NodeDetails>) {
+        self.ask_cluster(NODE_TIMEOUT).await
     }
 
     /// Like `cluster_status`, but a node that takes longer than `timeout` counts as unreachable.
@@ -322,8 +324,8 @@ impl Client {
             self.follow_members(cloud, node).await;
             let listens = match &status {
                 // A node whose certificate is refused has accepted the connection.
-                Err(failure @ Failure::Unsent(why)) => {
-                    failure.fault().is_some_and(|it| it != ConnectionFault::TimedOut) || node_name::explains(why)
+                Err(Failure::Unsent(error)) => {
+                    error.fault.is_some_and(|it| it != ConnectionFault::TimedOut) || error.is_other_node
                 }
                 _ => true,
             };
@@ -343,17 +345,18 @@ impl Client {
                 Ok(answer) => NodeDetails::of_status(answer.json().unwrap_or_default(), &cloud.nodes),
                 Err(failure) => NodeDetails::of_failure(failure),
             };
+            let ready = ready.is_ok() && details.reason != Some(Reason::Upgrading);
             // Like `why`, the reason in a status counts only while the node is not ready.
-            details.reason = details.reason.filter(|_| status.is_err() || ready.is_err());
+            details.reason = details.reason.filter(|_| status.is_err() || !ready);
             let status: Result<NodeStatus, String> = match status {
                 Ok(answer) => {
                     answer.json().map(|it: NodeStatus| it.with_texts(text)).map_err(|error| error.to_string())
                 }
-                Err(Failure::Unsent(why) | Failure::Lost(why)) => Err(why),
+                Err(Failure::Unsent(why) | Failure::Lost(why)) => Err(why.text),
                 Err(Failure::Refused { problem, .. }) => Err(text(&problem.to_string())),
             };
             let clock = status.as_ref().ok().and_then(|status| Clock::read(status.now.as_deref()?, asked, took));
-            Asked { node, status, refusal, clock, listens, answers, ready: ready.is_ok(), replaced, details }
+            Asked { node, status, refusal, clock, listens, answers, ready, replaced, details }
         }))
         .await
     }
@@ -370,13 +373,12 @@ impl Client {
         others.any(|cloud| cloud.name.as_str() == name || cloud.nodes.iter().any(|node| node.id.as_str() == name))
     }
 
-    /// Escapes a cloud's text. It cannot offer a command against another cloud for pasting, or pass for [`AWAITS_SUCCESSOR`].
+    /// Escapes a cloud's text. It cannot offer a command against another cloud for pasting.
     fn text_of(&self, cloud: &CloudId, text: &str) -> String {
         let text = inert(&abridge(text.to_owned()));
         let commands = text.split('`').skip(1).step_by(2);
         let mut words = commands.flat_map(|command| command.split([' ', '=', '@', '\'']));
-        let text = if words.any(|word| self.is_foreign(cloud, word)) { text.replace('`', "\"") } else { text };
-        if text.starts_with(AWAITS_SUCCESSOR) { format!("it says: {text}") } else { text }
+        if words.any(|word| self.is_foreign(cloud, word)) { text.replace('`', "\"") } else { text }
     }
 }
 
@@ -462,6 +464,7 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
         }),
         listens: asked.listens,
         why: match &asked.status {
+            Ok(status) if asked.details.reason == Some(Reason::Upgrading) => status.waits_for.clone(),
             Ok(status) => status.refusals.first().or(status.waits_for.as_ref()).filter(|_| !asked.ready).cloned(),
             Err(why) => Some(why.clone()),
         },
@@ -473,10 +476,10 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
     };
     let audited_by = |by: &CloudId, seen: &CloudSeen| audited_size(seen.audited.get(by.as_str()));
     let seen = || views.iter().filter_map(|(_, status)| seen_by(status));
-    let flagged = seen().any(|seen| seen.flagged);
+    let convicted = seen().any(|seen| seen.convicted);
     CloudStatus {
         cloud: cloud.clone(),
-        ready: leader_ready && can_sign && !flagged,
+        ready: leader_ready && can_sign && !convicted,
         leader: own.and_then(|status| status.leader.clone()),
         epoch: head.as_ref().and_then(|seen| seen.epoch.clone()),
         size: head.as_ref().map(|seen| seen.size),
@@ -484,7 +487,8 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
         weight: usual(seen().map(|seen| seen.weight)),
         lives_without: usual(seen().map(|seen| seen.lives_without)),
         safe_if_it_lies: usual(seen().map(|seen| seen.safe_if_it_lies)),
-        flagged,
+        convicted,
+        awaits_successor: false,
         mirrors: mirrors
             .iter()
             .map(|(by, seen)| MirrorStatus {
@@ -518,7 +522,7 @@ mod tests {
         serde_json::from_value(serde_json::json!({
             "fedId": "ab", "cloud": "gcp", "node": "gcp-1", "role": role, "leader": "gcp-1", "term": term, "applied": 9,
             "clouds": [{"cloud": "gcp", "weight": 1, "epoch": "e0", "size": size, "root": "r", "audited": {"aws": size},
-                "flagged": false, "connected": true, "livesWithout": true, "safeIfItLies": false}],
+                "convicted": false, "connected": true, "livesWithout": true, "safeIfItLies": false}],
             "tenants": 1, "counts": {"events": 3}, "signedSize": size, "pid": 7, "addr": "127.0.3.1:1"
         }))
         .unwrap()
@@ -593,9 +597,29 @@ mod tests {
         assert_eq!((status.fed_id.as_deref(), status.clouds[0].lives_without), (Some("ab"), Some(true)));
         assert!(!status.clouds.iter().any(|cloud| cloud.lacks_tenants(&status.clouds)));
 
-        let liar = play("ab", 1, true, &format!("{AWAITS_SUCCESSOR}; run `tercetd renew --cloud gcp`")).await;
+        let liar = play("ab", 1, true, "its cloud was replaced; run `tercetd renew --cloud gcp`").await;
         let aws = client_of_played([&liar, &honest, &honest]).cluster_status().await.clouds.remove(0);
-        assert!(!aws.awaits_successor() && !aws.nodes[0].why.as_ref().unwrap().contains('`'), "{aws:?}");
+        assert!(!aws.awaits_successor && !aws.nodes[0].why.as_ref().unwrap().contains('`'), "{aws:?}");
+    }
+
+    #[tokio::test]
+    async fn a_cluster_with_an_upgrading_cloud_is_not_healthy_and_says_what_it_waits_for() {
+        use crate::connection::client::tests::{client_of_played, node};
+        use serde_json::json;
+        let clouds = ["aws", "azure", "gcp"].map(|cloud| json!({ "cloud": cloud, "connected": true }));
+        let mut answer = json!({ "fedId": "ab", "role": "leader", "clouds": clouds, "version": "0.5.0" });
+        let old = [node(Duration::ZERO, Some((200, &answer.to_string()))).await];
+        (answer["reason"], answer["waitsFor"]) = ("upgrading".into(), "upgrade azure or gcp".into());
+        answer["refusals"] = json!(["it does not sign"]);
+        let new = [node(Duration::ZERO, Some((200, &answer.to_string()))).await];
+
+        let (status, details) = client_of_played([&new, &old, &old]).cluster_status_with_details().await;
+
+        let [aws, azure] = [0, 1].map(|at| &status.clouds[at].nodes[0]);
+        assert_eq!((aws.ready, aws.why.as_deref()), (false, Some("upgrade azure or gcp")));
+        assert_eq!(details[&aws.id].reason, Some(Reason::Upgrading));
+        assert_eq!(details[&azure.id].program.as_ref().unwrap().version, "0.5.0");
+        assert_ne!(status.verdict([], None).status, tercet_api::dashboard::SystemStatus::Healthy);
     }
 
     #[test]

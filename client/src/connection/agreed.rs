@@ -323,19 +323,22 @@ pub(crate) mod tests {
     }
 
     /// A number is a value, `hangs` and `dead` are no answer, and any other word is the code of a refusal.
-    #[allow(deprecated)]
     async fn agreed(answers: [&str; 3]) -> Result<u32, Error> {
-        let read = |route| async move {
-            let at = ["aws", "azure", "gcp"].iter().position(|it| route == Route::Only(it.parse().unwrap()));
-            match answers[at.unwrap()] {
+        let read = |cloud: OneCloud| async move {
+            let answer = match answers[position(&cloud)] {
                 "hangs" => std::future::pending().await,
                 "dead" => Err(Error::NoQuorum("it is dead".into())),
                 word => word
                     .parse::<u32>()
                     .map_err(|_| Error::Refused(serde_json::from_value(serde_json::json!({ "code": word })).unwrap())),
-            }
+            };
+            Ok(Unverified::new(cloud.first(), answer?))
         };
-        client().agreed("the number", read).await.map(Agreed::into_inner)
+        client().quorum("the number", read).await.map(Agreed::into_inner)
+    }
+
+    fn position(cloud: &OneCloud) -> usize {
+        ["aws", "azure", "gcp"].iter().position(|it| *it == cloud.first().as_str()).unwrap()
     }
 
     #[tokio::test(start_paused = true)]
@@ -367,15 +370,14 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    #[allow(deprecated)]
     async fn a_cloud_that_is_always_one_step_behind_still_agrees() {
         let asked = [0, 5, 100].map(AtomicU32::new);
-        let read = |route| {
-            let at = ["aws", "azure", "gcp"].iter().position(|it| route == Route::Only(it.parse().unwrap())).unwrap();
+        let read = |cloud: OneCloud| {
+            let at = position(&cloud);
             let value = asked[at].fetch_add(1, Relaxed);
-            async move { Ok(if at == 0 { value + 4 } else { value }) }
+            async move { Ok(Unverified::new(cloud.first(), if at == 0 { value + 4 } else { value })) }
         };
-        assert_eq!(*client().agreed("the height", read).await.unwrap(), 5);
+        assert_eq!(*client().quorum("the height", read).await.unwrap(), 5);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Explains TLS certificate errors from a node: what is wrong with the certificate, and how to fix it.
 
 use crate::connection::context::AccessFile;
+use crate::connection::fault::{ConnectionError, ConnectionFault};
 use rustls::CertificateError as Bad;
 use rustls::pki_types::UnixTime;
 use std::error::Error;
@@ -8,26 +9,21 @@ use std::io;
 use std::path::Path;
 use tercet_core::time::WallMillis;
 
-/// The words with which every explanation begins.
-pub const SUBJECT: &str = "its certificate";
-
-/// The start of the explanation if the client or the node has missed a rotation of the TLS authorities.
-pub const OTHER_AUTHORITY: &str = "its certificate is not signed by the authority that this client has";
-
-/// The start of the explanation if the certificate is for another host than the one in the address.
-pub const OTHER_HOST: &str = "its certificate does not name";
-
+const OTHER_AUTHORITY: &str = "its certificate is not signed by the authority that this client has";
 const RENEW: &str =
     "run `tercetd certificates renew` where the cluster was created; nodes load new certificates without a restart";
 
-/// Explains the certificate error behind this failure; `None` if it is not a certificate error.
-pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
-    explain_for(error, None)
-}
+/// Explains the certificate error behind this failure, for a client with this CA file; `None` if it is not a certificate error.
+pub(crate) fn explain(error: &(dyn Error + 'static), ca: Option<&Path>) -> Option<ConnectionError> {
+    let bad = fault(error)?;
+    let fault = match bad {
+        Bad::BadSignature => ConnectionFault::OtherAuthority,
+        Bad::NotValidForNameContext { .. } => ConnectionFault::OtherHost,
+        _ => ConnectionFault::BadCertificate,
+    };
+    let is_other_node = matches!(bad, Bad::ApplicationVerificationFailure);
 
-/// Like [`explain`], for a client with this CA file.
-pub(crate) fn explain_for(error: &(dyn Error + 'static), ca: Option<&Path>) -> Option<String> {
-    fault(error).map(|bad| describe(bad, ca))
+    Some(ConnectionError { text: describe(bad, ca), fault: Some(fault), is_other_node })
 }
 
 /// Whether no trusted authority has signed the node's certificate.
@@ -61,8 +57,8 @@ fn describe(bad: &Bad, ca: Option<&Path>) -> String {
         ),
         Bad::NotValidYet => "its certificate is not valid yet: check this machine's clock".to_owned(),
         Bad::NotValidForNameContext { expected, .. } => format!(
-            "{OTHER_HOST} {}; if the address in cluster.toml is right, {RENEW}; if not, correct it there and run \
-             `tercetd context`",
+            "its certificate does not name {}; if the address in cluster.toml is right, {RENEW}; if not, correct it there \
+             and run `tercetd context`",
             expected.to_str()
         ),
         Bad::UnknownIssuer => {
@@ -100,16 +96,18 @@ mod tests {
         let day = |days: u64| UnixTime::since_unix_epoch(Duration::from_secs(days * 24 * 60 * 60));
         let ended = rustls::Error::InvalidCertificate(Bad::ExpiredContext { time: day(101), not_after: day(100) });
         let beneath = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, ended));
-        let text = explain(&beneath).unwrap();
+        let ConnectionError { text, fault, .. } = explain(&beneath, None).unwrap();
+        assert_eq!(fault, Some(ConnectionFault::BadCertificate));
         assert!(text.contains("expired on 1970-04-11 (today is 1970-04-12)"), "{text}");
-        assert_eq!(explain(&io::Error::other("refused")), None);
+        assert!(explain(&io::Error::other(OTHER_AUTHORITY), None).is_none());
     }
 
     #[test]
     fn a_client_that_missed_a_rotation_is_told_which_file_to_copy() {
         let missed = rustls::Error::InvalidCertificate(Bad::BadSignature);
-        let text = explain_for(&missed, Some(Path::new("/etc/rack-1/ca.pem"))).unwrap();
+        let ConnectionError { text, fault, .. } = explain(&missed, Some(Path::new("/etc/rack-1/ca.pem"))).unwrap();
+        assert_eq!(fault, Some(ConnectionFault::OtherAuthority));
         assert!(text.contains("to /etc/rack-1/ca.pem on this machine"), "{text}");
-        assert!(text.starts_with(SUBJECT) && text.contains("copy the current ca/client.pem"), "{text}");
+        assert!(text.contains("copy the current ca/client.pem"), "{text}");
     }
 }

@@ -15,7 +15,6 @@ use crate::connection::one_cloud::{Reply, ReplyError};
 use crate::connection::recovery::Recovery;
 use crate::finality::backpressure::Backpressure;
 use crate::finality::events::Lanes;
-use crate::finality::sign::SaltRefusal;
 use futures::future::{BoxFuture, join_all};
 use hedge::{Ended, Observed, Round};
 use reqwest::{Method, Url};
@@ -125,8 +124,6 @@ pub struct Client {
     /// The batchers that combine concurrent event submissions.
     pub(crate) lanes: Arc<Lanes>,
     observed: Arc<Mutex<Observed>>,
-    /// While it is recent, batches of events carry their paths in place of a salt.
-    pub(crate) salt_refusal: Arc<SaltRefusal>,
     patience: Patience,
     born: Instant,
     /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
@@ -211,8 +208,8 @@ impl Client {
         let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?;
         let transport = transport.among(addresses.clone()).recovering(recovery);
         let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
-        let (lanes, observed, salt_refusal) = Default::default();
-        Ok(Self { transport, addresses, lanes, observed, salt_refusal, patience, born: Instant::now(), start })
+        let (lanes, observed) = Default::default();
+        Ok(Self { transport, addresses, lanes, observed, patience, born: Instant::now(), start })
     }
 
     /// The clouds with their current nodes. A later call may return other nodes.
@@ -613,7 +610,6 @@ pub(crate) mod tests {
             addresses: Arc::new(Addresses::fixed(clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect())),
             lanes: Arc::default(),
             observed: Arc::default(),
-            salt_refusal: Arc::default(),
             patience: Patience::interactive(Duration::from_secs(5)),
             born: Instant::now(),
             start: 2,
@@ -660,18 +656,16 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn a_cluster_that_does_not_run_is_given_up_early() {
         let patience =
             Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(Duration::from_secs(60)) };
-        let error = client().send_for(&Route::Any, &Call::get(&["v1", "status"]), patience).await.unwrap_err();
+        let error = send(&client().with_patience(patience), &Call::get(&["v1", "status"])).await.unwrap_err();
         assert!(matches!(error, Error::NoQuorum(_)), "{error}");
         assert!(error.to_string().contains("tercetd up"), "{error}");
         assert_eq!(error.outcome(), Outcome::None);
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn a_connection_that_was_only_slow_is_used_again() {
         use axum::extract::ConnectInfo;
         use std::net::SocketAddr;
@@ -685,12 +679,11 @@ pub(crate) mod tests {
         };
         let node = axum::Router::new().fallback(answer).into_make_service_with_connect_info::<SocketAddr>();
         tokio::spawn(axum::serve(listener, node).into_future());
-        let from = async || client.send(&Route::Any, &Call::get(&["v1"])).await.unwrap().json::<u16>().unwrap();
+        let from = async || send(&client, &Call::get(&["v1"])).await.unwrap().json::<u16>().unwrap();
         assert_eq!(from().await, from().await);
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn after_a_node_that_hangs_another_cloud_is_asked() {
         // Nobody answers there, but the system takes connections.
         let listen = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -699,7 +692,7 @@ pub(crate) mod tests {
         let client = client_of([&[port(&other)], &[1], &[port(&hangs), port(&beside)]]);
         let call = Call::get(&["v1", "status"]).attempt_timeout(Duration::from_millis(200));
         tokio::select! {
-            answer = client.send(&Route::Any, &call) => panic!("{answer:?}"),
+            answer = send(&client, &call) => panic!("{answer:?}"),
             asked = other.accept() => drop(asked.unwrap()),
         }
         assert!(tokio::time::timeout(Duration::from_millis(10), beside.accept()).await.is_err());
@@ -707,18 +700,16 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn a_cloud_that_refuses_slowly_is_left_and_then_asked_last() {
         let refuses = node(SILENT, Some((503, r#"{"code":"no_leader","retryable":true}"#))).await;
         let answers = node(Duration::ZERO, Some((200, "{}"))).await;
         let client = client_of_played([&[answers], &[1], &[refuses, refuses]]);
         let patience = Patience::through_outages(None);
-        client.send_for(&Route::Any, &Call::get(&["v1", "status"]), patience).await.unwrap();
+        send(&client.with_patience(patience), &Call::get(&["v1", "status"])).await.unwrap();
         assert_eq!(names(&client.order(&Route::Any).unwrap()), "aws azure gcp");
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn a_refusal_does_not_hide_that_an_earlier_attempt_may_have_taken_effect() {
         let hangs_up = node(Duration::ZERO, None).await;
         let refuses = node(Duration::ZERO, Some((404, r#"{"code":"unknown_tenant","detail":"no"}"#))).await;
@@ -726,14 +717,13 @@ pub(crate) mod tests {
         for ports in [[&[refuses][..], &[1], &[hangs_up]], [&[1], &[1], &[hangs_up, refuses]]] {
             for (method, outcome) in [(Method::POST, Outcome::Unknown), (Method::GET, Outcome::None)] {
                 let call = Call::new(method, &["v1"]);
-                let error = client_of_played(ports).send(&Route::Any, &call).await.unwrap_err();
+                let error = send(&client_of_played(ports), &call).await.unwrap_err();
                 assert_eq!((error.code(), error.outcome()), (Some("unknown_tenant"), outcome), "{error}");
             }
         }
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn one_cloud_that_refuses_the_token_ends_no_call_and_no_backup() {
         let denies = node(Duration::ZERO, Some((401, r#"{"code":"unauthenticated","outcome":"none"}"#))).await;
         let serves = node(Duration::ZERO, Some((200, "{}"))).await;
@@ -746,11 +736,23 @@ pub(crate) mod tests {
             (hangs_up, hangs_up, Some("unauthenticated")),
         ] {
             let client = || client_of_played([&[aws], &[azure], &[denies, denies]]);
-            let sent = client().send(&Route::Any, &Call::get(&["v1"])).await.err();
-            for error in [sent, client().download_backup(&Route::Any, None).await.err()] {
+            let sent = send(&client(), &Call::get(&["v1"])).await.err();
+            for error in [
+                sent,
+                believed(client().one_cloud(&Route::Any).download_backup_with(None, &Default::default()).await).err(),
+            ] {
                 assert_eq!(error.as_ref().map(Error::code), code.map(Some), "{error:?}");
             }
         }
+    }
+
+    /// One cloud's answer or refusal as it came.
+    pub(crate) fn believed<T>(reply: Reply<T>) -> Result<T, Error> {
+        reply.map(|it| it.believe("the test plays the cloud")).map_err(|it| it.believe("the test plays the cloud"))
+    }
+
+    pub(crate) async fn send(client: &Client, call: &Call) -> Result<Answer, Error> {
+        believed(client.one_cloud(&Route::Any).send(call).await)
     }
 
     #[test]

@@ -157,6 +157,7 @@ mod tests {
     use super::*;
     use crate::base::files::{Readers, replace};
     use crate::connection::addresses::Addresses;
+    use crate::connection::client::tests::believed;
     use crate::connection::client::tests::client_of_played;
     use crate::connection::client::{Patience, Route};
     use crate::connection::context::{CloudAddress, NodeAddress};
@@ -203,7 +204,6 @@ mod tests {
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn a_replaced_token_file_is_read_after_a_401_for_requests_and_streams() {
         let folder = tempfile::tempdir().unwrap();
         let (context, call) = (context(folder.path()), Call::get(&["v1"]));
@@ -211,8 +211,10 @@ mod tests {
             let (url, seen) = node().await;
             let transport = Transport::plain_with("old", Some(Files { context: context.clone(), token: true }));
             let send = async || match is_stream {
-                true => transport.open(&url, &call, PATIENCE).await.map(drop),
-                false => transport.attempt("node", &url, &call, PATIENCE).await.map(drop),
+                true => transport.open_at("", &url, &call, PATIENCE).await.map(drop),
+                false => {
+                    transport.attempt_noting("node", &url, &call, PATIENCE).await.map(drop).map_err(|it| it.failure)
+                }
             };
             // Unchanged, then truncated by a shell that is about to write it.
             for text in ["old", ""] {
@@ -230,18 +232,16 @@ mod tests {
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn an_explicit_token_is_never_replaced_by_the_contexts() {
         let folder = tempfile::tempdir().unwrap();
         let ((url, seen), context) = (node().await, context(folder.path()));
         write(&context.token_file, "new");
         let transport = Transport::plain_with("old", Some(Files { context, token: false }));
-        assert!(transport.attempt("node", &url, &Call::get(&["v1"]), PATIENCE).await.is_err());
+        assert!(transport.attempt_noting("node", &url, &Call::get(&["v1"]), PATIENCE).await.is_err());
         assert_eq!(*seen.lock().unwrap(), ["old"]);
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn each_cloud_gets_only_its_bound_value_whatever_it_answers() {
         let folder = tempfile::tempdir().unwrap();
         let (mut context, mut received) = (context(folder.path()), Vec::new());
@@ -259,7 +259,7 @@ mod tests {
             // Every node refuses every value, so the file is read again each time. A damaged token is not sent.
             for text in [&format!("\"{}\"", first.to_text())[..], &first.to_text()[..100], &second.to_text()] {
                 write(&context.token_file, text);
-                assert!(transport.open(url, &Call::get(&["v1"]), PATIENCE).await.is_err());
+                assert!(transport.open_at("", url, &Call::get(&["v1"]), PATIENCE).await.is_err());
             }
             let expected = [&first, &first, &first, &second].map(|token| token.bind(&cloud.name, 0).to_text());
             assert_eq!(*seen.lock().unwrap(), expected);
@@ -288,7 +288,6 @@ mod tests {
     }
 
     #[tokio::test]
-    #[allow(deprecated)]
     async fn a_replaced_tenant_key_is_read_after_a_refused_signature() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("t.key");
@@ -303,7 +302,7 @@ mod tests {
             (status, [("content-type", "application/problem+json")], body.to_string())
         }))
         .await;
-        let client = client_of_played([&[port]; 3]);
+        let cloud = client_of_played([&[port]; 3]).one_cloud(&Route::Any);
         let (tenant, key) = (TenantId::new("t").unwrap(), EventKey::new("", "e").unwrap());
         let draft = Draft { key, content_type: "application/json".into(), payload: Payload::None, supersedes: None };
         let items = [draft.item(&tenant).unwrap()];
@@ -313,10 +312,10 @@ mod tests {
             for (seed, expected) in [("01", "bad_signature"), ("02", "id_reuse")] {
                 write(&path, &seed.repeat(32));
                 let code = if is_batch {
-                    let sent = client.submit_batch(&Route::Any, &signer, &items, None, Patience::once(PATIENCE)).await;
-                    sent.unwrap().remove(0).unwrap_err().code
+                    let sent = cloud.submit_batch(&signer, &items, None, Patience::once(PATIENCE)).await;
+                    believed(sent).unwrap().remove(0).unwrap_err().code
                 } else {
-                    client.submit(&Route::Any, &signer, &draft).await.unwrap_err().code().unwrap().to_owned()
+                    believed(cloud.submit(&signer, &draft).await).unwrap_err().code().unwrap().to_owned()
                 };
                 assert_eq!(code, expected);
             }

@@ -7,6 +7,7 @@ use crate::connection::addresses::{Addresses, Recipient};
 use crate::connection::certificates;
 use crate::connection::credentials::{Bound, Credentials, Files};
 use crate::connection::error::{Error, Outcome, Problem};
+use crate::connection::fault::{ConnectionError, ConnectionFault};
 use crate::connection::recovery::Recovery;
 use crate::{connection::node_name, lock};
 use bytes::Bytes;
@@ -70,11 +71,21 @@ pub struct Answer {
 #[derive(Debug, Clone)]
 pub enum Failure {
     /// No connection: the node certainly did not see the request.
-    Unsent(String),
+    Unsent(ConnectionError),
     /// The request was sent, and no answer came back.
-    Lost(String),
+    Lost(ConnectionError),
     /// The node refused.
     Refused { problem: Box<Problem>, retry_after: Option<Duration> },
+}
+
+impl Failure {
+    /// The cause of this failure; `None` for a refusal, and for any cause without a variant.
+    pub fn fault(&self) -> Option<ConnectionFault> {
+        match self {
+            Self::Unsent(error) | Self::Lost(error) => error.fault,
+            Self::Refused { .. } => None,
+        }
+    }
 }
 
 /// A `Failure`, and whether the node's certificate caused it.
@@ -358,7 +369,7 @@ impl Transport {
         if let Some((_, client)) = named.as_ref().filter(|(name, _)| *name == node) {
             return Ok(client.clone());
         }
-        let client = self.client(Some(&node)).map_err(Failure::Unsent)?;
+        let client = self.client(Some(&node)).map_err(|why| Failure::Unsent(ConnectionError::new(why, None)))?;
         *named = Some((node, client.clone()));
         Ok(client)
     }
@@ -370,7 +381,7 @@ impl Transport {
         if let Some(pool) = pools.get(base).filter(|pool| pool.generation >= generation) {
             return Ok(pool.clone());
         }
-        let client = self.client(None).map_err(Failure::Unsent)?;
+        let client = self.client(None).map_err(|why| Failure::Unsent(ConnectionError::new(why, None)))?;
         let (named, member_versions) = Default::default();
         let pool = Arc::new(Pool { client, generation, named, heard: Mutex::new(Instant::now()), member_versions });
         pools.insert(base.clone(), pool.clone());
@@ -456,7 +467,7 @@ impl Transport {
         let opened = tokio::time::timeout(timeout, self.start(node, base, call, None)).await;
         let opened = match opened {
             Ok(opened) => opened.map_err(|missed| missed.failure),
-            Err(_) => Err(Failure::Lost("no answer in time".into())),
+            Err(_) => Err(Failure::Lost(ConnectionError::new("no answer in time", Some(ConnectionFault::TimedOut)))),
         };
         if let Err(Failure::Lost(_)) = opened {
             self.forget_silent(begun);
@@ -490,7 +501,7 @@ impl Transport {
                 lock(&self.credentials).reload_authorities();
                 // Drop the pool, because it keeps the certificate authority that it was built with.
                 lock(&self.pools).remove(base);
-                if matches!(&first, Err(Missed { failure: Failure::Unsent(why), .. }) if node_name::explains(why)) {
+                if matches!(&first, Err(Missed { failure: Failure::Unsent(why), .. }) if why.is_other_node) {
                     // The address may belong to a successor that this client has not heard of. Any answer announces that.
                     let limit = timeout.map_or(ANNOUNCE_TIMEOUT, |timeout| timeout.min(ANNOUNCE_TIMEOUT));
                     let _ = self.to_any_node().send(node, base, &Call::get(&["livez"]), Some(limit)).await;
@@ -532,7 +543,8 @@ impl Transport {
             None | Some(Recipient::First) => (pool.client.clone(), 0),
             Some(Recipient::Successor { node, replacements }) => (self.named_client(&pool, node)?, replacements),
             Some(Recipient::Replaced) => {
-                return Err(Missed { untrusted: true, ..Failure::Unsent(node_name::REPLACED.into()).into() });
+                let error = ConnectionError { is_other_node: true, ..ConnectionError::new(node_name::REPLACED, None) };
+                return Err(Missed { untrusted: true, ..Failure::Unsent(error).into() });
             }
         };
         let mut request = client.request(call.method.clone(), call.url(base));
@@ -552,9 +564,9 @@ impl Transport {
         let response = request.send().await.map_err(|error| {
             *lock(&pool.member_versions) = None;
             let ca = lock(&self.credentials).ca_path();
-            let certificate = certificates::explain_for(&error, ca.as_deref());
+            let certificate = certificates::explain(&error, ca.as_deref());
             let untrusted = certificate.is_some();
-            let why = certificate.unwrap_or_else(|| cause(&error));
+            let why = certificate.unwrap_or_else(|| connection_error(&error));
             let is_unsent = error.is_connect() || error.is_builder();
             let failure = if is_unsent { Failure::Unsent(why) } else { Failure::Lost(why) };
             Missed { failure, untrusted, unknown_authority: certificates::is_unknown_authority(&error) }
@@ -570,9 +582,9 @@ impl Transport {
 
 pub(super) async fn whole_body(mut response: reqwest::Response, max_bytes: usize) -> Result<Vec<u8>, Failure> {
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Lost(cause(&error)))? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Lost(connection_error(&error)))? {
         if body.len() + chunk.len() > max_bytes {
-            return Err(Failure::Lost(format!("the answer exceeds {max_bytes} bytes")));
+            return Err(Failure::Lost(ConnectionError::new(format!("the answer exceeds {max_bytes} bytes"), None)));
         }
         body.extend_from_slice(&chunk);
     }
@@ -607,6 +619,10 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
 }
 
+fn connection_error(error: &reqwest::Error) -> ConnectionError {
+    ConnectionError::new(cause(error), error.is_timeout().then_some(ConnectionFault::TimedOut))
+}
+
 /// The message of an error's innermost cause. It names the fault, while the outer errors only add context such as the
 /// URL.
 pub(crate) fn cause(error: &(dyn std::error::Error + 'static)) -> String {
@@ -637,6 +653,18 @@ mod tests {
         assert!(found.retryable);
         assert_eq!(found.outcome, Outcome::Unknown);
         assert_eq!(problem(413, &HeaderMap::new(), b"").outcome, Outcome::None);
+    }
+
+    #[tokio::test]
+    async fn only_a_node_that_stays_silent_has_timed_out() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = Url::parse(&format!("http://{}", silent.local_addr().unwrap())).unwrap();
+        let (transport, call) = (Transport::plain(), Call::get(&["v1"]));
+        let fault = async |limit| transport.attempt_noting("", &url, &call, limit).await.unwrap_err().failure.fault();
+
+        assert_eq!(fault(Duration::from_millis(100)).await, Some(ConnectionFault::TimedOut));
+        drop(silent);
+        assert_eq!(fault(ATTEMPT_TIMEOUT).await, None);
     }
 
     #[test]

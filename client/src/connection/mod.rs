@@ -2,12 +2,12 @@
 
 pub(crate) mod addresses;
 pub mod agreed;
-pub mod certificates;
+mod certificates;
 pub mod client;
-pub mod compat;
 pub mod context;
 pub(crate) mod credentials;
 pub mod error;
+pub(crate) mod fault;
 pub mod http;
 pub(crate) mod node_name;
 pub mod one_cloud;

@@ -12,11 +12,6 @@ pub(crate) const OTHER_NODE: &str =
 pub(crate) const REPLACED: &str =
     "its cloud was replaced, and no member list of the successor names this node; start the successor's nodes";
 
-/// Whether a request failed for this reason because of the node's name.
-pub(crate) fn explains(why: &str) -> bool {
-    [OTHER_NODE, REPLACED].contains(&why)
-}
-
 /// The TLS settings for connections to this node alone.
 pub(crate) fn tls_config(ca_pem: &[u8], node: &NodeId) -> Result<ClientConfig, String> {
     let mut authorities = RootCertStore::empty();

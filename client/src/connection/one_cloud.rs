@@ -283,11 +283,6 @@ impl ReplyError {
         if self.was_lost() { self } else { Self { error: self.error.after_a_lost_attempt(), ..self } }
     }
 
-    /// This error of a request that replaces one that ended with `earlier`, which may have taken effect.
-    pub(crate) fn following(self, earlier: &Self) -> Self {
-        if earlier.was_lost() { self.after_a_lost_attempt() } else { self }
-    }
-
     /// This refusal, whose code a quorum has given. Its text is still one cloud's, unless one of the `others` has the same.
     pub(crate) fn confirmed<'a>(self, others: impl IntoIterator<Item = &'a Self>) -> Self {
         let is_same = others.into_iter().any(|other| other.refusal().is_some() && other.refusal() == self.refusal());

@@ -3,8 +3,9 @@
 use crate::connection::one_cloud::{OneCloud, Reply};
 use crate::domains::services::of_service;
 use reqwest::Method;
-use tercet_api::compliance::{ReportedRequests, RequestReport, SlaFigures, SlaVerdict};
+use tercet_api::compliance::{ReportedRequests, RequestReport};
 
+#[doc(hidden)]
 impl OneCloud {
     /// Reports a service's real requests to one cloud. Call it for every cloud: clouds do not forward reports, and an
     /// alert needs two clouds. Repeating it is safe.
@@ -16,10 +17,5 @@ impl OneCloud {
     /// Reads the requests that were reported for a service, which is named `TENANT/NAME`.
     pub async fn reported_requests(&self, service: &str) -> Reply<ReportedRequests> {
         self.json(&of_service(Method::GET, service, &["requests"])?).await
-    }
-
-    /// Compares the figures with the service's tier, without storing them.
-    pub async fn validate_sla(&self, service: &str, figures: &SlaFigures) -> Reply<SlaVerdict> {
-        self.json(&of_service(Method::POST, service, &["validate_sla_compliance"])?.json(figures)).await
     }
 }

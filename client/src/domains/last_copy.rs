@@ -20,7 +20,7 @@ pub async fn other_copies(client: &Client, service: &str, device: &DeviceId) -> 
     let read = |cloud: OneCloud| async move { cloud.service_details(service).await };
     let what = format!("whether another replica of {service} is healthy");
     let judge = |ServiceDetails { summary, definition, replicas, .. }: &ServiceDetails| {
-        let is_replicated = definition.as_ref().is_some_and(|it| it.may_replicate() && it.image.is_some());
+        let is_replicated = definition.may_replicate() && definition.image.is_some();
         let others = summary.devices.iter().map(|replica| &replica.device).filter(|it| *it != device);
         let phase = |other| replicas.get(other).filter(|it| !it.is_out_of_sync()).map(|it| it.phase);
         let others = Vec::from_iter(others.map(phase));

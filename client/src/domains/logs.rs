@@ -18,6 +18,7 @@ const HEAD_START: Duration = Duration::from_secs(2);
 /// How far the time of a line may be ahead of this machine's clock before a second cloud is asked.
 const MAX_AHEAD: Duration = Duration::from_secs(5);
 
+#[doc(hidden)]
 impl OneCloud {
     /// The devices that may have logs of a service, which is named `TENANT/NAME`.
     pub async fn log_devices(&self, service: &str) -> Reply<LogDevices> {

@@ -101,6 +101,7 @@ impl NewSecret {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// The clouds' sealing keys, and whether a device lacks a key, from a quorum of clouds. The caller verifies the keys.
     pub async fn agreed_sealing(&self) -> Result<Agreed<Sealing>, Error> {
@@ -191,9 +192,6 @@ impl Client {
     }
 }
 
-/// Reads one cloud's sealing keys. Every answer without keys becomes the default, so that an older node, which
-/// lacks the route, agrees with a newer one.
 async fn sealing(cloud: OneCloud) -> Reply<Sealing> {
-    let has_keys = |sealing: &Sealing| !sealing.keys.is_empty() || !sealing.retired.is_empty();
-    Ok(cloud.find(&Call::get(&["v1", "sealing"])).await?.map(|sealing| sealing.filter(has_keys).unwrap_or_default()))
+    cloud.json(&Call::get(&["v1", "sealing"])).await
 }

@@ -11,8 +11,7 @@ use tercet_api::alerts::{Alert, Alerts};
 use tercet_api::devices::{DeviceDetails, DeviceView};
 use tercet_api::rollouts::Rollout;
 use tercet_api::services::{
-    Compliance, ProvisionDetails, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList, Services,
-    TierList, Tiers,
+    Compliance, ProvisionDetails, ProvisionRequest, Service, ServiceDetails, ServiceList, TierList, Tiers,
 };
 use tercet_core::services::{Constraints, DeviceId, Tier};
 use tokio::time::Instant;
@@ -20,10 +19,11 @@ use tokio::time::Instant;
 /// One request waits at most this long for a placement.
 const PROVISION_TURN: Duration = Duration::from_secs(1);
 
+#[doc(hidden)]
 impl OneCloud {
     /// Lists the services with their status.
     pub async fn services(&self) -> Reply<Vec<Service>> {
-        self.list_all(&Call::get(&["v1", "services"]), |page: Services| (page.services, page.next)).await
+        Ok(self.all_service_details().await?.map(|all| all.into_iter().map(|details| details.summary).collect()))
     }
 
     /// Reads the status of a service, which is named `TENANT/NAME`.
@@ -51,12 +51,7 @@ impl OneCloud {
         self.json(&of_service(Method::GET, service, &["compliance"])?).await
     }
 
-    /// Waits up to `wait` until a declared service is placed on devices.
-    pub async fn provisioned(&self, service: &str, wait: Duration) -> Reply<Provisioned> {
-        Ok(self.provision_details(service, wait).await?.map(|details| details.summary))
-    }
-
-    /// Like [`OneCloud::provisioned`], with the effect of losing each cloud.
+    /// Waits up to `wait` until a declared service is placed on devices. The answer has the effect of losing each cloud.
     pub async fn provision_details(&self, service: &str, wait: Duration) -> Reply<ProvisionDetails> {
         let (call, begun) =
             (of_service(Method::POST, service, &["provision"])?.json(&ProvisionRequest::default()), Instant::now());

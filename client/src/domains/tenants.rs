@@ -116,6 +116,7 @@ fn to_json(tenant: &Tenant) -> Vec<u8> {
     serde_json::to_vec_pretty(tenant).expect("a tenant has string keys and no failing serialisers")
 }
 
+#[doc(hidden)]
 impl OneCloud {
     /// Creates or updates the tenant.
     pub async fn put_tenant(&self, tenant: &Tenant) -> Reply<()> {

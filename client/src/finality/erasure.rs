@@ -6,6 +6,7 @@ use crate::finality::events::event_call;
 use tercet_api::erasure::{EventErasure, TenantErasure};
 use tercet_core::ids::{EventKey, TenantId};
 
+#[doc(hidden)]
 impl OneCloud {
     /// Reads an event's erasure status at one cloud: the data that remains, and the nodes on which the payload is gone.
     /// It also answers for an event that is not erased.

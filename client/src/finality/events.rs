@@ -11,9 +11,9 @@ use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Patience};
 use crate::connection::error::{Error, Problem};
 use crate::connection::http::{self, Call};
-use crate::connection::one_cloud::{Effect, OneCloud, Reply};
+use crate::connection::one_cloud::{OneCloud, Reply};
 use crate::finality::backpressure::LARGE_BYTES;
-use crate::finality::sign::{SALT_REFUSED, Signer};
+use crate::finality::sign::Signer;
 use base64::Engine;
 pub(crate) use batching::Lanes;
 use bytes::Bytes;
@@ -300,13 +300,11 @@ impl OneCloud {
         wait: Option<(Wait, Duration)>,
     ) -> Reply<Vec<ItemResult>> {
         let path = ["v1", "tenants", signer.tenant().as_str(), "events", "batch"];
-        let call = move |with_paths: bool| {
-            // Retries are safe, because events are deduplicated by key.
-            let mut call = Call::new(Method::POST, &path).attempt_timeout(BATCH_TIMEOUT);
-            let body = signer.checked(|signer| signed_batch(signer, items, with_paths))?;
-            call.body = Some(("application/json", body.into()));
-            Ok::<_, Error>(wait.into_iter().fold(call, waiting))
-        };
+        // Retries are safe, because events are deduplicated by key.
+        let mut call = Call::new(Method::POST, &path).attempt_timeout(BATCH_TIMEOUT);
+        let body = signer.checked(|signer| signed_batch(signer, items)).map_err(Error::from)?;
+        call.body = Some(("application/json", body.into()));
+
         let count = items.len();
         let parse = move |answer: http::Answer| {
             let results = answer.json::<BatchAnswer>()?.results;
@@ -319,19 +317,7 @@ impl OneCloud {
             };
             Ok(results.into_iter().map(split).collect())
         };
-        // The paths reveal no more than the salt does, so a cloud that falsely refuses it only makes the requests larger.
-        let ask = move |cloud: Self| async move {
-            let (begun, refusal) = (Instant::now(), &cloud.client().salt_refusal);
-            let with_paths = refusal.is_recent();
-            match cloud.first_answer(&call(with_paths)?, parse).await {
-                Err(error) if !with_paths && signer.public().is_some() && error.final_code() == Some(SALT_REFUSED) => {
-                    let again = Box::pin(cloud.since(begun).first_answer(&call(true)?, parse)).await;
-                    again.inspect(|_| refusal.note()).map_err(|again| again.following(&error))
-                }
-                reply => reply,
-            }
-        };
-        self.ask_until_answered(Effect::AtThatCloud, ask).await
+        self.parsed(&wait.into_iter().fold(call, waiting), parse).await
     }
 
     /// Reads an event as one cloud sees it.
@@ -398,7 +384,7 @@ impl OneCloud {
         self.with_patience(patience).wait_for_levels(tenant, events, None).await
     }
 
-    /// Reads levels once all are reached, or the wait is over. A node of an earlier release answers at once.
+    /// Reads levels once all are reached, or the wait is over.
     pub(crate) async fn wait_for_levels(
         &self,
         tenant: &TenantId,
@@ -560,32 +546,18 @@ impl Client {
     }
 }
 
-/// The body of a batch, with one salted signature, or else with each event's path to the signed root, which any node accepts.
-fn signed_batch(signer: &Signer, items: &[&BatchItem], with_paths: bool) -> Vec<u8> {
-    let contents = Vec::from_iter(items.iter().map(|item| item.content));
-    let (shared, mut signatures) = match with_paths {
-        true => (None, signer.sign_each(&contents).into_iter()),
-        false => (signer.sign_salted(&contents), Vec::new().into_iter()),
-    };
+/// The body of a batch, with one salted signature.
+fn signed_batch(signer: &Signer, items: &[&BatchItem]) -> Vec<u8> {
     let mut body = Vec::with_capacity(items.iter().map(|item| item.json.get().len() + 1).sum::<usize>() + FRAME_BYTES);
     body.extend_from_slice(br#"{"events":["#);
     for (at, item) in items.iter().enumerate() {
         body.extend((at > 0).then_some(b','));
-        let json = item.json.get();
-        // Anything but an object with members is no event, and the node refuses it.
-        let members = json.strip_prefix('{').filter(|rest| !rest.trim_start().starts_with('}'));
-        match signatures.next().zip(members) {
-            Some((signature, members)) => {
-                body.extend_from_slice(br#"{"signature":"#);
-                serde_json::to_writer(&mut body, &signature).expect("a signature has no failing serialisers");
-                body.push(b',');
-                body.extend_from_slice(members.as_bytes());
-            }
-            None => body.extend_from_slice(json.as_bytes()),
-        }
+        body.extend_from_slice(item.json.get().as_bytes());
     }
     body.push(b']');
-    if let Some(signature) = shared {
+
+    let contents = Vec::from_iter(items.iter().map(|item| item.content));
+    if let Some(signature) = signer.sign_salted(&contents) {
         body.extend_from_slice(br#","batchSignature":"#);
         serde_json::to_writer(&mut body, &signature).expect("a signature has no failing serialisers");
     }
@@ -676,20 +648,22 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn each_event_of_a_batch_carries_a_signature_that_a_node_reads_and_verifies() {
+    fn a_batch_carries_one_salted_signature_over_the_contents_that_a_node_reads() {
         let (fed, tenant) = (tercet_core::ids::FedId([3; 32]), TenantId::new("t").unwrap());
         let signer = Signer::new(fed, tenant.clone(), Some(tercet_core::signature::SigningKey::from_seed(&[7; 32])));
         let items = ["a", "b", "c"].map(|id| {
             let json = RawValue::from_string(format!(r#" {{ "id": "{id}" }}"#)).unwrap();
             BatchItem { content: read_plain(&tenant, &json).unwrap().hash(), json }
         });
-        let batch: tercet_api::events::Batch =
-            serde_json::from_slice(&signed_batch(&signer, &items.each_ref(), true)).unwrap();
-        assert_eq!((batch.events.len(), batch.batch_signature), (3, None));
-        for event in batch.events {
-            let (content, signature) = cloudevents::from_plain(&tenant, event.get().as_bytes()).unwrap();
-            signature.unwrap().verify(&fed, &content.hash()).unwrap();
-        }
+
+        let batch: Value = serde_json::from_slice(&signed_batch(&signer, &items.each_ref())).unwrap();
+
+        let read = |event: &Value| cloudevents::from_plain(&tenant, event.to_string().as_bytes()).unwrap().0.hash();
+        let contents = Vec::from_iter(batch["events"].as_array().unwrap().iter().map(read));
+        assert_eq!(contents, items.map(|item| item.content));
+        let signed = crate::finality::sign::SaltedSignature::deserialize(&batch["batchSignature"]).unwrap();
+        let tree = tercet_core::tenants::BatchTree::new(&contents, Some(&signed.salt.unwrap()));
+        signed.key.verify(&tree.message(&fed), &signed.signature).unwrap();
     }
 
     #[test]

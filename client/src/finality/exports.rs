@@ -2,14 +2,12 @@
 //! requested subject. A closed invoice or a page of the audit log carries no proof, so it comes from a quorum of
 //! clouds.
 
-use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, problem};
 use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
 use crate::finality::verify::{Checked, is_binary, verify};
 use bytes::Bytes;
 use std::time::Duration;
-use tercet_api::erasure::AuditLogListing;
 use tercet_core::audit::bundle::{Bundle, Proven, certified_snapshot};
 use tercet_core::billing::Month;
 use tercet_core::billing::invoices::Invoice;
@@ -156,17 +154,6 @@ impl Client {
     /// Like [`OneCloud::proof`], with a plain error.
     pub async fn proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
         Ok(self.one_cloud(route).proof(trust, proof).await?)
-    }
-
-    /// Like [`OneCloud::audit_log_with_erased`], from a quorum of clouds.
-    pub async fn agreed_audit_log(
-        &self,
-        tenant: &TenantId,
-        from: u64,
-        limit: usize,
-    ) -> Result<Agreed<AuditLogListing>, Error> {
-        let read = |cloud: OneCloud| async move { cloud.audit_log_with_erased(tenant, from, limit).await };
-        self.quorum(&format!("the audit log from position {from}"), read).await
     }
 }
 

@@ -6,31 +6,13 @@ use crate::lock;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-pub use tercet_api::events::{BatchSignature, SaltedSignature};
+pub use tercet_api::events::SaltedSignature;
 use tercet_core::ids::{FedId, Hash, TenantId};
 use tercet_core::signature::{PublicKey, SignError, SigningKey};
 use tercet_core::tenants::{BatchTree, TenantSignature};
 
 /// How often a signer that is in use reads its key file.
 pub const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a client goes without salts after one was refused. It then tries again, because nodes get upgraded.
-const SALT_RETRY: Duration = Duration::from_secs(60);
-/// The code with which a node refuses a salt that it, or another node on the way, is too old for.
-pub(crate) const SALT_REFUSED: &str = "invalid_request";
-
-/// When a request last succeeded only in a form without a salt.
-#[derive(Debug, Default)]
-pub(crate) struct SaltRefusal(Mutex<Option<Instant>>);
-
-impl SaltRefusal {
-    pub fn note(&self) {
-        *lock(&self.0) = Some(Instant::now());
-    }
-
-    pub fn is_recent(&self) -> bool {
-        lock(&self.0).is_some_and(|at| at.elapsed() < SALT_RETRY)
-    }
-}
 
 /// Signs in the name of one tenant of one federation, or not at all for unsigned tenants.
 #[derive(Debug, Clone)]
@@ -133,30 +115,11 @@ impl Signer {
     /// One signature over the contents in this order, under a new salt; `None` for an unsigned tenant. Once an event is erased, no
     /// other can confirm a guess of its content. A single content has no others, and gets no salt.
     pub fn sign_salted(&self, contents: &[Hash]) -> Option<SaltedSignature> {
-        self.sign_tree(contents, new_salt(contents)).map(|(_, signature)| signature)
-    }
-
-    /// Like `sign_salted`, with the path of each content in place of the salt, for a node that refuses salts.
-    pub(crate) fn sign_each(&self, contents: &[Hash]) -> Vec<TenantSignature> {
-        let signed = self.sign_tree(contents, new_salt(contents));
-        signed.into_iter().flat_map(|(tree, it)| tree.signatures(it.key, it.signature)).collect()
-    }
-
-    /// Like `sign_salted`, without a salt. Each event then keeps the hashes of its neighbours: see [`exposes_content`].
-    pub fn sign_batch(&self, contents: &[Hash]) -> Option<BatchSignature> {
-        self.sign_tree(contents, None).map(|(_, it)| BatchSignature { key: it.key, signature: it.signature })
-    }
-
-    fn sign_tree(&self, contents: &[Hash], salt: Option<Hash>) -> Option<(BatchTree, SaltedSignature)> {
         let key = self.key()?;
-        let tree = BatchTree::new(contents, salt.as_ref());
-        let signature = key.sign(&tree.message(&self.fed));
-        Some((tree, SaltedSignature::new(key.public(), signature, salt)))
+        let salt = (contents.len() > 1).then(|| Hash(crate::random()));
+        let signature = key.sign(&BatchTree::new(contents, salt.as_ref()).message(&self.fed));
+        Some(SaltedSignature::new(key.public(), signature, salt))
     }
-}
-
-fn new_salt(contents: &[Hash]) -> Option<Hash> {
-    (contents.len() > 1).then(|| Hash(crate::random()))
 }
 
 /// Whether the other events under this signature can confirm a guess of the signed content, even after it is erased.
@@ -167,8 +130,6 @@ pub fn exposes_content(signature: &TenantSignature) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tercet_core::tenants::batch_message;
-    use tercet_core::transparency::{leaf_hash, node_hash};
 
     fn signer() -> Signer {
         Signer::new(FedId([3; 32]), TenantId::new("t").unwrap(), Some(SigningKey::from_seed(&[7; 32])))
@@ -201,13 +162,10 @@ mod tests {
         assert!(signature.verify(&FedId([3; 32]), &Hash([2; 32])).is_err());
     }
 
-    #[test]
-    fn a_batch_signature_covers_each_content_by_its_path() {
-        let contents = [Hash([1; 32]), Hash([2; 32]), Hash([3; 32])];
-        let BatchSignature { key, signature } = signer().sign_batch(&contents).unwrap();
-        let leaves = contents.map(|content| leaf_hash(&content.0));
-        let message = batch_message(&FedId([3; 32]), 3, &node_hash(&node_hash(&leaves[0], &leaves[1]), &leaves[2]));
-        assert!(key.verify(&message, &signature).is_ok());
+    /// The signature of each content, as a node derives it from that of the batch.
+    fn signatures(contents: &[Hash]) -> Vec<TenantSignature> {
+        let SaltedSignature { key, signature, salt, .. } = signer().sign_salted(contents).unwrap();
+        BatchTree::new(contents, salt.as_ref()).signatures(key, signature).collect()
     }
 
     #[test]
@@ -218,14 +176,16 @@ mod tests {
         };
         for count in 1..=9 {
             let contents = Vec::from_iter((0..count).map(|byte| Hash([byte; 32])));
-            let [first, second] = [(); 2].map(|()| signer().sign_each(&contents));
+            let [first, second] = [(); 2].map(|()| signatures(&contents));
             let others = Vec::from_iter(second.iter().flat_map(path));
             assert_eq!(first.len(), contents.len());
             for (signature, content) in first.iter().zip(&contents) {
                 signature.verify(&FedId([3; 32]), content).unwrap();
                 assert!(!exposes_content(signature) && path(signature).iter().all(|hash| !others.contains(hash)));
             }
-            let BatchSignature { key, signature } = signer().sign_batch(&contents).unwrap();
+            let private = signer().key().unwrap();
+            let unsalted = BatchTree::new(&contents, None).message(&FedId([3; 32]));
+            let (key, signature) = (private.public(), private.sign(&unsalted));
             assert!(
                 TenantSignature::of_batch(&contents, &key, &signature).all(|it| exposes_content(&it) == (count > 1))
             );
@@ -236,6 +196,6 @@ mod tests {
     fn an_unsigned_tenant_signs_nothing() {
         let signer = Signer::new(FedId([3; 32]), TenantId::new("t").unwrap(), None);
         assert!(signer.sign(&Hash([1; 32])).is_none());
-        assert!(signer.sign_batch(&[Hash([1; 32])]).is_none());
+        assert!(signer.sign_salted(&[Hash([1; 32])]).is_none());
     }
 }

@@ -16,6 +16,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Up to this many queues of one home are asked for one by one, which is cheaper than a list of all queues.
 const FEW: usize = 32;
 
+#[doc(hidden)]
 impl OneCloud {
     /// Replaces the counts in a list from [`OneCloud::queues`] by those of each queue's home. A queue whose home does not answer keeps
     /// its counts, and `counted_at` tells which cloud they come from. Call it at the cloud that gave the list.

@@ -6,7 +6,7 @@ use crate::connection::client::{Patience, Route};
 use crate::connection::error::{self, Error};
 use crate::connection::http::{ATTEMPT_TIMEOUT, Answer};
 use crate::connection::one_cloud::OneCloud;
-use crate::finality::sign::{SALT_REFUSED, SaltedSignature};
+use crate::finality::sign::SaltedSignature;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -124,34 +124,16 @@ impl Queue {
     /// Like `publish_all`, and each receipt names the cloud that gave it.
     pub async fn publish_each(&self, messages: &[Outgoing], how: Publishing) -> Result<Vec<Outcome>, Error> {
         let mut outcomes = Vec::with_capacity(messages.len());
-        // Where salts are refused, each message goes alone. A batch without a salt would expose erased messages, and a lying home
-        // can make every cloud refuse.
-        let is_signed =
-            self.guarantee() == Guarantee::GlobalQuorum && self.0.signer.as_ref().is_ok_and(|it| it.public().is_some());
-        let (was_refused, mut is_refused) = (self.0.salt_refusal.is_recent(), false);
         while outcomes.len() < messages.len() {
-            let (mut bytes, is_alone) = (0, was_refused || is_refused);
-            let fitting =
-                messages[outcomes.len()..].iter().take(if is_alone { 1 } else { MAX_BATCH }).take_while(|message| {
-                    let has_room = bytes < MAX_BATCH_BYTES / 4;
-                    bytes += message.json.get().len();
-                    has_room
-                });
+            let mut bytes = 0;
+            let fitting = messages[outcomes.len()..].iter().take(MAX_BATCH).take_while(|message| {
+                let has_room = bytes < MAX_BATCH_BYTES / 4;
+                bytes += message.json.get().len();
+                has_room
+            });
             let batch = &messages[outcomes.len()..][..fitting.count()];
             match Box::pin(self.publish_batch(batch, how)).await {
-                Ok(results) => {
-                    if is_refused {
-                        self.0.salt_refusal.note();
-                    }
-                    match &results[..] {
-                        // The next message must not overtake one that found the queue full.
-                        [Err(error)] if is_alone && error.is_retryable() => {
-                            outcomes.resize(messages.len(), Err(error.clone()))
-                        }
-                        _ => outcomes.extend(results),
-                    }
-                }
-                Err(error) if is_signed && batch.len() > 1 && error.code() == Some(SALT_REFUSED) => is_refused = true,
+                Ok(results) => outcomes.extend(results),
                 Err(error) if outcomes.is_empty() => return Err(error),
                 Err(error) => outcomes.resize(messages.len(), Err(error)),
             }

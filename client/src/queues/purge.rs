@@ -48,12 +48,11 @@ impl Queue {
         self.move_checked(dead, true, &call).await
     }
 
-    /// The position of the latest message. It is `None` under older rules, and if the home is alone.
+    /// The position of the latest message. It is `None` if the home is alone.
     async fn end(&self) -> Result<Option<Stamp>, ReplyError> {
         let call = &self.post("messages:purge", &json!({ "dryRun": true }));
         let read = |cloud: OneCloud| async move {
-            let upto = cloud.json(call).await.map(|it| it.map(|it: Extended<Moved>| it.upto?.parse::<Stamp>().ok()));
-            let upto = upto.or_else(|error| error.recover(|it| (it.code == "invalid_request").then_some(None)))?;
+            let upto = cloud.json(call).await?.map(|it: Extended<Moved>| it.upto?.parse::<Stamp>().ok());
             let cloud = upto.cloud().clone();
             Ok::<_, ReplyError>((
                 cloud,

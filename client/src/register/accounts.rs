@@ -8,6 +8,7 @@ use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, Account, CLUSTER};
 use tercet_core::declared::ObjectId;
 use tercet_core::wire::sha256;
 
+#[doc(hidden)]
 impl OneCloud {
     /// The name and rights of the account that has this client's `token`. `None` if the token may do anything: it is the cluster's
     /// own, or an administrator's.

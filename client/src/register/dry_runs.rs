@@ -13,54 +13,57 @@ use tokio::time::Instant;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long clouds that agree on the codes of refusals may take to agree on their texts, beyond the time of a dry run.
 const TEXTS_TIMEOUT: Duration = Duration::from_secs(2);
-pub(crate) const VERDICT: &str = "the verdict on this plan";
+const VERDICT: &str = "the verdict on this plan";
 
+#[doc(hidden)]
 impl OneCloud {
-    /// Asks one node for a dry run. Returns `None` if the node is too old to support dry runs.
-    pub async fn dry_run(&self, request: &DryRunRequest) -> Reply<Option<DryRunAnswer>> {
+    /// Asks one node for a dry run.
+    pub async fn dry_run(&self, request: &DryRunRequest) -> Reply<DryRunAnswer> {
         let mut call = Call::new(Method::POST, &["v1", "dry-runs"]).json(request);
         if request.changes.len() > 1 {
             call = call.attempt_timeout(ATTEMPT_TIMEOUT);
         }
-        self.find(&call).await
+        self.json(&call).await
     }
 }
 
+#[doc(hidden)]
 impl Client {
-    /// The changes that a quorum of clouds would refuse; `None` if they are too old for dry runs. Nodes of different versions may word
-    /// a refusal differently, and its text then names the cloud that gave it.
-    pub async fn dry_run_refusals(&self, request: &DryRunRequest) -> Result<Option<Vec<RefusedChange>>, Error> {
+    /// The changes that a quorum of clouds would refuse. If they word a refusal differently, its text names the cloud that
+    /// gave it.
+    pub async fn dry_run_refusals(&self, request: &DryRunRequest) -> Result<Vec<RefusedChange>, Error> {
         let begun = Instant::now();
-        let read = |cloud: OneCloud| async move { Ok(cloud.dry_run(request).await?.map(|it| Some(it?.refusals))) };
-        let (codes, worded) = self.quorum_by(VERDICT, read, |it| Some(it.as_deref().map(codes))).await?;
-        let codes = match codes.into_inner() {
-            Some(codes) if !codes.is_empty() => codes,
-            accepted => return Ok(accepted.map(|_| Vec::new())),
-        };
+        let read = |cloud: OneCloud| async move { Ok(cloud.dry_run(request).await?.map(|it| it.refusals)) };
+        let (codes, worded) = self.quorum_by(VERDICT, read, |it| Some(codes(it))).await?;
+        let codes = codes.into_inner();
+        if codes.is_empty() {
+            return Ok(Vec::new());
+        }
+
         let patience = Patience::interactive(TEXTS_TIMEOUT + begun.elapsed());
         if let Ok(refusals) = self.with_patience(patience).quorum(VERDICT, read).await {
             return Ok(refusals.into_inner());
         }
         let named = |(at, (change, _))| {
             let refusal = worded.as_ref().map(|all| {
-                let RefusedChange { problem, .. } = &all.as_deref().unwrap_or_default()[at];
+                let RefusedChange { problem, .. } = &all[at];
                 let (outcome, extra) = (Outcome::None, serde_json::Map::new());
                 Error::Refused(Box::new(Problem { outcome, retryable: false, extra, ..Problem::clone(problem) }))
             });
             let Error::Refused(problem) = ReplyError::from(refusal).into() else { unreachable!("it stays a refusal") };
             RefusedChange::new(change, *problem)
         };
-        Ok(Some(codes.into_iter().enumerate().map(named).collect()))
+        Ok(codes.into_iter().enumerate().map(named).collect())
     }
 
     /// What the changes would do to invoices, from a quorum of clouds.
     pub async fn dry_run_billing(&self, request: &DryRunRequest) -> Result<Option<BillingEffect>, Error> {
-        let read = |cloud: OneCloud| async move { Ok(cloud.dry_run(request).await?.map(|it| it?.billing)) };
+        let read = |cloud: OneCloud| async move { Ok(cloud.dry_run(request).await?.map(|it| it.billing)) };
         Ok(self.quorum("the effect of this plan", read).await?.into_inner())
     }
 }
 
-pub(crate) fn codes(refusals: &[RefusedChange]) -> Vec<(usize, String)> {
+fn codes(refusals: &[RefusedChange]) -> Vec<(usize, String)> {
     refusals.iter().map(|refusal| (refusal.change, refusal.problem.code.clone())).collect()
 }
 
@@ -84,7 +87,7 @@ mod tests {
         let refusal =
             |detail| json!({ "refusals": [{ "change": 0, "problem": { "code": "forbidden", "detail": detail } }] });
         let client = lied_to(refusal("forged"), refusal("true")).await;
-        let refusals = client.dry_run_refusals(&DryRunRequest::new(None, Vec::new())).await.unwrap().unwrap();
+        let refusals = client.dry_run_refusals(&DryRunRequest::new(None, Vec::new())).await.unwrap();
         assert_eq!(refusals[0].problem.detail, "true");
     }
 

@@ -22,8 +22,8 @@ use tercet_core::confirmers::{Decision, SignedDecision};
 use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, FedId, Hash, RequestId, TenantId};
-use tercet_core::register::change::{Change, Operation, RootSignature, secret_content};
-use tercet_core::register::switch::Switch;
+use tercet_core::register::change::{Change, Operation, secret_content};
+use tercet_core::roots::RootSignature;
 use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
@@ -68,16 +68,6 @@ impl Author {
     #[must_use]
     pub fn with_roots(self, roots: Vec<(CloudId, SigningKey)>) -> Self {
         Self { roots, ..self }
-    }
-
-    /// Signs the statement that starts these register rules. The key must be an administrator's.
-    pub fn switch(&self, rules: u32) -> Switch {
-        Switch::sign(&self.fed, rules, &self.key)
-    }
-
-    /// Like [`Self::switch`], with an error if the key is a command and that fails.
-    pub fn try_switch(&self, rules: u32) -> Result<Switch, Error> {
-        Ok(self.key.checked(|key| Switch::sign(&self.fed, rules, key))?)
     }
 
     /// Loads the author's key from the given file, else from the file that the environment names, else from the one
@@ -209,15 +199,13 @@ impl OneCloud {
         self.object_history_before(id, None, limit).await
     }
 
-    /// Like [`OneCloud::object_history`], for the versions below `before`. A node before 0.4.0 has only the latest 1,000 to give.
+    /// Like [`OneCloud::object_history`], for the versions below `before`.
     pub async fn object_history_before(&self, id: &ObjectId, before: Option<u64>, limit: usize) -> Reply<Vec<Object>> {
-        let call = |limit: usize| Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit);
-        let mut found = self.find::<Objects>(&call(limit.min(MAX_OBJECTS)).query_if("before", before)).await;
-        if before.is_some() && found.as_ref().is_err_and(|error| error.final_code() == Some("invalid_request")) {
-            found = self.find(&call(MAX_OBJECTS)).await;
-        }
+        let call = Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit.min(MAX_OBJECTS));
+        let found = self.find::<Objects>(&call.query_if("before", before)).await?;
+
         let is_wanted = |object: &Object| before.is_none_or(|before| object.version < before);
-        Ok(found?.map(|found| found.into_iter().flat_map(|it| it.objects).filter(is_wanted).take(limit).collect()))
+        Ok(found.map(|found| found.into_iter().flat_map(|it| it.objects).filter(is_wanted).take(limit).collect()))
     }
 
     /// Reads a change's outcome, and waits up to `limit` for it.
@@ -294,7 +282,7 @@ impl Client {
         if draft.operations.iter().any(|operation| operation.kind == CANCELLATION) {
             let key = author.roots.is_empty().then(|| author.public());
             let request = DryRunRequest::new(key, vec![draft.operations.clone()]);
-            if let Some(refusal) = Box::pin(self.dry_run_refusals(&request)).await?.and_then(|mut all| all.pop()) {
+            if let Some(refusal) = Box::pin(self.dry_run_refusals(&request)).await?.pop() {
                 return Err(Error::Refused(Box::new(refusal.problem)));
             }
         }

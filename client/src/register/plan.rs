@@ -195,12 +195,13 @@ pub fn flat(spec: &Spec) -> BTreeMap<String, Value> {
     out
 }
 
+#[doc(hidden)]
 impl Client {
     /// Dry-runs the edits, and returns the reason if a quorum of clouds would refuse them. Nothing is signed. Nodes too
     /// old for a dry run refuse nothing.
     pub async fn check_edits(&self, author: &Author, edits: &[Edit]) -> Result<Option<Problem>, Error> {
         let request = DryRunRequest::new(Some(author.public()), vec![operations(edits)?]);
-        Ok(self.dry_run_refusals(&request).await?.and_then(|mut refusals| refusals.pop()).map(|it| it.problem))
+        Ok(self.dry_run_refusals(&request).await?.pop().map(|it| it.problem))
     }
 
     /// Signs the edits as one change, and waits as [`Client::change`] does.

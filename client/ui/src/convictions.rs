@@ -25,9 +25,9 @@ pub struct Convictions {
 }
 
 impl Convictions {
-    /// Keeps a cloud flagged only if two clouds say so, or if one has evidence that verifies here.
+    /// Keeps a cloud convicted only if two clouds say so, or if one has evidence that verifies here.
     pub async fn review(&mut self, client: &Client, context: &Context, status: &mut ClusterStatus) {
-        // One cloud could otherwise keep a successor flagged, by never withdrawing its accusation of the predecessor.
+        // One cloud could otherwise keep a successor convicted, by never withdrawing its accusation of the predecessor.
         let root_updates = client.root_updates();
         if std::mem::replace(&mut self.root_updates, root_updates) != root_updates {
             self.clouds.clear();
@@ -37,17 +37,17 @@ impl Convictions {
     }
 
     fn unconfirmed(&self, status: &ClusterStatus) -> Vec<CloudId> {
-        let accused = status.clouds.iter().filter(|cloud| cloud.flagged && !self.clouds.contains(&cloud.cloud));
+        let accused = status.clouds.iter().filter(|cloud| cloud.convicted && !self.clouds.contains(&cloud.cloud));
         accused.map(|cloud| cloud.cloud.clone()).collect()
     }
 
     fn apply(&mut self, status: &mut ClusterStatus, confirmed: &[CloudId]) {
         self.clouds.extend(confirmed.iter().cloned());
         for cloud in &mut status.clouds {
-            if !cloud.flagged {
+            if !cloud.convicted {
                 self.clouds.remove(&cloud.cloud);
             } else if !self.clouds.contains(&cloud.cloud) {
-                cloud.flagged = false;
+                cloud.convicted = false;
                 cloud.ready = cloud.nodes.iter().any(|node| node.ready && node.role.as_deref() == Some("leader"));
             }
         }
@@ -71,7 +71,7 @@ async fn confirmed(client: &Client, context: &Context, accused: Vec<CloudId>) ->
 /// The cloud's claim that `accused` is convicted, if it makes one.
 async fn accusation(cloud: OneCloud, accused: &CloudId) -> Option<Unverified<()>> {
     let status = timeout(TIMEOUT, cloud.json::<NodeStatus>(&Call::get(&["v1", "status"]))).await.ok()?.ok()?;
-    let accuses = |status: NodeStatus| status.clouds.iter().any(|seen| seen.cloud == *accused && seen.flagged);
+    let accuses = |status: NodeStatus| status.clouds.iter().any(|seen| seen.cloud == *accused && seen.convicted);
     status.try_map(|status| accuses(status).then_some(()).ok_or(())).ok()
 }
 
@@ -104,10 +104,11 @@ mod tests {
     use super::*;
     use tercet::status::CloudStatus;
 
-    fn status(flagged: &[&str]) -> ClusterStatus {
+    fn status(convicted: &[&str]) -> ClusterStatus {
         let cloud = |name: &str| CloudStatus {
             cloud: CloudId::new(name).unwrap(),
-            flagged: flagged.contains(&name),
+            convicted: convicted.contains(&name),
+            awaits_successor: false,
             ready: false,
             leader: None,
             epoch: None,
@@ -134,7 +135,7 @@ mod tests {
         let (mut convictions, gcp) = (Convictions::default(), [CloudId::new("gcp").unwrap()]);
         let mut all_accused = status(&["aws", "azure", "gcp"]);
         convictions.apply(&mut all_accused, &gcp);
-        assert_eq!(all_accused.clouds.iter().map(|cloud| cloud.flagged).collect::<Vec<_>>(), [false, false, true]);
+        assert_eq!(all_accused.clouds.iter().map(|cloud| cloud.convicted).collect::<Vec<_>>(), [false, false, true]);
         assert!(convictions.unconfirmed(&status(&["gcp"])).is_empty());
         convictions.apply(&mut status(&[]), &[]);
         assert_eq!(convictions.unconfirmed(&status(&["gcp"])), gcp);

@@ -52,7 +52,7 @@ impl Observed {
                 *heard = Some(at);
             }
         }
-        let credible = || status.clouds.iter().filter(|cloud| !cloud.flagged);
+        let credible = || status.clouds.iter().filter(|cloud| !cloud.convicted);
         // One cloud alone could report a count that the others never reach.
         let second_highest = |name: &str| {
             let mut counts = Vec::from_iter(credible().filter_map(|cloud| cloud.counts.get(name).copied()));

@@ -5,8 +5,8 @@ use etcd_client::{Client, ConnectOptions, KvClient, Txn, TxnOp};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet::load::{self, Load, Measured, Progress};
-use tercet::usage::Usage;
+use tercet_bench::load::{self, Load, Measured, Progress};
+use tercet_bench::usage::Usage;
 use tercet_tests::etcd;
 
 /// As many as `tercet bench events` shares a connection among.

@@ -5,9 +5,9 @@ use crate::report::Report;
 use crate::table::Row;
 use crate::tercet::{self, Events};
 use crate::{BATCHES, CLIENTS, Cli, Point, progress, started};
-use ::tercet::load::Load;
 use anyhow::{Context, Result};
 use std::time::Duration;
+use tercet_bench::load::Load;
 use tercet_tests::Cluster;
 use tokio::runtime::Runtime;
 

@@ -129,7 +129,6 @@ fn of_nats(runtime: &Runtime, fault: Fault, payload: &str) -> Result<Pause> {
 }
 
 /// The pauses of events, `apply`, a publisher and a consumer. They run at the same time, and share no client.
-#[allow(deprecated)]
 fn of_tercet(runtime: &Runtime, fault: Fault, payload: &str) -> Result<[Pause; 4]> {
     let (cluster, links) = linked_cluster()?;
     let (cli, file) = (cluster.cli(), cluster.scratch().join("pauses.toml"));
@@ -149,8 +148,9 @@ fn of_tercet(runtime: &Runtime, fault: Fault, payload: &str) -> Result<[Pause; 4
         let key = EventKey::new("", format!("pause-{number}")).expect("it is a valid id");
         let payload = Payload::Bytes(payload.as_bytes().to_vec());
         let draft = Draft { key, content_type: "text/plain".into(), payload, supersedes: None };
-        let receipt = runtime.block_on(client.submit_and_wait(&Route::Any, &signer, &draft, (Wait::Final, MOST)));
-        receipt.is_ok_and(|receipt| Wait::Final.is_met_by(receipt.level))
+        let receipt =
+            runtime.block_on(client.one_cloud(&Route::Any).submit_and_wait(&signer, &draft, (Wait::Final, MOST)));
+        receipt.is_ok_and(|receipt| Wait::Final.is_met_by(receipt.believe("no cloud lies in a benchmark").level))
     };
     let mut change =
         |number: usize| apply(&format!("[[role]]\nname = 'bench/role-{number}'\nlease = '3s'\n")).code == 0;

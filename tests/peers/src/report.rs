@@ -2,11 +2,11 @@
 
 use crate::table::{self, Row};
 use crate::{Output, Point};
-use ::tercet::plot::{self, Axis};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
+use tercet_bench::plot::{self, Axis};
 
 /// The page that holds the table, in a folder of documents.
 pub const DOCUMENT: &str = "performance.md";

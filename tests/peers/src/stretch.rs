@@ -4,9 +4,9 @@
 use crate::table::Row;
 use crate::tercet::{self, Events};
 use crate::{Cli, etcd};
-use ::tercet::load::Load;
 use anyhow::Result;
 use std::time::Duration;
+use tercet_bench::load::Load;
 use tercet_tests::proxy::Proxy;
 use tercet_tests::{CLOUDS, Cluster, config};
 

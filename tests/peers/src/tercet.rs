@@ -132,7 +132,7 @@ pub fn cores_used(cluster: &Cluster, time: Duration) -> f64 {
     let clouds = tercet_tests::CLOUDS.into_iter();
     let pids: Vec<u32> = clouds.flat_map(|cloud| cluster.nodes(cloud)).map(|node| cluster.pid(&node) as u32).collect();
     let total =
-        || pids.iter().filter_map(|pid| ::tercet::usage::Usage::of(*pid)).map(|usage| usage.cpu_ms).sum::<u64>();
+        || pids.iter().filter_map(|pid| tercet_bench::usage::Usage::of(*pid)).map(|usage| usage.cpu_ms).sum::<u64>();
     let before = total();
     std::thread::sleep(time);
     (total() - before) as f64 / 1000.0 / time.as_secs_f64()

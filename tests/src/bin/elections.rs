@@ -84,14 +84,13 @@ impl Tercet {
         Self { client, trust: context.trust_bundle().expect("`up` wrote it"), tenant }
     }
 
-    #[allow(deprecated)]
     async fn lease(&self, name: &str, lasts: Duration) -> LeaseId {
         let lease = LeaseId::new(name).expect("valid");
         let duration_ms = lasts.as_millis() as u32;
         let (tenant, scope) = (self.tenant.clone(), Scope::Global);
         let spec = Spec { tenant, lease: lease.clone(), scope, duration_ms, preferred: None, frozen: false };
         for cloud in self.client.clouds() {
-            self.client.put_lease(&cloud.name, &spec, &Asked::default()).await.expect("the cloud takes it");
+            drop(self.client.only(&cloud.name).put_lease(&spec, &Asked::default()).await.expect("the cloud takes it"));
         }
         lease
     }

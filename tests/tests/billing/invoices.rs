@@ -168,7 +168,6 @@ fn a_hidden_object_and_a_deleted_customer_are_not_called_undeclared() {
     assert_eq!(cli.json(&["invoice", "show", "code"])["total"], "3.25");
 }
 
-/// Clients of earlier releases refuse a customer with a field that they do not know.
 #[test]
 fn a_customer_has_no_new_field_unless_a_file_sets_it() {
     let kind = tercet_api::kinds::known("customer").unwrap();

@@ -88,7 +88,7 @@ fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
         check(reply.text().contains("was renewed") && reply.json()["retryable"] == true, || reply.text())
     });
     ask("azure-1").unwrap().problem(401, "unauthenticated");
-    for path in ["queues/default/orders", "tenants/default/leases/primary", "tenants/shop/events/first"] {
+    for path in ["queues/default/orders", "tenants/default/roles/primary", "tenants/shop/events/first"] {
         let url = |node| format!("https://{}/v1/{path}", address(&machines.config, node, "client_addr"));
         let reply = api.get(&url("aws-1")).send();
         assert!(reply.status == 503 && reply.json()["retryable"] == true, "{path}: {}", reply.text());

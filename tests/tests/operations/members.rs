@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tercet::client::{Client, Patience, Route};
+use tercet::client::{Client, Patience};
 use tercet::context::Context;
 use tercet::events::{Draft, Payload, Wait};
 use tercet::sign::Signer;
@@ -157,7 +157,6 @@ impl Load {
         Self { is_over, confirmed, thread: std::thread::spawn(move || runtime.block_on(run)) }
     }
 
-    #[allow(deprecated)]
     async fn call(
         client: Client,
         signer: Signer,
@@ -165,12 +164,13 @@ impl Load {
         (is_over, confirmed): (Arc<AtomicBool>, Arc<AtomicU64>),
     ) {
         // Bound to one cloud, so that no other cloud hides a failure.
-        let route = Route::Only(client.clouds()[caller % CLOUDS.len()].name.clone());
+        let cloud = client.only(&client.clouds()[caller % CLOUDS.len()].name);
         for number in (0..).take_while(|_| !is_over.load(Ordering::SeqCst)) {
             let key = EventKey::new("", format!("load-{caller}-{number}")).unwrap();
             let draft = Draft { key, content_type: "text/plain".into(), payload: Payload::None, supersedes: None };
-            client.submit(&route, &signer, &draft).await.unwrap();
-            let seen = client.wait_for(&route, signer.tenant(), &draft.key, Wait::Final, Some(LIMIT)).await.unwrap();
+            drop(cloud.submit(&signer, &draft).await.unwrap());
+            let seen = cloud.wait_for(signer.tenant(), &draft.key, Wait::Final, Some(LIMIT)).await.unwrap();
+            let seen = seen.believe("no cloud lies in this test");
             assert!(matches!(seen.level, Level::Final | Level::Sealed), "{seen:?}");
             confirmed.fetch_add(1, Ordering::SeqCst);
             tokio::time::sleep(PAUSE).await;

@@ -52,7 +52,7 @@ fn every_key_is_rotated_under_load_without_a_failed_request() {
     load.abort();
     let grant = held.check().unwrap();
     assert_eq!(grant.claim.token, token);
-    cli.run(&["lease", "verify", &grant.to_text()]).ok();
+    cli.run(&["role", "verify", &grant.to_text()]).ok();
     drop(held);
 
     // All nodes start from the new files, and connect with the new certificates.
@@ -93,7 +93,6 @@ fn of_several_rotations_of_a_tenant_key_at_once_one_succeeds_and_can_be_finished
     assert!(!finished.contains("still accepts"), "{finished}");
 }
 
-#[allow(deprecated)]
 async fn submit_until_failure(client: Arc<Client>, signer: Signer, sealed: Arc<AtomicU64>) -> String {
     loop {
         let number = sealed.load(SeqCst);
@@ -101,7 +100,8 @@ async fn submit_until_failure(client: Arc<Client>, signer: Signer, sealed: Arc<A
         let draft =
             Draft { key, content_type: "text/plain".into(), payload: Payload::Bytes(vec![b'x']), supersedes: None };
         let route = Route::Only(CLOUDS[number as usize % CLOUDS.len()].parse().unwrap());
-        match client.submit_and_wait(&route, &signer, &draft, (Wait::Sealed, LIMIT / 2)).await {
+        let reply = client.one_cloud(&route).submit_and_wait(&signer, &draft, (Wait::Sealed, LIMIT / 2)).await;
+        match reply.map(|receipt| receipt.believe("no cloud lies in this test")) {
             Ok(receipt) if receipt.level == Level::Sealed => sealed.fetch_add(1, SeqCst),
             other => return format!("load-{number}: {other:?}"),
         };

@@ -77,10 +77,7 @@ fn the_page_of_limits_has_the_values_of_the_constants() {
             ("Name of a value, including its tenant", bytes(tercet_core::declared::MAX_NAME_BYTES)),
             ("Text of a value", bytes(values::MAX_TEXT_BYTES)),
             ("Text in one read of values", bytes(tercet_api::values::MAX_READ_BYTES)),
-            (
-                "Values in one read; until `finish-upgrade`, deleted values count too",
-                count(tercet_api::values::MAX_READ_NAMES),
-            ),
+            ("Values in one read", count(tercet_api::values::MAX_READ_NAMES)),
             ("ACME challenges of a tenant", count(traffic::MAX_CHALLENGES)),
             ("Single erasures of a tenant; retention needs none", count(erasure::MAX_ERASURES)),
         ],

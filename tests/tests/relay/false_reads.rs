@@ -206,10 +206,8 @@ fn a_handover_goes_on_while_one_cloud_refuses_it_and_too_few_answers_show_the_ho
     // The stand-in refuses every write.
     let mut command = liar.cli.start(&handover);
     let polls_three_times = |command: &Process| {
-        let before = liar.requests("/leases/db");
-        eventually("the command polls", LIMIT, || {
-            check(liar.requests("/leases/db") >= before + 3, || command.output())
-        });
+        let before = liar.requests("/roles/db");
+        eventually("the command polls", LIMIT, || check(liar.requests("/roles/db") >= before + 3, || command.output()));
     };
     eventually("bob holds the role", LIMIT, || {
         let shown = cli.json(&["role", "show", "db"]);

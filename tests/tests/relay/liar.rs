@@ -129,8 +129,7 @@ impl Liar {
 
     /// The documented operation of a request, such as `GET /v1/objects/{kind}/{name}`.
     pub fn operation(&self, method: &str, path: &str) -> String {
-        // The client calls roles by their older name, which the document leaves out.
-        let request = format!("{method} {}", path.replace("/leases", "/roles"));
+        let request = format!("{method} {path}");
         let fits = |operation: &&String| {
             let (wanted, given) = (operation.split('/'), request.split('/'));
             wanted.clone().count() == given.clone().count()

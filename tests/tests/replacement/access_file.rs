@@ -81,7 +81,7 @@ fn it_reaches_only_its_role_and_its_values(cluster: &Cluster) {
         "/v1/tenants/default/values",
         "/v1/tenants/default/roles",
         "/v1/tenants/default/roles/pg -X PUT",
-        "/v1/tenants/default/leases/pg2/votes -X POST",
+        "/v1/tenants/default/roles/pg2/votes -X POST",
         "/v1/tenants/other/roles/pg",
         "'/v1/watch?tenant=default&lease=pg'",
         "/v1/audit/cuts -X POST",

@@ -91,9 +91,9 @@ fn damage(cluster: &mut Cluster, states: [State; 2]) {
         cluster.run_cloud("aws");
         eventually("aws convicts the copies, and holds the log of an honest azure", LIMIT, || {
             let clouds = cluster.view("aws-1")?.clouds;
-            let flagged = Vec::from_iter(clouds.iter().filter(|it| it.flagged).map(|it| it.cloud.as_str()));
+            let convicted = Vec::from_iter(clouds.iter().filter(|it| it.convicted).map(|it| it.cloud.as_str()));
             let holds_log = || cluster.heads("aws")["azure"] == cluster.heads("azure")["azure"];
-            check(flagged == forked && (states[0] == Convicted || holds_log()), || format!("{clouds:?}"))
+            check(convicted == forked && (states[0] == Convicted || holds_log()), || format!("{clouds:?}"))
         });
     }
     for (cloud, state) in OTHERS.into_iter().zip(states) {

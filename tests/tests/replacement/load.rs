@@ -87,11 +87,11 @@ impl Load {
     }
 
     /// Checks that the program has found a successor, is let in there, and accepts its role votes.
-    #[allow(deprecated)]
     pub fn follows(&mut self, cloud: &str) {
         let (route, draft) = (Route::Only(cloud.parse().unwrap()), draft(&format!("program-at-{cloud}")));
-        let sealing = self.client.submit_and_wait(&route, &self.signer, &draft, (Wait::Sealed, LIMIT));
-        self.runtime.block_on(sealing).unwrap();
+        let cloud = self.client.one_cloud(&route);
+        let sealing = cloud.submit_and_wait(&self.signer, &draft, (Wait::Sealed, LIMIT));
+        drop(self.runtime.block_on(sealing).unwrap());
         let held = eventually("all three clouds grant a role", LIMIT, || {
             self.runtime.block_on(self.strict.acquire(Some(LIMIT / 10))).map_err(|error| error.to_string())
         });
@@ -113,11 +113,11 @@ fn draft(id: &str) -> Draft {
     Draft { key, content_type: "text/plain".into(), payload, supersedes: None }
 }
 
-#[allow(deprecated)]
 async fn submit(client: Arc<Client>, signer: Signer, acknowledged: Arc<Mutex<Acknowledged>>) {
     for (number, cloud) in CLOUDS.iter().cycle().enumerate() {
         let (id, route) = (format!("load-{number}"), Route::Prefer(cloud.parse().unwrap()));
-        let receipt = client.submit_and_wait(&route, &signer, &draft(&id), (Wait::Final, LIMIT / 10)).await.unwrap();
+        let receipt = client.one_cloud(&route).submit_and_wait(&signer, &draft(&id), (Wait::Final, LIMIT / 10)).await;
+        let receipt = receipt.unwrap().believe("no cloud lies in this test");
         // An event that only a predecessor has accepted stays PENDING, and is lost with it.
         if matches!(receipt.level, Level::Final | Level::Sealed) {
             acknowledged.lock().unwrap().events.push((id, receipt.content_hash.to_string()));

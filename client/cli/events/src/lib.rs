@@ -13,7 +13,6 @@ tercet_cli_kit::entry_points! {
     evidence(Command),
     guard(&Guard),
     key(Command),
-    lease(Command),
     queue(Command),
     role(Command),
     tenant(Command),

@@ -15,7 +15,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::LazyLock;
 use tercet::files::{self, Readers};
-pub use tercet::terminal::grouped;
+use tercet::terminal::grouped;
 use tercet_core::events::Level;
 use tercet_core::quote::{Command, escape, escape_lines};
 use tercet_core::time::WallMillis;

@@ -1,7 +1,6 @@
 //! Progress bars on stderr, and the input and messages that all imports share.
 
 use crate::exit::{Failure, REFUSED, USAGE};
-use crate::output::grouped;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::{IsTerminal, Read};
 use std::path::Path;
@@ -10,6 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tercet::import::{BadLine, Progress, Summary};
+use tercet::terminal::grouped;
 use tercet_core::billing::economics::ScenarioSpec;
 use tercet_economics::{Analysis, Assumptions, Books};
 

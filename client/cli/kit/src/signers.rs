@@ -2,17 +2,11 @@
 
 use crate::exit::{Failure, OTHER};
 use crate::output::listed;
-use futures::future::join_all;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tercet::client::{Client, Route};
 use tercet::context::{Context, read_signing_key};
 use tercet::files::{self, Readers};
-use tercet::http::Call;
-use tercet::status::NODE_TIMEOUT;
-use tercet_api::diagnostics::Diagnostics;
-use tercet_api::unverified::{ANSWERED_BY, Unverified};
 use tercet_core::epochs::{Opening, SignerSet};
 use tercet_core::ids::CloudId;
 use tercet_core::roots::Roots;
@@ -131,33 +125,4 @@ pub fn add_to_trust_file(context: &Context, keys: impl IntoIterator<Item = Openi
     let json = serde_json::to_string_pretty(&trust).expect("a trust bundle has string keys") + "\n";
     let written = files::replace(path, json.as_bytes(), Readers::Anybody);
     written.map(|()| true).map_err(|error| Failure::new(OTHER, format!("cannot write {}: {error}", path.display())))
-}
-
-pub const OLDER_CLIENTS: &str =
-    "clients from before 0.2.3 lose their roles, and cannot verify events, once nodes or node keys change";
-
-/// The clients that a new signer set would break, each with a cloud that has seen it. It also warns of them on stderr.
-pub async fn warn_of_older_clients(globals: &crate::session::Globals, client: &Client) -> Vec<Value> {
-    let (call, transport) = (&Call::get(&["v1", "diagnostics"]), client.transport());
-    let asked = client.clouds().iter().flat_map(|cloud| {
-        cloud.nodes.iter().map(|node| transport.ask_node(&cloud.name, node.id.as_str(), &node.url, call, NODE_TIMEOUT))
-    });
-    let mut seen = BTreeMap::new();
-    for answer in join_all(asked).await {
-        let cloud = answer.cloud().clone();
-        let older = answer.map(|it| Some(it.ok()?.json::<Diagnostics>().ok()?.older_clients));
-        for older in older.believe("it is only a warning, which names the cloud").into_iter().flatten() {
-            seen.entry(older).or_insert_with(|| cloud.clone());
-        }
-    }
-    if !seen.is_empty() {
-        let names = listed(seen.iter().map(|(older, cloud)| Unverified::new(cloud, older)), ", ");
-        globals.tell(&format!("warning: {OLDER_CLIENTS}. Upgrade these older clients first: {names}"));
-    }
-    let named = |(older, cloud)| {
-        let mut older = json!(older);
-        older[ANSWERED_BY] = json!(cloud);
-        older
-    };
-    seen.into_iter().map(named).collect()
 }

@@ -177,7 +177,6 @@ nouns! {
     tercet_cli_events::evidence,
     tercet_cli_billing::invoice,
     tercet_cli_events::key,
-    tercet_cli_events::lease,
     tercet_cli_operate::member,
     tercet_cli_billing::pricing,
     tercet_cli_events::queue,

@@ -192,7 +192,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
 
 fn check_grant(globals: &Globals, command: &Verify, text: &str, trust: &TrustBundle) -> Result<(), Failure> {
     command.admit(Kind::Grant)?;
-    role::verify::check(globals, text, trust, "role")
+    role::verify::check(globals, text, trust)
 }
 
 fn proof(globals: &Globals, command: &Verify, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ pub struct Value {
 
 /// Returns the revision's secret values by name, or the reason why the clouds' answers are not enough. Each value must
 /// match the `valueId` in the assignment (PROTOCOL.md, "The register"), or one Byzantine cloud could substitute its
-/// own. Nodes of older versions send no ids, and then a quorum must send the same value.
+/// own. The revision in an older container's label has no ids, and then a quorum must send the same value.
 pub fn assemble(
     service: &str,
     revision: &Revision,

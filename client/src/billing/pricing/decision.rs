@@ -58,6 +58,7 @@ impl Update {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Plans a verdict on the proposal `id`, or on `CUSTOMER.TOPIC`. A whole id is refused if the proposal has changed since.
     /// Every cloud is asked whatever the route, because a quorum must make the same proposal.

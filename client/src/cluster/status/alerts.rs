@@ -32,6 +32,7 @@ impl ClusterAlerts {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Asks every cloud once, all at the same time.
     pub async fn cluster_alerts(&self) -> ClusterAlerts {

@@ -1,14 +1,10 @@
 //! Each node's program, and the typed reason why it is not ready.
 
-use super::{CloudSeen, ClusterStatus, NODE_TIMEOUT};
-use crate::connection::client::{Client, Node};
-use crate::connection::compat::ConnectionFault;
+use super::CloudSeen;
+use crate::connection::client::Node;
+use crate::connection::fault::ConnectionFault;
 use crate::connection::http::Failure;
-use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use tercet_api::compat;
-use tercet_api::diagnostics::Diagnostics;
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
 use tercet_core::ids::{CloudId, NodeId};
@@ -21,7 +17,7 @@ pub struct NodeDetails {
     /// The program that the node runs; `None` if it reports no status, or no valid version.
     #[serde(flatten)]
     pub program: Option<Program>,
-    /// The highest register rules that the node's cloud has adopted; `None` before 0.4.0.
+    /// The highest register rules that the node's cloud has adopted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopted_rules: Option<u32>,
     /// Why the node is not ready.
@@ -47,55 +43,24 @@ pub(super) struct Reported {
     adopted_rules: Option<u32>,
     reason: Option<Reason>,
     missed_renewal: Vec<NodeId>,
-    refusals: Vec<String>,
-    waits_for: Option<String>,
     clouds: Vec<CloudSeen>,
 }
 
 impl NodeDetails {
     /// `members` are the nodes of the cloud whose node sent the status.
     pub(super) fn of_status(status: Reported, members: &[Node]) -> Self {
-        let Reported {
-            version,
-            known_rules,
-            adopted_rules,
-            mut reason,
-            mut missed_renewal,
-            refusals,
-            waits_for,
-            clouds,
-        } = status;
-        if let Some(why) = refusals.first().or(waits_for.as_ref()).filter(|_| reason.is_none()) {
-            (reason, missed_renewal) = (compat::not_ready(why), compat::missed_renewal(why));
-        }
+        let Reported { version, known_rules, adopted_rules, reason, mut missed_renewal, clouds } = status;
+
         // The names end up in commands, so a node must not be able to name one of another cloud.
         missed_renewal.retain(|name| members.iter().any(|node| node.id == *name));
         let program = Program::is_version(&version).then(|| Program::new(version, known_rules));
-        let accuses = clouds.into_iter().filter(|seen| seen.flagged).map(|seen| seen.cloud).collect();
+        let accuses = clouds.into_iter().filter(|seen| seen.convicted).map(|seen| seen.cloud).collect();
         Self { program, adopted_rules, reason, missed_renewal, accuses, fault: None }
     }
 
     pub(super) fn of_failure(failure: &Failure) -> Self {
         let reason = if let Failure::Refused { problem, .. } = failure { problem.reason() } else { None };
         Self { reason, fault: failure.fault(), ..Self::default() }
-    }
-}
-
-impl Client {
-    /// Like [`cluster_status`](Self::cluster_status), with the details of every node.
-    pub async fn cluster_status_with_details(&self) -> (ClusterStatus, BTreeMap<NodeId, NodeDetails>) {
-        let (status, mut details) = self.ask_cluster(NODE_TIMEOUT).await;
-        // Nodes before 0.3.0 report their rules only in their diagnostics.
-        let ask = async |(id, details): (&NodeId, &mut NodeDetails)| {
-            let program = details.program.as_mut().filter(|program| program.known_rules.is_none())?;
-            let mut nodes = self.clouds().iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node)));
-            let (cloud, node) = nodes.find(|(_, node)| node.id == *id)?;
-            let answer = self.report_of(cloud, node, &["v1", "diagnostics"], NODE_TIMEOUT).await.ok()?;
-            program.known_rules = Some(answer.json::<Diagnostics>().ok()?.known_rules);
-            Some(())
-        };
-        join_all(details.iter_mut().map(ask)).await;
-        (status, details)
     }
 }
 
@@ -110,22 +75,17 @@ mod tests {
     }
 
     #[test]
-    fn the_text_decides_only_if_a_node_sends_no_reason() {
+    fn the_text_never_decides_the_reason() {
         let reason = |status: Value| details(status).reason;
-        assert_eq!(reason(json!({ "refusals": ["renew it"] })), Some(Reason::NeedsRenewal));
+        assert_eq!(reason(json!({ "refusals": ["renew it"] })), None);
         assert_eq!(reason(json!({ "waitsFor": "renew it", "reason": "no_leader" })), Some(Reason::NoLeader));
         assert_eq!(reason(json!({ "waitsFor": "renew it", "reason": "of_a_later_version" })), Some(Reason::Other));
     }
 
     #[test]
     fn a_node_cannot_say_that_a_node_of_another_cloud_missed_a_renewal() {
-        let text =
-            format!("{}: epoch 1 is not installed on aws-1 and gcp-2; stop", tercet_api::members::MISSED_RENEWAL);
-        let typed = json!({ "reason": "missed_renewal", "missedRenewal": ["aws-1", "gcp-2"] });
-        for status in [json!({ "waitsFor": text }), typed] {
-            let details = details(status);
-            assert_eq!((details.reason, details.missed_renewal), (Some(Reason::MissedRenewal), vec![node("gcp-2").id]));
-        }
+        let details = details(json!({ "reason": "missed_renewal", "missedRenewal": ["aws-1", "gcp-2"] }));
+        assert_eq!((details.reason, details.missed_renewal), (Some(Reason::MissedRenewal), vec![node("gcp-2").id]));
     }
 
     #[test]

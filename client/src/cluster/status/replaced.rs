@@ -1,11 +1,11 @@
 //! The clouds that have been replaced, and whose successor has not been admitted yet.
 
-use super::{CloudStatus, NodeLine};
+use super::CloudStatus;
 use serde::Deserialize;
 use tercet_core::ids::CloudId;
 
 /// Begins the `why` of each node of a cloud that [awaits its successor](CloudStatus::awaits_successor).
-pub const AWAITS_SUCCESSOR: &str = "its cloud was replaced, and the successor is not admitted yet";
+const AWAITS_SUCCESSOR: &str = "its cloud was replaced, and the successor is not admitted yet";
 
 /// The part of a node's status that names those clouds.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -15,18 +15,13 @@ pub(super) struct Replaced {
 }
 
 impl CloudStatus {
-    /// Whether the cloud has been replaced, and most clouds that answer still wait for its successor.
-    pub fn awaits_successor(&self) -> bool {
-        let is_awaited = |node: &NodeLine| node.why.as_ref().is_some_and(|why| why.starts_with(AWAITS_SUCCESSOR));
-        !self.ready && !self.nodes.is_empty() && self.nodes.iter().all(is_awaited)
-    }
-
     /// Applies the reports of the clouds that answer, one for each.
     pub(super) fn apply_replaced(&mut self, reports: &[Replaced]) {
         if 2 * reports.iter().filter(|report| report.replaced.contains(&self.cloud)).count() <= reports.len() {
             return;
         }
         self.ready = false;
+        self.awaits_successor = true;
         for node in &mut self.nodes {
             node.why =
                 Some(node.why.as_ref().map_or(AWAITS_SUCCESSOR.into(), |why| format!("{AWAITS_SUCCESSOR}: {why}")));
@@ -48,7 +43,7 @@ mod tests {
             let report = |at| Replaced { replaced: Vec::from_iter((at < saying).then(|| gcp.clone())) };
             let mut cloud = merge(&gcp, vec![asked(&node, Ok(status("leader", 1, 5)), true)], &[]);
             cloud.apply_replaced(&Vec::from_iter((0..answering).map(report)));
-            (cloud.awaits_successor(), cloud.ready)
+            (cloud.awaits_successor, cloud.ready)
         };
         assert_eq!([merged(0, 0), merged(0, 3), merged(1, 3), merged(1, 2)], [(false, true); 4]);
         assert_eq!([merged(2, 2), merged(2, 3)], [(true, false); 2]);

@@ -33,7 +33,7 @@ impl CloudState {
     pub fn of(cloud: &CloudStatus, clouds: &[CloudStatus]) -> Self {
         let nodes = || cloud.nodes.iter();
         match () {
-            () if cloud.flagged => Self::Convicted,
+            () if cloud.convicted => Self::Convicted,
             () if cloud.is_cut_off(clouds) => Self::CutOff,
             () if cloud.ready && nodes().all(|node| node.reachable && node.ready) => Self::Healthy,
             () if cloud.ready => Self::Degraded,
@@ -75,6 +75,7 @@ impl ClusterStatus {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// The verdict, with as many failing services and devices as two working clouds report. `None` while several clouds refuse to report
     /// their status, because they may be up or down.

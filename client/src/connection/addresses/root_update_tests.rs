@@ -2,7 +2,8 @@
 
 use super::tests::{cloud, context, genesis, root};
 use super::*;
-use crate::connection::client::{Patience, Route};
+use crate::connection::client::Patience;
+use crate::connection::client::tests::believed;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use serde_json::json;
 use std::sync::Arc;
@@ -172,10 +173,9 @@ impl Mock {
     }
 }
 
-#[allow(deprecated)]
 async fn ask(context: &Context, token: &str) -> Result<u32, Error> {
     let client = Client::with_token(context, token, None, Patience::once(Duration::from_secs(60)))?;
-    client.send(&Route::Only(cloud("gcp")), &Call::get(&["v1", "status"])).await?.json()
+    believed(client.only(&cloud("gcp")).json(&Call::get(&["v1", "status"])).await)
 }
 
 #[tokio::test]

@@ -452,9 +452,9 @@ mod tests {
         client_of_played([&[aws], &[azure], &[gcp]]).with_patience(Patience::through_outages(None))
     }
 
-    #[allow(deprecated)]
     async fn answered_by(client: &Client, call: &Call) -> String {
-        let sent = tokio::time::timeout(Duration::from_secs(60), client.send(&Route::Any, call)).await;
+        let sent =
+            tokio::time::timeout(Duration::from_secs(60), crate::connection::client::tests::send(client, call)).await;
         client.cloud_of(&sent.expect("the call waits for a cloud that hangs").unwrap()).to_string()
     }
 

@@ -14,7 +14,7 @@ use tercet_api::leases::{
     ClaimRequest, GrantRequest, LeaseAnswer, LeaseHistory, LeaseRequest, Leases, ReleaseRequest, VoteAnswer,
 };
 pub use tercet_api::leases::{Lease as LeaseView, LeaseVote as VoteView};
-use tercet_core::agents::{Agent, AgentSecret, Candidate, Report, Standing};
+use tercet_core::agents::{Agent, AgentSecret, Candidate, Report};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{FedId, Hash, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Change, Claim, Grant, Release, SignedClaim, SignedVote, Spec};
@@ -50,7 +50,7 @@ impl From<Leader> for LeaderView {
 }
 
 fn call(method: Method, tenant: &TenantId, more: &[&str]) -> Call {
-    Call::new(method, &[&["v1", "tenants", tenant.as_str(), "leases"], more].concat())
+    Call::new(method, &[&["v1", "tenants", tenant.as_str(), "roles"], more].concat())
 }
 
 impl OneCloud {
@@ -179,13 +179,7 @@ impl OneCloud {
     /// A tenant's agents as one cloud knows them.
     pub async fn agents(&self, tenant: &TenantId) -> Reply<Vec<AgentView>> {
         let answer = self.json_list(&Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
-        Ok(answer.map(|Agents { mut agents, .. }| {
-            for agent in &mut agents {
-                // An older node returns the reasons for not being ready inside `standing`, as the agent sent them.
-                agent.unready.append(&mut Standing::take_reasons(&mut agent.standing));
-            }
-            agents
-        }))
+        Ok(answer.map(|Agents { agents, .. }| agents))
     }
 
     /// Fetches the current trust bundle. The caller must check that it belongs to the federation that the caller

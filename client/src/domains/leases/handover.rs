@@ -246,7 +246,7 @@ fn obstacle(
 /// The reason for refusal if `to` is a replica of this service that is not in sync.
 fn out_of_sync(service: &ServiceDetails, tenant: &TenantId, name: &LeaseId, to: &HolderId) -> Option<String> {
     service.summary.name.strip_prefix(&format!("{tenant}/"))?;
-    let definition = service.definition.as_ref()?;
+    let definition = &service.definition;
     let has_role = definition.lease(tenant.as_str()).ok()?.as_ref() == Some(name);
     let (_, status) = service.replicas.iter().find(|(device, _)| has_role && definition.is_holder(to, device))?;
 

@@ -190,7 +190,7 @@ async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<Queued>) -> Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connection::client::tests::client_of_played;
+    use crate::connection::client::tests::{believed, client_of_played};
     use crate::finality::events::Payload;
     use axum::extract::{Request, State};
     use axum::http::StatusCode;
@@ -249,7 +249,6 @@ mod tests {
     }
 
     /// What becomes of events with these ids that are submitted at the same time, and of how many events each request was.
-    #[allow(deprecated)]
     async fn submit(ids: &[&str], refuses_batches: bool) -> (Vec<Result<Receipt, Error>>, Vec<usize>) {
         let (requests, batches) = (Mutex::default(), watch::Sender::new(0));
         let played = Arc::new(Played { requests, batches, refuses_batches });
@@ -261,47 +260,11 @@ mod tests {
         let submit = async |id: &&str| {
             let key = EventKey::new("", *id).unwrap();
             let draft = Draft { key, content_type: "text/plain".into(), payload: Payload::None, supersedes: None };
-            client.submit(&Route::Any, &signer, &draft).await
+            believed(client.one_cloud(&Route::Any).submit(&signer, &draft).await)
         };
         let answers = join_all(ids.iter().map(submit)).await;
         let requests = lock(&played.requests).clone();
         (answers, requests)
-    }
-
-    #[tokio::test]
-    async fn a_node_that_refuses_a_salt_gets_paths_that_expose_nothing_from_then_on() {
-        let salted = Arc::new(Mutex::new(Vec::new()));
-        let older = async |State(salted): State<Arc<Mutex<Vec<bool>>>>, Json(body): Json<Value>| {
-            let is_salted = body["batchSignature"]["salt"].is_string();
-            lock(&salted).push(is_salted);
-            if is_salted {
-                let refusal = [("content-type", "application/problem+json")];
-                return (StatusCode::BAD_REQUEST, refusal, problem("invalid_request", false).to_string())
-                    .into_response();
-            }
-            let result = |event: &Value| {
-                let signature = serde_json::from_value(event["signature"].clone()).unwrap();
-                assert!(!crate::finality::sign::exposes_content(&signature));
-                json!({ "ok": receipt(event) })
-            };
-            Json(json!({ "results": Vec::from_iter(body["events"].as_array().unwrap().iter().map(result)) }))
-                .into_response()
-        };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        tokio::spawn(axum::serve(listener, Router::new().fallback(older).with_state(salted.clone())).into_future());
-        let (client, tenant) = (client_of_played([&[port]; 3]), TenantId::new("t").unwrap());
-        let signer = Signer::new(FedId([3; 32]), tenant.clone(), Some(SigningKey::from_seed(&[7; 32])));
-        let items = ["a", "b"].map(|id| {
-            let key = EventKey::new("", id).unwrap();
-            let draft = Draft { key, content_type: "text/plain".into(), payload: Payload::None, supersedes: None };
-            draft.item(&tenant).unwrap()
-        });
-        for _ in 0..2 {
-            let sent = client.one_cloud(&Route::Any).submit_batch(&signer, &items, None, client.patience()).await;
-            assert!(sent.is_ok(), "{sent:?}");
-        }
-        assert_eq!(*lock(&salted), [true, false, false]);
     }
 
     #[tokio::test]

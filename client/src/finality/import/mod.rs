@@ -210,20 +210,7 @@ pub enum Reuse {
 }
 
 /// Like [`import`], for events that the caller reads from another format. `events` runs on a thread of its own, and may block.
-pub async fn import_events(
-    client: Arc<Client>,
-    signer: Signer,
-    events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
-    reuse: Reuse,
-    options: Options,
-    progress: Arc<Progress>,
-    report: Box<Report>,
-) -> Ended {
-    let report: Box<ReportWithConflict> = Box::new(move |bad, _| report(bad));
-    import_events_with_conflicts(client, signer, events, reuse, options, progress, report).await
-}
-
-/// Like [`import_events`], but `report` also learns whether a line failed because of its id.
+/// `report` also learns whether a line failed because of its id.
 pub async fn import_events_with_conflicts(
     client: Arc<Client>,
     signer: Signer,

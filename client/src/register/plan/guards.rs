@@ -34,6 +34,7 @@ fn is_on(policy: &Spec) -> bool {
     policy.get(PRICING_SWITCH) == Some(&Value::Bool(true))
 }
 
+#[doc(hidden)]
 impl Client {
     /// Runs every guard on an edit, and may amend its new spec. `may_restore_keys` lets it bring back a key that was removed.
     pub async fn guard_edit(&self, edit: &mut Edit, may_restore_keys: bool) -> Result<Guarded, Error> {

@@ -25,6 +25,7 @@ pub struct Losses {
     pub observed: Vec<String>,
 }
 
+#[doc(hidden)]
 impl Client {
     /// Finds what an edit loses. It does not fail: a loss that the clouds cannot rule out is reported.
     pub async fn edit_losses(&self, edit: &Edit) -> Losses {

@@ -1,7 +1,6 @@
 //! The Changes page: who changed what, the versions of one object, and rolling it back.
 
 use crate::prelude::*;
-use axum::http::StatusCode;
 use serde_json::Value;
 use tercet_api::changes::ChangeLog;
 use tercet_api::kinds;
@@ -70,12 +69,7 @@ pub async fn log(view: &View, kind: Option<&str>, by_clouds: Option<bool>) -> Re
         .query_unless_empty("kind", kind.unwrap_or_default())
         .query_unless_empty("byClouds", &by_clouds.map(|by| by.to_string()).unwrap_or_default())
         .query_unless_empty("after", view.param("after").unwrap_or_default());
-    view.agreed("the change log", call, ChangeLog::clone).await.map_err(|failure| match failure.status {
-        StatusCode::NOT_FOUND => {
-            Failure::not_found("The nodes are older than 0.2.3 and have no change log; use `tercet history`.")
-        }
-        _ => failure,
-    })
+    view.agreed("the change log", call, ChangeLog::clone).await
 }
 
 fn href(kind: &str, name: &str) -> Href {

@@ -1,11 +1,11 @@
 //! `tercet get`.
 
 use crate::declared::kinds::{kind_of, written};
-use crate::declared::plan::spec_of;
 use crate::declared::{Cluster, never_declared};
 use clap::Args;
 use tercet::Agreed;
 use tercet::plan::flat;
+use tercet::plan::spec_of;
 use tercet_api::objects::{Object, Objects};
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::output;

@@ -1,8 +1,7 @@
 //! `tercet history`.
 
 use super::get::{by, why};
-use crate::declared::kinds::Spec;
-use crate::declared::plan::{row_of, spec_of};
+use crate::declared::plan::row_of;
 use crate::declared::read::Read;
 use crate::declared::{Cluster, never_declared};
 use clap::Args;
@@ -10,6 +9,8 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use tercet::exports::Proof;
 use tercet::plan::differences;
+use tercet::plan::spec_of;
+use tercet_api::kinds::Spec;
 use tercet_api::objects::{DEFAULT_OBJECTS, Object};
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::output;

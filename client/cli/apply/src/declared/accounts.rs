@@ -1,6 +1,5 @@
 //! Reads accounts, and changes one account at a time, with a retry after a concurrent change.
 
-use super::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use super::{Cluster, REFUSED};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -9,6 +8,7 @@ use tercet::plan::Edit;
 use tercet::{Agreed, Error, OneCloud, Reply};
 use tercet_api::objects::{ChangeAnswer, Object, Objects};
 use tercet_cli_kit::exit::Failure;
+use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use tercet_core::accounts::{Account, AccountId, Named};
 use tercet_core::declared::ObjectId;
 use tercet_core::register::tokens::PublicToken;
@@ -25,8 +25,8 @@ pub struct Known {
 
 impl Cluster<'_> {
     /// Generates a token. Returns its secret text, and the public part that the clouds store.
-    pub async fn new_token(&self) -> Result<(String, PublicToken), Failure> {
-        let text = self.client.new_token(self.context.trust_bundle()?.genesis.fed_id()).await?;
+    pub fn new_token(&self) -> Result<(String, PublicToken), Failure> {
+        let text = tercet::tokens::new_token(self.context.trust_bundle()?.genesis.fed_id());
         let public = PublicToken::of(&text);
         Ok((text, public))
     }

@@ -2,7 +2,7 @@
 //! if two clouds agree on it and its secret is in a local file.
 
 use super::existing::{Said, agreed, hear, tenant_spec};
-use super::kinds::{AGENT, ROLE, Spec, TENANT};
+use super::kinds::{AGENT, ROLE, TENANT};
 use super::one::put;
 use super::{Cluster, Plan};
 use futures::future::try_join;
@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use tercet::agent::AgentKey;
 use tercet::tenants::described;
 use tercet::{Agreed, Error, OneCloud, Reply, Unverified};
+use tercet_api::kinds::Spec;
 use tercet_api::objects::Object;
 use tercet_cli_kit::exit::Failure;
 use tercet_core::declared::ObjectId;

@@ -1,16 +1,14 @@
-//! `--plan`: the clouds judge the changes that `apply` would send. If they are too old for that, the checks that need no node run here.
+//! `--plan`: the clouds judge the changes that `apply` would send.
 
 use super::plan::Step;
 use super::send::{Sender, summed_up};
 use super::split::{Wave, split};
-use super::{AccountArgs, Cluster, make, sources};
-use std::collections::BTreeSet;
+use super::{AccountArgs, Cluster, make};
 use tercet::Error;
 use tercet::objects::{KEY_FILE, key_path};
+use tercet::terminal::grouped;
 use tercet_api::dry_runs::{BILLING_KINDS, BillingEffect, DryRunRequest, MAX_CHANGES};
-use tercet_api::kinds;
-use tercet_cli_kit::exit::{Failure, REFUSED};
-use tercet_cli_kit::output::grouped;
+use tercet_cli_kit::exit::Failure;
 use tercet_core::register::change::Operation;
 use tercet_core::signature::PublicKey;
 
@@ -25,12 +23,7 @@ impl Sender<'_> {
             operations.push(self.with_placeholders(steps)?);
         }
         let request = DryRunRequest::new(self.cluster.signing_key(account)?, operations);
-        let Some(refusals) = self.cluster.client.dry_run_refusals(&request).await? else {
-            tercet::tell!(
-                "note: the node is too old for a dry run, so only fields and names are checked; applying may still be refused"
-            );
-            return self.check_locally(&changes.iter().copied().flatten().collect::<Vec<_>>()).await;
-        };
+        let refusals = self.cluster.client.dry_run_refusals(&request).await?;
         if !rest.is_empty() {
             let unchecked = grouped(rest.iter().map(|steps| steps.len() as u64).sum());
             tercet::tell!(
@@ -67,35 +60,6 @@ impl Sender<'_> {
 
     fn with_placeholders(&self, steps: &[Step]) -> Result<Vec<Operation>, Failure> {
         steps.iter().map(|step| self.operation(&make::with_placeholders(&self.cluster.context, step)?)).collect()
-    }
-
-    async fn check_locally(&self, steps: &[&Step]) -> Result<(), Failure> {
-        let mut known: BTreeSet<_> = steps.iter().map(|step| step.id.clone()).collect();
-        for step in steps.iter().filter(|step| step.after.is_some()) {
-            let refuse = |why: String| {
-                Failure::new(REFUSED, sources::place(self.file, step.line, &format!("{}: {why}", step.id)))
-            };
-            kinds::known(&step.id.kind).map_err(refuse)?;
-            let after = serde_json::json!(make::with_placeholders(&self.cluster.context, step)?.after).to_string();
-            let needs =
-                tercet_core::needs_of(&step.id, after.as_bytes()).transpose().map_err(refuse)?.unwrap_or_default();
-            if let Some(before) = step.before.as_ref().and_then(|before| before.spec.as_ref()) {
-                tercet_core::may_become(&step.id, before.to_string().as_bytes(), after.as_bytes()).map_err(refuse)?;
-            }
-            for cloud in needs.cloud.iter().chain(&needs.other_clouds) {
-                self.cluster.client.cloud(cloud).map_err(|error| refuse(error.to_string()))?;
-            }
-            for needed in needs.objects {
-                if known.insert(needed.clone())
-                    && self.cluster.object(&needed).await?.is_none_or(|it| it.spec.is_none())
-                {
-                    return Err(refuse(format!(
-                        "it names {needed}, which does not exist; declare it first or in the same file"
-                    )));
-                }
-            }
-        }
-        Ok(())
     }
 }
 

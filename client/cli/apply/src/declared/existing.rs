@@ -1,9 +1,10 @@
 //! Compares the clouds' versions of an object that was created on each of them separately.
 
-use super::kinds::{Spec, written};
+use super::kinds::written;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use tercet::Unverified;
+use tercet_api::kinds::Spec;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::inert;
 

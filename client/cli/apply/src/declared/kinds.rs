@@ -3,16 +3,13 @@
 
 use super::file::{Entry, Wrong};
 use serde_json::Value;
-use tercet_api::kinds::{Scope, find, known, text};
+use tercet_api::kinds::{Scope, Spec, find, known, text};
 use tercet_core::quote::Command;
 use tercet_core::quote::escape;
 use tercet_core::secrets::SECRET;
 use tercet_core::traffic::{RecordSpec, ZONE};
 use tercet_dns::Zone;
 
-pub use tercet_api::kinds::Spec;
-pub use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
-pub use tercet_core::services::kind::{DEVICE, PLACEMENT, SERVICE};
 pub const TENANT: &str = "tenant";
 pub const ROLE: &str = "role";
 pub const AGENT: &str = "agent";

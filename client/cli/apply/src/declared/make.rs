@@ -1,15 +1,15 @@
 //! Generates the keys and secrets of new objects when a plan is applied, and writes them to files next to the context.
 
 use super::Cluster;
-use super::kinds::{ACCOUNT, AGENT, TENANT};
+use super::kinds::{AGENT, TENANT};
 use super::plan::Step;
 use serde_json::{Value, json};
 use std::path::PathBuf;
-use tercet::OneCloud;
 use tercet::agent::AgentKey;
 use tercet::context::Context;
 use tercet::tenants::{NewTenant, add_key, prepare, prepare_with_keys, read_or_make_key};
 use tercet_cli_kit::exit::Failure;
+use tercet_core::accounts::ACCOUNT;
 use tercet_core::accounts::AccountId;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::register::change::secret_content;
@@ -152,25 +152,12 @@ fn account_key(context: &Context, id: &AccountId) -> PathBuf {
     context.folder().join("accounts").join(id.as_str()).with_extension("key")
 }
 
-/// A new agent gets no signing key if the file names its secret, because its files are then elsewhere, or if a quorum of clouds is too old
-/// for keys.
-pub async fn omit_unusable_agent_keys(cluster: &Cluster<'_>, steps: &mut [Step]) -> Result<(), Failure> {
+/// A new agent gets no signing key if the file names its secret, because its files are then elsewhere.
+pub fn omit_unusable_agent_keys(steps: &mut [Step]) {
     let is_new = |step: &Step| step.before.as_ref().is_none_or(|before| before.spec.is_none());
-    let mut new: Vec<_> =
-        steps.iter_mut().filter(|it| it.id.kind == AGENT && it.makes.contains(&"key") && is_new(it)).collect();
-    if new.is_empty() {
-        return Ok(());
-    }
-    // Keys of agents came with the same rules as bound tokens.
-    let knows_keys = |cloud: OneCloud| async move { Ok(cloud.token_status().await?.map(|it| it.is_some())) };
-    let knows_keys = *cluster.client.quorum("whether agents can have keys", knows_keys).await?;
-    if !knows_keys {
-        tercet::tell!("warning: the clouds are too old for signing keys, so any one of them can speak for a new agent");
-    }
-    for step in new.iter_mut().filter(|step| !knows_keys || !step.makes.contains(&"secret")) {
+    for step in steps.iter_mut().filter(|it| it.id.kind == AGENT && is_new(it) && !it.makes.contains(&"secret")) {
         step.makes.retain(|name| *name != "key");
     }
-    Ok(())
 }
 
 /// Lets each agent that the clouds already know keep the key file that an earlier version wrote for it.

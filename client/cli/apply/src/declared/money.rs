@@ -1,9 +1,10 @@
 //! A plan's effect in money.
 
 use super::plan::Step;
+use tercet::terminal::grouped;
 use tercet_api::dry_runs::{BillingEffect, DraftEffect};
 use tercet_cli_kit::money::money;
-use tercet_cli_kit::output::{self, decimal, grouped};
+use tercet_cli_kit::output::{self, decimal};
 use tercet_core::billing::{METER, Money, Period, pricing};
 use tercet_core::quote::escape;
 

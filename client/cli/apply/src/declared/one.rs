@@ -3,8 +3,8 @@
 
 use super::existing::{Said, agreed, hear, tenant_spec};
 use super::file::{Entry, fields_of};
-use super::kinds::{Spec, TENANT};
-use super::plan::{Step, spec_of};
+use super::kinds::TENANT;
+use super::plan::Step;
 use super::send::send_one;
 use super::{AccountArgs, Cluster};
 use serde_json::{Value, json};
@@ -13,8 +13,10 @@ use std::time::Duration;
 use tercet::client::Patience;
 use tercet::objects::{Author, KEY_FILE, key_path};
 use tercet::plan::Edit;
+use tercet::plan::spec_of;
 use tercet::tenants::described;
 use tercet::{Agreed, Error, OneCloud, Reply};
+use tercet_api::kinds::Spec;
 use tercet_api::objects::{ChangeAnswer, Object, Standing};
 use tercet_cli_kit::everywhere::{self, Told};
 use tercet_cli_kit::exit::{Failure, REFUSED};

@@ -1,20 +1,22 @@
 //! Computes the plan of a file or command: the current and the desired spec of each object. This module writes nothing.
 
 use super::file::{Entry, Wrong};
-use super::kinds::{self, Spec};
+use super::kinds;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use tercet::Agreed;
+use tercet::plan::spec_of;
 use tercet::plan::{Action, Difference, Edit, Losses};
+use tercet::terminal::grouped;
+use tercet_api::kinds::Spec;
 use tercet_api::objects::Object;
 use tercet_cli_kit::exit::REFUSED;
-use tercet_cli_kit::output::{self, Colour, paint};
+use tercet_cli_kit::output::{Colour, paint};
+use tercet_core::accounts::ADMINISTRATORS;
 use tercet_core::declared::ObjectId;
 use tercet_core::sets::SET;
-
-pub use tercet::plan::spec_of;
 
 /// How many objects of one kind the text output shows for each action: created, changed and deleted.
 const MAX_SHOWN: u64 = 50;
@@ -114,7 +116,7 @@ impl Step {
         let accounts = |spec: Option<&Spec>| spec.and_then(|spec| spec.get("accounts")?.as_array().cloned());
         let before = accounts(self.held().as_ref()).unwrap_or_default();
         let after = accounts(self.after.as_ref()).unwrap_or_default();
-        self.id.kind == kinds::ADMINISTRATORS && after.iter().any(|account| !before.contains(account))
+        self.id.kind == ADMINISTRATORS && after.iter().any(|account| !before.contains(account))
     }
 
     pub fn shown(&self) -> Shown<'_> {
@@ -138,7 +140,7 @@ impl Step {
     fn members_text(&self) -> String {
         let count = |spec: &Spec| {
             let by_kind = spec.get("members").and_then(Value::as_object).into_iter().flat_map(Spec::values);
-            output::grouped(by_kind.filter_map(Value::as_array).map(|names| names.len() as u64).sum())
+            grouped(by_kind.filter_map(Value::as_array).map(|names| names.len() as u64).sum())
         };
         self.held().iter().chain(&self.after).map(count).collect::<Vec<_>>().join(" -> ")
     }
@@ -222,7 +224,7 @@ pub fn text(steps: &[Step], unchanged: usize) -> String {
         }
     }
     for ((kind, what), count) in counts.into_iter().filter(|(_, count)| *count > MAX_SHOWN) {
-        let more = output::grouped(count - MAX_SHOWN);
+        let more = grouped(count - MAX_SHOWN);
         out.push(format!("... and {more} more of kind {kind} {}; -o json lists all", counted_as(what)));
     }
     out.push(sum(steps, unchanged));
@@ -235,7 +237,7 @@ fn sum(steps: &[Step], unchanged: usize) -> String {
         return match unchanged {
             0 => "nothing to change".into(),
             1 => "nothing to change: the object is up to date".into(),
-            _ => format!("nothing to change: all {} objects are up to date", output::grouped(unchanged as u64)),
+            _ => format!("nothing to change: all {} objects are up to date", grouped(unchanged as u64)),
         };
     }
     let count = |what| steps.iter().filter(|step| step.action() == what).count();
@@ -243,7 +245,7 @@ fn sum(steps: &[Step], unchanged: usize) -> String {
     let counted = all.map(|what| (count(what), counted_as(what))).into_iter().chain([(unchanged, "unchanged")]);
     let parts: Vec<String> = counted
         .filter(|(count, _)| *count > 0)
-        .map(|(count, text)| format!("{} {text}", output::grouped(count as u64)))
+        .map(|(count, text)| format!("{} {text}", grouped(count as u64)))
         .collect();
     parts.join(", ")
 }

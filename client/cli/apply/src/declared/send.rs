@@ -16,11 +16,12 @@ use tercet::client::{Patience, Route};
 use tercet::error::Outcome;
 use tercet::objects::{Author, Draft};
 use tercet::tenants::described;
+use tercet::terminal::grouped;
 use tercet::{Client, Error, OneCloud, Reply, Unverified};
 use tercet_api::kinds;
 use tercet_api::objects::{ChangeAnswer, Standing};
 use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
-use tercet_cli_kit::output::{self, Colour, grouped, paint};
+use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::register::change::Operation;
 use tokio::time::{Instant, sleep};
@@ -62,7 +63,7 @@ pub(super) struct Sender<'a> {
 pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> Result<(), Failure> {
     let (globals, why) = (cluster.globals, args.why()?);
     let Plan { mut steps, unchanged, after, file, left, exposed_at, on_loss } = plan;
-    omit_unusable_agent_keys(cluster, &mut steps).await?;
+    omit_unusable_agent_keys(&mut steps);
     cluster.find_losses(&mut steps).await;
     let mut sender = Sender { cluster, why, after, file: file.as_ref(), begun: Instant::now() };
     let billing = sender.billing_effect(&steps).await.unwrap_or_else(|failure| {
@@ -169,7 +170,7 @@ pub async fn send_one(
     after: u64,
     mut steps: Vec<Step>,
 ) -> Result<ChangeAnswer, Failure> {
-    omit_unusable_agent_keys(cluster, &mut steps).await?;
+    omit_unusable_agent_keys(&mut steps);
     let sender = Sender { cluster, why: why.to_owned(), after, file: None, begun: Instant::now() };
     let (_, sent) = sender.send(author, steps).await;
     let sent = sent?;
@@ -286,7 +287,7 @@ impl Sender<'_> {
         let mut failure = Failure::from(error);
         let Some(step) = culprit(steps, &failure.message) else { return failure };
         let message = match (kinds::find(&step.id.kind), kinds::suggestion(&step.id.kind)) {
-            (Some(kind), _) => explain_old_nodes(kind.in_file_terms(&failure.message)),
+            (Some(kind), _) => kind.in_file_terms(&failure.message),
             (None, Some(suggestion)) => {
                 format!("{}; {suggestion}", failure.message.trim_end_matches("; check the spelling"))
             }
@@ -313,16 +314,6 @@ impl Sender<'_> {
             sleep(PAUSE).await;
         }
     }
-}
-
-/// Adds upgrade advice to a refusal of an unknown kind or field. This program has validated both, so the nodes must be
-/// older.
-fn explain_old_nodes(refusal: String) -> String {
-    if !["is not a kind of object", "unknown field `"].iter().any(|words| refusal.contains(words)) {
-        return refusal;
-    }
-    let refusal = refusal.trim_end_matches("; check the spelling");
-    format!("{refusal}; the nodes are older than this program, so upgrade them first")
 }
 
 /// Returns the step that an error message is about: the one whose object it names first.
@@ -369,15 +360,6 @@ mod tests {
         let Failure { code, message, .. } = in_force(&answer).unwrap_err();
         assert_eq!(code, WAITING);
         assert!(message.contains("may still be dropped or refused") && !message.contains("completes"), "{message}");
-    }
-
-    #[test]
-    fn nodes_that_lack_a_kind_or_a_field_of_this_program_are_to_be_upgraded() {
-        for refusal in ["\"authentication\" is not a kind of object; check the spelling", "unknown field `key`"] {
-            let told = explain_old_nodes(refusal.into());
-            assert!(told.ends_with("upgrade them first") && !told.contains("spelling"), "{told}");
-        }
-        assert_eq!(explain_old_nodes("forbidden".into()), "forbidden");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! members that the files no longer have.
 
 use super::file::Entry;
-use super::kinds::{ACCOUNT, ADMINISTRATORS, Spec, TENANT};
+use super::kinds::TENANT;
 use super::plan::Step;
 use super::{AccountArgs, Cluster, Plan, accounts, adopt::Left};
 use serde_json::{Value, json};
@@ -10,9 +10,11 @@ use std::collections::BTreeSet;
 use tercet::Agreed;
 use tercet::objects::key_path;
 use tercet::plan::{Action, Edit};
+use tercet::terminal::grouped;
+use tercet_api::kinds::Spec;
 use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::grouped;
+use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS};
 use tercet_core::declared::{Needs, ObjectId, Writers};
 use tercet_core::ids::TenantId;
 use tercet_core::register::motion;

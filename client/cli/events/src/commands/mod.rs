@@ -8,7 +8,6 @@ pub mod exec;
 pub mod guard;
 pub mod keep;
 pub mod key;
-pub mod lease;
 pub mod queue;
 pub mod role;
 pub mod tenant;

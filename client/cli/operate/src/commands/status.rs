@@ -8,16 +8,16 @@ use std::path::Path;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeDetails, NodeLine};
+use tercet::terminal::grouped;
 use tercet::{Client, ConnectionFault, Context};
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::{SystemHealth, SystemStatus};
 use tercet_api::health::{AWAIT_ADVICE, lost_advice, replace_advice};
 use tercet_api::program::Program;
-use tercet_api::rules::{lacking_protections, switch_command};
 use tercet_api::verdict::{catching_up, is_stalled, not_signing};
 use tercet_cli_kit::alerts;
 use tercet_cli_kit::exit::{Failure, NO_QUORUM, OTHER, REFUSED};
-use tercet_cli_kit::output::{self, Colour, grouped, paint};
+use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_cli_kit::session::Globals;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::word;
@@ -127,16 +127,16 @@ pub fn trusts_no_node(status: &ClusterStatus, details: &BTreeMap<NodeId, NodeDet
 /// Withdraws each conviction that rests on one cloud's word, and returns those clouds. Otherwise a liar could have an
 /// honest cloud replaced.
 pub async fn confirm_convictions(client: &Client, context: &Context, status: &mut ClusterStatus) -> Vec<CloudId> {
-    let accused = Vec::from_iter(status.clouds.iter().map(|cloud| cloud.flagged && !cloud.awaits_successor()));
+    let accused = Vec::from_iter(status.clouds.iter().map(|cloud| cloud.convicted && !cloud.awaits_successor));
     tercet_ui::Convictions::default().review(client, context, status).await;
-    let withdrawn = status.clouds.iter().zip(accused).filter(|(cloud, is_accused)| *is_accused && !cloud.flagged);
+    let withdrawn = status.clouds.iter().zip(accused).filter(|(cloud, is_accused)| *is_accused && !cloud.convicted);
     withdrawn.map(|(cloud, _)| cloud.cloud.clone()).collect()
 }
 
 /// The cloud of which no node listens, if both others are ready and so could replace it.
 pub fn only_silent_cloud(status: &ClusterStatus) -> Option<&CloudId> {
     let [cloud] = Vec::from_iter(status.clouds.iter().filter(|cloud| !cloud.ready))[..] else { return None };
-    let is_silent = !cloud.flagged && !cloud.awaits_successor() && cloud.nodes.iter().all(|node| !node.listens);
+    let is_silent = !cloud.convicted && !cloud.awaits_successor && cloud.nodes.iter().all(|node| !node.listens);
     // This machine alone may be cut off from it.
     let is_heard = cloud.mirrors.iter().any(|mirror| mirror.connected);
     (is_silent && !is_heard && cloud.lives_without != Some(false)).then_some(&cloud.cloud)
@@ -155,6 +155,8 @@ pub struct Versions {
     pub common: Program,
     older: Vec<String>,
     newer: Vec<String>,
+    /// The nodes that run the common program, if that is older than this one.
+    outdated: Vec<String>,
 }
 
 impl Versions {
@@ -167,15 +169,21 @@ impl Versions {
         let top = Program::newest(newest.iter().copied())?;
         newest.remove(newest.iter().position(|it| *it == top)?);
         let common = Program::newest(newest).unwrap_or(top).clone();
-        let (mut older, mut newer) = (Vec::new(), Vec::new());
+
+        let own = Program::new(env!("CARGO_PKG_VERSION"), Some(RULES));
+        let is_outdated = common.is_behind(&own) && Program::newest([&own, &common]) == Some(&own);
+
+        let (mut older, mut newer, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
         for (node, program) in programs {
             if common.is_behind(program) {
                 newer.push(format!("{node} at {program}"));
             } else if program.is_behind(&common) {
                 older.push(format!("{node} at {program}"));
+            } else if is_outdated {
+                outdated.push(format!("{node} at {program}"));
             }
         }
-        Some(Self { common, older, newer })
+        Some(Self { common, older, newer, outdated })
     }
 
     pub fn behind(&self) -> Option<String> {
@@ -183,22 +191,16 @@ impl Versions {
             .then(|| format!("the upgrade to {} has not reached {}", self.common, named(&self.older)))
     }
 
+    pub fn outdated(&self) -> Option<String> {
+        let own = Program::own_version();
+        let text = || format!("this program is {own}, and these nodes run an older release: {}", named(&self.outdated));
+        (!self.outdated.is_empty()).then(text)
+    }
+
     pub fn ahead(&self) -> Option<String> {
         let text = || format!("one cloud reports a newer program, which no other cloud runs: {}", named(&self.newer));
         (!self.newer.is_empty()).then(text)
     }
-}
-
-/// Names the upgraded clouds that have not switched to the newest rules, and the protections that wait for it.
-pub fn unfinished_upgrade(status: &ClusterStatus, details: &BTreeMap<NodeId, NodeDetails>) -> Option<String> {
-    let adopted =
-        |cloud: &CloudStatus| cloud.nodes.iter().filter_map(|node| details.get(&node.id)?.adopted_rules).max();
-    let ready = status.clouds.iter().filter(|cloud| cloud.ready);
-    let waiting = ready.filter_map(|cloud| Some((&cloud.cloud, adopted(cloud).filter(|rules| *rules < RULES)?)));
-    let (clouds, rules): (Vec<_>, Vec<_>) = waiting.unzip();
-
-    let lacking = lacking_protections(rules.into_iter().min()?);
-    Some(format!("the upgrade is unfinished, according to {}: until rules {RULES} start, {lacking}", named(&clouds)))
 }
 
 /// The JSON output. It names the context file, which identifies the cluster even if no node answers.
@@ -273,9 +275,9 @@ fn draw(
     };
     out.push_str(&format!("\n{sentence}\n"));
     for cloud in &status.clouds {
-        let text = match (&cloud.cloud, cloud.awaits_successor()) {
+        let text = match (&cloud.cloud, cloud.awaits_successor) {
             (name, true) => format!("{name} was replaced, and waits for its successor: {AWAIT_ADVICE}"),
-            (name, false) if cloud.flagged => format!("{name} is convicted: {}", replace_advice(name)),
+            (name, false) if cloud.convicted => format!("{name} is convicted: {}", replace_advice(name)),
             _ => continue,
         };
         out.push_str(&format!("{}\n", paint(Colour::Red, &text)));
@@ -283,7 +285,7 @@ fn draw(
     if let Some(cloud) = only_silent_cloud(status) {
         out.push_str(&format!("no node of {cloud} answers: start them, or {}\n", lost_advice(cloud.as_str())));
     }
-    let is_lacking = |cloud: &&CloudStatus| cloud.lacks_tenants(&status.clouds) && !cloud.awaits_successor();
+    let is_lacking = |cloud: &&CloudStatus| cloud.lacks_tenants(&status.clouds) && !cloud.awaits_successor;
     for cloud in status.clouds.iter().filter(is_lacking) {
         let text = format!(
             "{} lacks tenants and refuses their events: declared tenants arrive automatically; for others, run `tercet tenant create \
@@ -305,12 +307,12 @@ fn draw(
         out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
     }
     let programs = Vec::from_iter(details.iter().filter_map(|(node, it)| Some((node, it.program.clone()?))));
-    for text in Versions::of(status, &programs).iter().flat_map(|it| [it.behind(), it.ahead()]).flatten() {
-        out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
-    }
-    if let Some(text) = unfinished_upgrade(status, details) {
-        let text = format!("{text}; run `{}`", switch_command(None).words("--plan"));
-        out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
+    if let Some(versions) = Versions::of(status, &programs) {
+        let to_upgrade = [versions.behind(), versions.outdated()].into_iter().flatten();
+        let advised = to_upgrade.map(|text| format!("{text}; upgrade them as docs/operate/upgrade.md describes"));
+        for text in advised.chain(versions.ahead()) {
+            out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
+        }
     }
     if !status.counts.is_empty() {
         let counts = status.counts.iter().map(|(name, count)| format!("{name} {}", grouped(*count)));
@@ -352,7 +354,7 @@ fn draw(
 fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
     let up = cloud.nodes.iter().filter(|node| node.reachable).count();
     let (colour, sign, word) = match CloudState::of(cloud, clouds) {
-        _ if cloud.awaits_successor() => (Colour::Red, "○", "REPLACED"),
+        _ if cloud.awaits_successor => (Colour::Red, "○", "REPLACED"),
         CloudState::Healthy => (Colour::Green, "●", "READY"),
         CloudState::Degraded | CloudState::CutOff => (Colour::Yellow, "◐", "DEGRADED"),
         CloudState::Unknown => (Colour::Yellow, "?", "UNKNOWN"),
@@ -375,7 +377,7 @@ fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
     if !audits.is_empty() {
         text.push_str(&format!("  audited by {}", audits.join(", ")));
     }
-    if cloud.flagged && !cloud.awaits_successor() {
+    if cloud.convicted && !cloud.awaits_successor {
         text.push_str(&format!("  {}", paint(Colour::Red, "CONVICTED: see `tercet evidence list`")));
     }
     text.trim_end().to_owned()
@@ -557,7 +559,8 @@ mod tests {
             weight: Some(1),
             lives_without: Some(true),
             safe_if_it_lies: Some(false),
-            flagged: false,
+            convicted: false,
+            awaits_successor: false,
             mirrors: ["aws", "azure", "gcp"].into_iter().filter(|by| *by != name).map(mirror).collect(),
             tenants: Some(1),
             counts: BTreeMap::new(),
@@ -652,22 +655,36 @@ mod tests {
     }
 
     #[test]
+    fn nodes_of_an_older_release_than_this_program_are_named_with_the_way_out() {
+        let status = cluster(changed(|_| {}));
+        let mut old = NodeDetails::default();
+        old.program = Some(Program::new("0.5.0", Some(12)));
+        let details = status.clouds.iter().map(|cloud| (cloud.nodes[0].id.clone(), old.clone())).collect();
+
+        let drawn = draw(&status, &details, None, &[], Path::new(""));
+
+        assert!(drawn.contains("run an older release: aws-1 at 0.5.0 (rules 12)"), "{drawn}");
+        assert!(drawn.contains("upgrade them as docs/operate/upgrade.md describes"), "{drawn}");
+    }
+
+    #[test]
     fn a_node_is_behind_only_if_two_clouds_run_a_newer_program() {
         let drawn = |rules: [u32; 3]| {
             let status = cluster(changed(|_| {}));
             let details = status.clouds.iter().zip(rules).map(|(cloud, rules)| {
                 let mut details = NodeDetails::default();
-                details.program = Some(Program::new("0.2.3", Some(rules)));
+                details.program = Some(Program::new("9.2.3", Some(rules)));
                 (cloud.nodes[0].id.clone(), details)
             });
             draw(&status, &details.collect(), None, &[], Path::new(""))
         };
         let (mixed, uniform) = (drawn([9, 9, 8]), drawn([9, 9, 9]));
-        assert!(mixed.contains("the upgrade to 0.2.3 (rules 9) has not reached gcp-1 at 0.2.3 (rules 8)"), "{mixed}");
-        assert!(uniform.matches("0.2.3 (rules 9)").count() == 3 && !uniform.contains("upgrade"), "{uniform}");
+        assert!(mixed.contains("the upgrade to 9.2.3 (rules 9) has not reached gcp-1 at 9.2.3 (rules 8)"), "{mixed}");
+        assert!(uniform.matches("9.2.3 (rules 9)").count() == 3 && !uniform.contains("upgrade"), "{uniform}");
+        assert!(mixed.contains("gcp-1 at 9.2.3 (rules 8); upgrade them"), "{mixed}");
         let alone = drawn([99, 9, 9]);
         assert!(
-            alone.contains("no other cloud runs: aws-1 at 0.2.3 (rules 99)") && !alone.contains("not reached"),
+            alone.contains("no other cloud runs: aws-1 at 9.2.3 (rules 99)") && !alone.contains("not reached"),
             "{alone}"
         );
     }
@@ -700,11 +717,11 @@ mod tests {
 
     #[test]
     fn a_convicted_cloud_is_to_be_replaced_and_a_replaced_one_to_be_started() {
-        let mut gcp = CloudStatus { flagged: true, ..cloud("gcp", false) };
+        let mut gcp = CloudStatus { convicted: true, ..cloud("gcp", false) };
         let with = |gcp: &CloudStatus| drawn_of(vec![cloud("aws", true), cloud("azure", true), gcp.clone()]);
         let text = with(&gcp);
         assert!(text.contains("`tercetd renew --cloud gcp --replace`; see docs/operate/replacing.md"), "{text}");
-        gcp.nodes[0].why = Some(tercet::status::AWAITS_SUCCESSOR.into());
+        gcp.awaits_successor = true;
         let text = with(&gcp);
         assert!(text.contains("○ gcp      REPLACED") && text.contains("start the successor's nodes"), "{text}");
         assert!(!text.contains("CONVICTED") && !text.contains("--replace"), "{text}");

@@ -3,10 +3,8 @@
 use super::credentials::rotate_cluster_token;
 use super::nodes::{answered, bring_back};
 use super::{Check, Finding, Fix, Observed, Status, count, named, span};
-use crate::commands::status::unfinished_upgrade;
 use std::collections::BTreeSet;
 use tercet_api::alerts::Alert;
-use tercet_api::rules::switch_command;
 use tercet_api::unverified::{Unverified, reached};
 use tercet_api::verdict::{BLOCKING, is_blocking};
 use tercet_core::alerts::Severity;
@@ -26,7 +24,7 @@ pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
         return check.findings;
     }
     // A cloud that lies can spoil its own backup, so two clouds need a recent one. A convicted cloud's does not count.
-    let is_credible = |cloud: &CloudId| !seen.status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
+    let is_credible = |cloud: &CloudId| !seen.status.clouds.iter().any(|it| it.cloud == *cloud && it.convicted);
     let credible = seen.backups.iter().filter(|(cloud, _)| is_credible(cloud));
     let ages = Vec::from_iter(credible.filter_map(|(cloud, answer)| Some((cloud, answer.as_ref().ok()?.age_ms?))));
     let latest = Vec::from_iter(ages.iter().map(|(cloud, age)| format!("{cloud} {} old", span(*age)))).join(", ");
@@ -249,12 +247,8 @@ fn add_alert(check: &mut Check, seen: &Observed, alike: &[&Alert]) {
 
 /// The way out when the clouds decide nothing. It names a cloud only if that is not ready, or both others name it.
 fn free_register(seen: &Observed) -> Fix {
-    let (alerts, clouds) = (active(seen), || seen.status.clouds.iter());
-    let blocking = clouds().find(|it| is_blocking(it.cloud.as_str(), &alerts)).map(|it| &it.cloud);
-    if unfinished_upgrade(&seen.status, &seen.node_details).is_some() {
-        let absent = blocking.or_else(|| clouds().find(|it| !it.ready).map(|it| &it.cloud));
-        return Fix::new("upgrade the nodes, then", seen.with_context(switch_command(absent)));
-    }
+    let alerts = active(seen);
+    let blocking = seen.status.clouds.iter().find(|it| is_blocking(it.cloud.as_str(), &alerts)).map(|it| &it.cloud);
     match blocking {
         Some(cloud) => Fix::new(
             format!("bring {cloud} back; if it is lost or faulty, then in the cluster folder"),

@@ -17,9 +17,9 @@ pub use bundle::bundle;
 pub use observe::Observed;
 
 use serde::Serialize;
+use tercet::terminal::grouped;
 pub use tercet::terminal::plural as count;
 use tercet_api::dashboard::{SystemHealth, SystemStatus};
-use tercet_cli_kit::output::grouped;
 use tercet_core::quote::inert;
 
 /// How many names a sentence lists before it is cut short.

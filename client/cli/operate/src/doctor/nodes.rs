@@ -1,18 +1,16 @@
 //! The checks of single nodes and of their progress.
 
-use super::observe::{Missing, Seen, silence, upgrade};
+use super::observe::{Missing, Seen, silence};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named, size, span};
-use crate::commands::status::{Versions, only_silent_cloud, unfinished_upgrade, unproven_text};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::commands::status::{Versions, only_silent_cloud, unproven_text};
+use std::collections::BTreeMap;
 use tercet::ConnectionFault;
 use tercet::status::{Clock, CloudStatus, NodeLine};
+use tercet::terminal::grouped;
 use tercet_api::diagnostics::Growth;
 use tercet_api::health::replace_lost;
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
-use tercet_api::rules::switch_command;
-use tercet_cli_kit::output::grouped;
-use tercet_cli_kit::signers::OLDER_CLIENTS;
 use tercet_core::ids::NodeId;
 use tercet_core::quote::Command;
 
@@ -87,7 +85,7 @@ fn renew_certificates(seen: &Observed) -> Fix {
 /// The remedy for a cloud that is convicted, or waits for its successor.
 fn replace(seen: &Observed, cloud: &CloudStatus) -> Fix {
     let name = &cloud.cloud;
-    if !cloud.awaits_successor() {
+    if !cloud.awaits_successor {
         let how = "read the proof (`tercet evidence list`), stop its nodes, and follow docs/operate/replacing.md";
         return Fix::new(
             how,
@@ -106,7 +104,7 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
     let cloud = seen.status.clouds.iter().find(|cloud| cloud.nodes.iter().any(|it| it.id == node.id));
     let of_cloud = |words| Command::new(words).option("--cloud", cloud.map_or("NAME", |cloud| cloud.cloud.as_str()));
     let export = |node: &str| seen.with_config(Command::new("tercetd join export").option("--node", node));
-    if let Some(cloud) = cloud.filter(|cloud| cloud.flagged || cloud.awaits_successor()) {
+    if let Some(cloud) = cloud.filter(|cloud| cloud.convicted || cloud.awaits_successor) {
         return ("is not ready", replace(seen, cloud));
     }
     match (details.fault, details.reason) {
@@ -134,6 +132,7 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
             let how = "start the other clouds; or, if these are its original disks";
             ("is not ready", Fix::new(how, seen.with_context(of_cloud("tercet backup not-a-copy"))))
         }
+        (_, Some(Reason::Upgrading)) => ("waits for the upgrade", upgrade("each machine with an older release")),
         (_, Some(Reason::Recovering | Reason::EmptyLog)) => {
             ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
         }
@@ -174,8 +173,8 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
     );
     for cloud in &seen.status.clouds {
         let name = &cloud.cloud;
-        if cloud.flagged || cloud.awaits_successor() {
-            let state = match cloud.awaits_successor() {
+        if cloud.convicted || cloud.awaits_successor {
+            let state = match cloud.awaits_successor {
                 true => "was replaced, and waits for its successor",
                 false => "signed conflicting statements, so its votes no longer count",
             };
@@ -331,25 +330,21 @@ pub(super) fn versions(seen: &Observed) -> Vec<Finding> {
     let unsure = programs.iter().filter(|(_, program)| program.known_rules.is_none() && !program.is_behind(newest));
     let why = |node: &NodeId| seen.diagnostics.get(node).and_then(|it| it.as_ref().err()).cloned();
     check.unknown(seen, unsure.map(|(node, _)| (node.to_string(), why(node).unwrap_or(Missing::NoAnswer))));
-    if let Some(summary) = versions.behind() {
+    for summary in [versions.behind(), versions.outdated()].into_iter().flatten() {
         check.add(Status::Warning, summary, upgrade("each of them"));
     }
     if let Some(summary) = versions.ahead() {
         let how = "if you began an upgrade, go on with the other clouds; otherwise check that cloud. Then";
         check.add(Status::Warning, summary, Fix::new(how, seen.tercet("doctor")));
     }
-    if let Some(summary) = unfinished_upgrade(&seen.status, &seen.node_details) {
-        let how = "once all nodes are upgraded, and you will not go back";
-        check.add(Status::Warning, summary, Fix::new(how, seen.with_context(switch_command(None))));
-    }
-    let older = seen.diagnostics.iter().filter_map(|(node, it)| Some((node, &it.as_ref().ok()?.older_clients)));
-    let (by, clients): (Vec<_>, Vec<_>) = older.filter(|(_, clients)| !clients.is_empty()).unzip();
-    let clients = Vec::from_iter(clients.into_iter().flatten().collect::<BTreeSet<_>>());
-    if !clients.is_empty() {
-        let fix = Fix::new("on their machines, and restart them", "sudo apt install ./tercet_*.deb");
-        check.add(Status::Warning, format!("{OLDER_CLIENTS}: {}, according to {}", named(&clients), named(&by)), fix);
-    }
     check.or_passed(format!("all nodes run {newest}"))
+}
+
+fn upgrade(machines: &str) -> Fix {
+    Fix::new(
+        format!("follow docs/operate/upgrade.md, which installs the release on {machines}"),
+        "sudo apt install ./tercet_*.deb && sudo systemctl restart 'tercetd@*'",
+    )
 }
 
 pub(super) fn lag(seen: &Observed) -> Vec<Finding> {

@@ -40,7 +40,6 @@ pub type Seen<T> = Result<T, Missing>;
 pub enum Missing {
     NoAnswer,
     Forbidden,
-    TooOld,
     /// A search took too long, or found too much.
     Unfinished,
     Other(String),
@@ -176,7 +175,7 @@ impl Observed {
 
     /// Reads what a conviction or a root update has left to do. It asks nothing in a cluster that has had neither.
     async fn read_what_is_left(&mut self, context: &Context, client: &Client) {
-        let mut may_be_marked = self.status.clouds.iter().any(|cloud| cloud.flagged);
+        let mut may_be_marked = self.status.clouds.iter().any(|cloud| cloud.convicted);
         // Like the credentials, both need an administrator's token and a quorum of clouds.
         let readable = self.credentials.as_ref().map(|_| ()).map_err(Missing::clone);
         if client.root_updates() > 0 {
@@ -329,7 +328,6 @@ impl From<Error> for Missing {
     fn from(error: Error) -> Self {
         match error.code() {
             Some("forbidden" | "unauthenticated") => Self::Forbidden,
-            Some("not_found") => Self::TooOld,
             _ if error.is_retryable() => Self::NoAnswer,
             _ => Self::Other(error.to_string()),
         }
@@ -341,7 +339,6 @@ impl fmt::Display for Missing {
         f.write_str(match self {
             Self::NoAnswer => "no answer",
             Self::Forbidden => "it needs an administrator's token",
-            Self::TooOld => "the node's version is too old",
             Self::Unfinished => "there are too many events for one run",
             Self::Other(why) => why,
         })
@@ -353,16 +350,8 @@ impl Missing {
         match self {
             Self::NoAnswer => super::nodes::bring_back(seen),
             Self::Forbidden => Fix::new("with an administrator's context", "tercet doctor --context ADMIN_CONTEXT"),
-            Self::TooOld => upgrade("each such machine"),
             Self::Unfinished => Fix::new("the nodes remember how far they got, so repeat", seen.tercet("doctor")),
             Self::Other(_) => Fix::new("after you have corrected that", seen.tercet("doctor")),
         }
     }
-}
-
-pub fn upgrade(machines: &str) -> Fix {
-    Fix::new(
-        format!("on {machines}, one at a time"),
-        "sudo apt install ./tercet_*.deb && sudo systemctl restart 'tercetd@*'",
-    )
 }

@@ -29,8 +29,8 @@ pub(super) fn is_cut_off(seen: &Observed, cloud: &CloudStatus, node: &NodeLine) 
 pub(super) fn peers(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("peers");
     let told = answered(&mut check, seen, &seen.diagnostics);
-    let older = told.iter().filter(|(_, diagnostics)| diagnostics.unreached_peers.is_none());
-    check.unknown(seen, older.map(|(node, _)| (node.to_string(), Missing::TooOld)));
+    let untold = told.iter().filter(|(_, diagnostics)| diagnostics.unreached_peers.is_none());
+    check.unknown(seen, untold.map(|(node, _)| (node.to_string(), Missing::NoAnswer)));
 
     for cloud in &seen.status.clouds {
         for node in running(cloud) {

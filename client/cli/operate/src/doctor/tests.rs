@@ -39,7 +39,7 @@ fn diagnostics(growth: Growth) -> Result<Diagnostics, Missing> {
 
 fn knowing(rules: Option<u32>) -> NodeDetails {
     let mut details = NodeDetails::default();
-    details.program = Some(Program::new("0.2.10", rules));
+    details.program = Some(Program::new("9.2.10", rules));
     details
 }
 
@@ -78,7 +78,8 @@ fn healthy() -> Observed {
         weight: Some(1),
         lives_without: Some(true),
         safe_if_it_lies: None,
-        flagged: false,
+        convicted: false,
+        awaits_successor: false,
         mirrors: CLOUDS.iter().filter(|by| **by != name).map(mirror).collect(),
         tenants: None,
         counts: BTreeMap::new(),
@@ -92,7 +93,7 @@ fn healthy() -> Observed {
     Observed {
         status: ClusterStatus { fed_id: None, clouds: clouds.into(), counts: BTreeMap::new(), clock: Some(Clock::OWN) },
         node_details: nodes.iter().map(|node| (node.clone(), knowing(Some(9)))).collect(),
-        versions: nodes.iter().map(|node| (node.clone(), Ok("0.2.10".into()))).collect(),
+        versions: nodes.iter().map(|node| (node.clone(), Ok("9.2.10".into()))).collect(),
         diagnostics: nodes.iter().map(|node| (node.clone(), diagnostics(Growth::new(HOUR_MS, 1 << 20, 0)))).collect(),
         tokens: nodes.iter().map(|node| (node.clone(), Ok(Default::default()))).collect(),
         credentials: Ok(Default::default()),
@@ -203,9 +204,9 @@ const FAULTS: &[Fault] = &[
     (|seen| raise(seen, "shop/jobs.dead-letters"), "alerts", Status::Problem, "queue peek shop/jobs"),
     (|seen| raise(seen, "events.quarantined"), "alerts", Status::Problem, "event list"),
     (|seen| raise(seen, "backup.overdue"), "backups", Status::Problem, "--policy NAME"),
-    (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "evidence list"),
-    (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "tercetd renew --cloud aws --replace"),
-    (|seen| seen.status.clouds[0].flagged = true, "backups", Status::Warning, "fewer than two clouds"),
+    (|seen| seen.status.clouds[0].convicted = true, "nodes", Status::Problem, "evidence list"),
+    (|seen| seen.status.clouds[0].convicted = true, "nodes", Status::Problem, "tercetd renew --cloud aws --replace"),
+    (|seen| seen.status.clouds[0].convicted = true, "backups", Status::Warning, "fewer than two clouds"),
     (|seen| seen.unproven = vec![cloud("aws")], "nodes", Status::Warning, "no evidence against the present aws"),
     (await_successor, "nodes", Status::Problem, "cloud aws was replaced, and waits for its successor"),
     (await_successor, "nodes", Status::Problem, "systemctl start tercetd@aws-1"),
@@ -237,13 +238,14 @@ const FAULTS: &[Fault] = &[
     (|seen| second(seen).certificates[0].days_left = 20, "certificates", Status::Warning, "tercetd certificates renew"),
     (|seen| second(seen).certificates[0].days_left = -1, "certificates", Status::Problem, "has expired"),
     (
-        |seen| drop(seen.versions.insert(node("aws-2"), Ok("0.2.9".into()))),
+        |seen| drop(seen.versions.insert(node("aws-2"), Ok("9.2.9".into()))),
         "versions",
         Status::Warning,
-        "0.2.10 (rules 9) has not reached aws-2",
+        "9.2.10 (rules 9) has not reached aws-2",
     ),
-    (|seen| *details(seen) = knowing(Some(8)), "versions", Status::Warning, "not reached aws-2 at 0.2.10 (rules 8)"),
+    (|seen| *details(seen) = knowing(Some(8)), "versions", Status::Warning, "not reached aws-2 at 9.2.10 (rules 8)"),
     (|seen| *details(seen) = knowing(Some(99)), "versions", Status::Warning, "no other cloud runs: aws-2 at"),
+    (|seen| refuse(seen, Reason::Upgrading), "nodes", Status::Warning, "waits for the upgrade"),
     (hide_rules, "versions", Status::Unknown, "aws-2: it needs an administrator"),
     (|seen| second(seen).applied = Some(1), "lag", Status::Warning, "49,999 Raft entries"),
     (|seen| seen.status.clouds[0].mirrors[0].size = 1, "lag", Status::Warning, "azure is 49,999 entries behind"),
@@ -265,7 +267,12 @@ const FAULTS: &[Fault] = &[
         Status::Warning,
         "10 days",
     ),
-    (|seen| drop(seen.backups.insert(cloud("aws"), Err(Missing::TooOld))), "backups", Status::Unknown, "too old"),
+    (
+        |seen| drop(seen.backups.insert(cloud("aws"), Err(Missing::Other("no route".into())))),
+        "backups",
+        Status::Unknown,
+        "no route",
+    ),
     (|seen| raise(seen, "dns.shop-at-ns.unpublished"), "dns", Status::Problem, "unpublished"),
     (|seen| raise(seen, "anchor.bitcoin.overdue"), "anchors", Status::Problem, "audit anchor"),
     (|seen| anchor(seen, &["line 3"], None), "anchors", Status::Problem, "line 3"),
@@ -295,8 +302,8 @@ fn cluster_token(seen: &mut Observed, unbound: bool) {
 
 fn await_successor(seen: &mut Observed) {
     kill(seen, 0, 0..3);
-    seen.status.clouds[0].flagged = true;
-    seen.status.clouds[0].nodes.iter_mut().for_each(|node| node.why = Some(tercet::status::AWAITS_SUCCESSOR.into()));
+    seen.status.clouds[0].convicted = true;
+    seen.status.clouds[0].awaits_successor = true;
 }
 
 fn grow(seen: &mut Observed, growth: Growth) {

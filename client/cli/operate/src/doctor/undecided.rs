@@ -40,7 +40,7 @@ pub(super) async fn search(client: &Client, status: &ClusterStatus) -> Searches 
         }
         (cloud.cloud.clone(), search)
     };
-    let credible = status.clouds.iter().filter(|cloud| !cloud.flagged && !cloud.awaits_successor());
+    let credible = status.clouds.iter().filter(|cloud| !cloud.convicted && !cloud.awaits_successor);
     join_all(credible.map(at)).await.into_iter().collect()
 }
 

@@ -145,7 +145,7 @@ fn list_call(tenant: &TenantId, level: Option<Level>, after: u64, limit: usize) 
     level.into_iter().fold(call, |call, level| call.query("level", level_name(level)))
 }
 
-/// Adds the type and time of a page's events. A node of an earlier release refuses that, and its list goes without them.
+/// Adds the type and time of a page's events. If they cannot be read, the list goes without them.
 async fn with_details(
     cloud: &OneCloud,
     tenant: &TenantId,

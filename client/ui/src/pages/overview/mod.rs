@@ -65,7 +65,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
                 p.sentence { (health.sentence) }
                 p {
                     (prose(&health.consequence))
-                    @if status.clouds.iter().any(|cloud| cloud.flagged) {
+                    @if status.clouds.iter().any(|cloud| cloud.convicted) {
                         " " (link(Href::to("events").with("tab", "evidence"), "See the evidence"))
                     }
                 }

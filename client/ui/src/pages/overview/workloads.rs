@@ -94,15 +94,13 @@ fn services(all: ServiceCounts) -> Tile {
         starting => format!("{} starting", number(starting)),
     };
     let tone = if all.healthy == all.total { Tone::Ok } else { Tone::Muted };
-    // An older node does not count those that serve.
-    let serving = all.serving.max(all.healthy);
-    let do_all_serve = serving >= all.healthy.saturating_add(all.degraded).saturating_add(all.starting);
+    let do_all_serve = all.serving >= all.healthy.saturating_add(all.degraded).saturating_add(all.starting);
     let states = [
         (all.down, Tone::Bad, "down"),
         (all.unplaced, Tone::Warn, "unplaced"),
         (all.degraded, Tone::Warn, if do_all_serve { LESS_REDUNDANCY } else { "degraded" }),
     ];
-    Tile { tone, ..Tile::new("Services", "services", of(serving, all.total), hint) }.unless("service", &states)
+    Tile { tone, ..Tile::new("Services", "services", of(all.serving, all.total), hint) }.unless("service", &states)
 }
 
 fn of(part: u64, total: u64) -> String {

@@ -20,7 +20,7 @@ pub fn call(id: &str, end: &[&str]) -> Result<Call, Failure> {
 pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
     let declared = |it: &ServiceDetails| {
         let devices = Vec::from_iter(it.summary.devices.iter().map(|replica| &replica.device));
-        json!([it.summary.service, it.summary.guarantees, it.definition, devices])
+        json!([it.summary.guarantees, it.definition, devices])
     };
     let progress = |it: &Rollout| (it.wanted_version, it.stable_version, it.state.as_str());
     let (service, its_rollout) = (format!("service {id}"), format!("the rollout of {id}"));
@@ -57,7 +57,8 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
         (tabs(TABS.map(|(key, label)| (label, here.clone().with("tab", key), key == tab))))
         (content)
     };
-    let lead = format!("Tier {}, {}", service.service.tier, service.service.image.as_deref().unwrap_or("no image"));
+    let lead =
+        format!("Tier {}, {}", details.definition.tier, details.definition.image.as_deref().unwrap_or("no image"));
     let rollback = html! { @if rollout.wanted_version > 1 { (view.action("rollback", &[("name", id)], "Roll back")) } };
     let page = Page::new(id, body).parent("Services", "services").lead(lead).actions(rollback);
     // Logs come from the devices, and only when somebody asks.

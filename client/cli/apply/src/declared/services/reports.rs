@@ -67,10 +67,7 @@ impl Reports {
 
     /// Whether a service runs on a device, or the clouds do not know the device's agent.
     pub fn runs(&self, fleet: &Fleet, device: &DeviceId, service: &str) -> bool {
-        let placed = fleet.placements.iter().chain(&fleet.moves).filter(|(_, devices)| devices.contains(device));
-        let placed: Vec<&String> = placed.map(|(name, _)| name).collect();
-        let is_ready =
-            |report: &Report| matches!(reported(&report.standing, service, &placed), Ok(Some(it)) if it.ready);
+        let is_ready = |report: &Report| reported(&report.standing, service).is_some_and(|it| it.ready);
         matches!(self.agreed(fleet, device, |report| report.map(is_ready)), Some(None | Some(true)))
     }
 }

@@ -1,6 +1,7 @@
 //! An analysis as tables and bars for a terminal.
 
-use tercet_cli_kit::output::{self, Colour, grouped, paint};
+use tercet::terminal::grouped;
+use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_core::billing::Money;
 use tercet_core::billing::economics::{MARGIN_FLOOR_PPM, Outcome};
 use tercet_core::quote::escape;

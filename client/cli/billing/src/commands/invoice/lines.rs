@@ -1,8 +1,9 @@
 //! The tables of priced and unpriced usage that invoices and usage reports share.
 
+use tercet::terminal::grouped;
 use tercet_api::billing::InvoiceStatus;
 use tercet_cli_kit::money::money;
-use tercet_cli_kit::output::{self, Colour, grouped, paint};
+use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_core::billing::invoices::Tax;
 use tercet_core::billing::pricing::decimal;
 use tercet_core::billing::rating::{Line, LineKind, Unpriced};

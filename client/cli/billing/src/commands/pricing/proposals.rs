@@ -2,9 +2,10 @@
 
 use super::traffic;
 use clap::Args;
+use tercet::terminal::grouped;
 use tercet_api::pricing::{PricingAssessment, PricingOutcome, PricingProposal, PricingProposals, PricingUsage};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, Colour, grouped, paint};
+use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_cli_kit::session::Globals;
 use tercet_core::billing::Money;
 use tercet_core::billing::pricing::{ONE, decimal};

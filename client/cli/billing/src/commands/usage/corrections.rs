@@ -91,7 +91,7 @@ pub async fn run(globals: &Globals, Args { customer, month }: Args) -> Result<()
         all.taken_back.extend(taken_back(&client, tenant, &parts, &days).await?);
         match superseding(&client, tenant, &parts, &days).await {
             Ok(events) => all.superseding.extend(events),
-            Err(error) => globals.warn(unchecked(&error)),
+            Err(error) => globals.warn(format!("superseding events could not be listed: {error}")),
         }
     }
     // Usage needs no declared customer, and the operator of a meter's tenant may not be allowed to read the customer.
@@ -128,7 +128,7 @@ pub async fn of_draft(globals: &Globals, client: &Client, draft: &Invoice) -> Ve
     };
     match search.await {
         Err(Error::Refused(problem)) if problem.code == "forbidden" => {}
-        Err(error) => globals.warn(unchecked(&error)),
+        Err(error) => globals.warn(format!("superseding events could not be listed: {error}")),
         Ok(()) => {}
     }
     found
@@ -145,15 +145,6 @@ pub fn superseding_text(events: &[Listed]) -> Option<String> {
     Some(format!(
         "Counted, and superseding another event:\n{table}\n{SUPERSEDES_NOTHING}. Do that once: this list stays."
     ))
-}
-
-fn unchecked(error: &Error) -> String {
-    match error {
-        Error::Refused(problem) if problem.code == "invalid_request" => {
-            "superseding events are listed only once two clouds are upgraded to 0.4.0".into()
-        }
-        error => format!("superseding events could not be listed: {error}"),
-    }
 }
 
 async fn superseding(

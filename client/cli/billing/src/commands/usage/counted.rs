@@ -64,7 +64,7 @@ impl Parts {
         self.0.iter().map(|part| part.end - part.start).sum()
     }
 
-    /// Visits each page. With `superseding`, it has only the events that supersede another, which nodes before 0.4.0 refuse.
+    /// Visits each page. With `superseding`, it has only the events that supersede another.
     pub async fn read(
         &self,
         client: &Client,

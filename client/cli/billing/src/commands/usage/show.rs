@@ -3,11 +3,12 @@
 use crate::commands::invoice::lines;
 use clap::Args;
 use tercet::OneCloud;
+use tercet::terminal::grouped;
 use tercet_api::billing::{UsageReport, UsageReports};
 use tercet_cli_apply::declared::money::periods;
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::money::money;
-use tercet_cli_kit::output::{self, Colour, grouped, paint};
+use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_cli_kit::session::Globals;
 use tercet_core::billing::rating::{LineKind, Unpriced};
 use tercet_core::billing::{Malformed, Money, Month};

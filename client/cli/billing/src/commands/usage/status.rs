@@ -2,9 +2,10 @@
 
 use serde::Serialize;
 use tercet::OneCloud;
+use tercet::terminal::grouped;
 use tercet_api::metering::{MalformedEvent, MalformedEvents, Metering, UsageLag};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
 use tercet_core::quote::escape;
 

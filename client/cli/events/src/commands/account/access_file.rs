@@ -32,7 +32,7 @@ impl<'a> Output<'a> {
             return Err(Failure::usage("--context-out needs the name of a file, which you keep for later updates"));
         }
         if !path.exists() {
-            let mut file = AccessFile::new(path, name.clone(), cluster.new_token().await?.0);
+            let mut file = AccessFile::new(path, name.clone(), cluster.new_token()?.0);
             if let Some(key) = owners_key {
                 file.set_owners_key(key);
             }

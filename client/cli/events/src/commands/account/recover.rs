@@ -7,15 +7,16 @@ use std::sync::Arc;
 use tercet::client::{Client, Patience};
 use tercet::context::{Context, read_key_file, read_signing_key};
 use tercet::objects::{Author, KEY_FILE};
+use tercet::plan::spec_of;
 use tercet::tenants::{read_or_make_key, write_secret};
-use tercet_cli_apply::declared::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER, Spec};
+use tercet_api::kinds::Spec;
 use tercet_cli_apply::declared::one::put;
-use tercet_cli_apply::declared::plan::spec_of;
 use tercet_cli_apply::declared::{Cluster, send_one};
 use tercet_cli_kit::exit::{Failure, REFUSED, WAITING};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
 use tercet_cli_kit::signers::read_root_keys;
+use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use tercet_core::accounts::{Account, AccountId};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
@@ -70,7 +71,7 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
         }
     };
     add(&mut spec, "keys", json!(key.public()));
-    let token = if context.token_file.exists() { None } else { Some(cluster.new_token().await?) };
+    let token = if context.token_file.exists() { None } else { Some(cluster.new_token()?) };
     if let Some((_, token)) = &token {
         let mut account: Account = serde_json::from_value(Value::Object(spec.clone()))
             .map_err(|error| Failure::usage(format!("cannot parse {id} ({error}); upgrade this program")))?;
@@ -148,7 +149,6 @@ fn refused(failure: Failure) -> Failure {
     if !failure.is("unauthenticated") {
         return failure;
     }
-    let why = "the clouds refused these root keys; check the clock of this machine, that no root update has replaced one of them, and \
-               that the nodes are not older than this program";
+    let why = "the clouds refused these root keys; check the clock of this machine, and that no root update has replaced one of them";
     Failure::new(REFUSED, why)
 }

@@ -1,9 +1,10 @@
 //! `tercet audit list`.
 
 use clap::Args;
+use tercet::terminal::grouped;
 use tercet_api::snapshots::{MAX_SNAPSHOTS, SnapshotList, SnapshotView};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
 
 /// How many hexadecimal digits of a digest a table shows.

@@ -85,7 +85,6 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
         if has_advanced || (is_at_end && !page.blocked) {
             (moved, is_told) = (Instant::now(), false);
         }
-        // Nodes of earlier releases send no cursor.
         from = listing.cursor.unwrap_or(Cursor::new(page.next, None));
         if is_at_end && !command.follow {
             break;

@@ -1,10 +1,11 @@
 //! `tercet audit snapshot`: requests a snapshot and waits for it.
 
 use clap::Args;
+use tercet::terminal::grouped;
 use tercet_cli_apply::declared::snapshot::take;
 use tercet_cli_apply::declared::{AccountArgs, Cluster};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
 
 #[derive(Debug, Args)]

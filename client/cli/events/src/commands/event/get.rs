@@ -55,7 +55,7 @@ pub async fn run(globals: &Globals, command: Get) -> Result<(), Failure> {
             Err(error) => return Err(error.into()),
         },
     };
-    // Older nodes lack the route, and the event is worth showing without its anchors.
+    // The event is worth showing even if its anchors cannot be read.
     let same = cloud.only(view.cloud()).with_patience(Patience::once(LOOK));
     if let Ok(found) = same.event_anchors(&tenant, &key).await {
         view = view.zip(found).map(|(mut view, found)| {

@@ -4,8 +4,9 @@ use clap::Args;
 use serde::Serialize;
 use std::time::Duration;
 use tercet::queues::{QueueStats, Stage};
+use tercet::terminal::grouped;
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, Colour, grouped, listed, paint};
+use tercet_cli_kit::output::{self, Colour, listed, paint};
 use tercet_cli_kit::session::{Globals, TenantArgs};
 use tercet_core::quote::inert;
 

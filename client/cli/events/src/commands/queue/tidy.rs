@@ -6,8 +6,8 @@ use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde::Serialize;
 use tercet::OneCloud;
 use tercet::queues::{Queue, Stage};
+use tercet::terminal::grouped;
 use tercet_cli_kit::exit::{Failure, REFUSED};
-use tercet_cli_kit::output::grouped;
 use tercet_cli_kit::session::Globals;
 
 /// How many messages are looked up at a time.

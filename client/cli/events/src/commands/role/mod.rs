@@ -57,7 +57,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Thaw(command) => change::thaw(globals, &command).await,
         Command::Prefer(command) => change::prefer(globals, &command).await,
         Command::Handover(command) => change::handover(globals, &command).await,
-        Command::Verify(command) => verify::run(globals, &command, "role"),
+        Command::Verify(command) => verify::run(globals, &command),
     }
 }
 

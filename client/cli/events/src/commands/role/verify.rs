@@ -29,7 +29,7 @@ pub struct Verify {
     trust: Option<PathBuf>,
 }
 
-pub fn run(globals: &Globals, command: &Verify, noun: &'static str) -> Result<(), Failure> {
+pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     let trust = trust_bundle(globals, command.trust.as_deref(), None)?;
     let text = match command.grant.as_str() {
         "-" => {
@@ -42,7 +42,7 @@ pub fn run(globals: &Globals, command: &Verify, noun: &'static str) -> Result<()
         }
         text => text.to_owned(),
     };
-    check(globals, &text, &trust, noun)
+    check(globals, &text, &trust)
 }
 
 /// Whether the text starts like a grant, which may be wrapped or quoted as `read_grant` allows.
@@ -52,15 +52,15 @@ pub fn is_grant(text: &str) -> bool {
     text.chars().filter(|char| !char.is_whitespace() && *char != '>').take(START.len()).eq(START.chars())
 }
 
-/// Verifies a grant and prints it. `noun` labels the role's name.
-pub fn check(globals: &Globals, text: &str, trust: &TrustBundle, noun: &'static str) -> Result<(), Failure> {
+/// Verifies a grant and prints it.
+pub fn check(globals: &Globals, text: &str, trust: &TrustBundle) -> Result<(), Failure> {
     let refused = |error: tercet_core::leases::NotGranted| Failure::new(REFUSED, format!("REFUSED grant: {error}"));
     let granted = read_grant(text).and_then(|grant| grant.verify(&trust.genesis, &trust.openings));
     let granted = granted.map_err(refused)?;
     let expired = granted.expires_at < clock::now();
     if globals.is_json() {
         let mut value = serde_json::to_value(&granted).map_err(|error| Failure::usage(error.to_string()))?;
-        value[noun] = json!(granted.lease);
+        value["role"] = json!(granted.lease);
         value["kind"] = "grant".into();
         value["expired"] = expired.into();
         return output::json(&value);
@@ -71,7 +71,7 @@ pub fn check(globals: &Globals, text: &str, trust: &TrustBundle, noun: &'static 
             format!("{}grant by {}", if expired { "expired " } else { "" }, output::listed(&granted.clouds, ", ")),
         ),
         ("tenant", granted.tenant.to_string()),
-        (noun, granted.lease.to_string()),
+        ("role", granted.lease.to_string()),
         ("holder", granted.holder.to_string()),
         ("fencing token", granted.fencing_token.to_string()),
         ("scope", granted.scope.clone()),

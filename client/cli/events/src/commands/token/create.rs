@@ -42,7 +42,7 @@ pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
     let author = command.key.author(&cluster.context)?;
     let known = cluster.account(command.of.account.as_ref(), &author).await?;
     let (passed, account) = (passed(&cluster, &known.account).await?, known.id);
-    let (text, token) = cluster.new_token().await?;
+    let (text, token) = cluster.new_token()?;
     let until = |valid: Duration| clock::now().0.saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX));
     let expires = WallMillis(command.expires.map_or(0, until));
     let add = |account: &mut Account| {

@@ -8,9 +8,10 @@ use std::hint::black_box;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tercet::picker::{Chance, Endpoint, Picker, Policy};
+use tercet::terminal::grouped;
 use tercet_bench::plot::{self, Axis};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
 
 /// The simulated request rates per second. The last is 90 % of the endpoints' capacity while one of them is slow.

@@ -96,7 +96,7 @@ pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> 
     client.cloud(lost)?;
     let (mut status, folder, (id, started_at)) = (client.cluster_status().await, command.history.folder()?, new_run()?);
     confirm_convictions(&client, &context, &mut status).await;
-    let unwell = status.clouds.iter().find(|it| !it.ready || it.flagged || it.is_cut_off(&status.clouds));
+    let unwell = status.clouds.iter().find(|it| !it.ready || it.convicted || it.is_cut_off(&status.clouds));
     let (None, Some(stays)) = (unwell, status.clouds.iter().find(|it| it.cloud != *lost)) else {
         let unwell = unwell.map_or(lost, |it| &it.cloud);
         let why = format!("the drill needs all three clouds to be ready, and {unwell} is not; see `tercet status`");

@@ -464,28 +464,6 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_has_a_header_that_older_clients_accept_and_a_row_that_older_nodes_refuse() {
-        let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|it| it == part);
-        let (current, older) = (unreadable(RULES), unreadable(9));
-        assert!(has(&current, br#""rules":8,"#) && has(&current, b"\xffrules"));
-        assert!(has(&older, br#""rules":9,"#) && !has(&older, b"\xffrules"));
-        for rules in 8..=RULES {
-            let bytes = unreadable(rules);
-            let mut reader = Reader::new(&bytes[..], None).unwrap();
-            assert_eq!(reader.header().rules, rules);
-            assert_eq!(reader.next_rows().unwrap().unwrap()[0].0, b"h");
-        }
-    }
-
-    #[test]
-    fn a_client_of_rules_11_finds_its_own_rules_in_the_first_row_of_a_later_backup() {
-        let bytes = unreadable(RULES + 1);
-        let row = |rules: u32| [&b"\xffrules\0\0\0\x04"[..], &rules.to_be_bytes()].concat();
-        let place = |rules| bytes.windows(row(rules).len()).position(|it| it == row(rules)).unwrap();
-        assert!(place(11) < place(RULES + 1));
-    }
-
-    #[test]
     fn an_older_backup_never_replaces_a_newer_one() {
         let folder = tempfile::tempdir().unwrap();
         let (path, second) = (folder.path().join("backup.age"), Duration::from_secs(1));

@@ -13,11 +13,12 @@ use std::time::Duration;
 use tercet::Client;
 use tercet::client::Patience;
 use tercet::status::NODE_TIMEOUT;
+use tercet::terminal::grouped;
 use tercet_api::backups::Backups;
 use tercet_backup::envelope::Receipt;
 use tercet_backup::{Header, Passphrase, Summary};
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
 
 /// Back up a cloud, and verify backups

@@ -12,9 +12,7 @@ use tercet_api::members::{MemberChange, MemberPlan, MemberStep};
 use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT};
 use tercet_cli_kit::output::{self, listed};
 use tercet_cli_kit::session::Globals;
-use tercet_cli_kit::signers::{
-    add_to_trust_file, describe_set, read_root_key, roots_in_force, update_trust_file, warn_of_older_clients,
-};
+use tercet_cli_kit::signers::{add_to_trust_file, describe_set, read_root_key, roots_in_force, update_trust_file};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{CloudId, NodeId};
@@ -120,7 +118,6 @@ pub async fn run(
     if !globals.is_json() {
         output::print(&describe(&cloud, &change, &plan))?;
     }
-    let older = warn_of_older_clients(globals, &client).await;
     if !options.plan {
         let client = globals.client(&context, Patience::through_outages(Some(STEP_PATIENCE)))?;
         let done = complete(globals, &client, (&cloud, &change, &plan.voters_after), (&trust, &root_key)).await;
@@ -130,7 +127,7 @@ pub async fn run(
     if globals.is_json() {
         let MemberPlan { voters_now, voters_after, list, .. } = plan;
         return output::json(
-            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "list": list, "applied": !options.plan, "olderClients": older }),
+            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "list": list, "applied": !options.plan }),
         );
     }
     if options.plan {
@@ -228,7 +225,10 @@ async fn expect_running(client: &Client, cloud: &CloudId, new: &ListedNode) -> R
                 }
                 _ => "Prepare it with `tercetd join --help`, start it, and check the address",
             };
-            return Err(Failure::usage(format!("{node} does not answer at {client_addr}: {}. {advice}", inert(&why))));
+            return Err(Failure::usage(format!(
+                "{node} does not answer at {client_addr}: {}. {advice}",
+                inert(&why.to_string())
+            )));
         }
     };
     // Check that the address belongs to this node, because a voter's addresses cannot be corrected later. A node that

@@ -1,7 +1,6 @@
 //! `tercet member`.
 
 mod change;
-mod finish_upgrade;
 mod list;
 mod transfer_leader;
 
@@ -12,7 +11,7 @@ use tercet_cli_kit::session::Globals;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::owner_of_name;
 
-/// List, add, remove and replace the nodes of a cloud, and finish an upgrade
+/// List, add, remove and replace the nodes of a cloud
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List each cloud's nodes, with their roles and health
@@ -25,8 +24,6 @@ pub enum Command {
     Replace(change::Replace),
     /// Make another node the Raft leader of its cloud
     TransferLeader(transfer_leader::TransferLeader),
-    /// Start the newest rules, once all nodes are upgraded
-    FinishUpgrade(finish_upgrade::FinishUpgrade),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -35,7 +32,6 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Add(it) => change::run(globals, Some(it.new), Vec::new(), &it.options).await,
         Command::Remove(it) => change::run(globals, None, it.nodes, &it.options).await,
         Command::Replace(it) => change::run(globals, Some(it.new), vec![it.old], &it.options).await,
-        Command::FinishUpgrade(command) => finish_upgrade::run(globals, &command).await,
         Command::TransferLeader(command) => transfer_leader::run(globals, &command).await,
     }
 }

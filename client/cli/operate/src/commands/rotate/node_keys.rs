@@ -10,9 +10,7 @@ use tercet_api::unverified::Unverified;
 use tercet_cli_kit::exit::{Failure, REFUSED, WAITING};
 use tercet_cli_kit::output::{self, listed};
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
-use tercet_cli_kit::signers::{
-    self, add_to_trust_file, describe_set, read_root_key, roots_in_force, update_trust_file,
-};
+use tercet_cli_kit::signers::{add_to_trust_file, describe_set, read_root_key, roots_in_force, update_trust_file};
 use tercet_core::epochs::SignerSet;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::Command;
@@ -97,7 +95,6 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
             current,
         });
     }
-    signers::warn_of_older_clients(globals, &client).await;
     if command.plan {
         for rotation in &rotations {
             expect_running(&client, rotation).await.map_err(|it| suggest_others(&rotation.cloud, it))?;

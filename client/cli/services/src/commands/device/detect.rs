@@ -2,10 +2,10 @@
 
 use clap::Args;
 use serde_json::json;
-use tercet_cli_apply::declared::kinds::DEVICE;
 use tercet_cli_apply::declared::{ChangeArgs, Cluster};
 use tercet_cli_kit::exit::{Failure, OTHER};
 use tercet_cli_kit::session::Globals;
+use tercet_core::services::kind::DEVICE;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

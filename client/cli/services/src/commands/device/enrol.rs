@@ -6,14 +6,16 @@ use std::path::{Path, PathBuf};
 use tercet::Context;
 use tercet::agent::AgentKey;
 use tercet::files::{self, Readers};
-use tercet_cli_apply::declared::kinds::{ACCOUNT, AGENT, DEVICE};
+use tercet_cli_apply::declared::kinds::AGENT;
 use tercet_cli_apply::declared::{ChangeArgs, Cluster, file};
 use tercet_cli_kit::exit::{Failure, REFUSED, WAITING};
 use tercet_cli_kit::session::{Globals, TenantArgs, read_file};
+use tercet_core::accounts::ACCOUNT;
 use tercet_core::accounts::Account;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, HolderId};
 use tercet_core::quote::Command;
+use tercet_core::services::kind::DEVICE;
 use tercet_core::services::kind::ENROLMENT;
 use tercet_core::time::WallMillis;
 
@@ -67,7 +69,7 @@ pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
             "warning: {device} is already enrolled; this revokes its token, so it gets no updates until it runs with the new folder"
         );
     }
-    let ((token, public), mut holder) = (cluster.new_token().await?, Account::default());
+    let ((token, public), mut holder) = (cluster.new_token()?, Account::default());
     holder.add_token("device", &public, WallMillis(0));
     let mut machine = json!({ "cloud": home, "agent": agent });
     for (field, value) in [("memory", memory), ("cpu", cpu)] {

@@ -87,7 +87,7 @@ impl Ipinfo {
         tercet_api::tls::install_provider();
         let http = Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
         let http = if url.scheme() == "http" { http.tls_certs_only([]) } else { http };
-        let http = if tercet_anchor::bypasses_proxy(&url) { http.no_proxy() } else { http };
+        let http = if tercet_outbound::bypasses_proxy(&url) { http.no_proxy() } else { http };
         let stored = std::fs::read(cache).ok().and_then(|bytes| serde_json::from_slice::<Cache>(&bytes).ok());
         let cache = stored.filter(|stored| stored.url == url.as_str());
         let cache = cache.unwrap_or_else(|| Cache { url: url.to_string(), ..Cache::default() });

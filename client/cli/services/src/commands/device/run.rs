@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet::agent::{AgentKey, Containers, Placed};
 use tercet_cli_apply::declared::Cluster;
-use tercet_cli_apply::declared::kinds::{AGENT, DEVICE};
+use tercet_cli_apply::declared::kinds::AGENT;
 use tercet_cli_kit::exit::{Failure, NO_QUORUM, NOT_LEADER, REFUSED, TIMED_OUT};
 use tercet_cli_kit::session::{Globals, parse_duration};
 use tercet_cli_kit::signals::stopping;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::HolderId;
 use tercet_core::services::DeviceId;
+use tercet_core::services::kind::DEVICE;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -267,9 +267,8 @@ impl Run<'_> {
             let reply =
                 client.transport().ask_node(&key.cloud, node.id.as_str(), &node.url, call, INSTALL_TIMEOUT).await;
             let why = reply.try_map(|reply| reply).err()?.map(|failure| match failure {
-                http::Failure::Refused { problem, .. } if problem.code == "not_found" => "upgrade it first".to_owned(),
                 http::Failure::Refused { problem, .. } => problem.to_string(),
-                http::Failure::Unsent(why) | http::Failure::Lost(why) => why,
+                http::Failure::Unsent(why) | http::Failure::Lost(why) => why.to_string(),
             });
             let why = why.believe("it is escaped, and shown after the name of that cloud's node");
             let why = inert(&abridge(why));

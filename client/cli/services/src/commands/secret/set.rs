@@ -91,9 +91,7 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
 /// Fails if the register would refuse this change.
 pub async fn check_plan(cluster: &Cluster<'_>, author: &Author, change: Vec<Operation>) -> Result<(), Failure> {
     let request = DryRunRequest::new(Some(author.public()), vec![change]);
-    let Some(refusals) = cluster.client.dry_run_refusals(&request).await? else {
-        return Err(Failure::new(REFUSED, "the node is too old for secrets; upgrade the cluster"));
-    };
+    let refusals = cluster.client.dry_run_refusals(&request).await?;
     match refusals.into_iter().next() {
         Some(refusal) => Err(tercet::Error::Refused(Box::new(refusal.problem)).into()),
         None => Ok(()),

@@ -4,16 +4,15 @@ use super::picture;
 use clap::Args;
 use serde::Serialize;
 use tercet::OneCloud;
-use tercet::error::Problem;
-use tercet_api::compliance::{ReportedRequests, ReportedWindow};
+use tercet::terminal::grouped;
+use tercet_api::compliance::ReportedWindow;
 use tercet_api::services::{self, ComplianceWindow};
 use tercet_cli_apply::declared::Cluster;
-use tercet_cli_apply::declared::kinds::SERVICE;
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, Colour, grouped, paint, percent};
+use tercet_cli_kit::output::{self, Colour, paint, percent};
 use tercet_cli_kit::session::Globals;
-use tercet_core::rejection::Code;
 use tercet_core::services::Promise;
+use tercet_core::services::kind::SERVICE;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -40,9 +39,7 @@ pub async fn run(globals: &Globals, command: &Compliance) -> Result<(), Failure>
     let name = &cluster.id(SERVICE, Some(&command.service))?.name;
     let read = |cloud: OneCloud| async move {
         let probed = cloud.compliance(name).await?;
-        // An older node does not have this route.
-        let is_older = |problem: &Problem| (problem.code == Code::NotFound.as_str()).then(ReportedRequests::default);
-        let reported = cloud.only(probed.cloud()).reported_requests(name).await.or_else(|it| it.recover(is_older))?;
+        let reported = cloud.only(probed.cloud()).reported_requests(name).await?;
         Ok(probed.zip(reported).map(|(probed, reported)| Figures { probed, reported: reported.windows }))
     };
     globals.show(globals.one_cloud(&cluster.client).or_another(read).await?, |figures| page(name, figures))

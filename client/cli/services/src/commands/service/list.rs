@@ -37,13 +37,13 @@ fn table(Listed { services }: &Listed) -> String {
     output::table(&["service", "tier", "declared image", "running", "devices", "alerts"], services.iter().map(row))
 }
 
-fn row(ServiceDetails { summary, .. }: &ServiceDetails) -> Vec<String> {
+fn row(ServiceDetails { summary, definition, .. }: &ServiceDetails) -> Vec<String> {
     let running = summary.devices.iter().filter(|replica| replica.state == "runs").count();
     let devices = Vec::from_iter(summary.devices.iter().map(|replica| replica.device.as_str()));
     vec![
         summary.name.clone(),
-        summary.service.tier.clone(),
-        summary.service.image.clone().unwrap_or_else(|| "-".into()),
+        definition.tier.clone(),
+        definition.image.clone().unwrap_or_else(|| "-".into()),
         format!("{running} of {}", devices.len()),
         if devices.is_empty() { "not placed".into() } else { devices.join(", ") },
         summary.alerts.len().to_string(),

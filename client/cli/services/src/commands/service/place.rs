@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet::plan::Edit;
 use tercet::{Agreed, OneCloud};
+use tercet_api::kinds::Spec;
 use tercet_api::objects::Object;
-use tercet_cli_apply::declared::kinds::{PLACEMENT, SERVICE, Spec};
 use tercet_cli_apply::declared::plan::Step;
 use tercet_cli_apply::declared::services::advice::Advice;
 use tercet_cli_apply::declared::services::fleet;
@@ -22,6 +22,7 @@ use tercet_cli_kit::session::Globals;
 use tercet_core::alerts::{self, ALERT, SILENT};
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::Command;
+use tercet_core::services::kind::{PLACEMENT, SERVICE};
 use tercet_core::services::{Availability, DeviceId, Fleet, Observed, Planner};
 
 /// How often the command polls for changes.

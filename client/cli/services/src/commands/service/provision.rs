@@ -4,10 +4,10 @@ use clap::Args;
 use serde_json::json;
 use tercet::OneCloud;
 use tercet_api::services::ProvisionDetails;
-use tercet_cli_apply::declared::kinds::SERVICE;
 use tercet_cli_apply::declared::{ChangeArgs, Cluster, send_one};
 use tercet_cli_kit::exit::{Failure, WAITING};
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
+use tercet_core::services::kind::SERVICE;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -51,13 +51,12 @@ pub async fn run(globals: &Globals, command: &Provision) -> Result<(), Failure> 
     let wait = globals.timeout.unwrap_or(DEFAULT_TIMEOUT) * 2 / 3;
     let (client, name) = (&cluster.client, &id.name);
     let read = |cloud: OneCloud| async move { cloud.provision_details(name, wait).await };
-    // An older node leaves out the rest.
     let summary = |it: &ProvisionDetails| Some(it.summary.clone());
     let (placed, answer) = client.quorum_by(&format!("the devices of {name}"), read, summary).await?;
     if globals.is_json() {
         globals.show(answer, |_| String::new())?;
     } else if placed.success {
-        globals.show(globals.one_cloud(client).service(name).await?, super::show::page)?;
+        globals.show(globals.one_cloud(client).service_details(name).await?, super::show::page)?;
     }
     let unplaced = |why| Err(Failure::new(WAITING, format!("{id} is declared but has no place yet: {why}")));
     placed.into_inner().reason.map_or(Ok(()), unplaced)

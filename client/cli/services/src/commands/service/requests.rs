@@ -2,11 +2,12 @@
 
 use clap::Args;
 use serde_json::json;
+use tercet::terminal::grouped;
 use tercet_api::compliance::RequestReport;
 use tercet_cli_apply::declared::Cluster;
 use tercet_cli_kit::everywhere;
 use tercet_cli_kit::exit::Failure;
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::session::{Globals, parse_duration};
 use tercet_core::ids::{CloudId, HolderId};
 use tercet_core::services::kind::SERVICE;

@@ -11,13 +11,13 @@ use tercet::error::problem;
 use tercet::{Error, OneCloud, Unverified};
 use tercet_api::services::{Service, ServiceDetails};
 use tercet_cli_apply::declared::Cluster;
-use tercet_cli_apply::declared::kinds::SERVICE;
 use tercet_cli_kit::alerts;
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
 use tercet_core::quote::inert;
 use tercet_core::rejection::Code;
+use tercet_core::services::kind::SERVICE;
 use tercet_core::services::{Device, ReplicaStatus, ServiceDefinition};
 use tokio::time::sleep;
 
@@ -56,7 +56,7 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
         return globals.show(services.map(|services| json!({ "services": services })), |_| String::new());
     }
     let cloud = cluster.client.only(services.cloud());
-    // An older node has no rollouts, and an account may see no route.
+    // The page is shown even if its rollout or its routes cannot be read.
     let names = services.as_ref().believe("the names go back to the same cloud, whose answers are shown with them");
     let rollouts = iter(names).map(|it| cloud.rollout(&it.summary.name)).buffered(AT_ONCE);
     let rollouts = rollouts.take_until(sleep(globals.timeout.unwrap_or(DEFAULT_TIMEOUT))).collect::<Vec<_>>();
@@ -67,16 +67,10 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
         let progress = rollouts.next().and_then(Result::ok).map(|it| it.map(|it| inert(&it.summary())));
         let progress = progress.unwrap_or_else(|| Unverified::new(cloud.first(), String::new()));
         pages.push(globals.showing(progress.zip(hosts.as_ref()).map(|(progress, hosts)| {
-            let definition = service.definition.as_ref().filter(|_| name.is_some());
+            let definition = name.is_some().then_some(&service.definition);
             let (idle, definition) = (idle_replicas(hosts, &service.summary.name), definition.map(fields));
-            let parts = [
-                page(&service.summary),
-                state(service),
-                progress,
-                replicas(service),
-                idle,
-                definition.unwrap_or_default(),
-            ];
+            let parts =
+                [page(service), state(service), progress, replicas(service), idle, definition.unwrap_or_default()];
             Vec::from_iter(parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty())).join("\n\n")
         })));
     }
@@ -93,7 +87,7 @@ fn state(ServiceDetails { definition, primary, unmet_now, .. }: &ServiceDetails)
 
     match primary {
         Some(device) => lines.push(format!("primary: {device}")),
-        None if definition.as_ref().is_some_and(ServiceDefinition::needs_primary) => {
+        None if definition.needs_primary() => {
             lines.push("primary: none is known; see `tercet role list`".into());
         }
         None => {}
@@ -180,8 +174,9 @@ fn fields(definition: &ServiceDefinition) -> String {
     output::fields(&rows.map(|(name, value)| (name, value.unwrap_or_default())))
 }
 
-pub fn page(Service { name, service, devices, joining, judgement, alerts, .. }: &Service) -> String {
-    let (head, alerts) = (format!("{name} ({})", service.tier), alerts::lines(alerts));
+pub fn page(ServiceDetails { summary, definition, .. }: &ServiceDetails) -> String {
+    let Service { name, devices, joining, judgement, alerts, .. } = summary;
+    let (head, alerts) = (format!("{name} ({})", definition.tier), alerts::lines(alerts));
     if devices.is_empty() {
         return format!("{head}: not placed yet; if no devices fit, an alert says why\n{alerts}");
     }

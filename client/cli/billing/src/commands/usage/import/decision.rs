@@ -5,8 +5,8 @@ use super::marks::Mark;
 use super::overlap::{MAX_EXAMPLES, Overlap};
 use super::{Import, MAX_NAMED};
 use std::collections::{BTreeSet, HashSet};
+use tercet::terminal::grouped;
 use tercet_cli_kit::exit::{Failure, REFUSED};
-use tercet_cli_kit::output::grouped;
 
 const BY_HAND: &str = "leave those rows out of the file, and import any difference with --count-again";
 pub(super) const BY_CORRECTION: &str =

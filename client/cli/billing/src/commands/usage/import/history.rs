@@ -71,12 +71,7 @@ impl<'a> History<'a> {
     /// Compares the file before it is sent. Recently submitted usage is counted first, so that it is found too.
     pub async fn first_comparison(&mut self, cluster: &Cluster<'_>, file: &Source) -> Result<Overlap, Failure> {
         cluster.client.count_usage().await?;
-        match self.read(cluster, 0).await {
-            Err(Error::Refused(problem)) if problem.code == "not_found" && !self.command.replace => {
-                return Ok(Overlap { is_incomplete: true, ..Overlap::default() });
-            }
-            read => read?,
-        }
+        self.read(cluster, 0).await?;
         if self.needs_adjacent_days(cluster, file).await? {
             self.read(cluster, MAX_ZONE_SHIFT).await?;
         }

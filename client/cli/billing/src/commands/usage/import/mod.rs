@@ -53,9 +53,10 @@ use tercet::import::{
     import_events_with_conflicts,
 };
 use tercet::sign::Signer;
+use tercet::terminal::grouped;
 use tercet_cli_apply::declared::Cluster;
 use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
-use tercet_cli_kit::output::{self, grouped};
+use tercet_cli_kit::output;
 use tercet_cli_kit::progress::{bar, draw, reporter, with_resume_advice};
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
 use tercet_core::billing::{METER, MeterSpec};

@@ -44,7 +44,7 @@ pub struct Overlap {
     pub zeros: HashSet<u64>,
     /// Descriptions of some of the `likely` rows, for the user.
     pub examples: Vec<String>,
-    /// Some counted events could not be compared in full, because they are erased or the nodes are too old.
+    /// Some counted events could not be compared in full, because they are erased.
     pub is_incomplete: bool,
     /// The hash of the key of the event that a row matches, unless both have the same key and values.
     pub pairs: HashMap<u64, u64>,
