@@ -20,11 +20,3 @@ pub use {
     tercetd_host::{env, local_alerts, members, peer},
     tercetd_http as http, tercetd_raft as raft, tercetd_storage as storage,
 };
-
-// The paths of earlier releases.
-#[doc(hidden)]
-pub use admin as up;
-#[doc(hidden)]
-pub use federation::queues;
-#[doc(hidden)]
-pub use tercet_api::log as log_fields;

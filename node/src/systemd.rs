@@ -15,7 +15,7 @@ pub const STOPPING: &str = "STOPPING=1";
 pub fn tell(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send(&socket, state) {
-        tracing::warn!(target: "tercetd::service", "cannot send {state} to the service manager: {error}");
+        tracing::warn!("cannot send {state} to the service manager: {error}");
     }
 }
 

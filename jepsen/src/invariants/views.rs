@@ -5,7 +5,7 @@ use tercet_core::events::{EventRecord, Level, Marks, RecordedVote};
 use tercet_core::evidence::Lie;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EpochId, EventKey, Hash, TenantId};
-use tercet_core::records::{Broken, Records};
+use tercet_core::records::{Fatal, Records};
 use tercet_core::state::State;
 use tercet_core::tenants::Confirm;
 use tercet_core::transparency::Verdict;
@@ -81,7 +81,7 @@ impl CloudView {
         records: &dyn Records,
         events: &[(TenantId, EventKey)],
         before: Option<&CloudView>,
-    ) -> Result<Self, Broken> {
+    ) -> Result<Self, Fatal> {
         let mut view = Self::without_events(state, records, before)?;
         for (tenant, key) in events {
             if let Some(event) = state.event(records, tenant, key)? {
@@ -92,7 +92,7 @@ impl CloudView {
     }
 
     /// The same of every event that the cloud lists, of all tenants but those whose events are erased.
-    pub fn read_all(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<Self, Broken> {
+    pub fn read_all(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<Self, Fatal> {
         let mut view = Self::without_events(state, records, before)?;
         let erasing = [crate::workload::erasure::TENANT, crate::workload::confirmers::TENANT];
         for tenant in state.tenants().into_iter().filter(|tenant| !erasing.contains(&tenant.id.as_str())) {
@@ -104,7 +104,7 @@ impl CloudView {
         Ok(view)
     }
 
-    fn without_events(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<Self, Broken> {
+    fn without_events(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<Self, Fatal> {
         let is_admitted = |cloud: &&CloudId| state.roots().first_epoch(cloud) > 0 && !state.awaits_successor(cloud);
         Ok(Self {
             cloud: state.me().clone(),
@@ -197,7 +197,7 @@ fn epochs(lie: &Lie) -> [EpochId; 2] {
     }
 }
 
-fn proofs(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<BTreeMap<Hash, Proof>, Broken> {
+fn proofs(state: &State, records: &dyn Records, before: Option<&CloudView>) -> Result<BTreeMap<Hash, Proof>, Fatal> {
     let known = before.map(|view| view.evidence.clone()).unwrap_or_default();
     if state.evidence_ids().iter().all(|id| known.contains_key(id)) {
         return Ok(known.into_iter().filter(|(id, _)| state.has_evidence(id)).collect());

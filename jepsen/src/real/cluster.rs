@@ -280,23 +280,22 @@ impl Cluster {
     // ---- asking ----
 
     /// A node's own view.
-    #[allow(deprecated)]
     pub async fn status(&self, name: &str) -> Result<Value> {
-        let node = self.client.clouds().iter().flat_map(|cloud| &cloud.nodes).find(|node| node.id.as_str() == name);
-        let node = node.with_context(|| format!("the context names no {name}"))?;
-        let call = Call::get(&["v1", "status"]);
-        let answer = self.client.transport().attempt(name, &node.url, &call, ASK_TIMEOUT).await;
-        match answer {
-            Ok(answer) => Ok(answer.json()?),
-            Err(failure) => bail!("{name}: {failure:?}"),
-        }
+        Ok(self.ask(name, &Call::get(&["v1", "status"])).await?.json()?)
     }
 
-    #[allow(deprecated)]
     async fn is_ready(&self, name: &str) -> bool {
-        let node = self.client.clouds().iter().flat_map(|cloud| &cloud.nodes).find(|node| node.id.as_str() == name);
-        let Some(node) = node else { return false };
-        self.client.transport().attempt(name, &node.url, &Call::get(&["readyz"]), ASK_TIMEOUT).await.is_ok()
+        self.ask(name, &Call::get(&["readyz"])).await.is_ok()
+    }
+
+    async fn ask(&self, name: &str, call: &Call) -> Result<tercet::http::Answer> {
+        for cloud in self.client.clouds() {
+            if let Some(node) = cloud.nodes.iter().find(|node| node.id.as_str() == name) {
+                let answer = self.client.transport().ask_node(&cloud.name, name, &node.url, call, ASK_TIMEOUT).await;
+                return answer.believe(super::port::RECORDED).map_err(|failure| anyhow::anyhow!("{name}: {failure:?}"));
+            }
+        }
+        bail!("the context names no {name}")
     }
 
     /// The views of all nodes of a cloud that answer.

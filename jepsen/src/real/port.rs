@@ -1,7 +1,5 @@
 //! The `Port` of a real cluster. Every call goes to one cloud, through the client library over TLS.
 
-#![allow(deprecated, reason = "the history records the word of each cloud, and the checker compares them")]
-
 use crate::history::{Decided, Seen};
 use crate::port::{AUTO_TENANT, Answer, CERTIFICATE_GONE, Event, Head, MANUAL_TENANT, Port, Proof, tenant_of};
 use crate::workload;
@@ -11,7 +9,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tercet::client::{Client, Patience, Route};
+use tercet::client::{Client, Patience};
 use tercet::context::{Context, read_signing_key};
 use tercet::error::{Error, Outcome};
 use tercet::events::MAX_PAGE;
@@ -19,12 +17,15 @@ use tercet::http::Call;
 use tercet::sign::Signer;
 use tercet::status::NodeStatus;
 use tercet::tenants::{DEFAULT_MAX_PENDING, NewTenant, prepare};
+use tercet::{OneCloud, Reply};
 use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::{Confirm, Tenant};
 
 /// How long a client tries one call through outages.
 const PATIENCE: Duration = Duration::from_secs(4);
+/// Why the answer of one cloud is taken as it is.
+pub(super) const RECORDED: &str = "the history records the word of each cloud, and the checker compares them";
 
 #[derive(Debug)]
 pub struct RealPort {
@@ -58,9 +59,13 @@ impl RealPort {
     /// Tells a cloud about both tenants, and what the workloads want there. Telling it again changes nothing.
     pub async fn make_tenants(&self, cloud: &str) -> Result<()> {
         for tenant in &self.tenants {
-            self.client.put_tenant(&CloudId::new(cloud)?, tenant).await?;
+            believed(self.client.only(&CloudId::new(cloud)?).put_tenant(tenant).await)?;
         }
         workload::prepare(self, cloud).await.map_err(anyhow::Error::msg)
+    }
+
+    fn at(&self, cloud: &str) -> OneCloud {
+        self.client.only(&CloudId::new(cloud).expect("clouds come from the context"))
     }
 
     fn signer(&self, confirm: Confirm) -> &Signer {
@@ -71,9 +76,9 @@ impl RealPort {
     }
 
     async fn list_all(&self, at: &str, confirm: Confirm) -> Result<Vec<(String, Seen)>> {
-        let (mut all, mut after, route) = (Vec::new(), None, only(at));
+        let (mut all, mut after, cloud) = (Vec::new(), None, self.at(at));
         loop {
-            let (_, page) = self.client.list(&route, self.signer(confirm).tenant(), after, MAX_PAGE, None).await?;
+            let (_, page) = believed(cloud.list(self.signer(confirm).tenant(), after, MAX_PAGE, None).await)?;
             for event in &page.events {
                 all.push((event["id"].as_str().context("an event has an id")?.to_owned(), seen(event)?));
             }
@@ -89,7 +94,9 @@ impl RealPort {
         let call = tercet::http::Call::get(&["v1", "status"]);
         let mut best: Option<NodeStatus> = None;
         for node in &cloud.nodes {
-            let answer = self.client.transport().attempt(node.id.as_str(), &node.url, &call, PATIENCE).await;
+            let answer =
+                self.client.transport().ask_node(&cloud.name, node.id.as_str(), &node.url, &call, PATIENCE).await;
+            let answer = answer.believe(RECORDED);
             let Ok(status) = answer.map_err(|failure| format!("{failure:?}")).map(|answer| answer.json::<NodeStatus>())
             else {
                 continue;
@@ -110,16 +117,16 @@ impl RealPort {
 
     async fn all_proofs(&self, at: &str) -> Result<Vec<Proof>> {
         let mut proofs = Vec::new();
-        for summary in self.client.evidence_list(&only(at)).await? {
-            let bytes = self.client.evidence(&only(at), &summary.id).await?.to_vec();
+        for summary in believed(self.at(at).evidence_list().await)? {
+            let bytes = believed(self.at(at).evidence(&summary.id).await)?.to_vec();
             proofs.push(Proof { against: summary.cloud, id: summary.id, bytes });
         }
         Ok(proofs)
     }
 }
 
-fn only(cloud: &str) -> Route {
-    Route::Only(CloudId::new(cloud).expect("clouds come from the context"))
+fn believed<T>(reply: Reply<T>) -> Result<T, Error> {
+    reply.map(|value| value.believe(RECORDED)).map_err(|error| error.believe(RECORDED))
 }
 
 /// An event of a list.
@@ -142,7 +149,7 @@ impl Port for RealPort {
 
     fn submit<'a>(&'a self, at: &'a str, event: &'a Event) -> BoxFuture<'a, Answer> {
         async move {
-            match self.client.submit(&only(at), self.signer(event.confirm), &event.draft()).await {
+            match believed(self.at(at).submit(self.signer(event.confirm), &event.draft()).await) {
                 Ok(receipt) => Answer::Acknowledged {
                     cloud: at.to_owned(),
                     content: receipt.content_hash.to_string(),
@@ -167,8 +174,7 @@ impl Port for RealPort {
         async move {
             let (draft, tenant) = (event.draft(), event.tenant());
             let Ok(content) = draft.content(&tenant) else { return Decided::Refused };
-            let cloud = CloudId::new(at).expect("clouds come from the context");
-            match self.client.decide(&cloud, &tenant, &draft.key, confirm, Some(content.hash())).await {
+            match believed(self.at(at).decide(&tenant, &draft.key, confirm, Some(content.hash())).await) {
                 Ok(_) => Decided::Done,
                 Err(error) if error.outcome() == Outcome::None => Decided::Refused,
                 Err(_) => Decided::Unknown,
@@ -179,7 +185,7 @@ impl Port for RealPort {
 
     fn look<'a>(&'a self, at: &'a str, event: &'a Event) -> BoxFuture<'a, Option<Seen>> {
         async move {
-            let view = self.client.event(&only(at), &event.tenant(), &event.draft().key).await.ok()?;
+            let view = believed(self.at(at).event(&event.tenant(), &event.draft().key).await).ok()?;
             Some(Seen::new(view.level, view.marks, view.content_hash.map(|hash| hash.to_string())))
         }
         .boxed()
@@ -199,7 +205,7 @@ impl Port for RealPort {
 
     fn certificate<'a>(&'a self, at: &'a str, event: &'a Event) -> BoxFuture<'a, Result<Option<Vec<u8>>, String>> {
         async move {
-            match self.client.certificate(&only(at), &event.tenant(), &event.draft().key).await {
+            match believed(self.at(at).certificate(&event.tenant(), &event.draft().key).await) {
                 Ok(bytes) => Ok(Some(bytes.to_vec())),
                 Err(error) if error.code() == Some(CERTIFICATE_GONE) => Ok(None),
                 Err(error) => Err(error.to_string()),
@@ -210,7 +216,7 @@ impl Port for RealPort {
 
     fn call<'a>(&'a self, at: &'a str, call: Call) -> BoxFuture<'a, Result<Value, String>> {
         async move {
-            let answer = self.client.send_for(&only(at), &call, Patience::once(PATIENCE)).await;
+            let answer = believed(self.at(at).with_patience(Patience::once(PATIENCE)).send(&call).await);
             let answer = answer.map_err(|error| error.code().map_or_else(|| error.to_string(), ToOwned::to_owned))?;
             answer.json().map_err(|error| error.to_string())
         }

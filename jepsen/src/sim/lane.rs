@@ -47,8 +47,7 @@ impl Lane {
     pub fn opens(&self, frame: &Bytes) -> bool {
         let first = self.dialled && self.service.get().is_none();
         if first {
-            let tag = frame.first().copied().filter(|_| frame.len() == 1);
-            let _ = self.service.set(tag.and_then(Service::from_byte));
+            let _ = self.service.set(Service::of_first_frame(frame));
         }
         first
     }
@@ -57,14 +56,15 @@ impl Lane {
         self.service.get() == Some(&Some(Service::Federation))
     }
 
-    /// A frame in words. Whether it opens the connection is seen by its length alone.
+    /// A frame in words.
     pub fn describe(&self, frame: &Bytes) -> String {
-        let what = match (self.service.get().copied().flatten(), self.dialled, frame.len()) {
-            (Some(service), true, 1) => format!("opens a {service:?} connection"),
-            (Some(Service::Cloud), dialled, _) => call(frame, dialled),
-            (Some(Service::Federation), true, _) => decoded(frame, request),
-            (Some(Service::Federation), false, _) => decoded(frame, reply),
-            (None, ..) => "an unknown service".to_owned(),
+        let what = match (self.service.get().copied().flatten(), self.dialled) {
+            (Some(service), true) if *frame == service.first_frame() => format!("opens a {service:?} connection"),
+            (Some(Service::Cloud), dialled) => call(frame, dialled),
+            (Some(Service::Federation), true) => decoded(frame, request),
+            (Some(Service::Federation), false) => decoded(frame, reply),
+            (Some(Service::MemberLists), _) => "member lists".to_owned(),
+            (None, _) => "an unknown service".to_owned(),
         };
         format!("#{} {what}, {} bytes", self.connection, frame.len())
     }
@@ -116,8 +116,6 @@ fn question(question: &Question) -> String {
     match question {
         Question::Bodies(tags) => format!("Bodies of {} tags", tags.len()),
         Question::Evidence(ids) => format!("Evidence {} ids", ids.len()),
-        Question::Errand(errand) => format!("Errand for {} by {:?}", errand.queue, errand.route.path),
-        Question::Copies(parcel) => format!("Copies up to page {:?}", parcel.as_ref().map(|it| it.upto.page)),
         Question::Openings => "Openings".to_owned(),
         Question::Note(cloud) => format!("Note of {cloud}"),
         Question::Root { cloud, size } => format!("Root of {cloud} at {size}"),
@@ -158,8 +156,6 @@ fn answer(answer: &Answer) -> String {
             Some(note) => format!("Note of {} at {}", note.body.origin.cloud, note.body.size),
             None => "no Note".to_owned(),
         },
-        Answer::Errand(served) => format!("Errand {:?}", served.as_ref().map(|served| &served.path)),
-        Answer::Copies(has) => format!("Copies {:?}", has.as_ref().map(|has| has.read.map(|mark| mark.page))),
         Answer::Root(root) => format!("Root {}", root.map_or("unknown".to_owned(), |root| short(&root))),
         Answer::Leaf(leaf) => if leaf.is_some() { "Leaf" } else { "no Leaf" }.to_owned(),
         Answer::Testimony { statements, strays } => {
@@ -176,10 +172,10 @@ mod tests {
     #[test]
     fn frames_are_read_by_service_and_direction() {
         let (there, back) = Lane::pair(&"aws-1".into(), &"gcp-1".into(), 7);
-        let tag = Bytes::from_static(&[Service::Federation as u8]);
+        let tag = Service::Federation.first_frame();
         assert!(!back.opens(&tag) && there.opens(&tag) && !there.opens(&tag));
         assert!(there.is_federation() && back.is_federation());
-        assert_eq!(there.describe(&tag), "#7 opens a Federation connection, 1 bytes");
+        assert_eq!(there.describe(&tag), "#7 opens a Federation connection, 5 bytes");
         let ack = Request::Ack { cloud: CloudId::new("gcp").expect("a name"), serial: 3 };
         let frame = Bytes::from(codec::encode(&ack));
         assert!(there.describe(&frame).starts_with("#7 Ack gcp serial 3, "));

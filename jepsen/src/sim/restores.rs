@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::ids::{Hash, Tag};
-use tercet_core::records::Broken;
+use tercet_core::records::Fatal;
 use tercet_core::register::{self, objects::Object};
 use tercet_core::tenants::Confirm;
 use tercetd::raft::View;
@@ -122,7 +122,7 @@ impl Scenario {
         Outcome { covered: outcome.unwrap_or(0), violations }
     }
 
-    fn read<T>(&self, cloud: &str, read: impl FnOnce(View<'_>) -> Result<T, Broken>) -> Result<T, String> {
+    fn read<T>(&self, cloud: &str, read: impl FnOnce(View<'_>) -> Result<T, Fatal>) -> Result<T, String> {
         let leader = self.cluster.leader(&self.cluster.seats_of(cloud)).and_then(|seat| self.cluster.running(&seat));
         leader.ok_or(format!("{cloud} has no leader"))?.core.replica.read(read).map_err(|broken| broken.0)
     }
@@ -278,7 +278,7 @@ struct Contents {
 }
 
 impl Contents {
-    fn of(view: View<'_>) -> Result<Self, Broken> {
+    fn of(view: View<'_>) -> Result<Self, Fatal> {
         let mut settled = BTreeMap::new();
         for tenant in view.state.tenants() {
             let events = view.state.events(view.records, &tenant.id, 0, usize::MAX)?.into_iter();
@@ -287,7 +287,7 @@ impl Contents {
         Ok(Self { settled, objects: register::objects(view.records, None, None, usize::MAX)? })
     }
 
-    fn check(&self, view: &View<'_>) -> Result<Result<(), String>, Broken> {
+    fn check(&self, view: &View<'_>) -> Result<Result<(), String>, Fatal> {
         let now = Self::of(View { ..*view })?;
         for (tag, content) in &self.settled {
             let level = view.state.level_of(view.records, tag, None)?;

@@ -72,10 +72,8 @@ impl Workload for Confirmers {
     fn settle<'a>(&'a self, world: &'a Arc<World>, end: &'a End<'a>) -> BoxFuture<'a, Result<(), String>> {
         async move {
             let Some(first) = world.clouds.first().filter(|_| has_confirmers(world.seed)) else { return Ok(()) };
-            // A cluster refuses the tenant until its switch to rules 11. The invariants are then not exercised.
-            if patiently(|| declare(world, first).map(|is| is.then_some(()).ok_or_else(String::new))).await.is_err() {
-                return Ok(());
-            }
+            let declared = || declare(world, first).map(|is| is.then_some(()).ok_or_else(String::new));
+            patiently(declared).await.map_err(|_| "the tenant with confirmers cannot be declared")?;
             until(end, "no confirmer can be replaced", || replace(world, first, first)).await?;
             until(end, "no event for confirmers is accepted", || submit(world, first, LAST, 0)).await?;
             for at in &world.clouds {

@@ -24,7 +24,6 @@ use std::time::Duration;
 use tercet::http::Call;
 use tercet_core::agents::REPORT_WINDOW_MS;
 use tercet_core::register::change::secret_content;
-use tercet_core::rules::SYNC_PROBES_SINCE;
 use tercet_core::services::VolumeState;
 
 const NAME: &str = "rollouts";
@@ -144,7 +143,7 @@ impl Rollouts {
             && listed.spec("service", SERVICE).is_some_and(|it| it["image"] != LAST_IMAGE)
         {
             listed
-                .make(vec![listed.put("service", SERVICE, &service(world, at, LAST_IMAGE, REPLICAS).await)], &[])
+                .make(vec![listed.put("service", SERVICE, &service(world, LAST_IMAGE, REPLICAS))], &[])
                 .await;
         }
         self.devices.images() == [LAST_IMAGE; REPLICAS]
@@ -200,7 +199,7 @@ async fn operate(world: &World) {
                     vec![listed.put(
                         "service",
                         SERVICE,
-                        &service(world, at, &format!("{kind}:{number}"), 1 + random.below(3)).await,
+                        &service(world, &format!("{kind}:{number}"), 1 + random.below(3)),
                     )]
                 }
             };
@@ -247,17 +246,14 @@ async fn answered(world: &World, cloud: String) -> BTreeSet<String> {
 }
 
 /// The label keeps it off other workloads' devices. Its only port is UDP, so real nodes do not probe these addresses.
-async fn service(world: &World, at: &str, image: &str, parallel: usize) -> Value {
+fn service(world: &World, image: &str, parallel: usize) -> Value {
     let mut service = json!({ "tier": "triple", "image": image, "ports": ["53/udp"], "complianceRequirements": ["STORE"],
         "parallel": parallel, "minHealthyMs": 1_000 });
     if has_volume(world) {
         service["volumes"] = json!(["data:/data"]);
         if is_replicated(world) {
             (service["role"], service["campaign"]) = (json!(ROLE), json!("program"));
-            let status = world.port.call(at, Call::get(&["v1", "status"])).await.unwrap_or_default();
-            if status["adoptedRules"].as_u64() >= Some(SYNC_PROBES_SINCE.into()) {
-                service["syncProbe"] = json!("http://:8008/readiness");
-            }
+            service["syncProbe"] = json!("http://:8008/readiness");
         }
     } else if has_release(world) && image != "good:0" {
         // A fault can fail any release command, and the run needs one version that works.
@@ -287,7 +283,7 @@ async fn declare(world: &World, at: &str) -> bool {
     let mut operations = vec![
         listed.put("tenant", TENANT, &tenant),
         listed.put("tier", "triple", &json!({ "like": "bronze", "replicas": REPLICAS })),
-        listed.put("service", SERVICE, &service(world, at, "good:0", 1).await),
+        listed.put("service", SERVICE, &service(world, "good:0", 1)),
         listed.put("zone", ZONE, &zone),
         listed.put("route", ZONE, &json!({ "service": SERVICE })),
     ];

@@ -12,4 +12,4 @@ pub mod peers;
 pub mod supervisor;
 pub mod topics;
 
-const LOG_TARGET: &str = "tercetd";
+const LOG_TARGET: &str = "tercetd::federation";

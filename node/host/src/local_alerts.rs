@@ -105,7 +105,7 @@ impl LocalAlerts {
         }
         (raised.alert.severity, raised.alert.message) = (severity, message);
         if raised.visible_from <= now && !std::mem::replace(&mut raised.is_logged, true) {
-            tracing::warn!(target: "tercetd::local_alerts", alert = %raised.alert.name, "{}", raised.alert.message);
+            crate::warn!(alert = %raised.alert.name, "{}", raised.alert.message);
         }
     }
 
@@ -115,7 +115,7 @@ impl LocalAlerts {
         if !all.is_empty()
             && let Some(raised) = all.remove(&name(subject, what)).filter(|raised| raised.is_logged)
         {
-            tracing::info!(target: "tercetd::local_alerts", alert = %raised.alert.name, "resolved");
+            crate::info!(alert = %raised.alert.name, "resolved");
         }
     }
 

@@ -72,7 +72,7 @@ impl Recent {
 /// serve reads all share this store.
 pub struct Store {
     genesis: Genesis,
-    cloud: CloudId,
+    pub cloud: CloudId,
     /// The region with which a loaded state applies entries, unless the Raft log has set one.
     pub region: Mutex<String>,
     /// Whether the planted bugs that make one replica diverge affect this one.
@@ -88,6 +88,8 @@ pub struct Store {
     /// delayed vote.
     pub register_due: watch::Sender<Option<Millis>>,
     pub agreed: watch::Sender<Agreed>,
+    /// Whether the applied state has the rules of this program.
+    pub started: watch::Sender<bool>,
     pub facts: broadcast::Sender<Arc<FactBatch>>,
     recent: Mutex<Recent>,
     pub failed: watch::Sender<Option<String>>,
@@ -128,6 +130,7 @@ impl Store {
         let machine = load(&genesis, &cloud, &region, &engine, &stored)?;
         let (applied, next) = (machine.applied_index(), machine.next_index());
         let (due, agreed) = (machine.state.register().due(), Agreed::of(&machine.state));
+        let started = machine.has_started()?;
         Ok(Self {
             genesis,
             cloud,
@@ -141,6 +144,7 @@ impl Store {
             applied: watch::Sender::new(applied),
             register_due: watch::Sender::new(due),
             agreed: watch::Sender::new(agreed),
+            started: watch::Sender::new(started),
             facts: broadcast::Sender::new(FACT_QUEUE_BATCHES),
             recent: Mutex::new(Recent { after: applied, ..Recent::default() }),
             failed: watch::Sender::new(None),
@@ -212,7 +216,9 @@ impl Store {
         loaded.state.set_limits(self.read().state.limits());
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
         let (due, agreed) = (loaded.state.register().due(), Agreed::of(&loaded.state));
+        let started = loaded.has_started()?;
         *self.write() = loaded;
+        self.started.send_replace(started);
         self.checkpoint_parts.forget();
         self.tell(due, agreed);
         self.set_stored(stored);
@@ -291,7 +297,11 @@ impl Store {
         let since = *machine.dirty_since.get_or_insert_with(Instant::now);
         let bytes = machine.overlay.active_bytes();
         let (due, agreed) = (machine.state.register().due(), Agreed::of(&machine.state));
+        let starts = !*self.started.borrow() && machine.has_started().inspect_err(|broken| self.fail(broken))?;
         drop(machine);
+        if starts {
+            self.started.send_replace(true);
+        }
         self.tell(due, agreed);
         self.flush.changed(since, bytes);
         self.publish(applied, batches);

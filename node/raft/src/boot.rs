@@ -356,7 +356,7 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
                 }
                 return (vote.as_ref().map(saved_vote), last.as_ref().map(position));
             }
-            Ok(_) => tercetd_host::warn!(%member, "unexpected response; the member may run a different version"),
+            Ok(_) => tercetd_host::warn!(%member, "unexpected response"),
             Err(error) if !warned => {
                 tercetd_host::info!(%member, %error, "this node's log is empty: waiting until every other member has answered once");
                 warned = true;
@@ -368,7 +368,6 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
 }
 
 /// Fetches the member lists that `member` holds, and merges them into this node's. Returns whether any list was newer.
-/// A member that runs an older version does not know the request.
 async fn learn_members(shared: &Shared, member: &NodeId) -> bool {
     let Some(members) = &shared.known.members else { return false };
     let before = members.versions();

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tercet_core::mutant;
 use tercet_core::records::{Fatal, Row};
-use tercet_core::rules::PAGES_SINCE;
 use tercetd_storage::refs;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard, watch};
 use tokio::time::Instant;
@@ -145,8 +144,8 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Fatal> {
         let Machine { state, overlay, .. } = &mut *machine;
         state.write_buffered(overlay);
         store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
-        // An older node cannot apply the Raft log of a cloud that has learned these rules, so it never needs its state.
-        let may_pack = machine.state.register().learnt_rules(&machine.overlay)? >= PAGES_SINCE;
+        // Until the rules start, the release that wrote this state must be able to open it again.
+        let may_pack = machine.has_started()?;
         let frozen = machine.overlay.freeze();
         let stored = machine.stored();
         // A flush commits the rows of the in-memory state together with the changed records in `frozen`. The two must

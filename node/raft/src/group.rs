@@ -17,7 +17,7 @@ use tercet_core::ids::NodeId;
 use tercet_core::records::Fatal;
 use tercet_core::{members, mutant};
 use tercetd_host::members::Members;
-use tercetd_host::peer::{Method, is_refusal};
+use tercetd_host::peer::Method;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -200,9 +200,6 @@ impl Replica {
         match answer {
             Ok(MemberAnswer::CaughtUp(true)) => MemberHealth::Healthy,
             Ok(_) => MemberHealth::CatchingUp,
-            // A member that runs an older version refuses the `CaughtUp` request, and counts as healthy if it answers
-            // heartbeats.
-            Err(error) if is_heard && is_refusal(&error) => MemberHealth::Healthy,
             Err(error) if is_heard && error.kind() == std::io::ErrorKind::TimedOut => MemberHealth::CatchingUp,
             Err(_) => MemberHealth::Unreachable,
         }

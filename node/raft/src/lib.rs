@@ -36,6 +36,7 @@ mod serve;
 mod sessions;
 mod snapshot;
 mod spool;
+mod start;
 mod starting;
 #[cfg(test)]
 mod tests;
@@ -57,6 +58,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 pub use retention::Retention;
 use sessions::Sessions;
+pub use start::START;
 use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -125,6 +127,8 @@ pub enum ProposeError {
     OutcomeUnknown,
     #[error("this node is stopping")]
     Stopped,
+    #[error("this cloud has not started the rules of its release yet; see `tercet status`")]
+    NotStarted,
 }
 
 /// The outcome of a committed command, and the index of the Raft log entry that holds the command.
@@ -591,10 +595,6 @@ impl Replica {
         if failed || self.inner.shared.stopping.load(Ordering::SeqCst) { Err(ProposeError::Stopped) } else { Ok(()) }
     }
 }
-
-/// Does nothing. It remains for programs that were written against earlier releases.
-#[doc(hidden)]
-pub fn about_to_start() {}
 
 /// Runs the tasks that need a started Raft instance.
 async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose::Pending>) {

@@ -268,6 +268,11 @@ impl Machine {
         Millis(self.state.now().0 + self.applied_at.elapsed().as_millis() as u64)
     }
 
+    /// Whether the state has the rules of this program.
+    pub fn has_started(&self) -> Result<bool, Fatal> {
+        self.state.register().has_started(&self.overlay)
+    }
+
     pub fn applied_index(&self) -> u64 {
         self.applied.as_ref().map_or(0, |id| id.index)
     }

@@ -8,7 +8,7 @@ use super::apply::Store;
 use super::leader::ForLeader;
 use super::packed::compress;
 use super::types::{LeaderId, Proposal, Raft, TypeConfig};
-use super::{Committed, Leadership, ProposeError, Replica};
+use super::{Committed, Leadership, ProposeError, Replica, START};
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
 use openraft::impls::ProgressResponder;
@@ -297,6 +297,12 @@ impl Replica {
         if !leadership.is_leader {
             return Err(not_leader(leadership.leader));
         }
+
+        // This is the only gate on the rules: no other code needs to ask whether its cloud has been upgraded.
+        if !self.has_started() && *command != START {
+            return Err(ProposeError::NotStarted);
+        }
+
         let body = Proposal::encode_body(&request_id, &command);
         if body.len() > MAX_COMMAND_BYTES {
             let text = format!(

@@ -5,14 +5,12 @@ use super::metadata::Metadata;
 use super::network::call;
 use super::snapshot::{MemberAnswer, MemberRequest};
 use super::{Replica, Shared};
-use anyhow::bail;
 use futures::future::join_all;
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::mutant;
-use tercet_core::rules::REPLICAS_SINCE;
 use tercetd_host::mutex::lock;
-use tercetd_host::peer::{Method, is_refusal};
+use tercetd_host::peer::Method;
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(200);
@@ -40,28 +38,15 @@ impl Replica {
     }
 }
 
-/// Uses the recorded region. Refuses an edit of cluster.toml that no Raft entry can carry out yet.
+/// Uses the recorded region. After an edit of cluster.toml, the leader changes the region by a Raft entry.
 pub fn resume(shared: &Shared, mut metadata: Metadata) -> anyhow::Result<()> {
     let configured = &shared.configured_region;
     if *configured != metadata.configured_region && !mutant!(RegionFromConfiguration) {
-        if *configured != metadata.initial_region && !log_sets_region(shared)? {
-            bail!(
-                "`region` in cluster.toml is {configured:?}, but this cloud's events are stored with {:?}. Put that value back; you \
-                 can change it after `tercet member finish-upgrade`",
-                metadata.initial_region
-            );
-        }
         metadata.configured_region.clone_from(configured);
         metadata.save(&*shared.store.log)?;
     }
     adopt(shared, metadata.initial_region);
     Ok(())
-}
-
-fn log_sets_region(shared: &Shared) -> anyhow::Result<bool> {
-    let machine = shared.store.read();
-    let learnt = machine.state.register().learnt_rules(&machine.overlay)?;
-    Ok(learnt.max(machine.state.genesis().first_rules().unwrap_or(0)) >= REPLICAS_SINCE)
 }
 
 /// Finds and records the region at this node's first start. A node that has applied entries before may fall back on its own
@@ -104,8 +89,6 @@ enum Found {
     Recorded(String),
     /// No member has recorded one, and this is the configuration of the first by name.
     New(String),
-    /// A member runs an older version, which uses its configuration and does not tell it.
-    Older,
 }
 
 /// Returns `None` while a silent member may have the answer.
@@ -115,17 +98,15 @@ async fn ask_members(shared: &Shared) -> Option<Found> {
     let answers = join_all(others.iter().map(ask)).await;
 
     let mut first = (&shared.known.node, shared.configured_region.clone());
-    let mut has_older = false;
     let mut has_silent = false;
     for (member, answer) in others.iter().zip(answers) {
         match answer {
             Ok(MemberAnswer::Region { region, is_recorded: true }) => return Some(Found::Recorded(region)),
             Ok(MemberAnswer::Region { region, .. }) => first = first.min((member, region)),
-            Err(error) if is_refusal(&error) => has_older = true,
             Ok(_) | Err(_) => has_silent = true,
         }
     }
-    if has_older { Some(Found::Older) } else { (!has_silent).then_some(Found::New(first.1)) }
+    (!has_silent).then_some(Found::New(first.1))
 }
 
 pub fn answer(shared: &Shared) -> MemberAnswer {

@@ -30,7 +30,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// for their log positions before it votes. No real log reaches this position.
 pub const ASKS: Position = Position { term: 0, node: 0, index: u64::MAX };
 
-/// The mark of a log whose committed entries a leader has contradicted. An older program never catches up to it, so it does not vote.
+/// The mark of a log whose committed entries a leader has contradicted. No node ever catches up to it.
 pub const CONTRADICTED: Position = Position { term: u64::MAX, node: 0, index: u64::MAX };
 
 pub const CONTRADICTION: &str = "this node has committed entries that its cloud's leader lacks, so it stops for good: another \
@@ -98,15 +98,12 @@ pub async fn check_refusal(
     let term = request.vote.leader_id.term;
     let lost = request.prev_log_id.filter(|previous| previous.index < shared.acknowledged.next(member, term));
     let Some(LogId { index, .. }) = lost else { return Ok(()) };
-    match report_loss(shared, to, index).await {
-        Ok(MemberAnswer::Rejoining) => {}
-        Ok(MemberAnswer::Applied) => return Err(io::Error::other(format!("{to} has caught up since its refusal"))),
-        Ok(_) => {
+    match call(&shared.peers, to, Method::RaftSnapshot, &MemberRequest::Lacks { index }, ASK_TIMEOUT).await? {
+        MemberAnswer::Rejoining => {}
+        MemberAnswer::Applied => return Err(io::Error::other(format!("{to} has caught up since its refusal"))),
+        _ => {
             return Err(io::Error::other(format!("{to} has lost entries that it acknowledged, and must be restarted")));
         }
-        // A member that runs an older version does not know the `Rejoin` request, which tells it to stop voting.
-        Err(error) if error.kind() == io::ErrorKind::Other => {}
-        Err(error) => return Err(error),
     }
     tercetd_host::warn!(member = %to, "a member lost its log and is catching up");
     let raft = shared.raft.get().ok_or_else(|| io::Error::other("this node is starting"))?;
@@ -114,15 +111,6 @@ pub async fn check_refusal(
     allowed.map_err(io::Error::other)?;
     lock(&shared.acknowledged.0).insert(member, Upto { term, next: 0 });
     Ok(())
-}
-
-/// Tells a member that it has lost the entry at `index`. A member that does not know that request gets the older one.
-async fn report_loss(shared: &Shared, to: &NodeId, index: u64) -> io::Result<MemberAnswer> {
-    let tell = async |request| call(&shared.peers, to, Method::RaftSnapshot, &request, ASK_TIMEOUT).await;
-    match tell(MemberRequest::Lacks { index }).await {
-        Err(error) if error.kind() == io::ErrorKind::Other => tell(MemberRequest::Rejoin).await,
-        answer => answer,
-    }
 }
 
 /// Whether this node has applied the entry at `index`. On a slow link, it can catch up before the leader's report of its

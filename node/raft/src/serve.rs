@@ -146,9 +146,7 @@ async fn transfer(replica: &Replica, from: NodeId, request: Bytes) -> Result<Byt
         }
         MemberRequest::Hash { entry } => Ok(divergence::answer(&shared.store, entry).await),
         MemberRequest::Lacks { index } if reverted::has_applied(shared, index) => Ok(MemberAnswer::Applied),
-        MemberRequest::Lacks { .. } | MemberRequest::Rejoin => {
-            reverted::rejoin(shared).await.map_err(|error| error.to_string())
-        }
+        MemberRequest::Lacks { .. } => reverted::rejoin(shared).await.map_err(|error| error.to_string()),
     };
     encode(answer)
 }

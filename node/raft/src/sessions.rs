@@ -4,7 +4,7 @@
 //! Rows are read once in key order, one chunk at a time. Keys that a flush changes behind the read cursor are recorded
 //! and read again until none are left; the receiver then has the storage engine's exact contents between two flushes.
 //! This is pre-copy, as in Clark et al., Live Migration of Virtual Machines, NSDI 2005. A key that is gone when it is
-//! read again is sent as a tombstone (an empty value), which older versions also read as absent.
+//! read again is sent as a tombstone (an empty value).
 //!
 //! Reading runs concurrently with flushes; only the last step, which must be atomic, blocks flushes.
 
@@ -468,12 +468,9 @@ mod tests {
             (more, end) = reader.read(&engine).unwrap();
             sent.extend(more);
         }
-        let (new, old) = (MemoryEngine::new(), MemoryEngine::new());
+        let new = MemoryEngine::new();
         new.fill(&mut |take| take(&refs(&sent))).unwrap();
         assert!(all(&new) == all(&engine));
-        // An older program stores every row as it comes, and reads an empty one as absent.
-        old.write(&refs(&sent)).unwrap();
-        assert!(all(&old).into_iter().filter(|(_, value)| !value.is_empty()).eq(all(&engine)));
     }
 
     #[test]

@@ -64,8 +64,6 @@ pub enum MemberRequest {
     Status,
     /// A starting member asks how much of the Raft log it has acknowledged, to detect lost entries.
     Acknowledged,
-    /// [`Self::Lacks`] without an index, to or from a node of an older version.
-    Rejoin,
     /// A member with an empty Raft log asks whether the leader knows it as a learner.
     Learner,
     /// A member with an empty Raft log asks another member for its member lists, because its own may be outdated.

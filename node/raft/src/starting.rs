@@ -18,7 +18,7 @@ use tercet_core::alerts::Severity;
 use tercet_core::ids::NodeId;
 use tercet_core::mutant;
 use tercetd_host::mutex::lock;
-use tercetd_host::peer::{Method, is_refusal};
+use tercetd_host::peer::Method;
 use tokio::time::{Instant, sleep};
 
 /// How long a member with a longer log has to win an election, from its first answer.
@@ -106,19 +106,10 @@ pub async fn ask_members(shared: &Shared) {
 }
 
 async fn ask(shared: &Shared, member: &NodeId) {
-    let send = async |request| call(&shared.peers, member, Method::RaftSnapshot, &request, ASK_TIMEOUT).await;
-    let answer = match send(MemberRequest::Progress).await {
-        // A member that runs an older version reports only its last entry.
-        Err(error) if is_refusal(&error) => send(MemberRequest::Status).await,
-        answer => answer,
-    };
-    match answer {
-        Ok(MemberAnswer::Progress { last, committed }) => {
-            shared.reports.note_commit(member, committed);
-            shared.reports.note_end(member, last);
-        }
-        Ok(MemberAnswer::Status { last, .. }) => shared.reports.note_end(member, last),
-        Ok(_) | Err(_) => {}
+    let answer = call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Progress, ASK_TIMEOUT).await;
+    if let Ok(MemberAnswer::Progress { last, committed }) = answer {
+        shared.reports.note_commit(member, committed);
+        shared.reports.note_end(member, last);
     }
     update_campaigning(shared);
 }

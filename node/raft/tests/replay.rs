@@ -2,8 +2,9 @@
 //!
 //! Each node of each example in `tests/stored` loses its state, and applies its Raft log again from the first entry that
 //! it holds. `tests/stored/roots.txt` pins the result. `UPDATE_GOLDENFILES=1` adds the lines of a new example, and never
-//! changes a line.
+//! changes a line. The result must also equal the state that the writer left.
 
+use futures::future::{join, join_all};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,17 +17,28 @@ use tercetd_raft::{Replica, ReplicaConfig, Retention};
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stored");
 const NODES: [&str; 3] = ["aws-1", "azure-1", "gcp-1"];
 
+/// These nodes wrote blocks under rules 1, which no release had. Their logs do not say so, and from rules 2 on a program
+/// writes other blocks for them. Their stored states open, but a cloud that loses such a state must be renewed.
+const WRITERS_UNDER_RULES_1: [&str; 2] = ["2-declared-fjall.tar.xz aws-1", "2-declared-sled.tar.xz aws-1"];
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_stored_example_replays_to_its_pinned_roots() {
     let mut replayed = BTreeSet::new();
+    let mut unlike_their_writers = BTreeSet::new();
     for example in examples() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = unpack(&example, folder.path());
-        let name = example.strip_prefix(STORED).unwrap().display();
-        for node in NODES {
-            replayed.insert(format!("{name} {node} {}", replay(&config, node).await));
+        let [intact, damaged] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [intact, damaged] = [&intact, &damaged].map(|folder| unpack(&example, folder.path()));
+        let results = join_all(NODES.map(|node| join(start(&intact, node, false), start(&damaged, node, true)))).await;
+
+        for (node, (stored, result)) in NODES.iter().zip(results) {
+            let name = format!("{} {node}", example.strip_prefix(STORED).unwrap().display());
+            replayed.insert(format!("{name} {result}"));
+            if result != stored {
+                unlike_their_writers.insert(name);
+            }
         }
     }
+    assert_eq!(Vec::from_iter(unlike_their_writers), WRITERS_UNDER_RULES_1);
 
     let file = Path::new(STORED).join("roots.txt");
     let pinned = BTreeSet::from_iter(std::fs::read_to_string(&file).unwrap().lines().map(str::to_owned));
@@ -55,11 +67,13 @@ fn unpack(example: &Path, into: &Path) -> PathBuf {
 }
 
 /// Returns the size and root of the cloud's own log, and the height and hash of the register's results.
-async fn replay(config: &Path, node: &str) -> String {
+async fn start(config: &Path, node: &str, loses_state: bool) -> String {
     let node = NodeId::new(node).unwrap();
     let (config, _) = Config::load(config, &node).unwrap();
     let state = config.data_dir.join(STATE_DIR);
-    std::fs::remove_dir_all(&state).unwrap();
+    if loses_state {
+        std::fs::remove_dir_all(&state).unwrap();
+    }
 
     // A replica without the rest of a node proposes nothing, so it applies only the stored entries.
     let cloud = config.cloud();

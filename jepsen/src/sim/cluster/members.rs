@@ -150,7 +150,7 @@ pub(super) fn with_node(directory: &Arc<Directory>, cloud: &CloudId, node: &Node
 }
 
 fn listed(entry: &NodeEntry) -> ListedNode {
-    ListedNode::new(entry.node.clone(), entry.peer_addr, entry.client_addr)
+    ListedNode::new(entry.node.clone(), &entry.peer_addr, &entry.client_addr)
 }
 
 /// The network of a starting process, with the member lists that its disk holds.

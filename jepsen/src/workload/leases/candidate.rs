@@ -54,7 +54,7 @@ pub fn specs() -> Vec<Spec> {
 }
 
 fn path(tenant: &TenantId, lease: &LeaseId, more: Option<&'static str>) -> Vec<String> {
-    let path = ["v1", "tenants", tenant.as_str(), "leases", lease.as_str()];
+    let path = ["v1", "tenants", tenant.as_str(), "roles", lease.as_str()];
     path.into_iter().chain(more).map(ToOwned::to_owned).collect()
 }
 

@@ -153,8 +153,6 @@ impl Devices {
                 let mut device = lock(&self.all[at]);
                 device.offers.retain(|(other, _)| *other != id);
                 let Some(mut offer) = offer else { continue };
-                // These devices use none of these, and a cloud that poses as an older node can withhold them.
-                offer.assignments.values_mut().for_each(|it| (it.turn, it.peers, it.is_stable) = Default::default());
                 if let Some(liar) = &mut liar {
                     offer = liar.answer(world, offer, &device.offers);
                 }
@@ -236,7 +234,7 @@ impl Device {
         let honest = self.offers.iter().filter(|(cloud, _)| is_honest(world, cloud)).map(|(_, offer)| offer);
         let witnesses =
             honest.filter(|offer| offer.assignments.get(SERVICE) == agreed.as_ref() && offer.height >= self.changed);
-        let changed = witnesses.filter_map(|offer| offer.changed.as_ref()?.get(SERVICE).copied()).min();
+        let changed = witnesses.filter_map(|offer| offer.changed.get(SERVICE).copied()).min();
         let run = |assignment: &Option<Assignment>| assignment.as_ref().map(|it| it.run.id());
         match changed {
             _ if agreed == self.assignment => {}

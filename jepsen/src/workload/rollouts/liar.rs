@@ -31,12 +31,12 @@ enum Lie {
     FastForward,
     /// Agrees with the honest cloud that is furthest behind.
     JoinLaggard,
-    /// Agrees with the honest cloud that is furthest ahead, as an older node that names no height of the change.
-    PoseAsOlder,
+    /// Agrees with the honest cloud that is furthest ahead, but names no height of the change.
+    OmitHeight,
 }
 
 const LIES: [Lie; 7] =
-    [Lie::None, Lie::Invent, Lie::Remove, Lie::Replay, Lie::FastForward, Lie::JoinLaggard, Lie::PoseAsOlder];
+    [Lie::None, Lie::Invent, Lie::Remove, Lie::Replay, Lie::FastForward, Lie::JoinLaggard, Lie::OmitHeight];
 
 /// The Byzantine cloud, as one device meets it.
 pub struct Liar {
@@ -68,7 +68,7 @@ impl Liar {
         }
         let honest = honest.iter().map(|(_, offer)| offer);
         let ahead =
-            Offer { height: FAR_AHEAD, changed: Some([(SERVICE.to_owned(), FAR_AHEAD)].into()), ..truth.clone() };
+            Offer { height: FAR_AHEAD, changed: [(SERVICE.to_owned(), FAR_AHEAD)].into(), ..truth.clone() };
         match self.lie {
             Lie::None => truth,
             Lie::Invent => {
@@ -82,7 +82,7 @@ impl Liar {
             Lie::JoinLaggard => {
                 Offer { height: FAR_AHEAD, ..honest.min_by_key(|it| it.height).cloned().unwrap_or(truth) }
             }
-            Lie::PoseAsOlder => Offer { changed: None, ..honest.max_by_key(|it| it.height).cloned().unwrap_or(truth) },
+            Lie::OmitHeight => Offer { changed: Default::default(), ..honest.max_by_key(|it| it.height).cloned().unwrap_or(truth) },
         }
     }
 

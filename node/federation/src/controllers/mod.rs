@@ -100,13 +100,6 @@ pub struct Round<'a> {
     pub is_active: bool,
 }
 
-impl Round<'_> {
-    /// Whether the cluster has reached this version of the register rules.
-    pub fn has_rules(&self, since: u32) -> Result<bool, Fatal> {
-        Ok(self.replica.read(|view| view.state.register().learnt_rules(view.records))? >= since)
-    }
-}
-
 impl Controllers {
     pub fn run(self, factory: Factory) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -130,6 +123,8 @@ impl Controllers {
     }
 
     async fn lead(&self, factory: &Factory) -> Result<(), Fatal> {
+        self.replica.until_started().await;
+
         let ((mut controllers, mut wakeup), mut motions) = (factory(self), Motions::default());
         let mut objects = ObjectCache::new(controllers.iter().flat_map(|controller| controller.kinds()));
         let mut agreed = self.replica.agreed();
@@ -168,25 +163,19 @@ impl Controllers {
                 controllers.iter_mut().for_each(|controller| controller.forget_observations());
             }
             let commands = std::mem::take(&mut round.commands);
-            let held_back = motions::hold_back(&mut round).await?;
             let moved = motions.due(round)?;
             earlier_reports = Some(reports);
             let mut blocked = None;
             for command in moved.into_iter().chain(commands) {
                 // After a failure, this leader or the next proposes the remaining desired state again.
-                blocked = match self.federation.is_upgraded().await {
-                    true => self.replica.propose(None, &command).await.err().map(|error| error.to_string()),
-                    false => Some("a node of this cloud runs an older version; finish the upgrade".to_owned()),
-                };
+                blocked = self.replica.propose(None, &command).await.err();
                 if blocked.is_some() {
                     motions.write_again();
                     break;
                 }
             }
-            let blocked = blocked
-                .map(|why| format!("this cloud cannot propose failovers, placements or alerts: {why}"))
-                .or(held_back
-                    .map(|id| format!("{id} needs a newer version on all nodes and clouds; finish the upgrade")));
+            let blocked =
+                blocked.map(|why| format!("this cloud cannot propose failovers, placements or alerts: {why}"));
             local_alerts.set("controllers", "blocked", Severity::High, blocked);
             if is_idle {
                 let woken = tokio::select! {

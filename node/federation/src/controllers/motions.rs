@@ -12,8 +12,7 @@ use tercet_core::declared::ObjectId;
 use tercet_core::ids::Hash;
 use tercet_core::records::Fatal;
 use tercet_core::register;
-use tercet_core::register::change::Operation;
-use tercet_core::register::motion::{DesiredState, LIFE_MS, MAX_WISHES, Motion};
+use tercet_core::register::motion::{DesiredState, LIFE_MS, MAX_WISHES};
 use tercet_core::wire::sha256;
 use tokio::time::Instant;
 
@@ -55,37 +54,6 @@ impl Desired {
     pub fn after(self, after: Duration) -> Self {
         Self { after, ..self }
     }
-}
-
-/// Removes from the round the objects that need register rules which this cloud cannot adopt yet, so that they block no
-/// others. Returns one of the removed objects.
-pub async fn hold_back(round: &mut Round<'_>) -> Result<Option<ObjectId>, Fatal> {
-    if round.replica.read(|view| view.state.register().learnt_rules(view.records))? == register::RULES {
-        return Ok(None);
-    }
-    let mut held_back: Option<ObjectId> = None;
-    for desired in std::mem::take(&mut round.desired) {
-        let ObjectId { kind, name } = desired.id.clone();
-        let stored = round.objects.version(&kind, &name).and_then(|there| there.spec);
-        let new = desired.spec.as_deref().filter(|spec| stored != Some(sha256(spec)));
-        let motion = new.and_then(|spec| {
-            let operation = Operation { kind, name, replaces: None, spec: Some(serde_json::from_slice(spec).ok()?) };
-            Motion { at: round.now, operation, why: String::new() }.content()
-        });
-        let is_known = match motion {
-            None => true,
-            // Asking the other nodes again would only delay the round.
-            Some(motion) if held_back.is_some() => {
-                round.replica.read(|view| view.state.unlearnt_rules(view.records, &motion))?.is_none()
-            }
-            Some(motion) => round.federation.knows_rules_of_motion(&motion).await?,
-        };
-        match is_known {
-            true => round.desired.push(desired),
-            false => held_back = Some(desired.id),
-        }
-    }
-    Ok(held_back)
 }
 
 #[derive(Default)]

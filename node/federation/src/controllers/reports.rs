@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-use tercet_api::agents::{Ambiguous, reported};
+use tercet_api::agents::reported;
 use tercet_core::agents::{Standing, Status};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::TenantId;
@@ -15,8 +15,6 @@ use tercet_core::services::status::{DeviceStatus, StatusReport};
 use tercet_core::services::{DeviceId, Fleet, Phase, ReplicaStatus, ServiceSpec, standing_name};
 use tercetd_raft::{Replica, View};
 
-const AMBIGUOUS: &str =
-    "the device's report does not identify this service; if this persists, upgrade tercet on the device";
 const RUNS_ROLES: &str = "its agent runs `tercet agent run`, which starts no services; run `tercet device run` instead";
 
 /// The latest report of each device's agent.
@@ -26,13 +24,11 @@ struct Heard {
     status: Status,
     /// The time since the agent's latest heartbeat.
     silence: Option<Duration>,
-    /// The device's detailed status. `None` for an older agent, which sends only `standing`.
+    /// The device's detailed status. `None` until its agent's current run has sent one.
     details: Option<DeviceStatus>,
     /// Whether the agent is a candidate for roles, which means that it runs `tercet agent run`.
     runs_roles: bool,
     standing: Vec<Standing>,
-    /// All services on the device. Read only if the report has a key that two of them could share.
-    placed: Vec<String>,
 }
 
 /// The state of a service's replica on one device.
@@ -62,17 +58,15 @@ impl Reports {
             let status = record.as_ref().map_or(Status::Silent, |record| record.status(now));
             let heard = record.and_then(|record| record.heard);
             let silence = heard.as_ref().map(|heard| Duration::from_millis(now.0.saturating_sub(heard.at.0)));
-            // An agent sends its status before its first heartbeat, so a later run without one is an older program.
+            // An agent sends its status before its first heartbeat, so a status from an earlier run is outdated.
             let is_current = |report: &StatusReport| heard.as_ref().is_none_or(|heard| heard.boot <= report.boot);
             let details = report.filter(is_current).map(|report| report.status);
             let mut standing = heard.map(|heard| heard.standing).unwrap_or_default();
             // A replica's position changes all the time, and only elections read it.
             standing.iter_mut().for_each(|entry| entry.epoch = 0);
-            let may_be_shared = standing.iter().any(|entry| entry.lease.as_str().matches('-').count() > 1);
-            let placed = if may_be_shared { replica.read(|view| placed_on(view.records, device))? } else { Vec::new() };
             let runs_roles =
                 details.is_none() && replica.read(|view| stands_for_role(&view, &tenant, device, &standing))?;
-            all.insert(device.clone(), Heard { status, silence, details, runs_roles, standing, placed });
+            all.insert(device.clone(), Heard { status, silence, details, runs_roles, standing });
         }
         Ok(Self(all))
     }
@@ -80,9 +74,9 @@ impl Reports {
     /// Whether both sets of reports are equal, apart from the time since each device's latest heartbeat.
     pub fn say_the_same(&self, other: &Self) -> bool {
         let same = |(one, other): (&Heard, &Heard)| {
-            let Heard { status, silence: _, details, runs_roles, standing, placed } = one;
-            (status, details, runs_roles, standing, placed)
-                == (&other.status, &other.details, &other.runs_roles, &other.standing, &other.placed)
+            let Heard { status, silence: _, details, runs_roles, standing } = one;
+            (status, details, runs_roles, standing)
+                == (&other.status, &other.details, &other.runs_roles, &other.standing)
         };
         self.0.keys().eq(other.0.keys()) && self.0.values().zip(other.0.values()).all(same)
     }
@@ -97,12 +91,12 @@ impl Reports {
         self.0.get(device)?.silence
     }
 
-    /// The latest status of a device, even if it has fallen silent since. `None` for an older agent.
+    /// The latest status of a device, even if it has fallen silent since.
     pub fn device(&self, device: &DeviceId) -> Option<&DeviceStatus> {
         self.0.get(device)?.details.as_ref()
     }
 
-    /// The latest status of a replica. `None` for an older agent, or if the device has no such replica.
+    /// The latest status of a replica. `None` if the device has not reported it.
     pub fn replica(&self, device: &DeviceId, service: &str) -> Option<&ReplicaStatus> {
         self.device(device)?.replicas.get(service)
     }
@@ -124,10 +118,9 @@ impl Reports {
         if let Some(details) = &heard.details {
             return details.replicas.get(name).map_or(ReplicaState::Starts, ReplicaState::of);
         }
-        match reported(&heard.standing, name, &heard.placed) {
-            Err(Ambiguous) => ReplicaState::Fails(AMBIGUOUS.into()),
-            Ok(Some(standing)) if standing.ready => ReplicaState::Runs,
-            Ok(standing) => {
+        match reported(&heard.standing, name) {
+            Some(standing) if standing.ready => ReplicaState::Runs,
+            standing => {
                 let why = Standing::take_reasons(standing.cloned().as_mut_slice()).pop_first();
                 why.map_or(ReplicaState::Starts, |(_, why)| ReplicaState::Fails(why.replace(char::is_control, " ")))
             }

@@ -1,7 +1,5 @@
 //! The domains, under the names that they have in the state machine: their controllers, leader tasks and requests between clouds.
 //! `controllers/` and `peers/` import none of them: `node.rs` passes the lists in this file to both.
-//!
-//! A log entry that names its `target` keeps the module path of an earlier release, which users' log filters may contain.
 
 pub mod agents;
 pub mod alerts;
@@ -17,13 +15,11 @@ pub mod traffic;
 pub mod values;
 
 use crate::controllers::{Controller, Controllers, Factory, Wakeup};
-use crate::peers::frames::{Answer, Question};
 use crate::peers::health::stuck;
 use crate::peers::hooks::Hooks;
 use crate::peers::queues::ForwardedRequest;
 use crate::peers::recovery::{renewals, replacement, restore};
 use crate::peers::requests::{Topic, topic};
-use crate::peers::upgrades::switch;
 use crate::peers::{Federation, Shared};
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
 use billing::{future_usage, held, malformed_usage, pricing, unpriced};
@@ -98,7 +94,6 @@ crate::topics::topics![
     topic::<restore::ClosedChunk>(),
     topic::<backups::AskLatest>(),
     topic::<replacement::FetchRetired>(),
-    topic::<switch::Exchange>(),
     topic::<stuck::AskPosition>(),
     topic::<renewals::AskApproval>(),
 ];
@@ -124,15 +119,6 @@ impl Hooks for Domains {
         tasks.spawn(shared.supervised("queues", queues::lead));
         tasks.spawn(shared.supervised("audit", audit::lead));
         tasks.spawn(shared.supervised("backups", backups::lead));
-    }
-
-    fn answer_older<'a>(
-        &self,
-        shared: &'a Shared,
-        from: &'a CloudId,
-        question: Question,
-    ) -> BoxFuture<'a, Option<Answer>> {
-        Box::pin(queues::older::answer(shared, from, question))
     }
 }
 

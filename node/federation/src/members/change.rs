@@ -8,7 +8,7 @@
 //!
 //! Nodes use the new list once it removes no node of the Raft group, because the group may need such a node until it has left.
 
-use crate::peers::{Federation, SignersError, rotation};
+use crate::peers::{Federation, SignersError};
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -102,6 +102,8 @@ enum Step {
 /// Runs on every node: uses the cloud's list when it is ready, and reconciles while this node leads.
 pub async fn run(federation: Arc<Federation>) {
     let replica = &federation.shared.replica;
+    replica.until_started().await;
+
     let (mut regrouped, mut leadership) = (replica.regrouped(), replica.leadership());
     let alerts = replica.local_alerts().after(ALERT_AFTER);
     loop {
@@ -176,7 +178,6 @@ impl Federation {
 
     pub async fn plan_members(&self, change: &MemberChange) -> Result<MemberPlan, ChangeError> {
         let (_, now) = self.situation().await?;
-        rotation::check_versions(&self.shared).await?;
         plan(&now, change).map_err(ChangeError::Refused)
     }
 

@@ -105,7 +105,7 @@ fn replica(view: &View<'_>, lease: &Lease, service: &str, device: &DeviceId) -> 
     };
     Ok(view.state.agent(view.records, &tenant, &name)?.and_then(|mut record| {
         let heard = record.heard.as_mut()?;
-        let standing = reported(&heard.standing, service, &[service]).ok()??.clone();
+        let standing = reported(&heard.standing, service)?.clone();
         heard.standing = vec![Standing { lease: lease.spec.lease.clone(), ..standing }];
         (record.agent.agent, record.agent.witness) = (replica_holder(device)?, false);
         Some(record)

@@ -53,7 +53,7 @@ async fn of_member(shared: &Shared, node: &NodeId, subject: &Subject) -> NodeEra
         let call = shared.peers.call(node, Method::Erasure, Bytes::from(codec::encode(subject)));
         timeout(MEMBER_TIMEOUT, call).await.ok().and_then(Result::ok).and_then(|answer| codec::decode(&answer).ok())
     };
-    let silent = || (Stage::Unknown, Some("it does not answer, or runs an older version".to_owned()));
+    let silent = || (Stage::Unknown, Some("it does not answer".to_owned()));
     let (stage, detail): Answer = answer.unwrap_or_else(silent);
     NodeErasure::new(node.clone(), stage, detail)
 }

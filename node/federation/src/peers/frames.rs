@@ -2,9 +2,8 @@
 //! chunks. All input is untrusted: it passes `admission.rs`, and signatures are verified afterwards. The types are public so that
 //! fault injection can read and alter messages in transit.
 //!
-//! [`Request`] and [`Reply`] are closed: every version disconnects on a variant that it does not know. New messages are [`Extension`]s.
+//! Both ends run the same release. [`Request`] and [`Reply`] carry the logs, and an [`Extension`] what the domains exchange.
 
-use super::queues::{Failed, ForwardedRequest, Served};
 use crate::peers::replication::admission::{self, Admitted, Message};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -17,7 +16,6 @@ use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, EpochId, FedId, Hash, NodeId, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_BODIES};
-use tercet_core::queues::copies::{Has, Parcel};
 use tercet_core::roots::MAX_ROOT_UPDATES;
 use tercet_core::transparency::{Leaf, SignedNote};
 use tercetd_host::env::{Connection, FrameSink, FrameSource};
@@ -25,8 +23,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The version of this protocol; a server refuses any other.
-pub(super) const PROTOCOL: u32 = 1;
 /// The largest message, in bytes: a full chunk with its bodies, leaves and proofs.
 pub(super) const MAX_MESSAGE_BYTES: usize = 12 << 20;
 /// Maximum received messages that wait to be handled. Together with the window, this bounds a connection's memory.
@@ -40,15 +36,11 @@ pub(super) const MAX_ASKED_TAGS: usize = 512;
 /// Maximum pieces of evidence, and maximum openings, in one answer.
 pub(super) const MAX_ASKED_EVIDENCE: usize = 16;
 pub(super) const MAX_OPENINGS: usize = 256;
-/// Maximum openings, signer sets and root updates in one answer. The latter two are sent in the form of openings, and nodes before 0.2.3
-/// ignore them as invalid.
+/// Maximum openings, signer sets and root updates in one answer. The latter two are sent in the form of openings.
 pub(super) const MAX_TRUSTED_KEYS: usize = MAX_OPENINGS + CLOUDS * MAX_SIGNER_SETS as usize + MAX_ROOT_UPDATES as usize;
 /// Maximum evidence ids in an announcement. The latest ones are sent.
 pub(super) const MAX_ANNOUNCED: usize = 1024;
 
-/// The serial of the [`Request::Ack`] by which a subscriber asks for [`Extension::Version`]. No subscription has it, so nodes up to
-/// 0.2.0 ignore it.
-pub const ASK_VERSION: u64 = u64::MAX;
 /// The first byte of an [`Extension`]. Other frames begin with the codec's version.
 pub(super) const EXTENSION: u8 = 0xE0;
 
@@ -58,7 +50,6 @@ pub enum Request {
     /// The first message. `notes` holds the subscriber's latest note of each log. They show the server how much of its
     /// own log is known elsewhere.
     Hello {
-        protocol: u32,
         fed: FedId,
         cloud: CloudId,
         node: NodeId,
@@ -132,10 +123,6 @@ pub enum Question {
     },
     /// Asks for convicted clouds' votes on these tags, and for their notes that match no mirror.
     Testimony(Vec<Tag>),
-    /// A forwarded queue request, to or from a node of version 0.2.0 or earlier.
-    Errand(Box<ForwardedRequest>),
-    /// A batch of message copies, to or from a node of version 0.2.0 or earlier.
-    Copies(Option<Box<Parcel>>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,25 +140,13 @@ pub enum Answer {
     /// The answer to a cloud that asks for its own note, if the server runs on an old copy of its state. The server's
     /// note would then prove nothing.
     Outdated,
-    Errand(Result<Served, Failed>),
-    Copies(Result<Has, Failed>),
 }
 
-impl Question {
-    /// Whether a domain answers this question, which may take long.
-    pub(super) fn is_for_domain(&self) -> bool {
-        matches!(self, Self::Errand(_) | Self::Copies(_))
-    }
-}
-
-/// A message that only nodes after 0.2.0 read. They skip one of an unknown type.
+/// A domain's request or response, or a leader's report of its waits. A node skips one of an unknown type.
 ///
 /// Its frame is the byte `0xE0`, a type byte and a big-endian 64-bit number, followed by the topic with its length byte, and the body.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Extension {
-    /// From the server: the highest register rules that it knows.
-    Version { rules: u32 },
     /// From the subscriber: a domain's request.
     Request { id: u64, topic: String, body: Bytes },
     /// From the server; without a body if it does not know the topic or cannot decode the request.
@@ -184,7 +159,6 @@ pub enum Extension {
 impl Extension {
     pub fn encode(&self) -> Bytes {
         let (kind, number, topic, body): (u8, u64, &str, &[u8]) = match self {
-            Self::Version { rules } => (0, u64::from(*rules), "", &[]),
             Self::Request { id, topic, body } => (1, *id, topic, body),
             Self::Response { id, body: Some(body) } => (2, *id, "", body),
             Self::Response { id, body: None } => (3, *id, "", &[]),
@@ -209,7 +183,6 @@ impl Extension {
         let (topic, body) = rest.split_at_checked(usize::from(*length))?;
         let (id, body) = (u64::from_be_bytes(*number), frame.slice_ref(body));
         match kind {
-            0 => Some(Self::Version { rules: id.try_into().ok()? }),
             1 => Some(Self::Request { id, topic: String::from_utf8(topic.to_vec()).ok()?, body }),
             2 => Some(Self::Response { id, body: Some(body) }),
             3 => Some(Self::Response { id, body: None }),

@@ -1,12 +1,9 @@
 //! The calls from federation to the domains. Federation imports no domain; `node.rs` passes the implementation in.
 
 use super::Shared;
-use super::frames::{Answer, Question};
 use super::requests::Topic;
-use futures::future::BoxFuture;
 use std::any::Any;
 use std::sync::Arc;
-use tercet_core::ids::CloudId;
 use tercetd_host::peer::{Handler, Method};
 use tokio::task::JoinSet;
 
@@ -21,12 +18,4 @@ pub trait Hooks: Any + Send + Sync {
     /// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does. Each is
     /// [supervised](Shared::supervised).
     fn lead(&self, shared: &Arc<Shared>, tasks: &mut JoinSet<()>);
-
-    /// Answers a domain's request from a node of version 0.2.0 or earlier, which has no topics.
-    fn answer_older<'a>(
-        &self,
-        shared: &'a Shared,
-        from: &'a CloudId,
-        question: Question,
-    ) -> BoxFuture<'a, Option<Answer>>;
 }

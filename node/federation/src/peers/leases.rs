@@ -1,9 +1,9 @@
 //! This cloud's votes on leases. The leader decides by its monotonic clock when an earlier vote has expired, Raft commits the new vote,
 //! and exactly `threshold` nodes sign what their own replicas hold. Followers forward requests to the leader.
 
+use super::Shared;
 use super::candidates::Ranking;
 use super::rotation::own_key;
-use super::{Shared, all_know};
 use crate::peers::health::peer_status::Stats;
 use crate::peers::replication::signers::{follow, gather};
 use bytes::Bytes;
@@ -185,11 +185,8 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
     };
     let (is_short, voted_at) = (claim.duration_ms < lease.spec.duration_ms, shared.env.wall.now());
     let is_new = is_short || lease.may_move(&claim.session, claim.token);
-    let command = if is_new && all_know(shared, leases::CLAIMS_SINCE).await {
+    let command = if is_new {
         leases::Command::Claim { claim: claim.clone(), waited_out, voted_at }
-    } else if is_short {
-        let why = "a node of this cloud is too old for a claim that is shorter than the lease; upgrade it";
-        return Ok(LeaseAnswer::Refused(Rejection::BadLease(why.into())));
     } else {
         leases::Command::Vote { claim: claim.clone(), waited_out, voted_at }
     };

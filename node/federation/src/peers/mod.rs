@@ -1,5 +1,5 @@
 //! Everything between this cloud and the other two: `replication/` exchanges their logs, `health/` watches the connections and their
-//! progress, `recovery/` brings back a cloud that lost its state, and `upgrades/` starts newer rules. The files beside them hold
+//! progress, `recovery/` brings back a cloud that lost its state, and `start.rs` starts this program's rules. The files beside them hold
 //! the frames between clouds, and the leader's other tasks.
 //!
 //! Only the leader signs, pulls and serves; followers redirect to it. Nothing here decides a vote or a level: it proposes what it has
@@ -13,15 +13,15 @@ pub mod hooks;
 mod leases;
 mod logs;
 pub mod queues;
-pub(crate) mod recovery;
+pub mod recovery;
 mod register;
 mod replicas;
-pub(crate) mod replication;
+pub mod replication;
 pub mod requests;
 pub mod rotation;
+mod start;
 #[cfg(test)]
 mod tests;
-pub(crate) mod upgrades;
 
 pub use erasure::Subject as ErasureSubject;
 pub use health::alerts::{LOG_REJECTED, UNREACHABLE};
@@ -31,10 +31,6 @@ pub use logs::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 pub use recovery::backup::NoBackup;
 pub use replication::elsewhere::Elsewhere;
 pub use rotation::SignersError;
-pub(crate) use upgrades::versions::all_know;
-
-// The paths of earlier releases.
-pub use {recovery::restore, replication::admission, upgrades::switch};
 
 use crate::supervisor::supervise;
 use futures::future::{BoxFuture, FutureExt};
@@ -42,20 +38,18 @@ use health::peer_status::PeerStatus;
 use health::{alerts, catching_up, contact, fitness, stalls, stuck};
 use hooks::Hooks;
 use leases::LeaseQuestion;
-use recovery::{backup, guard, long_stop, renewals, replacement};
-use replication::{pull, relay, serve, sign, signers, testimony};
+use recovery::{backup, guard, long_stop, renewals, replacement, restore};
+use replication::{admission, pull, relay, serve, sign, signers, testimony};
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::reason::Reason;
-use tercet_core::content::Content;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, TenantId};
 use tercet_core::leases::SignedClaim;
-use tercet_core::records::Fatal;
-use tercet_core::rules::QUEUES_SINCE;
 use tercet_core::transparency::SignedNote;
 use tercetd_host::config::{Directory, latest_opening};
 use tercetd_host::env::Env;
@@ -68,7 +62,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use upgrades::versions;
 
 /// The status of this node's connection to another cloud.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -102,8 +95,6 @@ pub struct Shared {
     fitness: fitness::Fitness,
     leases: leases::Clock,
     logs: logs::Requests,
-    versions: versions::Versions,
-    switches: switch::Switches,
     renewals: renewals::Waiting,
     backups: backup::Slots,
     catching_up: Mutex<catching_up::CatchingUp>,
@@ -199,8 +190,6 @@ impl Federation {
             fitness: fitness::Fitness::default(),
             leases: leases::Clock::default(),
             logs: logs::Requests::default(),
-            versions: versions::Versions::default(),
-            switches: switch::Switches::default(),
             renewals: renewals::Waiting::default(),
             backups: backup::Slots::default(),
             catching_up: Mutex::default(),
@@ -218,7 +207,6 @@ impl Federation {
             shared.supervised("waits", |shared| async move { shared.replica.measure_waits().await }),
             shared.supervised("compare", |shared| async move { shared.replica.keep_comparing().await }),
             shared.supervised("catching-up", |shared| async move { catching_up::watch(&shared).await }),
-            shared.supervised("versions", |shared| async move { may_end(versions::exchange(&shared)).await }),
             shared.supervised("rotation", |shared| async move { rotation::follow(&shared).await }),
         ] {
             let stop = shared.stop.clone();
@@ -241,9 +229,7 @@ impl Federation {
             ask_lease,
             logs::method(self.shared.clone()),
             erasure::method(self.shared.clone()),
-            versions::method(self.shared.clone()),
             rotation::method(self.shared.clone()),
-            leader::method::<versions::OtherCloudsKnow>(self.shared.clone()),
             long_stop::method(self.shared.clone()),
             fitness::method(self.shared.clone()),
             contact,
@@ -311,26 +297,6 @@ impl Federation {
         self.shared.peer_status.refusals()
     }
 
-    /// Whether this cloud may log motions and service counts, which nodes before register rules 4 cannot read.
-    pub async fn is_upgraded(&self) -> bool {
-        all_know(&self.shared, QUEUES_SINCE).await
-    }
-
-    /// Whether this cloud may log the commands that came with these register rules; see `versions.rs`.
-    pub async fn all_nodes_know(&self, rules: u32) -> bool {
-        all_know(&self.shared, rules).await
-    }
-
-    /// Whether this cloud can take a change now: one of a new kind waits until all its nodes are upgraded.
-    pub async fn knows_rules_of(&self, change: &Content) -> Result<bool, Fatal> {
-        register::knows_rules_of(&self.shared, change).await
-    }
-
-    /// Whether this cloud can propose a motion now: one of a new kind waits until all its nodes and the connected clouds are upgraded.
-    pub async fn knows_rules_of_motion(&self, motion: &Content) -> Result<bool, Fatal> {
-        register::knows_rules_of_motion(&self.shared, motion).await
-    }
-
     /// Returns the latency of the latest probe of each other cloud. Only a leader probes.
     pub fn probes(&self) -> BTreeMap<CloudId, Duration> {
         lock(&self.shared.probes).clone()
@@ -366,9 +332,8 @@ async fn follow_leadership(shared: Arc<Shared>) {
     loop {
         let now = leadership.borrow_and_update().clone();
         let mut work = JoinSet::new();
-        if now.is_leader {
-            start_leading(&shared, &mut work);
-        }
+        let mut start = pin!(start::lead(&shared));
+        let mut is_starting = now.is_leader;
         let ended = loop {
             tokio::select! {
                 biased;
@@ -381,6 +346,10 @@ async fn follow_leadership(shared: Arc<Shared>) {
                     if (next.is_leader, next.term) != (now.is_leader, now.term) && (next.is_leader || now.is_leader) {
                         break false;
                     }
+                }
+                () = &mut start, if is_starting => {
+                    is_starting = false;
+                    start_leading(&shared, &mut work);
                 }
             }
         };
@@ -404,14 +373,10 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
             shared.supervised(&format!("pull-{cloud}"), move |shared| may_end(pull_from(shared, cloud.clone()))),
         );
     }
-    work.spawn(shared.supervised("switch", |shared| may_end(switch::lead(shared))));
     work.spawn(shared.supervised("guard", |shared| may_end(guard::lead(shared))));
-    work.spawn(shared.supervised("restore", |shared| switch::after_rules(shared, restore::lead)));
-    work.spawn(shared.supervised("replacement", |shared| switch::after_rules(shared, replacement::lead)));
-    work.spawn(shared.supervised("sign", |shared| async move {
-        switch::first_rules(&shared).await;
-        sign::lead(shared).await;
-    }));
+    work.spawn(shared.supervised("restore", restore::lead));
+    work.spawn(shared.supervised("replacement", replacement::lead));
+    work.spawn(shared.supervised("sign", sign::lead));
     work.spawn(shared.supervised("roles", |shared| may_end(leases::lead(shared))));
     work.spawn(shared.supervised("register", register::lead));
     shared.hooks.lead(shared, work);
@@ -437,6 +402,5 @@ async fn pull_from(shared: Arc<Shared>, cloud: CloudId) {
         }
     }
     let _connected = Connected(&shared, &cloud);
-    switch::first_rules(&shared).await;
     pull::run(shared.clone(), cloud.clone()).await;
 }

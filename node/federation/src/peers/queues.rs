@@ -10,15 +10,10 @@ use tercet_core::queues::route::Route;
 use tercet_core::queues::{self, Done, Options, QueueName, Receipt, Request, Shown, Stage, Stamp};
 use tercet_core::records::Fatal;
 use tercet_core::rejection::Rejection;
-use tercet_core::time::WallMillis;
 use tercetd_raft::ProposeError;
 
 /// The longest time that one request waits for messages. A client that has more time sends another.
 pub const MAX_POLL: Duration = Duration::from_secs(5);
-
-/// The earlier name of [`ForwardedRequest`].
-#[deprecated(note = "use `ForwardedRequest`")]
-pub type Errand = ForwardedRequest;
 
 /// A client's request to a queue, with its route through the clouds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,16 +25,10 @@ pub struct ForwardedRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Task {
-    Do(Request, Waiting),
+    Change(Request, Waiting, Options),
     Show(Key),
-    Peek {
-        stage: Option<Stage>,
-        after: u64,
-        limit: usize,
-    },
+    Peek { stage: Option<Stage>, after: u64, limit: usize },
     Stats,
-    /// Like `Do`, from rules 11 on.
-    With(Request, Waiting, Options),
 }
 
 /// The conditions that a request waits for before it is answered.
@@ -71,15 +60,8 @@ pub enum Found {
         messages: Vec<(Receipt, Shown)>,
         holding: Vec<Receipt>,
     },
-    Done(Done),
     Messages(Vec<Shown>),
     Stats(Box<queues::Stats>),
-    /// The wall clock and the register height here, for a node of version 0.2.0.
-    Probed {
-        wall: WallMillis,
-        height: u64,
-    },
-    // The remaining variants answer only `Task::With`.
     /// Like `Received`, if no second cloud has stored the leases.
     ReceivedAlone {
         messages: Vec<(Receipt, Shown)>,

@@ -1,13 +1,11 @@
 //! Requests of domains from this cloud's leader to another cloud's. A domain implements [`CloudRequest`] and lists it in `domains/mod.rs`.
 //!
-//! They share the log streams, as [`Extension`] frames. A node that lacks a topic says so and keeps the connection. Nodes up to 0.2.0
-//! disconnect on such a frame, so none is sent before the other side has announced its version (`versions.rs`).
+//! They share the log streams, as [`Extension`] frames. A node that lacks a topic says so and keeps the connection.
 
-use super::frames::{Answer, Extension, Question};
+use super::frames::Extension;
 use super::{Shared, Stats};
 use crate::peers::health::peer_status::{Link, Signal};
 use crate::peers::replication::admission::{self, Refused};
-use crate::peers::upgrades::versions::UNANNOUNCED;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -36,15 +34,6 @@ pub trait CloudRequest: Serialize + DeserializeOwned + Send + 'static {
 
     /// Runs on the other cloud's leader, concurrently with other requests. TLS has authenticated `from`, which may be convicted.
     fn answer(self, shared: &Shared, from: &CloudId) -> impl Future<Output = Self::Answer> + Send;
-
-    /// Returns the equivalent request for a node of version 0.2.0 or earlier, if those versions have one.
-    fn for_older(self) -> Option<Question> {
-        None
-    }
-
-    fn older_answer(_: Answer) -> Option<Self::Answer> {
-        None
-    }
 }
 
 /// The handler of one type of request.
@@ -80,11 +69,7 @@ pub(super) async fn respond(shared: &Shared, from: &CloudId, id: u64, topic: &st
 }
 
 impl Link {
-    async fn request<R: CloudRequest>(&self, request: R, limit: Duration) -> Option<R::Answer> {
-        if self.rules().await? == UNANNOUNCED {
-            let mut answer = R::older_answer(self.ask_within(request.for_older()?, limit).await?)?;
-            return R::admit_answer(&mut answer).is_ok().then_some(answer);
-        }
+    async fn request<R: CloudRequest>(&self, request: R) -> Option<R::Answer> {
         let (body, (answer, answered)) = (codec::encode(&request).into(), oneshot::channel());
         drop(request);
         self.wishes.send(Signal::Request { topic: R::TOPIC, body, answer }).await.ok()?;
@@ -96,12 +81,7 @@ impl Link {
 impl Shared {
     /// Sends a request once. `None` if that cloud is not connected, does not know the request, or does not answer within `limit`.
     pub async fn request<R: CloudRequest>(&self, to: &CloudId, request: R, limit: Duration) -> Option<R::Answer> {
-        timeout(limit, self.peer_status.link(to)?.request(request, limit)).await.ok()?
-    }
-
-    /// The highest rules that a cloud's leader knows. `None` if it is not connected, or does not say so within `limit`.
-    pub(crate) async fn rules_of(&self, cloud: &CloudId, limit: Duration) -> Option<u32> {
-        timeout(limit, self.peer_status.link(cloud)?.rules()).await.ok()?
+        timeout(limit, self.peer_status.link(to)?.request(request)).await.ok()?
     }
 
     pub(crate) fn other_clouds(&self) -> Vec<CloudId> {

@@ -4,7 +4,6 @@
 //! through Raft. Each node then switches by itself (`follow`). No private key leaves its node in a rotation.
 
 use super::{Federation, Shared};
-use crate::peers::upgrades::versions::{all_know, has_learnt, other_clouds_know};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -14,11 +13,10 @@ use tercet_api::health::NO_SIGNING_KEY;
 use tercet_core::alerts::Severity;
 use tercet_core::codec;
 use tercet_core::command::Command;
-use tercet_core::epochs::{self, MAX_NODES_PER_CLOUD, Opening, SIGNER_SETS_SINCE, SignerSet};
+use tercet_core::epochs::{self, MAX_NODES_PER_CLOUD, Opening, SignerSet};
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote;
 use tercet_core::records::Fatal;
-use tercet_core::register::learnt_rules;
 use tercet_core::rejection::Rejection;
 use tercet_core::signature::{PublicKey, SigningKey};
 use tercetd_host::keys::KeyError;
@@ -40,10 +38,6 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Why the signer set did not change.
 #[derive(Debug, thiserror::Error)]
 pub enum SignersError {
-    #[error(
-        "signer sets need version 0.2.3 or later on all nodes of all clouds; finish the upgrade first (see `tercet status`)"
-    )]
-    OlderVersion,
     #[error("node {node} gave no new key: {why}; every node of the new signer set must be running")]
     NoKey { node: NodeId, why: String },
     #[error(transparent)]
@@ -75,23 +69,12 @@ struct NextKey {
     nodes: Vec<NodeId>,
 }
 
-/// Refuses while a node of this cloud, or a connected cloud, could not verify a signer set.
-pub(crate) async fn check_versions(shared: &Shared) -> Result<(), SignersError> {
-    // From these rules on, an older cloud cannot follow the register anyway, and one that only claims to be older must block nothing.
-    if has_learnt(shared, SIGNER_SETS_SINCE) {
-        return Ok(());
-    }
-    let is_known = all_know(shared, SIGNER_SETS_SINCE).await && other_clouds_know(shared, SIGNER_SETS_SINCE).await?;
-    if is_known { Ok(()) } else { Err(SignersError::OlderVersion) }
-}
-
 pub(crate) async fn prepare(shared: &Shared, mut nodes: Vec<NodeId>) -> Result<SignerSet, SignersError> {
     nodes.sort();
     nodes.dedup();
     if !(1..=MAX_NODES_PER_CLOUD).contains(&nodes.len()) {
         return Err(Rejection::BadEpoch(format!("a signer set has 1 to {MAX_NODES_PER_CLOUD} nodes")).into());
     }
-    check_versions(shared).await?;
     let current = shared.replica.read(|view| Ok(view.state.signer_set().filter(|_| view.state.may_vote())))?;
     let request = NextKey { current: current.ok_or(Rejection::EpochNotOpen)?, nodes };
     let keys = try_join_all(request.nodes.iter().map(|node| ask(shared, node, &request))).await?;
@@ -241,7 +224,7 @@ pub(super) async fn learn(shared: &Shared, by: &CloudId, sets: Vec<Opening>) {
         }
         if !shared.replica.read(|view| Ok(view.state.may_learn(&set))).unwrap_or(false) {
             shared.peer_status.remember_own_set(keys);
-        } else if is_within_quota(shared, by, &set) && all_know(shared, SIGNER_SETS_SINCE).await {
+        } else if is_within_quota(shared, by, &set) {
             let (cloud, number) = (set.cloud.clone(), set.epoch);
             crate::peers::recovery::epochs::propose(
                 shared,
@@ -255,5 +238,5 @@ pub(super) async fn learn(shared: &Shared, by: &CloudId, sets: Vec<Opening>) {
 }
 
 fn is_within_quota(shared: &Shared, by: &CloudId, set: &SignerSet) -> bool {
-    shared.replica.read(|view| Ok(view.state.takes_signer_set(set, by, learnt_rules(view.records)?))).unwrap_or(false)
+    shared.replica.read(|view| Ok(view.state.takes_signer_set(set, by))).unwrap_or(false)
 }

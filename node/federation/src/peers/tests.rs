@@ -7,11 +7,11 @@ mod fitness;
 mod lost;
 mod removed_keys;
 mod renewals;
+mod requests;
 mod rotation;
 mod serving;
 mod sim;
 mod verifying;
-mod versions;
 mod wires;
 mod zones;
 

@@ -1,54 +1,32 @@
 //! A node's address: an IP address or a host name, and a port. A host name is kept as a name: it is resolved on each
 //! dial, and certificates contain it.
-//!
-//! For compatibility with programs that pass plain socket addresses, an address is `Copy` and can be used in place of
-//! one.
 
 use rustls::pki_types::DnsName;
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::ops::Deref;
 use std::str::FromStr;
 use std::vec;
 use tercet_core::quote::shown;
 
-/// The placeholder socket address of a host name. It is in the discard prefix (RFC 6666), so nothing is reachable
-/// there.
-const NOWHERE: IpAddr = IpAddr::V6(Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0));
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Address {
     host: Host,
-    socket: SocketAddr,
+    port: u16,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
     Ip(IpAddr),
-    /// A host name in lower case. The string is never freed, which lets an address be `Copy`; there are few names.
-    Name(&'static str),
-}
-
-/// Gives the socket address of an IP host. A host name gives a placeholder, and must be resolved with
-/// [`ToSocketAddrs`].
-impl Deref for Address {
-    type Target = SocketAddr;
-
-    fn deref(&self) -> &SocketAddr {
-        &self.socket
-    }
+    /// A host name in lower case.
+    Name(String),
 }
 
 impl Address {
     pub fn new(host: Host, port: u16) -> Self {
-        let ip = match host {
-            Host::Ip(ip) => ip,
-            Host::Name(_) => NOWHERE,
-        };
-        Self { host, socket: SocketAddr::new(ip, port) }
+        Self { host, port }
     }
 
     pub fn host(&self) -> &Host {
@@ -56,7 +34,7 @@ impl Address {
     }
 
     pub fn port(&self) -> u16 {
-        self.socket.port()
+        self.port
     }
 
     /// Whether others can connect to it: it has a port, and is not a wildcard such as 0.0.0.0.
@@ -84,7 +62,7 @@ impl fmt::Display for Host {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.host {
-            Host::Ip(_) => self.socket.fmt(f),
+            Host::Ip(ip) => SocketAddr::new(*ip, self.port).fmt(f),
             Host::Name(name) => write!(f, "{name}:{}", self.port()),
         }
     }
@@ -108,8 +86,8 @@ impl ToSocketAddrs for Address {
     /// Resolves a host name with the system's resolver, which may block for seconds.
     fn to_socket_addrs(&self) -> io::Result<Self::Iter> {
         match &self.host {
-            Host::Ip(_) => Ok(vec![self.socket].into_iter()),
-            Host::Name(name) => (*name, self.port()).to_socket_addrs(),
+            Host::Ip(ip) => Ok(vec![SocketAddr::new(*ip, self.port)].into_iter()),
+            Host::Name(name) => (name.as_str(), self.port).to_socket_addrs(),
         }
     }
 }
@@ -160,7 +138,7 @@ impl FromStr for Address {
         let port = port.parse().map_err(|_| AddressError::BadPort(whole()))?;
         let name = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
         match DnsName::try_from(name.as_str()) {
-            Ok(_) => Ok(Self::new(Host::Name(name.leak()), port)),
+            Ok(_) => Ok(Self::new(Host::Name(name), port)),
             Err(_) => Err(AddressError::BadHost(host.to_owned())),
         }
     }
@@ -195,16 +173,6 @@ mod tests {
         }
         let one: Address = "AWS-1.Example.org.:7100".parse().unwrap();
         assert_eq!(one, "aws-1.example.org:7100".parse().unwrap(), "names differ in more than their case");
-    }
-
-    #[test]
-    fn programs_that_know_socket_addresses_alone_go_on_with_addresses() {
-        let address: Address = "127.0.0.1:7100".parse().unwrap();
-        let socket: SocketAddr = *address;
-        let port = |socket: &SocketAddr| socket.port();
-        assert_eq!((address.ip(), port(&address)), (socket.ip(), 7100));
-        let named: Address = format!("{}:7100", ["a".repeat(60).as_str(); 4].join(".")).parse().unwrap();
-        assert_eq!((named.ip(), named.port()), (NOWHERE, 7100));
     }
 
     #[test]

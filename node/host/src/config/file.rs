@@ -196,8 +196,8 @@ impl ClusterFile {
     pub fn entries(&self) -> Vec<CloudEntry> {
         let node = |entry: &NodeSection| NodeEntry {
             node: entry.id.get_ref().clone(),
-            peer_addr: *entry.peer_addr.get_ref(),
-            client_addr: *entry.client_addr.get_ref(),
+            peer_addr: entry.peer_addr.get_ref().clone(),
+            client_addr: entry.client_addr.get_ref().clone(),
         };
         let cloud = |section: &CloudSection| CloudEntry {
             cloud: section.name.clone(),
@@ -281,14 +281,14 @@ impl ClusterFile {
             }
         }
         for spanned in nodes.flat_map(|node| [&node.peer_addr, &node.client_addr]) {
-            let (at, address) = (self.at(spanned.span().start), *spanned.get_ref());
+            let (at, address) = (self.at(spanned.span().start), spanned.get_ref().clone());
             if address.port() == 0 {
                 return Err(ConfigError::PortZero { at, address });
             }
             if matches!(address.host(), Host::Ip(ip) if ip.is_unspecified()) {
                 return Err(ConfigError::Unspecified { at, address });
             }
-            if !seen.insert(address) {
+            if !seen.insert(address.clone()) {
                 return Err(ConfigError::DuplicateAddress { at, address });
             }
         }

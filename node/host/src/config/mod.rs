@@ -183,10 +183,10 @@ impl Config {
         let entry = self.entry();
         let own = |address: &Address| match self.listen {
             Some(ip) => Address::new(Host::Ip(ip), address.port()),
-            None => *address,
+            None => address.clone(),
         };
         let [peer, client] = [&entry.peer_addr, &entry.client_addr].map(own);
-        [peer, self.client_port.map_or(client, |port| Address::new(*client.host(), port))]
+        [peer, Address::new(client.host().clone(), self.client_port.unwrap_or(client.port()))]
     }
 
     /// Binds this port for clients, behind a load balancer that has the port of `client_addr`.

@@ -135,7 +135,7 @@ pub fn publish(root: &Path) -> Result<(), KeyError> {
     Ok(())
 }
 
-/// The file that a new node gets. An unbound token is copied itself: every cloud receives it anyway, and older nodes need it.
+/// The file that a new node gets. An unbound token is copied itself: every cloud receives it anyway.
 #[doc(hidden)]
 pub fn file_for_nodes(root: &Path) -> &'static str {
     let is_unbound = load(root, ADMIN_TOKEN).is_ok_and(|token| token.key.is_none());

@@ -92,7 +92,7 @@ impl Authority {
     pub fn certify_api_key(&self, node: &NodeId, host: &Host, key: &[u8]) -> Result<String, KeyError> {
         let name = match host {
             Host::Ip(ip) => SanType::IpAddress(*ip),
-            Host::Name(name) => SanType::DnsName((*name).try_into()?),
+            Host::Name(name) => SanType::DnsName(name.as_str().try_into()?),
         };
         self.certify(node, key, vec![name], &[ExtendedKeyUsagePurpose::ServerAuth])
     }

@@ -187,7 +187,7 @@ mod tests {
     }
 
     fn host() -> Host {
-        Host::Name("aws.example")
+        Host::Name("aws.example".into())
     }
 
     #[test]

@@ -46,9 +46,7 @@ pub(crate) fn handler(members: Members) -> StreamHandler {
 
 async fn send(members: &Members, connection: &mut Connection) -> io::Result<()> {
     let MemberLists { lists, root_updates, .. } = members.lists();
-    // Older nodes read only lists. A root update is made once all nodes are upgraded.
-    let frame = if root_updates.is_empty() { codec::encode(&lists) } else { codec::encode(&(lists, root_updates)) };
-    connection.sink.send(frame.into()).await
+    connection.sink.send(codec::encode(&(lists, root_updates)).into()).await
 }
 
 async fn receive(members: &Members, connection: &mut Connection) -> io::Result<()> {
@@ -56,7 +54,6 @@ async fn receive(members: &Members, connection: &mut Connection) -> io::Result<(
     if frame.len() > MAX_LISTS_BYTES {
         return Err(io::Error::other(format!("the member lists exceed {MAX_LISTS_BYTES} bytes")));
     }
-    let offered = codec::decode(&frame).or_else(|_| codec::decode(&frame).map(|lists| (lists, Vec::new())));
-    let (lists, updates) = offered.map_err(io::Error::other)?;
+    let (lists, updates) = codec::decode(&frame).map_err(io::Error::other)?;
     members.adopt(updates, lists).inspect_err(|error| crate::error!("cannot store the member lists: {error}"))
 }

@@ -15,12 +15,13 @@ mod tests;
 
 use crate::config::{CloudEntry, Directory, NodeEntry, latest_opening};
 use crate::mutex::lock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tercet_api::authorities::ClientAuthorities;
 use tercet_api::members::{MISSED_RENEWAL, MemberLists};
+use tercet_api::program::Program;
 use tercet_core::epochs::RenewalApproval;
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, NodeId};
@@ -45,6 +46,8 @@ struct Inner {
     met_stranger: AtomicBool,
     /// The epoch that each member of this cloud named when it last connected.
     epochs: Mutex<BTreeMap<NodeId, u32>>,
+    /// The nodes that ran another release when they last connected.
+    other_releases: Mutex<BTreeSet<NodeId>>,
     changing: tokio::sync::Mutex<()>,
 }
 
@@ -74,6 +77,7 @@ impl Members {
             save,
             met_stranger,
             epochs: Mutex::default(),
+            other_releases: Mutex::default(),
             changing,
         }))
     }
@@ -195,6 +199,26 @@ impl Members {
                 behind.join(" and ")
             )
         })
+    }
+
+    /// Records whether a node that connects runs a release with this program's rules.
+    pub(crate) fn note_release(&self, peer: &NodeId, is_same: bool) {
+        // Only members are remembered, which bounds the set.
+        let is_member = self.cloud_of(peer).is_some();
+        let mut others = lock(&self.0.other_releases);
+        if is_same {
+            others.remove(peer);
+        } else if is_member && others.insert(peer.clone()) {
+            let own = Program::own_version();
+            crate::warn!(%peer, "refused: it runs another release than this node's {own}; give all nodes the same one");
+        }
+    }
+
+    /// The members of a cloud that ran another release when they last connected.
+    pub fn of_other_release(&self, cloud: &CloudId) -> Vec<NodeId> {
+        let mut nodes = self.nodes_of(cloud);
+        nodes.retain(|node| lock(&self.0.other_releases).contains(node));
+        nodes
     }
 
     /// The cloud of a node that connects. An unknown node may have joined while this one was away, so it prompts a request for lists.
@@ -330,7 +354,7 @@ pub(crate) fn entry_of(listed: &ListedNode) -> Option<NodeEntry> {
 
 /// The nodes of a cluster.toml, to check member lists against.
 pub fn listed_nodes(clouds: &[CloudEntry]) -> Vec<(CloudId, ListedNode)> {
-    let listed = |it: &NodeEntry| ListedNode::new(it.node.clone(), it.peer_addr, it.client_addr);
+    let listed = |it: &NodeEntry| ListedNode::new(it.node.clone(), &it.peer_addr, &it.client_addr);
     clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |it| (cloud.cloud.clone(), listed(it)))).collect()
 }
 

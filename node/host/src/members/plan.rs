@@ -87,7 +87,8 @@ impl Situation {
         // A dead node's replacement may take over its machine.
         let is_vacated = |node: &NodeId| leaving.contains(node) && self.health_of(node) != MemberHealth::Healthy;
         let here = self.list.members().filter(|it| it.node != *node && !is_vacated(&it.node)).cloned();
-        let elsewhere = self.elsewhere.iter().map(|it| ListedNode::new(it.node.clone(), it.peer_addr, it.client_addr));
+        let elsewhere =
+            self.elsewhere.iter().map(|it| ListedNode::new(it.node.clone(), &it.peer_addr, &it.client_addr));
         for other in here.chain(elsewhere) {
             let is_wanted = |address: &&String| **address == wanted.peer_addr || **address == wanted.client_addr;
             if let Some(address) = [&other.peer_addr, &other.client_addr].into_iter().find(is_wanted) {

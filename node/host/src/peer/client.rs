@@ -3,7 +3,7 @@
 //! failed dial fail with that dial's error.
 
 use super::reach::Reach;
-use super::{EPOCH, MEMBER_LISTS, Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
+use super::{EPOCH, Method, STATUS_OK, Service, Slots, frame, unframe};
 use crate::env::{Connection, Env};
 use crate::members::Members;
 use crate::mutex::lock;
@@ -127,12 +127,12 @@ impl PeerClient {
 
     /// Opens a new connection for a federation stream.
     pub async fn open_federation(&self, to: &NodeId) -> io::Result<Connection> {
-        self.inner.dial(to, Service::Federation as u8).await
+        self.inner.dial(to, Service::Federation).await
     }
 
     /// Opens a new connection for one exchange of member lists.
     pub(crate) async fn open_member_lists(&self, to: &NodeId) -> io::Result<Connection> {
-        self.inner.dial(to, MEMBER_LISTS).await
+        self.inner.dial(to, Service::MemberLists).await
     }
 
     async fn live(&self, to: &NodeId) -> io::Result<Arc<Live>> {
@@ -157,7 +157,7 @@ impl PeerClient {
     fn start_dial(&self, link: Arc<Link>, to: NodeId) -> Dial {
         let inner = self.inner.clone();
         let task = tokio::spawn(async move {
-            let dialled = inner.dial(&to, Service::Cloud as u8).await.map(Live::start).map_err(Broken::from);
+            let dialled = inner.dial(&to, Service::Cloud).await.map(Live::start).map_err(Broken::from);
             let mut state = lock(&link.state);
             state.stage = match &dialled {
                 Ok(live) => {
@@ -178,11 +178,11 @@ impl PeerClient {
 }
 
 impl Inner {
-    async fn dial(&self, to: &NodeId, service: u8) -> io::Result<Connection> {
+    async fn dial(&self, to: &NodeId, service: Service) -> io::Result<Connection> {
         let open = async {
             let mut connection = self.env.network.dial(to.clone()).await?;
-            connection.sink.send(Bytes::copy_from_slice(&[service])).await?;
-            if let Some(members) = self.members.as_ref().filter(|_| service == Service::Cloud as u8) {
+            connection.sink.send(service.first_frame()).await?;
+            if let Some(members) = self.members.as_ref().filter(|_| service == Service::Cloud) {
                 connection.sink.send(frame(u64::MAX, EPOCH, &members.epoch().to_be_bytes())).await?;
             }
             Ok(connection)
@@ -219,7 +219,7 @@ impl Live {
             let _held = (slot, call);
             match answered.await {
                 Ok(Ok(answer)) => Ok(answer),
-                Ok(Err(reason)) => Err(io::Error::other(Refusal(reason))),
+                Ok(Err(reason)) => Err(io::Error::other(reason)),
                 Err(_) => Err(disconnected()),
             }
         })

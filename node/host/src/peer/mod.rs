@@ -1,8 +1,9 @@
 //! Peer connections: mutual TLS 1.3 (`tls.rs`), and on top of it one request-response protocol shared by Raft and
 //! signing. Federation streams use the frames directly.
 //!
-//! The first frame of a connection is one byte, its [`Service`]. For `Cloud`, a request frame is an 8-byte ID, a method
-//! byte and the payload; a response frame is the ID, a status byte and the payload. Responses may arrive in any order.
+//! The first frame of a connection names its [`Service`] and the caller's rules. A node refuses a caller with other
+//! rules than its own. For `Cloud`, a request frame is an 8-byte ID, a method byte and the payload; a response frame is
+//! the ID, a status byte and the payload. Responses may arrive in any order.
 //! Nothing here retries, because only the caller knows whether that is safe.
 
 mod client;
@@ -21,35 +22,36 @@ pub use server::PeerServer;
 use crate::env::Connection;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use std::io;
 use std::sync::Arc;
 use tercet_core::ids::NodeId;
+use tercet_core::rules::RULES;
 use tokio::sync::Semaphore;
 
-/// The purpose of a connection, which its first frame names in one byte.
+/// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Service {
     /// Requests and answers within a cloud: Raft, signing, forwarding (see [`Method`]).
     Cloud = 1,
     /// A log stream between clouds.
     Federation = 2,
+    /// One exchange of member lists (`members/exchange.rs`).
+    MemberLists = 3,
 }
 
 impl Service {
-    pub fn from_byte(byte: u8) -> Option<Self> {
-        match byte {
-            1 => Some(Self::Cloud),
-            2 => Some(Self::Federation),
-            _ => None,
-        }
+    /// The first frame of a connection to this service: its byte, and then the rules of this program.
+    pub fn first_frame(self) -> Bytes {
+        [&[self as u8][..], &RULES.to_be_bytes()].concat().into()
+    }
+
+    /// The service that a first frame asks for. Returns `None` if a program of another release has sent the frame.
+    pub fn of_first_frame(frame: &[u8]) -> Option<Self> {
+        [Self::Cloud, Self::Federation, Self::MemberLists].into_iter().find(|service| service.first_frame() == frame)
     }
 }
 
-/// The first frame of a connection on which two nodes exchange member lists (`members/gossip.rs`).
-const MEMBER_LISTS: u8 = 3;
-
 /// In place of a method: the first request of a `Cloud` connection names the caller's epoch, and needs no answer. Each epoch has its own
-/// Raft group, whose log must never mix with another's. Older nodes neither send nor understand it.
+/// Raft group, whose log must never mix with another's.
 const EPOCH: u8 = 255;
 
 /// Methods of the `Cloud` service: the first byte of each request.
@@ -69,8 +71,6 @@ pub enum Method {
     SignLease = 8,
     /// A leader asks another member to take over leadership.
     RaftTransfer = 9,
-    /// Two nodes exchange the highest register rules that they know.
-    Rules = 10,
     /// A follower forwards a client's queue request to the leader.
     Queue = 11,
     /// A follower asks the leader whether the cloud reaches a quorum of clouds.
@@ -79,8 +79,6 @@ pub enum Method {
     LocalAlerts = 13,
     /// A node passes a request for container logs, or a device's answer, to another member.
     Logs = 14,
-    /// A follower asks the leader whether the other clouds know some register rules.
-    CloudVersions = 15,
     /// A node asks another for its public key in the next signer set.
     NextKey = 24,
     /// A node asks another member whether erased payloads are gone from its files.
@@ -98,7 +96,7 @@ pub enum Method {
 }
 
 impl Method {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 20] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -108,12 +106,10 @@ impl Method {
         Self::Lease,
         Self::SignLease,
         Self::RaftTransfer,
-        Self::Rules,
         Self::Queue,
         Self::Contact,
         Self::LocalAlerts,
         Self::Logs,
-        Self::CloudVersions,
         Self::NextKey,
         Self::Erasure,
         Self::NotACopy,
@@ -153,16 +149,6 @@ impl Slots {
         };
         slots.clone()
     }
-}
-
-/// The error that a peer answered with.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Refusal(String);
-
-/// Whether a call failed with an error that the peer itself sent, which proves that the peer is running.
-pub fn is_refusal(error: &io::Error) -> bool {
-    matches!(error.get_ref(), Some(cause) if cause.is::<Refusal>())
 }
 
 /// Maximum forwarded commands in flight on one connection. Beyond that, the client waits and the server refuses.

@@ -41,13 +41,13 @@ impl Names {
 
     /// Returns a node's current address.
     pub fn address_of(&self, entry: &NodeEntry) -> Address {
-        *lock(&self.moved).get(&entry.node).unwrap_or(&entry.peer_addr)
+        lock(&self.moved).get(&entry.node).unwrap_or(&entry.peer_addr).clone()
     }
 
     /// Sets a node's address. Returns whether it changed.
     pub fn move_to(&self, entry: &NodeEntry, address: &Address) -> bool {
         let is_news = self.address_of(entry) != *address;
-        lock(&self.moved).insert(entry.node.clone(), *address);
+        lock(&self.moved).insert(entry.node.clone(), address.clone());
         is_news
     }
 
@@ -81,7 +81,7 @@ impl Names {
     /// Caches the socket address at which the expected node answered.
     pub fn keep(&self, address: &Address, at: SocketAddr) {
         if matches!(address.host(), Host::Name(_)) {
-            lock(&self.answered).insert(*address, at);
+            lock(&self.answered).insert(address.clone(), at);
         }
     }
 
@@ -92,7 +92,7 @@ impl Names {
         };
         let slot = self.lookups.clone().try_acquire_owned();
         let slot = slot.map_err(|_| failed(&"the name server does not answer"))?;
-        let (look_up, wanted) = (self.look_up.clone(), *address);
+        let (look_up, wanted) = (self.look_up.clone(), address.clone());
         let found = tokio::task::spawn_blocking(move || {
             let found = look_up(&wanted);
             drop(slot);

@@ -1,9 +1,7 @@
 //! The server side of peer connections: accepts them, reads which service each is for, and answers requests. The
 //! server's task owns every connection and request, so dropping the server ends them all.
 
-use super::{
-    EPOCH, Handler, MEMBER_LISTS, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe,
-};
+use super::{EPOCH, Handler, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe};
 use crate::env::{Connection, Env, FrameSink};
 use crate::members::Members;
 use crate::quotas::Shares;
@@ -94,20 +92,28 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_FRAME_TIMEOUT, connection.source.recv()).await else {
         return;
     };
-    if let Some(members) = routes.members.clone().filter(|_| *first == [MEMBER_LISTS]) {
-        return crate::members::exchange::handler(members)(connection).await;
+
+    // Programs with different rules would apply the same input differently, so they exchange nothing.
+    let service = Service::of_first_frame(&first);
+    if let Some(members) = &routes.members {
+        members.note_release(&peer, service.is_some());
     }
-    let service = if first.len() == 1 { Service::from_byte(first[0]) } else { None };
+    let Some(service) = service else { return };
+
     match service {
-        Some(Service::Cloud) if (routes.same_cloud)(&peer) => {
+        Service::Cloud if (routes.same_cloud)(&peer) => {
             if let Err(e) = answer_all(connection, &routes).await {
                 crate::debug!(%peer, "connection broke: {e}");
             }
         }
         // This is usually a node that waits to be added, or one that has not learned of its removal yet.
-        Some(Service::Cloud) => crate::debug!(%peer, "refused: this node is not a member of this cloud"),
-        Some(Service::Federation) => (routes.federation)(connection).await,
-        None => crate::warn!(%peer, "refused: the peer asked for an unknown service; it may run a different version"),
+        Service::Cloud => crate::debug!(%peer, "refused: this node is not a member of this cloud"),
+        Service::Federation => (routes.federation)(connection).await,
+        Service::MemberLists => {
+            if let Some(members) = routes.members.clone() {
+                crate::members::exchange::handler(members)(connection).await;
+            }
+        }
     }
 }
 
@@ -135,7 +141,7 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
         }
         let handler = Method::from_byte(method).and_then(|method| Some((method, routes.methods.get(&method)?)));
         let Some((method, handler)) = handler else {
-            refuse(&answers, id, "this node does not know that method; is it of another version?").await;
+            refuse(&answers, id, "this node does not know that method").await;
             continue;
         };
         let Ok(slot) = slots.of(method).try_acquire_owned() else {

@@ -39,6 +39,24 @@ fn serve(network: &MemoryNetwork, name: &str, methods: Vec<(Method, Handler)>) -
     )
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_caller_with_the_same_rules_gets_an_answer() {
+    let network = MemoryNetwork::new();
+    let _server = serve(&network, "gcp-1", vec![(Method::Sign, echo())]);
+    let caller = network.env(node("gcp-2"), 1);
+
+    // Releases before 0.6.0 send only the byte of the service.
+    let with_rules = |rules: u32| [&[Service::Cloud as u8][..], &rules.to_be_bytes()].concat();
+    let callers = [(vec![Service::Cloud as u8], false), (with_rules(RULES + 1), false), (with_rules(RULES), true)];
+    for (first, is_answered) in callers {
+        let mut connection = caller.network.dial(node("gcp-1")).await.unwrap();
+        connection.sink.send(first.clone().into()).await.unwrap();
+        // The server may have closed the connection already.
+        let _ = connection.sink.send(frame(1, Method::Sign as u8, b"hello")).await;
+        assert_eq!(matches!(connection.source.recv().await, Ok(Some(_))), is_answered, "{first:?}");
+    }
+}
+
 #[tokio::test]
 async fn pipelined_requests_get_their_own_answers() {
     let network = MemoryNetwork::new();

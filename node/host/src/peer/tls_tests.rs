@@ -55,7 +55,7 @@ impl Pairing {
         let listeners = [free_port().await, free_port().await];
         let entry = |cloud: &str, listener: &TcpListener| {
             let at: Address = listener.local_addr().expect("bound").into();
-            let nodes = vec![NodeEntry { node: node(&format!("{cloud}-1")), peer_addr: at, client_addr: at }];
+            let nodes = vec![NodeEntry { node: node(&format!("{cloud}-1")), peer_addr: at.clone(), client_addr: at }];
             CloudEntry { cloud: CloudId::new(cloud).expect("a valid name"), region: "local".into(), nodes }
         };
         let clouds = vec![entry("aws", &listeners[0]), entry("gcp", &listeners[1])];

@@ -1,6 +1,6 @@
 //! A test fixture: one cloud's replicas in one process, on the in-memory network. Their disks survive restarts.
 
-use crate::{Committed, ProposeError, Replica, ReplicaConfig, Retention, open_log};
+use crate::{Committed, ProposeError, Replica, ReplicaConfig, Retention, START, open_log};
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,7 +105,7 @@ impl Group {
     pub async fn started(size: usize, place: Place) -> Self {
         let mut group = Self::new(size, place);
         group.start_all().await;
-        group.leader().await;
+        group.commit(START).await;
         // Until a member has caught up once it cannot tell a new group from a disk that it lost.
         until("all take part", || (0..size).all(|node| group.takes_part(node))).await;
         group
@@ -254,12 +254,20 @@ impl Group {
     }
 
     pub async fn try_put(&self, node: usize, tenant: &str) -> Result<Committed, ProposeError> {
-        self.replica(node).propose_anywhere(None, put_tenant(tenant)).await
+        self.propose(node, put_tenant(tenant)).await
+    }
+
+    /// Starts the rules first, as the leader's task does in a whole node.
+    async fn propose(&self, node: usize, command: Command) -> Result<Committed, ProposeError> {
+        let replica = self.replica(node);
+        if !replica.has_started() && command != START {
+            replica.propose_anywhere(None, START).await?;
+        }
+        replica.propose_anywhere(None, command).await
     }
 
     pub async fn commit(&self, command: Command) {
-        let leader = self.replica(self.leader().await);
-        leader.propose_anywhere(None, command).await.unwrap().reply.unwrap();
+        self.propose(self.leader().await, command).await.unwrap().reply.unwrap();
     }
 
     /// Opens the cloud's first epoch, and makes a tenant.

@@ -3,8 +3,7 @@
 use super::Group;
 use super::group::{memory, until};
 use tercet_core::command::Command;
-use tercet_core::rules::REPLICAS_SINCE;
-use tercet_core::{register, replicas};
+use tercet_core::replicas;
 
 /// Submits an event, and returns the region that each node has stored it with.
 async fn regions_of_new(group: &Group, id: &str) -> Vec<String> {
@@ -45,15 +44,16 @@ async fn a_region_counts_only_if_most_nodes_run_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_edited_region_is_refused_and_an_emptied_node_takes_that_of_the_members() {
+async fn an_edited_region_changes_no_event_and_an_emptied_node_takes_that_of_the_members() {
     let mut group = Group::started(3, memory(3)).await;
     group.open_for_events().await;
     group.submit("before").await;
     group.kill(0).await;
     group.regions[0] = "europe-2".into();
-    let refusal = group.try_start(0).await.unwrap_err().to_string();
-    assert!(refusal.contains(r#"is "europe-2", but this cloud's events are stored with "europe""#), "{refusal}");
+    group.start(0).await;
+    assert_eq!(regions_of_new(&group, "after").await, ["europe"; 3]);
 
+    group.kill(0).await;
     group.wipe(0);
     group.start(0).await;
     assert_eq!(regions_of(&group, "before").await, ["europe"; 3]);
@@ -64,7 +64,6 @@ async fn a_raft_entry_changes_the_region_and_a_replay_keeps_the_earlier_one() {
     let mut group = Group::started(3, memory(3)).await;
     group.open_for_events().await;
     group.submit("before").await;
-    group.commit(Command::Register(register::Command::Learn { rules: REPLICAS_SINCE })).await;
     group.commit(Command::Replicas(replicas::Command::SetRegion("asia".into()))).await;
     assert_eq!(regions_of_new(&group, "after").await, ["asia"; 3]);
 

@@ -3,15 +3,12 @@
 use super::Group;
 use super::group::{Place, memory, until};
 use crate::reverted::check_refusal;
-use crate::serve::{decode, encode};
-use crate::snapshot::{MemberAnswer, MemberRequest};
 use crate::starting;
 use crate::types::{TypeConfig, log_id, vote};
 use openraft::raft::AppendEntriesRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tercetd_host::peer::{Handler, Method, PeerServer};
 use tercetd_storage::wal::MemoryLog;
 use tercetd_storage::{Engine, MemoryEngine, refs};
 use tokio::time::{Instant, sleep};
@@ -213,22 +210,4 @@ async fn a_member_that_has_caught_up_is_not_stopped_by_a_late_report_of_its_loss
     assert!(group.takes_part(wiped));
     group.kill((leader + 2) % 3).await;
     group.put(leader, "needs-its-acknowledgement").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_of_an_older_version_is_told_of_its_loss_in_the_request_that_it_knows() {
-    let (group, [leader, wiped], refused) = lose_disk().await;
-    let older: Handler = Arc::new(|_, request| {
-        Box::pin(async move {
-            encode(match decode(&request)? {
-                MemberRequest::Rejoin => Ok(MemberAnswer::Working),
-                _ => Err("unknown request"),
-            })
-        })
-    });
-    let (env, methods) = (group.network.env(group.members[wiped].clone(), 0), vec![(Method::RaftSnapshot, older)]);
-    let _server = PeerServer::start(env, Arc::new(|_| true), methods, Arc::new(|_| Box::pin(async {})));
-    let shared = &group.replica(leader).inner.shared;
-    let handled = check_refusal(shared, wiped as u64 + 1, &group.members[wiped], &refused).await;
-    assert!(handled.unwrap_err().to_string().contains("must be restarted"), "Raft must not see the refusal");
 }

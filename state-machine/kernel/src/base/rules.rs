@@ -1,16 +1,18 @@
 //! The list of all rules versions. Each `_SINCE` constant is the version that introduced a feature.
 //!
 //! Every link of the register names the version under which it is executed, and a program stops before a link whose
-//! version it does not know. Any change to the result of executing a link therefore needs a new version. Nodes also
-//! exchange the highest version that they know, and propose a new Raft command only once every node knows its version.
+//! version it does not know. Any change to the result of applying a Raft entry therefore needs a new version.
 //!
-//! To add a feature, append its constant, and raise [`RULES`] if a release already has that value. A released constant
-//! never changes. `register/rules.rs` decides when a cloud adopts a version.
+//! A running cloud always has [`RULES`]. The earlier versions remain because a node applies old Raft entries again, and
+//! a renewed cloud executes old blocks. So only `apply`, and code that reads stored data, may ask for one.
+//!
+//! To change `apply`, append a constant, and raise [`RULES`] if a release already has that value. A released constant
+//! never changes.
 
-/// The highest version of the register rules that this program knows.
-pub const RULES: u32 = 12;
-/// The highest version that a cluster adopts by itself. A later one needs an administrator's switch, or a genesis that
-/// names it.
+/// The version of the register rules that this program starts, and the highest that it knows.
+pub const RULES: u32 = 13;
+/// The highest version that a waiting block could make its cloud adopt. It still sets the register's stored timer when
+/// old entries are applied again.
 pub const LAST_AUTOMATIC: u32 = 10;
 
 /// The version of the register rules that added devices, tiers, services and placements.
@@ -42,16 +44,10 @@ pub const SECRETS_SINCE: u32 = 6;
 pub const SETS_SINCE: u32 = 6;
 /// The version of the register rules that added DNS routing policies, endpoint weights, and zones granted to tenants.
 pub const POLICIES_SINCE: u32 = 6;
-/// The version of the register rules from which a cloud may delete old pages of its journal of queue operations.
-pub const TRIMMING_SINCE: u32 = 6;
 
 /// The version of the register rules that added the audit log, snapshots, anchors, billing and pricing.
 pub const AUDIT_SINCE: u32 = 7;
 
-/// The version of the register rules that introduced signer sets, which replace the node keys of an epoch.
-pub const SIGNER_SETS_SINCE: u32 = 8;
-/// The version of the register rules that added lists of a cloud's member nodes, and membership changes.
-pub const MEMBERS_SINCE: u32 = 8;
 /// The version of the register rules that added erasure and retention. From it on, deleting a secret erases its values.
 pub const ERASED_SINCE: u32 = 8;
 /// The version of the register rules that added backups. From it on, a renewed cloud writes no blocks until it has
@@ -73,8 +69,6 @@ pub const EXPIRY_SINCE: u32 = 9;
 pub const CUSTOMER_TIERS_SINCE: u32 = 9;
 /// The version of the register rules that added the keys with which agents sign their reports and requests.
 pub const KEYS_SINCE: u32 = 9;
-/// The version of the register rules that added the command that releases a role on behalf of a holder that has died.
-pub const ABANDON_SINCE: u32 = 9;
 /// The version of the register rules that added secrets whose encryption key is split into shares among the clouds.
 pub const SHARED_SINCE: u32 = 9;
 /// The version of the register rules that added a service's release command (such as a database migration), volumes
@@ -93,29 +87,17 @@ pub const QUARANTINED_SINCE: u32 = 9;
 pub const BRANCH_RESULTS_SINCE: u32 = 9;
 /// The version of the register rules that added root updates, and the replacement of clouds.
 pub const ROOT_UPDATES_SINCE: u32 = 9;
-/// From this version of the register rules, a node stores events in pages, which no older program can read, and erases
-/// expired events in the order of those pages.
-pub const PAGES_SINCE: u32 = 9;
 /// From this version of the register rules, a cloud's own vote makes an event QUARANTINED only once another cloud has
 /// audited that vote.
 pub const AUDITED_QUARANTINE_SINCE: u32 = 9;
 /// From this version of the register rules, nodes scrub their files again after a queue message brought back the
 /// payload of an erased event.
 pub const ERASED_MESSAGES_SINCE: u32 = 9;
-/// From this version of the register rules, a leader tells the other clouds when it has waited long for a commit.
-pub const WAITS_SINCE: u32 = 10;
 
-/// The version of the register rules that added the request that publishes messages under a salted batch signature.
-pub const SALTED_BATCHES_SINCE: u32 = 10;
 /// The version of the register rules that added an account's rights on one role, and on the values under a prefix.
 pub const OBJECT_RIGHTS_SINCE: u32 = 10;
-/// The version of the register rules that added the command that stores the statuses of a role's candidates.
-pub const STATUSES_SINCE: u32 = 10;
 /// The version of the register rules that added the `value` kind.
 pub const VALUES_SINCE: u32 = 10;
-/// The version of the register rules that added claims below a role's lease, host names as candidates, and a holder's
-/// move to a new fencing token.
-pub const CLAIMS_SINCE: u32 = 10;
 /// The version of the register rules that added the `volume` kind, routes to a service's primary, a drain that abandons
 /// the volumes of some services, long variables, and further `ADDED_FIELDS` of a service.
 pub const STATEFUL_SINCE: u32 = 10;
@@ -143,9 +125,6 @@ pub const QUEUE_RIGHTS_SINCE: u32 = 11;
 pub const VALUE_INDEX_SINCE: u32 = 11;
 /// The version of the register rules that added the `confirmers` kind, and signed decisions.
 pub const CONFIRMERS_SINCE: u32 = 11;
-/// From this version of the register rules, the alerts of outages name their services and the way out. Two clouds must
-/// propose the same text, so they keep the earlier one until then.
-pub const OUTAGE_ADVICE_SINCE: u32 = 11;
 /// The version of the register rules that added a service's `sync_probe`.
 pub const SYNC_PROBES_SINCE: u32 = 11;
 /// From this version of the register rules, a device's new address reaches the replicas of a service one at a time.
@@ -187,10 +166,6 @@ pub const ONE_CLOUD_PER_CONFIRMER_SINCE: u32 = 12;
 /// From this version of the register rules, only an administrator extends the access of an account whose access file
 /// expires.
 pub const EXPIRING_ACCESS_SINCE: u32 = 12;
-
-/// From this version of the register rules, Raft entries set a cloud's region, and start the hash by which its replicas
-/// are compared.
-pub const REPLICAS_SINCE: u32 = 12;
 
 /// From this version of the register rules, a frozen role's last holder may return, and the alert of a silent device
 /// says when it is back.

@@ -2,17 +2,15 @@
 //!
 //! A newer program replays old Raft entries and must produce the same links and votes, or its cloud would fork its own
 //! log. So the version never depends on the running program: a cloud adopts (*learns*) a newer one only by a `Learn`
-//! entry in its Raft log. A block causes such an entry only up to [`LAST_AUTOMATIC`]; `switch.rs` starts later versions.
+//! entry in its Raft log. Its leader proposes that entry for [`RULES`] before any other.
 //!
 //! From version 5 on, a link names the version that its writer has learnt, because each one adds checks. Before that it
 //! names the lowest version that its changes need. Under an older version, a later kind or field must look as it does
 //! to an older program ([`needs_under`]). A cloud still votes for links of an older version unless their parent has a
-//! newer one, so clouds that are not upgraded can go on writing.
+//! newer one, because a block from before an upgrade may still wait for votes.
 
-use super::accounts::rights_since;
 use super::apply::{Register, content};
 use super::change::{self, Change};
-use super::motion::Motion;
 use super::objects::LINKS;
 use super::{CHANGES, Kinds, MAX_JUMP, RULES, SYSTEM, VALIDATED_SINCE, credentials, execute, limits, motion};
 use crate::base::content::Content;
@@ -20,7 +18,7 @@ use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::Hash;
 use crate::base::learnt::{LEARNT, Learnt};
 use crate::base::records::{Fatal, Records, RecordsMut};
-use crate::base::rules::{LAST_AUTOMATIC, SECRETS_SINCE};
+use crate::base::rules::LAST_AUTOMATIC;
 use crate::finality::ledger::Tx;
 
 pub(crate) use crate::base::learnt::{LEAST, learnt};
@@ -129,61 +127,28 @@ fn of_spec(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Option<u32> {
     Some(kinds.needs(id, spec).ok()?.since.max(kinds.since(&id.kind).unwrap_or(0)))
 }
 
-/// The version of the register rules that this cloud must adopt, by a `Learn` entry in its Raft log, before it accepts
-/// this change or proposal, if any.
-#[doc(hidden)]
-pub fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Content) -> Result<Option<u32>, Fatal> {
-    let known = learnt(records)?.max(UNASKED);
-    if known >= RULES {
-        return Ok(None);
-    }
-
-    let moved = Motion::read(change).and_then(|Motion { operation, .. }| {
-        of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes())
-    });
-
-    // An event that carries a secret's value needs the register rules that introduced secrets. An older node would not
-    // know that the event is confidential, and would return it to any reader.
-    let value = super::secret_values::is_value(&change.key).then_some(SECRETS_SINCE);
-
-    // Some fields need newer rules only to be accepted, so that objects which older rules stored stay editable.
-    let operations = serde_json::from_slice::<Change>(&change.payload).into_iter().flat_map(|it| it.operations);
-    let fields = operations.filter_map(|it| {
-        let spec = it.spec.as_ref()?.get().as_bytes();
-        kinds.hooks().admitted_since(&it.kind, spec).or_else(|| rights_since(&it.kind, spec))
-    });
-
-    Ok(of_change(kinds, change).chain(moved).chain(value).chain(fields).max().filter(|needed| *needed > known))
-}
-
 impl Register {
     /// The highest version of the register rules under which this cloud votes on blocks and executes them.
     pub fn learnt_rules(&self, records: &dyn Records) -> Result<u32, Fatal> {
         learnt(records)
     }
 
-    /// Whether a received block names a version of the register rules that this cloud has not adopted, and so waits for
-    /// [`Command::Learn`](super::Command::Learn).
-    pub fn has_to_learn(&self, records: &dyn Records) -> Result<bool, Fatal> {
-        Ok(self.awaited_rules(records)?.is_some())
+    /// Whether this cloud has adopted the rules of this program. Until then it only applies old Raft entries.
+    pub fn has_started(&self, records: &dyn Records) -> Result<bool, Fatal> {
+        Ok(learnt(records)? >= RULES)
     }
 
-    /// The lowest version of the register rules that a waiting block names and this cloud has not adopted yet. A version
-    /// that needs the switch does not count, or one cloud could start it by writing a block.
-    pub fn awaited_rules(&self, records: &dyn Records) -> Result<Option<u32>, Fatal> {
-        self.newer_rules(records, LAST_AUTOMATIC)
-    }
-
-    /// The lowest version up to `most` that a waiting block names and this cloud has not adopted.
-    pub fn newer_rules(&self, records: &dyn Records, most: u32) -> Result<Option<u32>, Fatal> {
-        let unlearnt = learnt(records)? + 1..=most;
+    /// Whether a waiting block names a version up to [`LAST_AUTOMATIC`] that this cloud has not adopted. That sets the
+    /// register's stored timer, so old entries need the same answer when they are applied again.
+    pub(super) fn has_to_learn(&self, records: &dyn Records) -> Result<bool, Fatal> {
+        let unlearnt = learnt(records)? + 1..=LAST_AUTOMATIC;
         if unlearnt.is_empty() {
-            return Ok(None);
+            return Ok(false);
         }
 
         // Read enough stored blocks to cover one per cloud for each of the next `MAX_JUMP` block numbers.
         let next =
             LINKS.starting(records, &[], Some(&self.head().place.number.to_be_bytes()), 3 * MAX_JUMP as usize)?;
-        Ok(next.iter().map(|(_, written)| written.link.rules).filter(|rules| unlearnt.contains(rules)).min())
+        Ok(next.iter().any(|(_, written)| unlearnt.contains(&written.link.rules)))
     }
 }

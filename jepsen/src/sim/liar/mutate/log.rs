@@ -14,7 +14,7 @@ use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, EventKey, Tag};
 use tercet_core::mirrors::LogChunk;
 use tercet_core::records::Fatal;
-use tercet_core::register::link::{self, Link};
+use tercet_core::register::link::{self, Block};
 use tercet_core::register::{CHANGES, MAX_JUMP, MOTIONS, REGISTER};
 use tercet_core::tenants::TenantSignature;
 use tercet_core::transparency::{Leaf, NoteBody, SignedNote};
@@ -127,7 +127,7 @@ impl ForgedLog {
         let tag = |number: u64| view.state.tag(&sample.tenant, &link::key(number));
         let number =
             (parent.number + 1..).find(|number| tag(*number).is_none_or(|tag| !self.branch.voted.contains(&tag)))?;
-        Some(Link { changes: Vec::new(), height: last.height + 1, parent, ..last }.content(number))
+        Some(Block { changes: Vec::new(), height: last.height + 1, parent, ..last }.content(number))
     }
 
     /// Usually changes a body, and votes for `count` numbered versions of it.

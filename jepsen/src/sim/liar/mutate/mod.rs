@@ -27,7 +27,6 @@ use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::evidence::Evidence;
 use tercet_core::ids::EpochId;
-use tercet_core::register::RULES;
 use tercet_core::transparency::{NoteBody, SignedNote};
 use tercet_core::wire::sha256;
 use tercetd::federation::frames::{Answer, Extension, Question, Reply, Request};
@@ -354,9 +353,6 @@ impl Mutator {
                 let body = self.rewrite(Some(format!("Answer {topic}")), format, &body?, to)?;
                 Extension::Response { id, body: (!self.forger.wants("unknown topic")).then_some(body) }.encode()
             }
-            Message::Extension(Extension::Version { rules }) => {
-                Extension::Version { rules: self.forger.maybe_change("Version", rules, self.receivers[to]) }.encode()
-            }
             Message::Extension(_) => return None,
             // The only valid evidence that the liar can make is against itself.
             Message::Reply(Reply::Answer { id, answer: Answer::Evidence(_) }) if !self.forger.is_careful => {
@@ -398,7 +394,8 @@ impl Tamper for Mutator {
     fn hears(&mut self, lane: &Lane, frame: Bytes) -> Bytes {
         let Some(mut message) = Message::decode(lane, &frame) else { return frame };
         let (from, own, connection) = (self.receiver(&lane.from), &self.forger.hands.cloud, lane.connection);
-        let ignored = Extension::Version { rules: RULES }.encode();
+        // No request has this id, so the node ignores the response.
+        let ignored = Extension::Response { id: 0, body: None }.encode();
         if let Some(notes) = message.greeting() {
             notes.retain(|note| note.body.origin.cloud != *own);
         }

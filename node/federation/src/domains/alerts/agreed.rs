@@ -10,7 +10,6 @@ use tercet_core::alerts::{ALERT, AlertSpec, SILENT, Severity};
 use tercet_core::declared::ObjectId;
 use tercet_core::records::Fatal;
 use tercet_core::register;
-use tercet_core::rules::{OUTAGE_ADVICE_SINCE, RETURNS_SINCE};
 
 /// How many seconds a problem must be absent before its alert is resolved: the first time within an hour, the second
 /// time, and so on.
@@ -27,12 +26,9 @@ const HOUR_MS: u64 = 3_600_000;
 const VERSIONS: usize = 32;
 
 impl Raised {
-    pub fn cloud_down(round: &Round<'_>, cloud: &str) -> Result<Self, Fatal> {
-        let mut says = format!("two clouds see {cloud} as down");
-        if round.has_rules(OUTAGE_ADVICE_SINCE)? {
-            says += &format!("; bring it back, or {}", lost_advice(cloud));
-        }
-        Ok(Self::new(cloud, DOWN, Severity::Critical, says))
+    pub fn cloud_down(cloud: &str) -> Self {
+        let says = format!("two clouds see {cloud} as down; bring it back, or {}", lost_advice(cloud));
+        Self::new(cloud, DOWN, Severity::Critical, says)
     }
 }
 
@@ -69,7 +65,7 @@ fn raise_and_resolve(round: &mut Round<'_>) -> Result<(), Fatal> {
 fn held_back(round: &Round<'_>, id: &ObjectId, calm_s: u64) -> Result<Option<AlertSpec>, Fatal> {
     let Some((device, SILENT)) = id.name.rsplit_once('.').filter(|_| calm_s > CALM_S[0]) else { return Ok(None) };
     let is_alive = device.parse().is_ok_and(|device| round.reports.status(&device) == Some(Status::Alive));
-    if !is_alive || !round.has_rules(RETURNS_SINCE)? {
+    if !is_alive {
         return Ok(None);
     }
 

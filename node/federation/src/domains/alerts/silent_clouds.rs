@@ -15,7 +15,7 @@ impl Controller for SilentClouds {
                 let name = alerts::name(cloud.as_str(), super::agreed::DOWN);
                 let is_raised = || round.objects.of(ALERT).any(|id| id.name == name);
                 if contact == Contact::Silent || (contact == Contact::Unsettled && is_raised()) {
-                    round.alerts.push(Raised::cloud_down(round, cloud.as_str())?);
+                    round.alerts.push(Raised::cloud_down(cloud.as_str()));
                 }
             }
             Ok(())

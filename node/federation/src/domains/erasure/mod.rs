@@ -4,9 +4,9 @@
 
 pub mod retention;
 
+use crate::peers::Shared;
 use crate::peers::replication::admission::Refused;
 use crate::peers::requests::CloudRequest;
-use crate::peers::{Shared, all_know};
 use futures::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,7 +20,6 @@ use tercet_core::ids::{CloudId, Tag, TenantId};
 use tercet_core::queues::QueueName;
 use tercet_core::queues::forget::{self, Sweep};
 use tercet_core::records::Fatal;
-use tercet_core::rules::PAGES_SINCE;
 use tercetd_raft::View;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -87,10 +86,7 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
 
 /// Returns whether the command was committed.
 async fn propose(shared: &Shared, command: erasure::Command) -> bool {
-    let failure = match all_know(shared, erasure::SINCE).await {
-        true => shared.replica.propose(None, Command::Erasure(command)).await.err().map(|error| error.to_string()),
-        false => Some("a node of this cloud runs an older version; finish the upgrade".to_owned()),
-    };
+    let failure = shared.replica.propose(None, Command::Erasure(command)).await.err();
     let message = failure.as_ref().map(|why| format!("this cloud cannot erase events or forget ids: {why}"));
     let alerts = shared.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
     alerts.set("erasure", "blocked", Severity::High, message);
@@ -150,12 +146,10 @@ struct Ahead {
 
 impl Ahead {
     async fn next(&mut self, shared: &Shared, tenant: &TenantId) -> Result<Vec<erasure::Command>, Fatal> {
-        let is_due = self.commands.len() == 0;
-        let read = |view: View<'_>| match is_due && view.state.register().learnt_rules(view.records)? >= PAGES_SINCE {
-            true => ExpiredEvents::after(view.records, tenant, self.end),
-            false => Ok(None),
-        };
-        if let Some(mut events) = shared.replica.read(read)? {
+        if self.commands.len() == 0
+            && let Some(mut events) =
+                shared.replica.read(|view| ExpiredEvents::after(view.records, tenant, self.end))?
+        {
             let mut pages = 1;
             while !shared.replica.read(|view| events.step(view.state, view.records))? {
                 pages += 1;

@@ -30,7 +30,7 @@ pub(super) fn expect_forwardable(task: &Task) -> Result<(), Failed> {
 pub(super) fn request(request: &ForwardedRequest) -> Result<(), Refused> {
     require(request.route.path.len() <= CLOUDS, "a route visits a cloud twice")?;
     require(expect_forwardable(&request.task).is_ok(), "a queue request exceeds a batch")?;
-    let (Task::Do(asked, waiting) | Task::With(asked, waiting, _)) = &request.task else { return Ok(()) };
+    let Task::Change(asked, waiting, _) = &request.task else { return Ok(()) };
     require(waiting.holding.len() <= MAX_BATCH, "a consumer holds more than a batch")?;
     require(asked.messages().into_iter().flatten().all(|it| it.check().is_ok()), "a message is malformed")
 }
@@ -39,7 +39,7 @@ pub(super) fn served(served: &mut Served) -> Result<(), Refused> {
     require(served.path.len() <= CLOUDS, "a route visits a cloud twice")?;
     match &mut served.found {
         Found::Published { results: each, .. } => results(each),
-        Found::Done(done) | Found::Changed { done, .. } => match done {
+        Found::Changed { done, .. } => match done {
             Done::Settled(each) => results(each),
             Done::Moved { count: moved, left } => count(moved).and(count(left)),
             Done::Published(_) | Done::Received(_) => require(false, "no queue request has this answer"),
@@ -50,7 +50,6 @@ pub(super) fn served(served: &mut Served) -> Result<(), Refused> {
         }
         Found::Messages(found) => messages(found.iter()),
         Found::Stats(stats) => stats.held.iter_mut().chain(&mut stats.behind).try_for_each(count),
-        Found::Probed { .. } => Ok(()),
     }
 }
 
@@ -63,7 +62,9 @@ pub(super) fn answer<T>(
         Ok(value) => return check(value),
         Err(Failed::Refused(rejection)) => make_inert(rejection),
         // A client would take these for the state of this cloud, and follow the hint to a leader.
-        Err(Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped)) => {
+        Err(Failed::Raft(
+            ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::NotStarted | ProposeError::Stopped,
+        )) => {
             *answer = Err(refusal(Code::HomeUnreachable, "the other cloud has no leader at the moment; try again"));
         }
         Err(Failed::Raft(ProposeError::Overloaded | ProposeError::OutcomeUnknown)) => {}
@@ -116,10 +117,15 @@ mod tests {
     #[test]
     fn a_forwarded_request_and_its_answer_hold_at_most_one_batch() {
         for (items, fits) in [(MAX_BATCH, true), (MAX_BATCH + 1, false)] {
-            let task = Task::Do(Request::Redrive { keys: Some(vec![Key::of("a"); items]) }, Waiting::default());
+            let task = Task::Change(
+                Request::Redrive { keys: Some(vec![Key::of("a"); items]) },
+                Waiting::default(),
+                Default::default(),
+            );
             let mut request = ForwardedRequest { queue: "post/jobs".parse().unwrap(), route: Route::new(1), task };
             assert_eq!(request.admit().is_ok(), fits);
-            let found = Found::Done(Done::Settled(vec![Ok(()); items]));
+            let done = Done::Settled(vec![Ok(()); items]);
+            let found = Found::Changed { done, is_alone: false, upto: None, missing: Default::default() };
             assert_eq!(ForwardedRequest::admit_answer(&mut Ok(Served { path: Vec::new(), found })).is_ok(), fits);
         }
     }

@@ -1,7 +1,6 @@
 //! The waits around a request that changes a queue: for the takeover before it, and for a second cloud's copy after it.
 
 use super::serve::until;
-use super::takeover::is_fenced;
 use super::{Failed, QueueLeader, honest_clouds, refusal};
 use crate::peers::Shared;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +22,7 @@ pub(super) struct Change<'a> {
     pub name: &'a QueueName,
     pub spec: QueueSpec,
     pub options: Options,
-    /// The token under which a second cloud must store the change. There is none before rules 11, and for a target's own deliveries.
+    /// The token under which a second cloud must store the change. There is none for a target's own deliveries.
     token: Option<u64>,
     /// Whether the answer rests on this cloud alone, although it should not.
     pub is_alone: bool,
@@ -46,10 +45,10 @@ impl<'a> Change<'a> {
             let (queues, token) = (view.state.queues(), view.state.queues().token(name));
             options.never_alone |= !queues.may_serve_alone(name);
             let spec = queues.declaration(name).map(|it| it.spec.clone());
-            Ok((spec, is_fenced(view).then_some(token), queues.has_merged(token)))
+            Ok((spec, token, queues.has_merged(token)))
         })?;
         let spec = spec?;
-        let token = token.filter(|_| request.is_for_home(&spec));
+        let token = request.is_for_home(&spec).then_some(token);
         let publishes = request.messages().is_some();
         let trusted = shared.directory.genesis.set(&shared.unconvicted_clouds());
         let mut change = Self { shared, leader, name, spec, options, token, is_alone: false, publishes, trusted };
@@ -88,7 +87,7 @@ impl<'a> Change<'a> {
         self.leader.request(self.name, request, Options { never_alone, no_wait, ..self.options }).await
     }
 
-    /// Waits until a second cloud has stored the change, where the rules ask for that.
+    /// Waits until a second cloud has stored the change, unless it is a target's own.
     pub async fn confirm(&mut self) -> Result<(), Failed> {
         if self.token.is_some() {
             self.await_copies(self.own_pages()?, false).await?;
@@ -110,7 +109,7 @@ impl<'a> Change<'a> {
     }
 
     /// Waits until the queue's reachable targets and a second cloud have read the journal up to `page`. With `insists`, it waits for
-    /// that cloud under any rules, and even if this one is alone. Returns the clouds that have read it, including this one.
+    /// that cloud even if this one is alone. Returns the clouds that have read it, including this one.
     pub async fn await_copies(&mut self, page: u64, insists: bool) -> Result<CloudSet, Failed> {
         let Self { shared, leader, name, .. } = *self;
         let token = self.token.filter(|_| insists || !self.options.no_wait);

@@ -3,20 +3,18 @@
 use super::intake::Extent;
 use super::serve::until;
 use super::{Failed, QueueLeader, admission, expect_honest, intake, takeover, upkeep};
-use crate::peers::frames::{Answer, Question};
+use crate::peers::Shared;
 use crate::peers::replication::admission::{Refused, require};
 use crate::peers::requests::CloudRequest;
-use crate::peers::{Shared, all_know};
 use futures::future::{Either, FutureExt};
 use futures::stream::{FuturesOrdered, StreamExt};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::CloudId;
-use tercet_core::queues::copies::{Has, Mark, Parcel};
+use tercet_core::queues::copies::{CopyBatch, Has, Mark};
 use tercet_core::records::Fatal;
 use tercet_core::rejection::Code;
-use tercet_core::rules::{EXACT_QUEUES_SINCE, QUEUES_SINCE};
 use tercet_core::time::Millis;
 use tercetd_raft::ProposeError;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -27,8 +25,7 @@ const QUIET: Duration = Duration::from_secs(1);
 /// New messages are batched for this long unless a publisher waits for their copies. A message that is acknowledged
 /// meanwhile is sent without its content.
 const GATHER: Duration = Duration::from_millis(50);
-/// The first backoff after a parcel that got no answer. It doubles, because a version without queues closes the
-/// connection on every parcel.
+/// The first backoff after a parcel that got no answer. It doubles.
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,7 +72,7 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    fn pack(&self, pages: u64, has: Has) -> Result<Option<Box<Parcel>>, Fatal> {
+    fn pack(&self, pages: u64, has: Has) -> Result<Option<Box<CopyBatch>>, Fatal> {
         self.shared.replica.read(|view| {
             let queues = view.state.queues();
             let has = if pages < queues.trimmed_pages() { has.only_of(self.me) } else { has };
@@ -88,9 +85,7 @@ impl Sender<'_> {
     fn pack_after(&self, after: Mark) -> Result<Option<NextCopies>, Fatal> {
         let can_follow = self.shared.replica.read(|view| {
             let queues = view.state.queues();
-            let is_page =
-                queues.pages_upto(view.records, &after)? == after.page && after.page >= queues.trimmed_pages();
-            Ok(is_page && takeover::is_fenced(view))
+            Ok(queues.pages_upto(view.records, &after)? == after.page && after.page >= queues.trimmed_pages())
         })?;
         match self.has {
             Some(has) if can_follow && !self.shared.is_outdated()? => {
@@ -132,7 +127,7 @@ impl Sender<'_> {
     }
 
     /// Sends a parcel, and further ones while it is in flight. Returns the last answer, with the number of pages that the receiver has.
-    async fn exchange(&mut self, parcel: Option<Box<Parcel>>) -> Result<Option<Result<(Has, u64), Failed>>, Fatal> {
+    async fn exchange(&mut self, parcel: Option<Box<CopyBatch>>) -> Result<Option<Result<(Has, u64), Failed>>, Fatal> {
         let Self { shared, leader, to, me, there, .. } = *self;
         let (begun, round_trip) = (Instant::now(), self.round_trip.unwrap_or_default());
         let spacing = MIN_SPACING.max(round_trip / MAX_IN_FLIGHT);
@@ -186,7 +181,7 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
     let (mut applied, mut urgent, mut connections) =
         (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
     let third = (0..CLOUDS).find(|cloud| ![me, there].contains(cloud)).expect("there are three clouds");
-    let (mut parcel, mut pause, mut progress) = (None::<Box<Parcel>>, PAUSE, Progress::default());
+    let (mut parcel, mut pause, mut progress) = (None::<Box<CopyBatch>>, PAUSE, Progress::default());
     let mut sender = Sender { shared, leader, to: &to, me, there, round_trip: None, has: None, updated: (0, 0) };
     let mut position = None;
     loop {
@@ -244,7 +239,7 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
 
 /// Delivers a parcel, if there is one, and asks which copies the other cloud holds then.
 #[derive(Serialize, Deserialize)]
-pub struct Copies(pub Option<Box<Parcel>>);
+pub struct Copies(pub Option<Box<CopyBatch>>);
 
 impl CloudRequest for Copies {
     const TOPIC: &'static str = "queues/copies";
@@ -266,34 +261,22 @@ impl CloudRequest for Copies {
         let leader = super::leading(shared)?;
         // A parcel that was packed for another leadership may leave gaps.
         if let Some(parcel) = self.0.filter(|parcel| parcel.session == leader.session) {
-            expect_rules_for(shared, &leader, &parcel).await?;
+            expect_storable(shared, &leader, &parcel)?;
             intake::store(shared, &leader, from, *parcel, Extent::Whole).await?;
         }
         Ok(shared.replica.read(|view| Ok(view.state.queues().has(leader.session)))?)
     }
-
-    fn for_older(self) -> Option<Question> {
-        Some(Question::Copies(self.0))
-    }
-
-    fn older_answer(answer: Answer) -> Option<Self::Answer> {
-        if let Answer::Copies(has) = answer { Some(has) } else { None }
-    }
 }
 
 /// Refuses a parcel that this cloud may not store yet.
-async fn expect_rules_for(shared: &Shared, leader: &QueueLeader, parcel: &Parcel) -> Result<(), Failed> {
-    let rules = shared.replica.read(|view| view.state.register().learnt_rules(view.records))?;
-    let may_store = all_know(shared, QUEUES_SINCE).await
-        && (!parcel.is_fenced() || takeover::may_confirm(shared, leader)?)
-        && (rules >= EXACT_QUEUES_SINCE || !parcel.needs_rules_12());
-
+fn expect_storable(shared: &Shared, leader: &QueueLeader, parcel: &CopyBatch) -> Result<(), Failed> {
+    let may_store = !parcel.is_fenced() || takeover::may_confirm(shared, leader)?;
     if may_store { Ok(()) } else { Err(ProposeError::NoLeader.into()) }
 }
 
 /// A parcel for a cloud whose disk is nearly full, which stores only the changes of the messages that it holds.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Updates(Box<Parcel>);
+pub(crate) struct Updates(Box<CopyBatch>);
 
 impl CloudRequest for Updates {
     const TOPIC: &'static str = "queues/updates";
@@ -316,7 +299,7 @@ impl CloudRequest for Updates {
             return Err(ProposeError::NoLeader.into());
         }
 
-        expect_rules_for(shared, &leader, &self.0).await?;
+        expect_storable(shared, &leader, &self.0)?;
         intake::store(shared, &leader, from, *self.0, Extent::HeldOnly).await
     }
 }

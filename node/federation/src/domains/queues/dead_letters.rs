@@ -63,7 +63,7 @@ async fn move_all(shared: &Shared, leader: &QueueLeader, pair: &Pair, turns: &Se
         let (seqs, messages): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let Some(&last) = seqs.last() else { return Ok(is_complete) };
         change.confirm_home().await?;
-        let task = Task::With(Request::publish(messages, None, None), Waiting::default(), options);
+        let task = Task::Change(Request::publish(messages, None, None), Waiting::default(), options);
         let served =
             super::run(shared, ForwardedRequest { queue: target.clone(), route: Route::new(HOPS), task }, false)
                 .await?;

@@ -2,8 +2,7 @@
 //! queue is about to move (`failover.rs`), the client's cloud holds the request.
 
 use super::{
-    Failed, ForwardedRequest, Found, LIMIT, QueueLeader, Served, Task, admission, cannot_take_salt, honest_clouds,
-    quorum, refusal,
+    Failed, ForwardedRequest, Found, LIMIT, QueueLeader, Served, Task, admission, honest_clouds, quorum, refusal,
 };
 use crate::peers::{Shared, Stats};
 use std::convert::Infallible;
@@ -13,7 +12,6 @@ use tercet_core::queues::route::Route;
 use tercet_core::queues::{QueueName, Request, Settlement};
 use tercet_core::records::Fatal;
 use tercet_core::rejection::Code;
-use tercet_core::rules::{FENCED_QUEUES_SINCE, SALTED_BATCHES_SINCE};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How often a waiting request looks at its link.
@@ -85,7 +83,7 @@ pub(super) async fn forward(
     }
 
     // The caller polls again for the time that is left.
-    if let Task::Do(_, waiting) | Task::With(_, waiting, _) = &mut request.task {
+    if let Task::Change(_, waiting, _) = &mut request.task {
         waiting.poll = Duration::ZERO;
     }
     Ok(Forwarded::Again(request))
@@ -94,7 +92,7 @@ pub(super) async fn forward(
 /// Whether a request that has failed like this may go to the queue's next home.
 fn may_repeat(shared: &Shared, request: &ForwardedRequest, failed: &Failed) -> Result<bool, Fatal> {
     let Failed::Refused(refused) = failed else { return Ok(false) };
-    let has_attempt = matches!(&request.task, Task::With(Request::Receive { .. }, _, it) if it.attempt.is_some());
+    let has_attempt = matches!(&request.task, Task::Change(Request::Receive { .. }, _, it) if it.attempt.is_some());
 
     Ok(match refused.code() {
         Code::HomeUnreachable | Code::LoopDetected => true,
@@ -160,14 +158,6 @@ async fn send(
     note_silence(shared, leader, &name, &route, goal);
 
     let next = leave(shared, &mut request.route, &goal.cloud)?;
-    if request.task.is_salted() || matches!(request.task, Task::With(..)) {
-        match shared.rules_of(&next, LIMIT).await {
-            Some(..SALTED_BATCHES_SINCE) if request.task.is_salted() => return Err(cannot_take_salt(&next)),
-            Some(..FENCED_QUEUES_SINCE) => request.task = request.task.for_earlier_rules()?,
-            _ => {}
-        }
-    }
-
     let limit = request.task.limit();
     let published = quorum::published(shared, &request)?;
     let answer = tokio::select! {

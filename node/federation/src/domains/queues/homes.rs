@@ -10,7 +10,6 @@ use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::queues::{HOME, HomeSpec, QUEUE};
 use tercet_core::records::Fatal;
-use tercet_core::rules::EXACT_QUEUES_SINCE;
 use tercet_core::time::DAY_MS;
 use tercet_core::traffic::{Health, OUTAGE, Subject};
 use tokio::time::Instant;
@@ -80,7 +79,6 @@ fn return_after(round: &Round<'_>, home: &ObjectId) -> Result<Duration, Fatal> {
 
 fn choose_homes(round: &mut Round<'_>, homes: &QueueHomes) -> Result<(), Fatal> {
     let objects = round.objects;
-    let has_rules_12 = round.has_rules(EXACT_QUEUES_SINCE)?;
     round.replica.read(|view| {
         let health = |cloud: &CloudId| match view.state.is_flagged(cloud) {
             true => Health::Down,
@@ -96,7 +94,7 @@ fn choose_homes(round: &mut Round<'_>, homes: &QueueHomes) -> Result<(), Fatal> 
         if let Some(leader) = round.federation.shared.domains().queues.get() {
             let moves_early = |cloud: &&CloudId| {
                 let timing = objects.timing(&Subject::Cloud((*cloud).clone()));
-                has_rules_12 && timing.is_some_and(|timing| timing.down_after_ms <= MAX_DOWN_AFTER_MS)
+                timing.is_some_and(|timing| timing.down_after_ms <= MAX_DOWN_AFTER_MS)
             };
             let successors = clouds().filter(moves_early).filter_map(|home| Some((home.clone(), best(home)?)));
             leader.failover.set_successors(successors.collect());

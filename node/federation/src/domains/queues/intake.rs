@@ -18,11 +18,10 @@ use tercet_core::ids::CloudId;
 use tercet_core::mutant;
 use tercet_core::queues::Step;
 use tercet_core::queues::admission::{Excess, MIN_COPIES_ROOM};
-use tercet_core::queues::copies::Parcel;
+use tercet_core::queues::copies::CopyBatch;
 use tercet_core::records::Fatal;
 use tercet_core::register::waits::Position;
 use tercet_core::rejection::Code;
-use tercet_core::rules::PEERS_SINCE;
 use tercetd_raft::{ProposeError, View};
 use tokio::time::timeout;
 
@@ -49,7 +48,7 @@ pub(super) async fn store(
     shared: &Shared,
     leader: &QueueLeader,
     from: &CloudId,
-    mut parcel: Parcel,
+    mut parcel: CopyBatch,
     extent: Extent,
 ) -> Result<(), Failed> {
     let _turn = timeout(MAX_WAIT, leader.turn_of(shared, from).lock()).await.map_err(|_| ProposeError::Overloaded)?;
@@ -92,7 +91,7 @@ fn expect_reserve(shared: &Shared, parts: u64) -> Result<(), Failed> {
 }
 
 /// Refuses a parcel that needs space on a nearly full disk. No count can bound tombstones, because a correct cloud sends any number.
-fn expect_space_for(shared: &Shared, parcel: &mut Parcel) -> Result<(), Failed> {
+fn expect_space_for(shared: &Shared, parcel: &mut CopyBatch) -> Result<(), Failed> {
     let Err(full) = expect_free_disk(shared) else { return Ok(()) };
 
     let takes_over = shared.replica.read(|view| Ok(view.state.queues().unmerged(&shared.me).next().is_some()))?;
@@ -105,9 +104,10 @@ fn expect_space_for(shared: &Shared, parcel: &mut Parcel) -> Result<(), Failed> 
 }
 
 /// Removes the copies that exceed a bound, and says why if there are any. Fails if the parcel must be deferred.
-async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Option<String>, Failed> {
+async fn fit(shared: &Shared, from: &CloudId, parcel: &mut CopyBatch) -> Result<Option<String>, Failed> {
     expect_space_for(shared, parcel)?;
-    let excess = |view: &View<'_>, parcel: &Parcel| view.state.queues().excess(view.records, parcel, MIN_COPIES_ROOM);
+    let excess =
+        |view: &View<'_>, parcel: &CopyBatch| view.state.queues().excess(view.records, parcel, MIN_COPIES_ROOM);
     let Some((name, _)) = shared.replica.read(|view| excess(&view, parcel))?.pop_first() else { return Ok(None) };
     let deferred = || {
         let detail = format!(
@@ -140,16 +140,11 @@ async fn fit(shared: &Shared, from: &CloudId, parcel: &mut Parcel) -> Result<Opt
 /// Whether this cloud has executed the same blocks as another, and no change waits. After a rollback, the changes of the
 /// undone blocks wait again.
 async fn is_level_with(shared: &Shared, cloud: &CloudId) -> Result<bool, Fatal> {
-    let Some(rules) = shared.rules_of(cloud, PROBE_TIMEOUT).await else { return Ok(false) };
-    let theirs =
-        if rules < PEERS_SINCE { None } else { shared.request(cloud, AskPosition, PROBE_TIMEOUT).await.flatten() };
+    let theirs = shared.request(cloud, AskPosition, PROBE_TIMEOUT).await.flatten();
 
     shared.replica.read(|View { state, records, .. }| {
         let ours = state.register().position(state, records)?;
         let is_same = |it: Position| (it.height, it.tip, it.tip_hash) == (ours.height, ours.tip, ours.tip_hash);
-
-        // A cloud before 0.4.0 tells only its height.
-        let is_level = rules < PEERS_SINCE || theirs.is_some_and(is_same);
-        Ok(is_level && state.register().longest_waiting(state, records)?.is_none())
+        Ok(theirs.is_some_and(is_same) && state.register().longest_waiting(state, records)?.is_none())
     })
 }

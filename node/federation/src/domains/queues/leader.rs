@@ -185,11 +185,7 @@ async fn gather(shared: &Arc<Shared>, leader: &Arc<QueueLeader>, pending: mpsc::
 async fn propose_batch(shared: Arc<Shared>, leader: Arc<QueueLeader>, mut batch: Vec<Pending>) {
     batch.retain(|pending| !pending.answer.is_closed());
     let (requests, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.request, it.answer)).unzip();
-    let at = shared.env.wall.now();
-    let step = match shared.replica.read(|view| Ok(takeover::is_fenced(view))) {
-        Ok(true) => Step::Serve { at, requests },
-        _ => Step::Requests { at, requests: requests.into_iter().map(|(name, request, _)| (name, request)).collect() },
-    };
+    let step = Step::Serve { at: shared.env.wall.now(), requests };
     let results = match leader.propose(&shared, step).await {
         Ok(Reply::Queued(results)) => results.into_iter().map(|result| Ok(result?)).collect(),
         Ok(_) => Vec::new(),

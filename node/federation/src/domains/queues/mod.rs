@@ -11,7 +11,6 @@ mod forward;
 pub(crate) mod homes;
 mod intake;
 mod leader;
-pub mod older;
 mod purge;
 pub mod quorum;
 mod serve;
@@ -29,11 +28,10 @@ pub(crate) use takeover::Promise;
 pub use upkeep::ReadClock;
 pub(crate) use upkeep::ask_others;
 
-use crate::peers::frames::{Answer, Question};
 use crate::peers::queues::{Failed, ForwardedRequest, Found, MAX_POLL, Published, Served, Task, Waiting};
 use crate::peers::replication::admission::Refused;
 use crate::peers::requests::CloudRequest;
-use crate::peers::{Federation, Shared, Stats, all_know};
+use crate::peers::{Federation, Shared, Stats};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,7 +39,6 @@ use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{QueueSpec, Request};
 use tercet_core::rejection::{Code, Rejection};
-use tercet_core::rules::{LOCAL_DEAD_LETTERS_SINCE, SALTED_BATCHES_SINCE};
 use tercetd_host::peer::Method;
 use tercetd_raft::ProposeError;
 use tercetd_raft::leader::ForLeader;
@@ -57,44 +54,9 @@ fn refusal(code: Code, detail: impl Into<String>) -> Failed {
     Rejection::Refused { code, detail: detail.into() }.into()
 }
 
-/// Refuses a salted batch with the code that an older node gives, so that a client has one refusal to handle.
-fn cannot_take_salt(cloud: &CloudId) -> Failed {
-    let detail = format!(
-        "a node of cloud {cloud} is too old for a batch signature with a salt; upgrade it, or publish each message alone"
-    );
-    refusal(Code::InvalidRequest, detail)
-}
-
-/// Refuses a task that a node of this cloud could not read, as the leader or in the Raft log.
-async fn expect_readable(shared: &Shared, task: &Task) -> Result<(), Failed> {
-    let is_readable = !task.is_salted() || all_know(shared, SALTED_BATCHES_SINCE).await;
-    is_readable.then_some(()).ok_or_else(|| cannot_take_salt(&shared.me))
-}
-
-fn under_own_rules(shared: &Shared, task: Task) -> Result<Task, Failed> {
-    if shared.replica.read(|view| Ok(takeover::is_fenced(view)))? { Ok(task) } else { task.for_earlier_rules() }
-}
-
 impl Task {
     fn request(&self) -> Option<&Request> {
-        if let Self::Do(request, _) | Self::With(request, ..) = self { Some(request) } else { None }
-    }
-
-    fn is_salted(&self) -> bool {
-        matches!(self.request(), Some(Request::PublishSalted { .. }))
-    }
-
-    /// The task for a cloud without rules 11, which serves it without its options.
-    fn for_earlier_rules(self) -> Result<Self, Failed> {
-        match self {
-            Self::With(_, _, options) if options.dry_run || options.upto.is_some() => {
-                Err(refusal(Code::InvalidRequest, "`dryRun` and `upto` need a finished upgrade; see `tercet status`"))
-            }
-            Self::With(request, waiting, options) => {
-                Ok(Self::Do(request, Waiting { copied: waiting.copied || options.never_alone, ..waiting }))
-            }
-            other => Ok(other),
-        }
+        if let Self::Change(request, ..) = self { Some(request) } else { None }
     }
 
     fn limit(&self) -> Duration {
@@ -102,7 +64,7 @@ impl Task {
             _ if self.request().and_then(Request::messages).is_some() => {
                 LIMIT + Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS)
             }
-            Self::Do(_, waiting) | Self::With(_, waiting, _) => CONSUMER_LIMIT + waiting.poll.min(MAX_POLL),
+            Self::Change(_, waiting, _) => CONSUMER_LIMIT + waiting.poll.min(MAX_POLL),
             _ => LIMIT,
         }
     }
@@ -124,9 +86,7 @@ impl ForLeader for ToLeader {
 
 impl Federation {
     /// Serves a queue request. Any node may call it.
-    pub async fn run(&self, mut request: ForwardedRequest) -> Result<Served, Failed> {
-        request.task = under_own_rules(&self.shared, request.task)?;
-        expect_readable(&self.shared, &request.task).await?;
+    pub async fn run(&self, request: ForwardedRequest) -> Result<Served, Failed> {
         let limit = request.task.limit();
         self.shared.replica.ask(ToLeader(request), &self.shared, limit).await?
     }
@@ -142,11 +102,6 @@ impl Stats {
         ]
         .map(|(code, counter)| (code, counter.load(Ordering::Relaxed)))
     }
-
-    /// The earlier name of [`Stats::forwards_refused`].
-    pub fn errands_refused(&self) -> [(Code, u64); 3] {
-        self.forwards_refused()
-    }
 }
 
 impl CloudRequest for ForwardedRequest {
@@ -161,24 +116,18 @@ impl CloudRequest for ForwardedRequest {
         admission::answer(answer, admission::served)
     }
 
-    async fn answer(mut self, shared: &Shared, from: &CloudId) -> Self::Answer {
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
-        self.task = under_own_rules(shared, self.task)?;
         run(shared, self, true).await.map_err(|failed| match failed {
             // The client of another cloud cannot use this cloud's leader, so report the cloud as unreachable.
-            Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped) => {
-                refusal(Code::HomeUnreachable, format!("cloud {} has no leader at the moment; try again", shared.me))
-            }
+            Failed::Raft(
+                ProposeError::NotLeader { .. }
+                | ProposeError::NoLeader
+                | ProposeError::NotStarted
+                | ProposeError::Stopped,
+            ) => refusal(Code::HomeUnreachable, format!("cloud {} has no leader at the moment; try again", shared.me)),
             other => other,
         })
-    }
-
-    fn for_older(self) -> Option<Question> {
-        Some(Question::Errand(Box::new(self)))
-    }
-
-    fn older_answer(answer: Answer) -> Option<Self::Answer> {
-        if let Answer::Errand(served) = answer { Some(served) } else { None }
     }
 }
 
@@ -190,7 +139,6 @@ async fn run(shared: &Shared, mut request: ForwardedRequest, is_from_other_cloud
     let mut served = loop {
         let goal = goal_of(shared, &request)?;
         if goal.cloud == shared.me {
-            expect_readable(shared, &request.task).await?;
             if is_from_other_cloud && request.task.request().and_then(Request::messages).is_some() {
                 intake::expect_free_disk(shared)?;
             }
@@ -226,10 +174,8 @@ fn goal_of(shared: &Shared, request: &ForwardedRequest) -> Result<Goal, Failed> 
         }
         _ => refused.into(),
     })?;
-    // Any cloud can purge a queue with targets, but only the home is sure to have the latest messages. Under earlier rules, a purge
-    // there would delete this cloud's dead letters.
-    let purges_at_home = request.task.request() == Some(&Request::Purge { dead: false })
-        && shared.replica.read(|view| view.state.register().learnt_rules(view.records))? >= LOCAL_DEAD_LETTERS_SINCE;
+    // Any cloud can purge a queue with targets, but only the home is sure to have the latest messages.
+    let purges_at_home = request.task.request() == Some(&Request::Purge { dead: false });
     let goal = home.clone().filter(|_| purges_at_home).unwrap_or(goal);
     Ok(Goal { cloud: goal, home })
 }

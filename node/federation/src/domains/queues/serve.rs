@@ -9,7 +9,7 @@ use tercet_core::content::Content;
 use tercet_core::genesis::CloudSet;
 use tercet_core::ids::Hash;
 use tercet_core::queues::message::Key;
-use tercet_core::queues::{Done, Guarantee, Options, QueueName, Request, Signed, Stage};
+use tercet_core::queues::{Done, Guarantee, QueueName, Request, Signed, Stage};
 use tercet_core::records::Fatal;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::BatchTree;
@@ -44,12 +44,7 @@ pub(super) async fn serve(
         }
     };
     Ok(match task {
-        Task::With(request, waiting, options) => change(request, waiting, options).await?,
-        Task::Do(request, waiting) => match change(request, waiting, Options::default()).await? {
-            Found::ReceivedAlone { messages, holding } => Found::Received { messages, holding },
-            Found::Changed { done, .. } => Found::Done(done),
-            found => found,
-        },
+        Task::Change(request, waiting, options) => change(request, waiting, options).await?,
         Task::Show(key) => {
             Found::Messages(Vec::from_iter(replica.read(|view| view.state.queues().message(view.records, name, key))?))
         }

@@ -14,7 +14,6 @@ use tercet_core::ids::CloudId;
 use tercet_core::queues::Step;
 use tercet_core::queues::copies::Mark;
 use tercet_core::records::Fatal;
-use tercet_core::rules::FENCED_QUEUES_SINCE;
 use tercetd_raft::{ProposeError, View};
 use tokio::time::{sleep, timeout};
 
@@ -71,17 +70,13 @@ fn must_recover(view: View<'_>) -> bool {
     view.state.queues().must_recover(view.state)
 }
 
-pub(super) fn is_fenced(view: View<'_>) -> bool {
-    view.state.register().learnt_rules(view.records).is_ok_and(|rules| rules >= FENCED_QUEUES_SINCE)
-}
-
 /// Whether this cloud may store a home's changes, which confirms them.
 pub(super) fn may_confirm(shared: &Shared, leader: &QueueLeader) -> Result<bool, Fatal> {
-    shared.replica.read(|view| Ok(is_fenced(view) && (leader.knows_tokens.load(Relaxed) || !must_recover(view))))
+    shared.replica.read(|view| Ok(leader.knows_tokens.load(Relaxed) || !must_recover(view)))
 }
 
 pub(super) async fn run(shared: &Shared, leader: &QueueLeader) -> Result<(), Fatal> {
-    until(shared, |view| is_fenced(view) && view.state.may_vote()).await?;
+    until(shared, |view| view.state.may_vote()).await?;
     let has_journal = |view: View<'_>, cloud, it: &Promised| view.state.queues().has_read(cloud, it.end, it.session);
     if shared.replica.read(|view| Ok(must_recover(view)))? {
         catch_up(shared, 0, MAX_SILENCE, |view, _, it| height(view) >= it.height).await?;

@@ -2,10 +2,9 @@
 //! It has no timer while no cloud has read a page.
 
 use super::QueueLeader;
-use crate::peers::{Shared, all_know};
+use crate::peers::Shared;
 use std::time::Duration;
 use tercet_core::records::Fatal;
-use tercet_core::rules::TRIMMING_SINCE;
 use tokio::time::sleep;
 
 /// Pages accumulate for this long, so that trimming takes few Raft entries.
@@ -22,12 +21,10 @@ pub(super) async fn run(shared: &Shared, leader: &QueueLeader) -> Result<(), Fat
             continue;
         }
         sleep(DELAY).await;
-        if all_know(shared, TRIMMING_SINCE).await {
-            let upto = unneeded(shared, leader)?;
-            while let Some(step) = next(upto)?
-                && leader.propose(shared, step).await.is_ok()
-            {}
-        }
+        let upto = unneeded(shared, leader)?;
+        while let Some(step) = next(upto)?
+            && leader.propose(shared, step).await.is_ok()
+        {}
     }
 }
 

@@ -1,18 +1,16 @@
 //! Background work of a leader that needs a second cloud's view: counting downtime towards delays and TTLs, and dropping the backlog
-//! of removed targets. Both start only once every node of this cloud can apply the commands that they propose.
+//! of removed targets.
 
-use super::{Failed, Found, QueueLeader, Served, admission, expect_honest, honest_clouds, older};
-use crate::peers::frames::{Answer, Question};
+use super::{Failed, QueueLeader, admission, expect_honest, honest_clouds};
+use crate::peers::Shared;
 use crate::peers::replication::admission::Refused;
 use crate::peers::requests::CloudRequest;
-use crate::peers::{Shared, all_know};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{QueueName, Readings, Step};
 use tercet_core::records::Fatal;
-use tercet_core::rules::QUORUM_TARGETS_SINCE;
 use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The first backoff after a failed comparison. It doubles.
 const BACKOFF: Duration = Duration::from_millis(250);
-/// Interval between checks for upgraded nodes, and between checks for removed targets.
+/// Interval between attempts to upgrade the stored queues, and between checks for removed targets.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for a probe, and the longest time that one request waits for a clock comparison.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,23 +48,12 @@ impl CloudRequest for ReadClock {
         expect_honest(shared, from)?;
         Ok((shared.env.wall.now(), height(shared)?))
     }
-
-    fn for_older(self) -> Option<Question> {
-        older::clock_request().for_older()
-    }
-
-    fn older_answer(answer: Answer) -> Option<Self::Answer> {
-        match answer {
-            Answer::Errand(Ok(Served { found: Found::Probed { wall, height }, .. })) => Some(Ok((wall, height))),
-            _ => None,
-        }
-    }
 }
 
-/// Logs [`Step::Upgrade`] if it is missing and all nodes of this cloud can apply it. Returns whether it is logged.
+/// Logs [`Step::Upgrade`] if it is missing. Returns whether it is logged.
 pub(super) async fn upgrade(shared: &Shared, leader: &QueueLeader) -> bool {
     shared.replica.read(|view| Ok(view.state.queues().is_upgraded())).unwrap_or(false)
-        || (all_know(shared, QUORUM_TARGETS_SINCE).await && leader.propose(shared, Step::Upgrade).await.is_ok())
+        || leader.propose(shared, Step::Upgrade).await.is_ok()
 }
 
 pub(super) async fn run(shared: &Shared, leader: &QueueLeader) {

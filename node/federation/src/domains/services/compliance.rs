@@ -8,8 +8,9 @@ use tercet_core::command::Command;
 use tercet_core::records::Fatal;
 use tercet_core::services::kind::{CREDIT, PLACEMENT, SERVICE};
 use tercet_core::services::measured::reported::Requests;
-use tercet_core::services::measured::{self, Course, DAY_MS, MAX_LATE_MINUTES, MINUTE_MS};
+use tercet_core::services::measured::{self, Course, MAX_LATE_MINUTES, MINUTE_MS};
 use tercet_core::services::{Burn, CreditSpec, LAG_MS, Month, ServiceSpec};
+use tercet_core::time::DAY_MS;
 use tercet_core::time::WallMillis;
 use tokio::time::Instant;
 

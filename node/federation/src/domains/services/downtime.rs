@@ -15,7 +15,6 @@ use tercet_core::declared::ObjectId;
 use tercet_core::leases::What;
 use tercet_core::records::Fatal;
 use tercet_core::register::{self, spec};
-use tercet_core::rules::RETURNS_SINCE;
 use tercet_core::services::kind::SERVICE;
 use tercet_core::services::measured::SLOT_MS;
 use tercet_core::services::{DeviceId, ServiceDefinition};
@@ -53,11 +52,8 @@ pub async fn is_history_current(shared: &Shared) -> Result<bool, Fatal> {
 pub fn of_replica(view: &View<'_>, traffic: &Traffic, service: &str, device: &DeviceId) -> Result<Vec<Span>, Fatal> {
     let mut all = vacancies(view, service)?;
 
-    // Under older rules, the alert does not show when the device returned.
-    if view.state.register().learnt_rules(view.records)? >= RETURNS_SINCE {
-        let alert = ObjectId::new(ALERT, alerts::name(device.as_str(), SILENT));
-        all.extend(spans(view, &alert, |it: Option<AlertSpec>| it.is_some_and(|it| it.severity != RETURNED))?);
-    }
+    let alert = ObjectId::new(ALERT, alerts::name(device.as_str(), SILENT));
+    all.extend(spans(view, &alert, |it: Option<AlertSpec>| it.is_some_and(|it| it.severity != RETURNED))?);
 
     for (host, _) in traffic.routes.iter().filter(|(_, route)| route.service.as_deref() == Some(service)) {
         if traffic.primary_hosts().contains(host) {

@@ -4,7 +4,6 @@
 
 use super::primary::{Primary, role_of};
 use super::{placement, releases, volumes};
-use crate::controllers::reports::ReplicaState;
 use crate::controllers::{Controller, Current, Desired, Raised, Reconciling, Round};
 use crate::domains::services::assignments;
 use crate::domains::traffic::dns::Published;
@@ -22,7 +21,7 @@ use tercet_core::services::kind::{DEVICE, PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::services::rollout::{
     Agent, Dns, Inputs, Observation, Pause, RevisionRef, RolloutSpec, Stage, Timers, release_key,
 };
-use tercet_core::services::{DeviceId, Observed, Planner, RELEASES_SINCE, ROLLOUTS_SINCE, Revision};
+use tercet_core::services::{DeviceId, Observed, Planner, Revision};
 use tercet_core::traffic::{Health, Subject};
 use tokio::time::Instant;
 
@@ -112,15 +111,11 @@ impl Rollouts {
         let has_all_clouds = round.federation.peers().iter().all(|peer| peer.connected);
         let heights = Heights { own, reachable: if has_all_clouds { sealed } else { own } };
         let now_ms = self.started.elapsed().as_millis() as u64;
-        let rules = round.replica.read(|view| view.state.register().learnt_rules(view.records))?;
         for name in std::mem::take(&mut self.unsteady) {
             let Some(service) = self.services.get_mut(&name) else { continue };
-            // A service that no agent runs is no reason to switch an upgraded cluster to newer rules.
-            let mut placed = objects.fleet.placements.get(&name).into_iter().flatten();
-            let waits = rules < ROLLOUTS_SINCE && !placed.any(|device| objects.fleet.agents.contains_key(device));
             let hosts = hosts.get(name.as_str()).map_or(&[][..], Vec::as_slice);
             let routed = Routed { hosts, heights, published: &self.published };
-            if waits || !service.reconcile(round, &name, &routed, now_ms, rules)? {
+            if !service.reconcile(round, &name, &routed, now_ms)? {
                 self.unsteady.insert(name);
             }
         }
@@ -185,7 +180,6 @@ impl Service {
         name: &str,
         routed: &Routed<'_>,
         now_ms: u64,
-        rules: u32,
     ) -> Result<bool, Fatal> {
         let (objects, fleet) = (round.objects, &round.objects.fleet);
         let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
@@ -211,8 +205,7 @@ impl Service {
             inputs.release = round.reports.replica(device, &release_key(name));
             devices.insert(device.clone());
         }
-        // Older register rules cannot record a failed rotation of secrets, so none is tried under them.
-        inputs.rotated = self.earlier.as_ref().filter(|_| rules >= RELEASES_SINCE).map(RevisionRef::of);
+        inputs.rotated = self.earlier.as_ref().map(RevisionRef::of);
         round.is_active |= !devices.is_empty();
         self.removed.retain(|device, _| devices.contains(device));
         for device in devices {
@@ -302,12 +295,9 @@ impl Routed<'_> {
 
 fn agent<'a>(round: &Round<'a>, name: &str, device: &DeviceId) -> Agent<'a> {
     let reports = round.reports;
-    match (reports.status(device), round.objects.fleet.services.get(name)) {
-        (None, _) => Agent::Absent,
-        (Some(status), _) if status != Status::Alive || reports.cannot_run_containers(device).is_some() => Agent::Dead,
-        (_, Some(service)) if reports.device(device).is_none() => {
-            Agent::Older { is_ready: reports.state(device, name, service) == ReplicaState::Runs }
-        }
+    match reports.status(device) {
+        None => Agent::Absent,
+        Some(status) if status != Status::Alive || reports.cannot_run_containers(device).is_some() => Agent::Dead,
         _ => Agent::Reports(reports.replica(device, name)),
     }
 }

@@ -244,7 +244,7 @@ fn open(stamps: &[Stamp]) -> (Databases, Option<String>) {
     for (path, ..) in stamps {
         match std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| databases.add(bytes)) {
             Ok(()) => {
-                tracing::info!(target: "tercetd::controllers::survey", "loaded the address database {}", path.display())
+                tercetd_host::info!("loaded the address database {}", path.display())
             }
             Err(why) => skipped.push(format!("skipped the address database {}: {why}", path.display())),
         }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::alerts::Severity;
 use tercet_core::quote::Command;
 use tercet_core::records::Fatal;
+use tercet_core::services::VolumeSpec;
 use tercet_core::services::kind::VOLUME;
-use tercet_core::services::{STATEFUL_SINCE, VolumeSpec};
 
 /// The alert for a volume that has vanished.
 pub const LOST: &str = "volume-lost";
@@ -37,10 +37,6 @@ impl Volumes {
                 Some(spec) => self.recorded.insert(id.name.clone(), spec),
                 None => self.recorded.remove(&id.name),
             };
-        }
-        // Volumes are no reason to switch an upgraded cluster to newer rules.
-        if !round.has_rules(STATEFUL_SINCE)? {
-            return Ok(());
         }
         let found = self.found.take().filter(|_| round.is_unchanged).unwrap_or_else(|| self.compare(round));
         round.desired.extend_from_slice(&found.0);

@@ -14,10 +14,9 @@ use tercet_core::alerts::Severity;
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::Command;
 use tercet_core::records::Fatal;
-use tercet_core::rules::OUTAGE_ADVICE_SINCE;
-use tercet_core::services::measured::DAY_MS;
 use tercet_core::services::rollout::Stage;
 use tercet_core::services::{Device, DeviceId, HealthCheck, Probe, Protocol, ServiceDefinition};
+use tercet_core::time::DAY_MS;
 use tercet_core::traffic::{
     ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Probed, Subject, TRIES, Traffic, primary_endpoint,
 };
@@ -158,8 +157,8 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
     let health = traffic.health(subject);
     if health == Health::Down {
         round.alerts.push(match subject {
-            Subject::Cloud(_) => Raised::cloud_down(round, name)?,
-            Subject::Endpoint(name) => Raised::new(name, agreed::FAILS, Severity::High, failure(round, name)?),
+            Subject::Cloud(_) => Raised::cloud_down(name),
+            Subject::Endpoint(name) => Raised::new(name, agreed::FAILS, Severity::High, failure(round, name)),
         });
     }
     let (Some(probed), Some(timing)) = (probes.probed(subject), round.objects.timing(subject)) else { return Ok(()) };
@@ -205,19 +204,16 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
 }
 
 /// The text of an endpoint's alert. The name of a replica's endpoint is a hash, which tells a reader nothing.
-fn failure(round: &Round<'_>, name: &str) -> Result<String, Fatal> {
-    if !round.has_rules(OUTAGE_ADVICE_SINCE)? {
-        return Ok(format!("endpoint {name} does not answer"));
-    }
+fn failure(round: &Round<'_>, name: &str) -> String {
     let traffic = &round.objects.traffic;
     let EndpointSpec { host, device, .. } = &traffic.endpoints[name];
-    Ok(match device.as_ref().zip(traffic.routes.get(host).and_then(|route| route.service.as_ref())) {
+    match device.as_ref().zip(traffic.routes.get(host).and_then(|route| route.service.as_ref())) {
         Some((device, service)) => {
             let show = Command::new("tercet service show").arg(service);
             format!("the replica of {service} on {device} does not answer for {host}; see `{show}`")
         }
         None => format!("endpoint {name} does not answer for {host}"),
-    })
+    }
 }
 
 /// Keeps an endpoint for each serving replica of a routed service. The service's rollout says which replicas serve.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tercet_core::declared::ObjectId;
 use tercet_core::records::Fatal;
 use tercet_core::register;
-use tercet_core::services::measured::DAY_MS;
+use tercet_core::time::DAY_MS;
 use tercet_core::traffic::{Health, Samples, Subject, Traffic, WEIGHT, WeightSpec};
 use tokio::time::Instant;
 

@@ -133,7 +133,7 @@ async fn report(shared: &Shared, nodes: &BTreeSet<NodeId>) -> Report {
     }
 }
 
-/// Returns `None` for a follower that is silent, or runs an older version.
+/// Returns `None` for a follower that is silent.
 async fn ask(shared: &Shared, follower: &NodeId, nodes: &BTreeSet<NodeId>) -> Option<Report> {
     let call = shared.peers.call(follower, Method::Fitness, codec::encode(nodes).into());
     codec::decode(&timeout(ASK_TIMEOUT, call).await.ok()?.ok()?).ok()

@@ -55,29 +55,17 @@ pub(in crate::peers) enum Signal {
 pub(in crate::peers) struct Link {
     pub cloud: CloudId,
     pub wishes: mpsc::Sender<Signal>,
-    /// The version of that cloud's leader, known one round trip after the greeting.
-    pub version: watch::Receiver<Option<u32>>,
 }
 
 impl Link {
-    /// Waits for the version of the other cloud's leader; `None` if the connection ended first.
-    pub async fn rules(&self) -> Option<u32> {
-        let mut version = self.version.clone();
-        version.wait_for(Option::is_some).await.ok().and_then(|rules| *rules)
-    }
-
     /// Asks the other cloud. Returns `None` if the connection ended or no answer came in time.
     pub async fn ask(&self, question: Question) -> Option<Answer> {
-        self.ask_within(question, ASK_TIMEOUT).await
-    }
-
-    pub async fn ask_within(&self, question: Question, limit: Duration) -> Option<Answer> {
         let (answer, asked) = oneshot::channel();
         let exchange = async {
             self.wishes.send(Signal::Ask { question, answer }).await.ok()?;
             asked.await.ok()
         };
-        tokio::time::timeout(limit, exchange).await.ok().flatten()
+        tokio::time::timeout(ASK_TIMEOUT, exchange).await.ok().flatten()
     }
 
     /// Queues a request for the connection's task. Returns false if the queue is full; callers retry later.

@@ -8,20 +8,17 @@ use super::stalls::exchanges_logs;
 use crate::peers::Shared;
 use crate::peers::replication::admission::Refused;
 use crate::peers::requests::CloudRequest;
-use crate::peers::upgrades::versions::has_learnt;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::rules::switch_command;
 use tercet_api::verdict::BLOCKING;
 use tercet_core::alerts::Severity;
 use tercet_core::ids::{CloudId, Hash};
 use tercet_core::quote::Command;
 use tercet_core::records::Fatal;
 use tercet_core::register::waits::Position;
-use tercet_core::rules::{PEERS_SINCE, RULES};
 use tokio::time::{Instant, sleep};
 
 /// How long a change may wait while two clouds are connected.
@@ -31,8 +28,8 @@ const TICK: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_secs(5);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The clouds that answer, with their positions. A cloud before 0.4.0 tells none.
-type Positions = BTreeMap<CloudId, Option<Position>>;
+/// The clouds that answer, with their positions.
+type Positions = BTreeMap<CloudId, Position>;
 
 impl Shared {
     /// Whether this cloud and a working one could decide now.
@@ -43,9 +40,6 @@ impl Shared {
     /// The way out when the clouds decide nothing. `absent` is a cloud that is convicted or does not answer.
     pub(crate) fn way_out(&self, absent: Option<&CloudId>) -> String {
         match absent {
-            _ if !has_learnt(self, RULES) => {
-                format!("upgrade the nodes, and start rules {RULES} with `{}`", switch_command(absent))
-            }
             Some(cloud) => {
                 let replace = Command::new("tercetd renew").option("--cloud", cloud).words("--replace");
                 format!(
@@ -110,7 +104,7 @@ async fn follow(shared: &Shared, change: Hash) -> Result<(), Fatal> {
         let has_backlog = peers.keys().any(|cloud| shared.exchanges_backlog(cloud));
         let mut is_level = false;
         for (cloud, position) in &peers {
-            let height = position.map_or(own.height, |it| it.height);
+            let height = position.height;
             let common = height.min(own.height);
             let has_advanced = common_heights.insert(cloud.clone(), common).is_some_and(|before| before < common);
             let catches_up = (height != own.height && has_advanced) || (height > own.height && has_backlog);
@@ -127,11 +121,8 @@ async fn follow(shared: &Shared, change: Hash) -> Result<(), Fatal> {
 
 async fn ask_partners(shared: &Shared) -> Positions {
     let asked = shared.partners().into_iter().map(|cloud| async move {
-        if shared.rules_of(&cloud, ASK_TIMEOUT).await? < PEERS_SINCE {
-            return shared.stall_of(&cloud).is_none().then_some((cloud, None));
-        }
         let position = shared.request(&cloud, AskPosition, ASK_TIMEOUT).await??;
-        Some((cloud, Some(position)))
+        Some((cloud, position))
     });
     join_all(Vec::from_iter(asked)).await.into_iter().flatten().collect()
 }
@@ -146,7 +137,7 @@ fn own_position(shared: &Shared) -> Result<Option<Position>, Fatal> {
 }
 
 fn report(shared: &Shared, waited: Duration, own: Position, peers: &Positions) {
-    let known = peers.iter().filter_map(|(cloud, position)| Some((cloud, (*position)?)));
+    let known = peers.iter().map(|(cloud, position)| (cloud, *position));
     let all = Vec::from_iter([(&shared.me, own)].into_iter().chain(known));
     let tips = all.iter().map(|(cloud, it)| {
         let is_fork = it.tip == own.tip && it.tip_hash.zip(own.tip_hash).is_some_and(|(theirs, ours)| theirs != ours);

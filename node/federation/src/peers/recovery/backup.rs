@@ -13,9 +13,6 @@ use tercet_backup::{Fingerprints, Header, Row, Trailer, Writer, envelope};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::records::Fatal;
-use tercet_core::register::learnt_rules;
-use tercet_core::rules::LAST_AUTOMATIC;
-use tercet_core::state::State;
 use tercet_core::transparency::SignedNote;
 use tercetd_host::keys::{Credentials, Shown, fingerprint};
 use tercetd_raft::{ProposeError, StateReader};
@@ -77,7 +74,7 @@ impl Federation {
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>, NoBackup> {
         let fingerprints = credentials.map(fingerprints);
         let shared = self.shared.clone();
-        let mut header = Header::new(shared.me.clone(), shared.env.wall.now());
+        let header = Header::new(shared.me.clone(), shared.env.wall.now());
         shared.replica.linearize().await?;
         let _slot = shared.backups.0.clone().try_acquire_owned().map_err(|_| NoBackup::Busy)?;
         let keys = keys(&shared)?;
@@ -85,8 +82,6 @@ impl Federation {
             return Err(NoBackup::NotReady(why));
         }
         let state = shared.replica.read_state().await.map_err(|_| NoBackup::Busy)?;
-        // Until the switch, the previous release can restore this backup. The rules only rise, so they are read after the state.
-        header.rules = shared.replica.read(|view| learnt_rules(view.records))?.max(LAST_AUTOMATIC);
         let writer = Writer::new(Vec::new(), &header, None).expect("a header is small, and written to memory");
         let receipt =
             envelope::Receipt::new(header, shared.fed, shared.replica.read(|view| Ok(view.state.counts().events))?);
@@ -152,11 +147,7 @@ fn obstacle(shared: &Shared) -> Result<Option<&'static str>, Fatal> {
 impl Backup {
     /// Writes the next rows, and returns whether more follow.
     async fn write_next(&mut self) -> Result<bool, String> {
-        let write = |rows: &[Row<'_>]| {
-            let changed = Vec::from_iter(rows.iter().map(|(key, value)| State::value_for_backup(key, value)));
-            let rows = rows.iter().zip(&changed).map(|((key, value), new)| (*key, new.as_deref().unwrap_or(value)));
-            self.writer.rows(&Vec::from_iter(rows))
-        };
+        let write = |rows: &[Row<'_>]| self.writer.rows(rows);
         let end = self.state.next(write).await;
         let Some(index) = end.map_err(|error| format!("the state cannot be read: {error}"))? else { return Ok(true) };
 

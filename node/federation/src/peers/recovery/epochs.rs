@@ -5,7 +5,6 @@ use super::renewals::MAX_WAITING;
 use super::replacement;
 use crate::peers::Shared;
 use crate::peers::health::peer_status::Rival;
-use crate::peers::upgrades::switch;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
@@ -42,14 +41,13 @@ pub(super) async fn introduce_shown(
     approval: Option<&RenewalApproval>,
 ) -> Vec<Opening> {
     let stored = shared.members.lists().renewal_of(by).cloned();
-    let rules = switch::expected_rules(shared);
     let mut waiting = Vec::new();
 
     openings.sort_by_key(|opening| opening.number);
     for opening in openings.into_iter().filter(|opening| is_new(shared, opening)) {
         let is_configured = shared.directory.openings.contains(&opening);
         let must_wait = shared.replica.read(|view| {
-            let takes = |approval| view.state.takes_epoch(&opening, Offer { by, rules, approval, is_configured });
+            let takes = |approval| view.state.takes_epoch(&opening, Offer { by, approval, is_configured });
             let is_of_third = opening.cloud != *by && opening.cloud != shared.me;
             Ok(!(takes(approval) || takes(stored.as_ref())) || (is_of_third && view.state.has_rival_of(&opening)))
         });
@@ -159,7 +157,12 @@ pub(in crate::peers) async fn propose(shared: &Shared, cloud: &CloudId, number: 
                 }
                 return;
             }
-            Err(ProposeError::Overloaded | ProposeError::NoLeader | ProposeError::OutcomeUnknown) => {
+            Err(
+                ProposeError::Overloaded
+                | ProposeError::NoLeader
+                | ProposeError::NotStarted
+                | ProposeError::OutcomeUnknown,
+            ) => {
                 tokio::time::sleep(RETRY).await;
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Stopped) => return,

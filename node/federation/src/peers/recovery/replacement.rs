@@ -6,7 +6,6 @@ use crate::peers::health::peer_status::{Rival, Signal};
 use crate::peers::replication::admission::{self, Refused};
 use crate::peers::replication::testimony;
 use crate::peers::requests::CloudRequest;
-use crate::peers::upgrades::versions::all_know;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,6 @@ use tercet_core::epochs::{self, RetiredChunk};
 use tercet_core::ids::CloudId;
 use tercet_core::records::Fatal;
 use tercet_core::roots::RootUpdate;
-use tercet_core::rules::ROOT_UPDATES_SINCE;
 use tercet_core::transparency::{MAX_PATH, Predecessor, SignedNote};
 use tokio::time::sleep;
 
@@ -72,7 +70,7 @@ pub(in crate::peers) async fn commit_updates(shared: &Shared) {
         let committed = shared.replica.read(|view| Ok(view.state.roots().updates().len()));
         let Some(update) = committed.ok().and_then(|committed| roots.updates().get(committed)) else { return };
         let command = epochs::Command::UpdateRoots(Box::new(update.clone()));
-        if !(all_know(shared, ROOT_UPDATES_SINCE).await && commit(shared, command).await == Some(true)) {
+        if commit(shared, command).await != Some(true) {
             sleep(PAUSE).await;
         }
     }

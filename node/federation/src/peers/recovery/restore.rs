@@ -68,11 +68,6 @@ async fn check_backup(shared: &Shared, clouds: &[CloudId]) -> Result<(), Fatal> 
 async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Fatal> {
     loop {
         let Some(Some(theirs)) = shared.request(cloud, Continuations, TIMEOUT).await else {
-            let rules = shared.peer_status.link(cloud).and_then(|link| *link.version.borrow());
-            if rules.is_some_and(|rules| rules < tercet_core::backups::SINCE) {
-                let why = format!("cloud {cloud} runs a version that cannot check a restored backup; upgrade it");
-                shared.peer_status.with(cloud, |peer| peer.withheld = Some((Reason::Other, why)));
-            }
             sleep(RETRY).await;
             continue;
         };

@@ -91,8 +91,6 @@ impl Message for Request {
                 Question::Bodies(tags) | Question::Testimony(tags) => tags.truncate(MAX_ASKED_TAGS),
                 Question::Evidence(ids) => ids.truncate(MAX_ASKED_EVIDENCE),
                 Question::Openings | Question::Note(_) | Question::Root { .. } | Question::Leaf { .. } => {}
-                // Their domain admits these, as it does their topics.
-                Question::Errand(_) | Question::Copies(_) => {}
             },
         }
         Ok(())
@@ -122,7 +120,6 @@ impl Message for Reply {
                 }
                 // Decoding has bounded the number of bodies, and each is checked with its signature.
                 Answer::Bodies(_) | Answer::Root(_) | Answer::Outdated => {}
-                Answer::Errand(_) | Answer::Copies(_) => {}
             },
         }
         Ok(())

@@ -175,7 +175,7 @@ pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
             Err(ProposeError::Overloaded | ProposeError::NoLeader | ProposeError::OutcomeUnknown) => {
                 tokio::time::sleep(RETRY).await;
             }
-            Err(ProposeError::NotLeader { .. } | ProposeError::Stopped) => return,
+            Err(ProposeError::NotLeader { .. } | ProposeError::NotStarted | ProposeError::Stopped) => return,
         }
     }
 }

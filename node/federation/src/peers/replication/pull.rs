@@ -5,7 +5,7 @@ mod session;
 mod waiters;
 
 use crate::peers::Shared;
-use crate::peers::frames::{Frame, PROTOCOL, Receiver, Reply, Request, Sender, split};
+use crate::peers::frames::{Frame, Receiver, Reply, Request, Sender, split};
 use crate::peers::health::alerts::{UNREACHABLE, UNREACHABLE_AFTER};
 use std::io;
 use std::sync::Arc;
@@ -21,6 +21,8 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between dials, before jitter. It doubles after all nodes were tried, up to `MAX_BACKOFF`.
 const BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Delay between dials while this cloud waits for another one to be upgraded.
+const WELCOME_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum redirects followed in one attempt. After that, the attempt counts as failed.
 const MAX_REDIRECTS: usize = 2;
 
@@ -81,11 +83,7 @@ pub(in crate::peers) async fn run(shared: Arc<Shared>, cloud: CloudId) {
             }
             Err(error) => {
                 failures += 1;
-                let message = format!(
-                    "cloud {} cannot reach cloud {cloud}: {error}; check that its nodes run and their `peer_addr` is reachable",
-                    shared.me
-                );
-                alerts.raise(cloud.as_str(), UNREACHABLE, Severity::High, message);
+                alerts.raise(cloud.as_str(), UNREACHABLE, Severity::High, unreachable(&shared, &cloud, &error));
                 let pause = backoff / 2 + shared.jitter(backoff / 2);
                 // A greeting from that cloud ends the pause early, because it names a live leader.
                 let _ = tokio::time::timeout(pause, shared.peer_status.greeting(&cloud)).await;
@@ -95,6 +93,33 @@ pub(in crate::peers) async fn run(shared: Arc<Shared>, cloud: CloudId) {
             }
         }
     }
+}
+
+/// Returns once the leader of another cloud has answered a greeting, which it does only within one release.
+pub(in crate::peers) async fn until_welcomed(shared: &Shared, cloud: &CloudId) {
+    let mut at = 0;
+    loop {
+        let nodes = shared.members.nodes_of(cloud);
+        if !nodes.is_empty() && find_leader(shared, cloud, &nodes, &mut at).await.is_ok() {
+            return;
+        }
+
+        // A greeting from that cloud ends the pause early, because it names a live leader.
+        let _ = tokio::time::timeout(WELCOME_PAUSE, shared.peer_status.greeting(cloud)).await;
+        shared.peer_status.with(cloud, |peer| peer.greeted_by = None);
+    }
+}
+
+/// Says why a cloud cannot be reached, and what to do.
+fn unreachable(shared: &Shared, cloud: &CloudId, error: &io::Error) -> String {
+    let refused = shared.members.of_other_release(cloud);
+    let why = if refused.is_empty() {
+        format!("{error}; check that its nodes run and their `peer_addr` is reachable")
+    } else {
+        let names = Vec::from_iter(refused.iter().map(NodeId::as_str)).join(", ");
+        format!("another release runs on {names}; give all nodes the same one (docs/operate/upgrade.md)")
+    };
+    format!("cloud {} cannot reach cloud {cloud}: {why}", shared.me)
 }
 
 /// Dials one node, and follows its redirects to the leader. Leaves `at` at the node to try next.
@@ -136,7 +161,7 @@ async fn greet(shared: &Shared, cloud: &CloudId, node: &NodeId) -> io::Result<Gr
     };
     let (mut sender, mut receiver) = split::<Reply>(connection);
     let (fed, cloud, me) = (shared.fed, shared.me.clone(), shared.node.clone());
-    sender.send(&Request::Hello { protocol: PROTOCOL, fed, cloud, node: me, notes: shared.notes() }).await?;
+    sender.send(&Request::Hello { fed, cloud, node: me, notes: shared.notes() }).await?;
     let reply = tokio::time::timeout(WELCOME_TIMEOUT, receiver.recv()).await.map_err(|_| late("greet"))?;
     match reply.ok_or_else(|| io::Error::other(format!("{node} closed the connection")))??.into_inner() {
         Frame::Message(Reply::Welcome { notes, openings, evidence }) => {

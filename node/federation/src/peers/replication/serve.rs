@@ -5,8 +5,8 @@
 use super::admission::{self, Admitted, MAX_STRAYS};
 use crate::peers::Shared;
 use crate::peers::frames::{
-    ASK_VERSION, Answer, Extension, Frame, MAX_ANNOUNCED, MAX_TRUSTED_KEYS, PROTOCOL, Question, Receiver, Reply,
-    Request, Sender, WINDOW_CHUNKS, split,
+    Answer, Extension, Frame, MAX_ANNOUNCED, MAX_TRUSTED_KEYS, Question, Receiver, Reply, Request, Sender,
+    WINDOW_CHUNKS, split,
 };
 use crate::peers::health::peer_status::Stats;
 use crate::peers::recovery::epochs;
@@ -23,8 +23,6 @@ use tercet_core::ids::{CloudId, EpochId, Hash, NodeId, Tag};
 use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
 use tercet_core::records::Fatal;
-use tercet_core::register::RULES;
-use tercet_core::rules::WAITS_SINCE;
 use tercet_core::transparency::SignedNote;
 use tercetd_host::env::Connection;
 use tercetd_host::mutex::lock;
@@ -107,7 +105,7 @@ struct Stream<'a> {
     /// The start of the current wait for an acknowledgement; `None` while no chunk is outstanding.
     unanswered: Option<Instant>,
     /// Requests that domains are answering.
-    answers: JoinSet<Result<Option<(Bytes, OwnedSemaphorePermit)>, Fatal>>,
+    answers: JoinSet<Option<(Bytes, OwnedSemaphorePermit)>>,
     /// What is left of [`MAX_HELD_BYTES`].
     room: Arc<Semaphore>,
 }
@@ -122,14 +120,14 @@ impl Stream<'_> {
         let (mut own_waits, mut has_reported) = (shared.replica.waits(), false);
         let first = async { Some(requests.recv().await?.map(Admitted::into_inner)) };
         match tokio::time::timeout(HELLO_TIMEOUT, first).await {
-            Ok(Some(Ok(Frame::Message(Request::Hello { protocol: PROTOCOL, fed, cloud, node, notes }))))
+            Ok(Some(Ok(Frame::Message(Request::Hello { fed, cloud, node, notes }))))
                 if fed == shared.fed && cloud == self.cloud && node == *peer =>
             {
                 shared.peer_status.shown(shared, &cloud, &notes);
                 shared.peer_status.greeted(&cloud, &node);
                 shared.fitness.note_greeting(&cloud);
             }
-            Ok(Some(Ok(_))) => return Err(io::Error::other("not a greeting of this federation and version")),
+            Ok(Some(Ok(_))) => return Err(io::Error::other("not a greeting of this federation")),
             Ok(Some(Err(error))) => return Err(error),
             Ok(None) => return Ok(()),
             Err(_) => return Err(io::Error::other("no greeting in time")),
@@ -176,7 +174,7 @@ impl Stream<'_> {
                     Err(RecvError::Closed) => return Ok(()),
                 },
                 Some(answered) = self.answers.join_next() => {
-                    if let Some((frame, _held)) = answered?.map_err(io::Error::other)? {
+                    if let Some((frame, _held)) = answered? {
                         self.sender.send_bytes(frame).await?;
                     }
                 }
@@ -193,10 +191,6 @@ impl Stream<'_> {
 
     /// Tells the other cloud how long this leader has waited, so that it need not find out from the logs (`stalls.rs`).
     async fn report(&mut self, waits: Waits) -> io::Result<()> {
-        let rules = self.shared.peer_status.link(&self.cloud).and_then(|link| *link.version.borrow());
-        if rules < Some(WAITS_SINCE) {
-            return Ok(());
-        }
         let [disk_ms, commit_ms] = [waits.disk, waits.commit].map(|it| it.as_millis().try_into().unwrap_or(u32::MAX));
         let report = Extension::Waits { disk_ms, commit_ms, is_slow: waits.is_slow };
         self.sender.send_frame::<Reply>(&Frame::Extension(report)).await
@@ -246,9 +240,6 @@ impl Stream<'_> {
             Request::Unsubscribe { cloud } => {
                 self.subscriptions.remove(&cloud);
             }
-            Request::Ack { serial: ASK_VERSION, .. } => {
-                self.sender.send_frame::<Reply>(&Frame::Extension(Extension::Version { rules: RULES })).await?;
-            }
             Request::Ack { cloud, serial } => {
                 self.unanswered = None;
                 if let Some(subscription) = self.subscriptions.get_mut(&cloud).filter(|s| s.serial == serial) {
@@ -258,14 +249,8 @@ impl Stream<'_> {
                     subscription.unacknowledged = subscription.unacknowledged.saturating_sub(1);
                 }
             }
-            Request::Ask { id, question } if question.is_for_domain() => {
-                let (shared, from) = (self.shared.clone(), self.cloud.clone());
-                self.answer_later(codec::encode(&question).len(), async move {
-                    Ok(codec::encode(&Reply::Answer { id, answer: answer(&shared, &from, question).await? }).into())
-                });
-            }
             Request::Ask { id, question } => {
-                let answer = answer(self.shared, &self.cloud, question).await.map_err(io::Error::other)?;
+                let answer = answer(self.shared, &self.cloud, question).map_err(io::Error::other)?;
                 self.sender.send(&Reply::Answer { id, answer }).await?;
             }
         }
@@ -275,11 +260,11 @@ impl Stream<'_> {
     fn handle_extension(&mut self, extension: Extension) {
         if let Extension::Request { id, topic, body } = extension {
             let (shared, from) = (self.shared.clone(), self.cloud.clone());
-            self.answer_later(body.len(), async move { Ok(respond(&shared, &from, id, &topic, body).await.encode()) });
+            self.answer_later(body.len(), async move { respond(&shared, &from, id, &topic, body).await.encode() });
         }
     }
 
-    fn answer_later(&mut self, bytes: usize, answer: impl Future<Output = Result<Bytes, Fatal>> + Send + 'static) {
+    fn answer_later(&mut self, bytes: usize, answer: impl Future<Output = Bytes> + Send + 'static) {
         let room = self.room.clone();
         let hold = move |bytes: usize| room.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok();
         // The limit is twice what a cloud may have in flight, because it may have abandoned some requests. Further
@@ -288,9 +273,9 @@ impl Stream<'_> {
             && let Some(request) = hold(bytes)
         {
             self.answers.spawn(async move {
-                let frame = answer.await?;
+                let frame = answer.await;
                 drop(request);
-                Ok(hold(frame.len()).map(|held| (frame, held)))
+                hold(frame.len()).map(|held| (frame, held))
             });
         }
     }
@@ -348,7 +333,7 @@ pub(in crate::peers) fn next_chunk(
     })
 }
 
-async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer, Fatal> {
+fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer, Fatal> {
     let (replica, most) = (&shared.replica, shared.env.network.limits().answer_bytes);
     Ok(match question {
         Question::Bodies(ref tags) => {
@@ -401,10 +386,6 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
             admission::keep(&mut strays, MAX_STRAYS, admission::note_fits);
             Ok(Answer::Testimony { statements, strays })
         })?,
-        other => {
-            let answer = shared.hooks.answer_older(shared, from, other).await;
-            answer.ok_or_else(|| Fatal("no domain has this question".into()))?
-        }
     })
 }
 

@@ -4,8 +4,6 @@
 use super::budgets;
 use crate::peers::Shared;
 use crate::peers::health::peer_status::Stats;
-use crate::peers::register::{knows_rules_of, knows_rules_of_motion};
-use crate::peers::upgrades::versions::all_know;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::confirmers::{self, SignedDecision};
 use tercet_core::erasure;
@@ -105,7 +103,7 @@ impl Verifier {
                 Some(tenant) if !has_admitted_key(shared, tenant, &body)? => {
                     Some("its key may not sign it, and no quorum has voted for it")
                 }
-                Some(_) if !admits_reserved(shared, &body).await? => Some(match register::link_time(&body.content) {
+                Some(_) if !admits_reserved(shared, &body)? => Some(match register::link_time(&body.content) {
                     Some(_) => "the block is dated more than five minutes ahead of this node's clock",
                     None => "the register does not admit the change or proposal, for its signer or its rules",
                 }),
@@ -217,7 +215,7 @@ fn has_quorum(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
 /// later. The rules are in PROTOCOL.md, "The register".
 ///
 /// A change needs the key of an account, or a Byzantine cloud could submit its own.
-async fn admits_reserved(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
+fn admits_reserved(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
     if !body.content.tenant.is_reserved() {
         return Ok(true);
     }
@@ -225,26 +223,15 @@ async fn admits_reserved(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
         let times = (time, shared.env.wall.now());
         return shared.replica.read(|view| register::admits_time(view.state, view.records, &body.content, times));
     }
-    let Some(signature) = &body.signature else {
-        // A node of this cloud with an older program would not list the motion in its links, and so diverge from the
-        // other nodes.
-        let is_admitted = Motion::read(&body.content).is_some() && all_know(shared, register::motion::SINCE).await;
-        if is_admitted {
-            // Learn the motion's rules first. Otherwise this cloud may list it in a link of older rules, which would
-            // refuse it.
-            knows_rules_of_motion(shared, &body.content).await?;
-        }
-        return Ok(is_admitted);
-    };
+    let Some(signature) = &body.signature else { return Ok(Motion::read(&body.content).is_some()) };
     let admitted = shared
         .replica
         .read(|view| register::admits(view.records, view.state.genesis(), &body.content, signature.key()))?;
-    let is_admitted = match admitted {
+    Ok(match admitted {
         Ok(()) => true,
         // No account here has this key, so the change or its block needs a quorum's votes. Its rights are checked when it is
         // executed.
         Err(Rejection::Refused { code: Code::Forbidden, .. }) => has_quorum(shared, body)? || is_agreed(shared, body)?,
         Err(_) => false,
-    };
-    Ok(is_admitted && knows_rules_of(shared, &body.content).await?)
+    })
 }

@@ -5,11 +5,9 @@
 use super::testimony;
 use crate::peers::Shared;
 use crate::peers::frames::{Answer, Question};
-use crate::peers::upgrades::versions::has_learnt;
 use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::records::Fatal;
-use tercet_core::rules::KEPT_CHECKPOINTS_SINCE;
 use tokio::time::sleep;
 
 /// How long an audit may be outstanding before the third cloud is asked, and the interval between such questions.
@@ -36,18 +34,14 @@ pub(in crate::peers) async fn fetch(shared: &Shared, cloud: &CloudId, third: &Cl
         let Some(link) = shared.peer_status.link(third).filter(|_| is_wanted) else { continue };
 
         // If both clouds hold a checkpoint with false audits, the third may have counted those of an earlier one.
-        if shared.replica.read(|view| Ok(view.state.has_unverified_audit(cloud)))?
-            && has_learnt(shared, KEPT_CHECKPOINTS_SINCE)
-        {
+        if shared.replica.read(|view| Ok(view.state.has_unverified_audit(cloud)))? {
             seen = testimony::ask_for_notes(shared, &seen).await;
         }
 
         let Some(Answer::Note(Some(note))) = link.ask(Question::Note(cloud.clone())).await else { continue };
-        let is_news = shared.replica.read(|view| {
-            Ok(view.state.is_news(cloud, &note).then_some(view.state.register().learnt_rules(view.records)?))
-        })?;
-        // Older rules ignore some checkpoints, so each is proposed once under each version.
-        let news = is_news.map(|rules| (rules, note.body.clone()));
+        let is_news = shared.replica.read(|view| Ok(view.state.is_news(cloud, &note)))?;
+        // A checkpoint that `apply` does not keep stays news, so each is proposed once.
+        let news = is_news.then(|| note.body.clone());
         if news.is_some() && news != kept && !shared.is_outdated()? && testimony::keep(shared, *note).await {
             kept = news;
         }

@@ -141,12 +141,11 @@ async fn a_node_names_the_peer_addresses_that_it_cannot_reach() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_cloud_with_the_rules_for_it_logs_its_region_and_starts_its_hash() {
-    for (sim, is_logged) in [(Sim::start(3).await, true), (Sim::upgraded(3).await, false)] {
-        time_to_seal(&sim, "order").await;
-        sleep(Duration::from_secs(1)).await;
-        let logged = sim.read("aws", |view| view.state.replicas().clone());
-        assert_eq!((logged.region().is_some(), logged.hash().is_some()), (is_logged, is_logged));
-        sim.stop().await;
-    }
+async fn a_cloud_logs_its_region_and_starts_its_hash() {
+    let sim = Sim::start(3).await;
+    time_to_seal(&sim, "order").await;
+    sleep(Duration::from_secs(1)).await;
+    let logged = sim.read("aws", |view| view.state.replicas().clone());
+    assert!(logged.region().is_some() && logged.hash().is_some());
+    sim.stop().await;
 }

@@ -170,7 +170,7 @@ async fn a_cloud_that_started_with_its_clock_ahead_signs_once_the_clock_is_corre
 
 #[tokio::test(start_paused = true)]
 async fn the_conversion_to_pages_waits_for_room_while_the_node_serves() {
-    let mut sim = Sim::upgraded(1).await;
+    let mut sim = Sim::start(1).await;
     let (engine, replica) = sim.restart_on_full_disk("gcp").await;
     let is_paused = || replica.local_alerts().list().iter().any(|alert| alert.name == "node.state.convert-paused");
     sim.until(is_paused, "the conversion is paused").await;

@@ -46,14 +46,6 @@ async fn the_other_clouds_ignore_a_renewal_and_name_the_command_until_one_of_the
 }
 
 #[tokio::test(start_paused = true)]
-async fn before_the_switch_a_renewal_needs_no_approval() {
-    let mut sim = Sim::upgraded(1).await;
-    sim.renew_with_own_key("gcp").await;
-    assert_seals(&sim, &["gcp"]).await;
-    sim.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn two_clouds_that_lose_their_state_learn_the_thirds_unapproved_epoch_again() {
     let mut sim = Sim::start(1).await;
     let approval = sim.renew_with_own_key("gcp").await;

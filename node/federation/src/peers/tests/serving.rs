@@ -1,7 +1,7 @@
 //! Serving a log to other clouds, and when a cloud stops serving it.
 
 use super::sim::{Sim, cloud};
-use crate::peers::frames::{PROTOCOL, Request};
+use crate::peers::frames::Request;
 use crate::peers::replication::serve::{Subscription, next_chunk};
 use bytes::Bytes;
 use std::time::Duration;
@@ -17,7 +17,7 @@ async fn a_subscriber_that_acknowledges_nothing_is_given_up_while_events_come_in
     let fed = sim.federation("gcp").await.shared.fed;
     let epoch = sim.read("gcp", |view| view.state.head(&cloud("gcp")).unwrap().epoch);
     let node = NodeId::new(idle).unwrap();
-    let hello = Request::Hello { protocol: PROTOCOL, fed, cloud: cloud("azure"), node, notes: Vec::new() };
+    let hello = Request::Hello { fed, cloud: cloud("azure"), node, notes: Vec::new() };
     for request in [hello, Request::Subscribe { cloud: cloud("gcp"), epoch, from: 0, serial: 1 }] {
         connection.sink.send(Bytes::from(codec::encode(&request))).await.unwrap();
     }

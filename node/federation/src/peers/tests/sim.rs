@@ -96,11 +96,6 @@ impl Sim {
         Self::start_without_tenant(nodes_per_cloud).await.with_tenant().await
     }
 
-    /// Like `start`, for a cluster that was created before 0.4.0 and has learned no rules.
-    pub async fn upgraded(nodes_per_cloud: usize) -> Self {
-        Self::start_in(directory(nodes_per_cloud, false)).await.with_tenant().await
-    }
-
     async fn with_tenant(self) -> Self {
         for name in CLOUDS {
             self.put_tenant(name).await;
@@ -109,7 +104,7 @@ impl Sim {
     }
 
     pub async fn start_without_tenant(nodes_per_cloud: usize) -> Self {
-        Self::start_in(directory(nodes_per_cloud, true)).await
+        Self::start_in(directory(nodes_per_cloud)).await
     }
 
     async fn start_in(directory: Directory) -> Self {
@@ -240,13 +235,11 @@ impl Sim {
         self.restart_on(name, engine).await.wall.clone()
     }
 
-    /// Restarts a cloud of one node on a disk without room, and has it learn the rules that allow pages. Returns its engine and its replica.
+    /// Restarts a cloud of one node on a disk without room. Returns its engine and its replica.
     pub async fn restart_on_full_disk(&mut self, name: &str) -> (Arc<MemoryEngine>, Replica) {
         let engine = Arc::new(MemoryEngine::default());
         engine.set_disk(Disk { free: 1 << 20, total: 1 << 40 });
         let replica = self.restart_on(name, engine.clone()).await.replica.clone();
-        let learn = tercet_core::register::Command::Learn { rules: tercet_core::rules::PAGES_SINCE };
-        self.propose(name, Command::Register(learn)).await;
         (engine, replica)
     }
 
@@ -603,10 +596,10 @@ pub fn forged_vote(tag: &str) -> Leaf {
     })
 }
 
-fn directory(nodes_per_cloud: usize, is_new: bool) -> Directory {
+fn directory(nodes_per_cloud: usize) -> Directory {
     let voters = CLOUDS.map(|name| Voter { cloud: cloud(name), weight: 1, root_key: root_key(name).public() });
     let genesis = Genesis { voters: voters.to_vec(), quorum: 2, nonce: [1; 32] };
-    let genesis = if is_new { genesis.starting_with(tercet_core::rules::RULES) } else { genesis };
+    let genesis = genesis.starting_with(tercet_core::rules::RULES);
     let addr = || "127.0.0.1:1".parse().unwrap();
     let clouds = CLOUDS.map(|name| CloudEntry {
         cloud: cloud(name),

@@ -58,6 +58,9 @@ const LEADER_WAITS: &str = "no leader: a majority of this cloud's nodes is neede
 
 /// Returns the reason why a replica cannot serve yet, judged from its local state only.
 pub fn waits_for(replica: &Replica) -> Option<(Reason, String)> {
+    if let Some(why) = crate::upgrading::waits_for(replica) {
+        return Some((Reason::Upgrading, why));
+    }
     if !replica.takes_part() {
         return Some(missed_renewal(replica).unwrap_or_else(|| member_waits(&replica.unheard())));
     }
@@ -163,7 +166,9 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let stall = stall(replica);
     let queue_ok = queued < crate::submits::MAX_QUEUED;
     let check = |name: &str, ok, detail: String| Check { name: name.to_owned(), ok, detail };
+    let start = crate::upgrading::refusal(replica);
     Ok(vec![
+        check("rules", start.is_none(), start.unwrap_or_else(|| "started".into())),
         check("leader", leader.is_some(), leader_detail),
         check("member", takes_part, member_detail),
         check("epoch", open && renewal.is_none(), epoch_detail.to_owned()),

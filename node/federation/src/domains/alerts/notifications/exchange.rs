@@ -57,7 +57,7 @@ impl CloudRequest for Exchange {
         admit_webhooks(&self.delivered).and(admit_webhooks(&self.digests))
     }
 
-    /// Bad senders are only removed, because an older cloud relays them.
+    /// Bad senders are only removed, because a correct cloud may relay them.
     fn admit_answer(answer: &mut Self::Answer) -> Result<(), Refused> {
         answer.senders.retain(|(_, webhook)| webhook.len() <= MAX_NAME_BYTES);
         answer.senders.truncate(MAX_SENDERS);

@@ -39,6 +39,8 @@ pub async fn config(shared: &Shared) -> Config {
 pub async fn run(federation: Arc<Federation>, folder: PathBuf) {
     let shared = &*federation.shared;
     shared.domains().anchors.get_or_init(|| folder);
+    shared.replica.until_started().await;
+
     let mut leadership = shared.replica.leadership();
     while let Ok(term) = leadership.wait_for(|now| now.is_leader).await.map(|now| now.term) {
         tokio::select! {

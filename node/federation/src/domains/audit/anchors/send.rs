@@ -145,7 +145,7 @@ impl Sender<'_> {
     async fn propose(&self, attempt: &Attempt, step: Step) {
         let command = Command::Anchors(attempt.command(step).into());
         if let Err(error) = self.task.shared.replica.propose(None, &command).await {
-            tracing::debug!(target: "tercetd::anchors::send", method = %attempt.method, %error, "a step of an anchor was not committed");
+            tercetd_host::debug!(method = %attempt.method, %error, "a step of an anchor was not committed");
         }
     }
 }

@@ -4,22 +4,19 @@
 use super::Welcome;
 use super::waiters::{Waiter, Waiters};
 use crate::peers::frames::{
-    ASK_VERSION, Answer, Extension, Frame, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender,
+    Answer, Extension, Frame, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender,
 };
 use crate::peers::health::peer_status::{Link, Signal, Stats};
 use crate::peers::recovery::{epochs, renewals, replacement};
-use crate::peers::register::has_rules_for;
 use crate::peers::replication::admission::Admitted;
 use crate::peers::replication::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
 use crate::peers::replication::missing::WantedBodies;
 use crate::peers::replication::verify::{Checked, Verifier};
 use crate::peers::replication::{investigate, testimony};
 use crate::peers::requests::MAX_REQUESTS;
-use crate::peers::upgrades::versions::UNANNOUNCED;
 use crate::peers::{LOG_REJECTED, Shared, rotation};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
@@ -28,7 +25,7 @@ use tercet_core::ids::{CloudId, EpochId, Hash, NodeId};
 use tercet_core::mirrors::{ChunkOutcome, LogChunk};
 use tercet_core::transparency::SignedNote;
 use tercetd_raft::Waits;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -52,7 +49,6 @@ struct Session<'a> {
     /// The cloud at the other end.
     cloud: CloudId,
     link: Link,
-    version: watch::Sender<Option<u32>>,
     sender: Outbox,
     subscriptions: BTreeMap<CloudId, Subscription>,
     serials: u64,
@@ -77,8 +73,7 @@ pub(super) async fn run(
     receiver: Receiver<Reply>,
 ) -> io::Result<()> {
     let (wishes, wished) = mpsc::channel(MAX_WISHES);
-    let version = watch::Sender::new(None);
-    let link = Link { cloud: cloud.clone(), wishes, version: version.subscribe() };
+    let link = Link { cloud: cloud.clone(), wishes };
     shared.peer_status.heard(cloud);
     let is_verified = shared.peer_status.shown(shared, cloud, &welcome.notes);
     shared.peer_status.update(cloud, |peer| {
@@ -93,7 +88,6 @@ pub(super) async fn run(
         shared,
         cloud: cloud.clone(),
         link,
-        version,
         sender: Outbox::new(sender, 2 * MAX_REQUESTS),
         subscriptions: BTreeMap::new(),
         serials: 0,
@@ -111,8 +105,6 @@ pub(super) async fn run(
 
 impl Session<'_> {
     async fn begin(&mut self, welcome: Welcome) -> io::Result<()> {
-        self.sender.send(Request::Ack { cloud: self.cloud.clone(), serial: ASK_VERSION }).await?;
-        self.ask(Question::Bodies(Vec::new()), Waiter::Version).await?;
         self.handle_news(&welcome.openings, &welcome.evidence).await?;
         for note in &welcome.notes {
             self.examine(note).map_err(io::Error::other)?;
@@ -179,7 +171,6 @@ impl Session<'_> {
 
     fn handle_extension(&mut self, extension: Extension) -> io::Result<()> {
         match extension {
-            Extension::Version { rules } => self.note_version(rules),
             Extension::Response { id, body } => match self.asked.remove(id) {
                 // The caller may have stopped waiting.
                 Some(Waiter::Request(_, waiting)) => drop(waiting.send(body)),
@@ -194,11 +185,6 @@ impl Session<'_> {
             Extension::Request { .. } => {}
         }
         Ok(())
-    }
-
-    /// Records the server's version. The first one counts for the whole connection.
-    fn note_version(&self, rules: u32) {
-        self.version.send_modify(|known| *known = known.or(Some(rules)));
     }
 
     // ---- subscriptions ----
@@ -263,7 +249,6 @@ impl Session<'_> {
         }
         Stats::add(&self.shared.peer_status.stats.chunks_received);
         match self.verifier.chunk(self.shared, chunk).await.map_err(io::Error::other)? {
-            Checked::Good(_) if !has_rules_for(self.shared, &cloud).await => self.pause(&cloud).await?,
             Checked::Good(chunk) => return Ok(Some(Piece::Chunk { chunk, serial })),
             Checked::Known => self.fits(&cloud, serial).await?,
             Checked::UnknownEpoch => {
@@ -350,10 +335,6 @@ impl Session<'_> {
                 let Some(id) = self.asked.admit(Waiter::Request(topic, answer)) else { return Ok(()) };
                 self.sender.send_frame(Frame::Extension(Extension::Request { id, topic: topic.into(), body })).await
             }
-            Signal::Ask { question, answer } if question.is_for_domain() => {
-                let waiter = Waiter::Older(discriminant(&question), answer);
-                self.ask(question, waiter).await
-            }
             Signal::Ask { question, answer } => self.ask(question, Waiter::Link(answer)).await,
             Signal::Bodies(wanted) => self.fetch_bodies(wanted).await,
             Signal::Relay(cloud) if !self.subscriptions.contains_key(&cloud) => {
@@ -383,11 +364,10 @@ impl Session<'_> {
             (None, _) if !self.asked.was_asked(id) => return Err(io::Error::other("an answer to no question")),
             // The question was dropped, because its caller stopped waiting.
             (None, _) => {}
-            (Some(Waiter::Link(waiting) | Waiter::Older(_, waiting)), answer) => {
+            (Some(Waiter::Link(waiting)), answer) => {
                 // The caller may have stopped waiting.
                 let _ = waiting.send(answer);
             }
-            (Some(Waiter::Version), _) => self.note_version(UNANNOUNCED),
             (Some(Waiter::Bodies), Answer::Bodies(bodies)) => {
                 if let Some(wanted) = self.wanted_bodies.take() {
                     self.fetch_bodies(wanted).await?;

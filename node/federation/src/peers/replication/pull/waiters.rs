@@ -1,10 +1,9 @@
 //! The unanswered questions of one connection, and their bounds.
 
-use crate::peers::frames::{Answer, Question};
+use crate::peers::frames::Answer;
 use crate::peers::requests::MAX_REQUESTS;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::mem::Discriminant;
 use tokio::sync::oneshot;
 
 /// Maximum unanswered questions of the federation itself. Further ones are dropped, and their callers retry.
@@ -23,8 +22,8 @@ impl Waiters {
         let most = match waiter {
             // One is enough: the answer in flight is produced after the announcement that caused this question.
             Waiter::Openings => 1,
-            Waiter::Request(..) | Waiter::Older(..) => MAX_REQUESTS,
-            Waiter::Link(_) | Waiter::Bodies | Waiter::Evidence | Waiter::Version => MAX_ASKED,
+            Waiter::Request(..) => MAX_REQUESTS,
+            Waiter::Link(_) | Waiter::Bodies | Waiter::Evidence => MAX_ASKED,
         };
         if self.asked.len() >= most && self.asked.values().filter(|other| waiter.competes_with(other)).count() >= most {
             return None;
@@ -49,12 +48,6 @@ pub(super) enum Waiter {
     /// A domain's request, with its topic. Each topic has its own limit, so that these many requests do not crowd out
     /// others.
     Request(&'static str, oneshot::Sender<Option<Bytes>>),
-    /// A domain's request to a node of version 0.2.0 or earlier. Such nodes have no topics, so the question's type
-    /// stands in.
-    Older(Discriminant<Question>, oneshot::Sender<Answer>),
-    /// A ping sent after the request for the server's version. A server answers in order, so if the ping is answered
-    /// first, the server is too old to announce a version.
-    Version,
     Bodies,
     Evidence,
     Openings,
@@ -63,9 +56,9 @@ pub(super) enum Waiter {
 impl Waiter {
     fn is_abandoned(&self) -> bool {
         match self {
-            Self::Link(answer) | Self::Older(_, answer) => answer.is_closed(),
+            Self::Link(answer) => answer.is_closed(),
             Self::Request(_, answer) => answer.is_closed(),
-            Self::Version | Self::Bodies | Self::Evidence | Self::Openings => false,
+            Self::Bodies | Self::Evidence | Self::Openings => false,
         }
     }
 
@@ -73,7 +66,6 @@ impl Waiter {
     fn competes_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Request(one, _), Self::Request(other, _)) => one == other,
-            (Self::Older(one, _), Self::Older(other, _)) => one == other,
             (Self::Link(_) | Self::Bodies, Self::Link(_) | Self::Bodies) | (Self::Openings, Self::Openings) => true,
             (Self::Evidence, Self::Evidence) => true,
             _ => false,
