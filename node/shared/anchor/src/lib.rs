@@ -19,10 +19,6 @@ mod x509;
 pub use config::{Config, FILE};
 pub use rfc3161::Authorities;
 
-// The paths of earlier releases.
-#[doc(hidden)]
-pub use tercet_outbound::{Endpoint, PostError, bypasses_proxy, read_line};
-
 use serde::Serialize;
 use tercet_core::audit::anchors::{MAX_PROOF_BYTES, Method, Observation, Schedule};
 use tercet_core::ids::Hash;

@@ -158,53 +158,24 @@ impl AgentRequest {
 }
 
 /// The keys under which a device reports its services, each given as `TENANT/NAME`.
-///
-/// The short key joins tenant and name with a hyphen, and is the only one that earlier nodes read. It is ambiguous if either part contains
-/// a hyphen: `shop/eu-web` and `shop-eu/web` share one. Such a service is also reported under its exact key, and under that alone while
-/// another service on the device has the same short key.
+#[doc(hidden)]
 pub fn report_keys<'a>(services: &[&'a str]) -> BTreeMap<LeaseId, &'a str> {
-    let short = |service: &str| standing_name(service).filter(|_| !shares_short_key(service, services));
-    let first = services.iter().filter_map(|it| Some((short(it).or_else(|| exact_key(it))?, *it)));
-    let second = services.iter().filter(|it| it.contains('-')).filter_map(|it| Some((exact_key(it)?, *it)));
-    let mut keys = BTreeMap::new();
     // A longer report would be refused, and the whole device would count as dead.
-    for (key, service) in first.chain(second) {
-        if keys.len() < MAX_STANDING {
-            keys.insert(key, service);
-        }
-    }
-    keys
+    services.iter().filter_map(|service| Some((report_key(service)?, *service))).take(MAX_STANDING).collect()
 }
 
-/// The entry of a device's report that describes `service`, given all services that are placed on the device.
-///
-/// # Errors
-/// The report comes from an earlier version, and its entry could also describe another of these services.
-pub fn reported<'a>(
-    standing: &'a [Standing],
-    service: &str,
-    placed: &[impl AsRef<str>],
-) -> Result<Option<&'a Standing>, Ambiguous> {
-    let under = |key: Option<LeaseId>| standing.iter().find(|entry| Some(&entry.lease) == key.as_ref());
-    if let Some(exact) = service.contains('-').then(|| under(exact_key(service))).flatten() {
-        return Ok(Some(exact));
-    }
-    match under(standing_name(service)) {
-        Some(_) if shares_short_key(service, placed) => Err(Ambiguous),
-        short => Ok(short),
-    }
+/// The entry of a device's report that describes `service`.
+#[doc(hidden)]
+pub fn reported<'a>(standing: &'a [Standing], service: &str) -> Option<&'a Standing> {
+    let key = report_key(service)?;
+    standing.iter().find(|entry| entry.lease == key)
 }
 
-/// A report entry that could describe either of two services.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ambiguous;
-
-/// The SHA-256 of the full name. It has no hyphen, so it is never the short key of another service.
-fn exact_key(service: &str) -> Option<LeaseId> {
-    LeaseId::new(sha256(service.as_bytes()).to_string()).ok()
-}
-
-fn shares_short_key(service: &str, others: &[impl AsRef<str>]) -> bool {
-    let mut others = others.iter().map(AsRef::<str>::as_ref).filter(|other| *other != service);
-    others.any(|other| other.len() == service.len() && standing_name(other) == standing_name(service))
+/// Joins tenant and name with a hyphen. If either has a hyphen itself, `shop/eu-web` and `shop-eu/web` would share that key, so
+/// the key is then the SHA-256 of the full name.
+fn report_key(service: &str) -> Option<LeaseId> {
+    match service.contains('-') {
+        true => LeaseId::new(sha256(service.as_bytes()).to_string()).ok(),
+        false => standing_name(service),
+    }
 }

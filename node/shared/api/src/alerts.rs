@@ -1,5 +1,6 @@
 //! Active alerts. Their history, acknowledgements and silences are objects in the register.
 
+#[doc(hidden)]
 pub mod guide;
 
 use serde::{Deserialize, Serialize};

@@ -9,8 +9,10 @@ use tercet_core::signature::SigningKey;
 use tercet_core::wire::{Writer, sha256};
 
 /// The header of an agent's heartbeat during a rotation: the newest authority that the agent would trust after a restart.
+#[doc(hidden)]
 pub const KEPT_HEADER: &str = "tercet-authority";
 /// The length of a [`fingerprint`].
+#[doc(hidden)]
 pub const FINGERPRINT_BYTES: usize = 16;
 /// The most earlier authorities that a statement names. Beyond that, it leaves out the oldest.
 const MAX_FORMER: usize = 1_000;
@@ -80,12 +82,14 @@ impl ClientAuthorities {
 }
 
 /// Names an authority by its public key, which a renewal of its certificate keeps.
+#[doc(hidden)]
 pub fn fingerprint(ca: &CertificateDer<'_>) -> String {
     let hash = webpki::anchor_from_trusted_cert(ca).map(|anchor| sha256(&anchor.subject_public_key_info));
     hash.unwrap_or_else(|_| sha256(ca)).to_string()[..FINGERPRINT_BYTES].to_owned()
 }
 
 /// The fingerprints of the certificates in a PEM file, in its order.
+#[doc(hidden)]
 pub fn fingerprints(pem: &[u8]) -> Vec<String> {
     CertificateDer::pem_slice_iter(pem).map_while(Result::ok).map(|ca| fingerprint(&ca)).collect()
 }

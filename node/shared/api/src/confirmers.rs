@@ -105,6 +105,7 @@ pub struct DecisionsAnswer {
 }
 
 /// A decision in one escaped line, such as `olga rejected it at aws: unknown payee`.
+#[doc(hidden)]
 pub fn describe(Decision { account, verdict, cloud, reason, .. }: &Decision) -> String {
     let done = if *verdict == Verdict::Confirm { "confirmed" } else { "rejected" };
     let colon = if reason.is_empty() { "" } else { ": " };

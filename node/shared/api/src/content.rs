@@ -79,6 +79,7 @@ impl EventContent {
 }
 
 /// A payload as JSON if it is JSON, and otherwise as base64, so that its bytes arrive unchanged.
+#[doc(hidden)]
 pub fn shown_payload(content_type: &str, bytes: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
     if bytes.is_empty() {
         return (None, None);

@@ -25,7 +25,7 @@ pub struct LoadedCredentials {
     /// Why a file could not be loaded. The node keeps what it had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Identifies all of this. An [`Update`] names it, so that it cannot be replayed. Absent from a node that takes no updates.
+    /// Identifies all of this. An [`Update`] names it, so that it cannot be replayed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
     pub digest: Option<Hash>,

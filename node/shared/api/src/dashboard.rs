@@ -116,7 +116,7 @@ pub struct ServiceCounts {
     pub starting: u64,
     pub healthy: u64,
     pub unmonitored: u64,
-    /// How many services of any state are [serving](ServiceRow::serving). An older node gives 0.
+    /// How many services of any state are [serving](ServiceRow::serving).
     #[serde(default)]
     pub serving: u64,
 }
@@ -193,7 +193,7 @@ pub struct ServiceRow {
     pub tier: String,
     pub image: Option<String>,
     pub health: ServiceHealth,
-    /// Whether a replica runs, and each route to its primary has an address. An older node gives false.
+    /// Whether a replica runs, and each route to its primary has an address.
     #[serde(default)]
     pub serving: bool,
     /// The state of the replica on each of its devices: `runs`, `starts`, `does not run: WHY`, `dead` or `nobody reports`.

@@ -9,7 +9,7 @@ use tercet_core::agents::Status;
 use tercet_core::ids::Hash;
 use tercet_core::services::agreement::Offer;
 use tercet_core::services::measured::Minute;
-use tercet_core::services::{Assignment, Device, Reason, ServiceSpec};
+use tercet_core::services::{Assignment, Device, Reason};
 
 /// The most services that one request may name in `removed`.
 pub const MAX_REMOVALS: usize = 32;
@@ -27,9 +27,6 @@ pub struct DeviceView {
     /// The status of the device's agent: `alive`, `stale` or `silent`. Absent if it has no agent.
     #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
     pub status: Option<Status>,
-    /// The services that should run on the device.
-    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
-    pub services: BTreeMap<String, ServiceSpec>,
     /// The first 32 bytes of the report data in the device's next attestation. The other 32 bytes must be zero.
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub challenge: Hash,
@@ -44,22 +41,20 @@ pub struct DeviceView {
 pub struct DeviceDetails {
     #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub view: DeviceView,
-    /// By service: the revision to run, and the one to fetch for a rollout. It lists the same services as `services`, and a release
-    /// command as `TENANT/NAME:release`. An older node leaves it out.
-    #[serde(default)]
+    /// By service: the revision to run, and the one to fetch for a rollout. It lists a release command as
+    /// `TENANT/NAME:release`.
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub assignments: BTreeMap<String, Assignment>,
     /// The height at which the objects behind an assignment last changed, for each service in `assignments` and in the query's
-    /// `removed`. An older node leaves it out.
-    #[serde(default)]
-    pub changed: Option<BTreeMap<String, u64>>,
+    /// `removed`.
+    pub changed: BTreeMap<String, u64>,
     /// Its declared address, on which it publishes ports.
     #[serde(default)]
     pub address: Option<String>,
     /// Why its agent cannot run containers, if it says so. Such a device gets no new replica.
     #[serde(default)]
     pub engine_error: Option<String>,
-    /// The services that its agent last reported, including those whose containers are still stopping. Absent for an older agent.
+    /// The services that its agent last reported, including those whose containers are still stopping. Absent until it has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<Vec<String>>,
     /// Readers who wait for logs at this cloud. The device answers each with `POST /v1/devices/{name}/logs`.

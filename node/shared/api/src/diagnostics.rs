@@ -18,39 +18,10 @@ pub struct Diagnostics {
     pub state_bytes: u64,
     /// The change of its disk over about the last hour, and over about the last day. Neither reaches back beyond the node's start.
     pub growth: Vec<Growth>,
-    /// Clients from before version 0.2.3 that have called it within a day, since its start.
-    #[serde(default)]
-    pub older_clients: Vec<OlderClient>,
-    /// The nodes of the cluster whose peer address it has just tried in vain. An older node tries none, and leaves this out.
+    /// The nodes of the cluster whose peer address it has just tried in vain.
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Vec<String>>))]
     pub unreached_peers: Option<Vec<NodeId>>,
-}
-
-/// A client that knows neither member lists nor signer sets, so it stops working when a cloud's nodes or node keys change.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
-#[non_exhaustive]
-pub struct OlderClient {
-    pub version: String,
-    /// Absent for an administrator's token.
-    pub account: Option<String>,
-    /// `TENANT/NAME`, if it asked about a role.
-    pub role: Option<String>,
-}
-
-impl OlderClient {
-    pub fn new(version: String, account: Option<String>, role: Option<String>) -> Self {
-        Self { version, account, role }
-    }
-}
-
-impl std::fmt::Display for OlderClient {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "version {}", self.version)?;
-        self.account.iter().try_for_each(|account| write!(f, " of account {account}"))?;
-        self.role.iter().try_for_each(|role| write!(f, " for role {role}"))
-    }
 }
 
 /// The change of a node's disk up to now. Negative numbers mean that space was freed.

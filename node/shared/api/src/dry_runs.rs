@@ -10,6 +10,7 @@ use tercet_core::signature::PublicKey;
 /// The most changes of one dry run.
 pub const MAX_CHANGES: usize = 32;
 /// The kinds whose changes get a [`BillingEffect`].
+#[doc(hidden)]
 pub const BILLING_KINDS: [&str; 6] = ["adjustment", "billing", "customer", "meter", "price", "tier"];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ use tercet_core::ids::{CloudId, NodeId, Tag, TenantId};
 use tercet_core::time::{DAY_MS, WallMillis};
 
 /// A retention period in whole days if it is one, and otherwise in seconds.
+#[doc(hidden)]
 pub fn period_text(ms: u64) -> String {
     match ms.is_multiple_of(DAY_MS) {
         true => format!("{}d", ms / DAY_MS),

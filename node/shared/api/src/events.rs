@@ -22,11 +22,13 @@ pub const MAX_LEVELS: usize = 1000;
 pub const MAX_PAGE: usize = 1000;
 
 /// FINAL or better.
+#[doc(hidden)]
 pub fn is_final(level: Level) -> bool {
     matches!(level, Level::Final | Level::Sealed)
 }
 
 /// The text of a level, as in JSON.
+#[doc(hidden)]
 pub fn level_name(level: Level) -> &'static str {
     match level {
         Level::Pending => "PENDING",
@@ -140,7 +142,6 @@ pub struct SaltedSignature {
     #[cfg_attr(feature = "schemas", schema(value_type = SignatureHex))]
     pub signature: Signature,
     /// Random bytes that give a random leaf beside each content, so that an erased event cannot be guessed from the others.
-    /// Nodes before rules 10 refuse it with `invalid_request`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<HashHex>))]
     pub salt: Option<Hash>,

@@ -53,6 +53,7 @@ impl IndexEntry {
 }
 
 /// The bytes of a content that count towards [`MAX_CONTENTS_BYTES`].
+#[doc(hidden)]
 pub fn size_of_content(content: &Content) -> usize {
     content.payload.len() + content.attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }

@@ -15,6 +15,7 @@ pub const STALE_HEADER: &str = "tercet-stale";
 pub const UNLESS_CUT_OFF_HEADER: &str = "tercet-unless-cut-off";
 
 /// Begins the `waitsFor` of a node that serves requests, but cannot sign for its cloud.
+#[doc(hidden)]
 pub const NO_SIGNING_KEY: &str = "this node lacks its key of the current signer set, so it cannot sign";
 
 /// The name of the check that says whether the cloud may sign. A node stays healthy when it fails.
@@ -30,23 +31,27 @@ pub const CUT_OFF: &str = "this cloud cannot reach a quorum of clouds, so it fin
                            the other clouds run and that their `peer_addr` is reachable, also for large packets";
 
 /// The only remedy for a conviction.
+#[doc(hidden)]
 pub fn replace_advice(cloud: &CloudId) -> String {
     let renew = Command::new("tercetd renew").option("--cloud", cloud).words("--replace");
     format!("stop its nodes, and replace it with `{renew}`; see docs/operate/replacing.md")
 }
 
 /// The command that plans the replacement of a lost cloud by one at other addresses. Words in capitals are for the reader to replace.
+#[doc(hidden)]
 pub fn replace_lost(cloud: &str) -> Command {
     let renew = Command::new("tercetd renew").option("--cloud", cloud);
     renew.words("--replace --node NEW_NODE=HOST:7100,HOST:7200 --plan")
 }
 
 /// What to do about a cloud that will not return.
+#[doc(hidden)]
 pub fn lost_advice(cloud: &str) -> String {
     format!("if it is lost for good, replace it with `{}`; see docs/operate/replacing.md", replace_lost(cloud))
 }
 
 /// What to do between the replacement of a cloud and the admission of its successor.
+#[doc(hidden)]
 pub const AWAIT_ADVICE: &str = "start the successor's nodes, and keep both other clouds running until they have admitted it; see docs/operate/replacing.md";
 
 /// Why a node's state may be behind the cluster's.

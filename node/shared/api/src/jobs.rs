@@ -1,6 +1,6 @@
 //! The record of a periodic job: a value that `tercet role run --once-per` writes, and that nodes and the dashboard read.
 //!
-//! Earlier releases know only the first four fields of a run, and drop the others whenever they write. So those are all optional.
+//! The runs that earlier releases stored have only the first four fields, so the others are all optional.
 
 use serde::{Deserialize, Serialize};
 use tercet_core::ids::HolderId;

@@ -2,12 +2,12 @@
 //! and which fields are omitted are part of the API contract, and the tests here pin them.
 //!
 //! Requests reject unknown fields, so typos are reported. Responses ignore unknown fields, so a client can read a newer
-//! node; fields added after the first version have defaults, so it can also read an older one.
+//! node.
 //!
 //! Types that the protocol defines, such as a tenant's signature or a trust bundle, come unchanged from `tercet-core`.
 //!
-//! The JSON types are meant for users. The hidden modules serve Tercet's own programs: the descriptors of object kinds, the OpenAPI
-//! schemas, the log formats, the rule for the cluster's health, and the texts of older nodes.
+//! The documented items are meant for users: the JSON types of the routes, their limits and headers, and [`unverified::Unverified`].
+//! Hidden items serve Tercet's own programs, and may change in any release.
 
 pub mod agents;
 pub mod alerts;
@@ -18,8 +18,6 @@ pub mod backups;
 pub mod billing;
 pub mod changes;
 pub mod clouds;
-#[doc(hidden)]
-pub mod compat;
 pub mod compliance;
 pub mod confirmers;
 pub mod content;
@@ -57,7 +55,6 @@ pub mod queues;
 pub mod reason;
 pub mod rollouts;
 pub mod roots;
-pub mod rules;
 #[cfg(feature = "schemas")]
 #[doc(hidden)]
 pub mod schemas;
@@ -69,6 +66,7 @@ pub mod status;
 #[doc(hidden)]
 pub mod statuses;
 pub mod tenants;
+#[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]
 pub mod tolerant;

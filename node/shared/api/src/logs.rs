@@ -16,6 +16,7 @@ pub const MAX_PAGE_BYTES: usize = 256 << 10;
 /// A longer line is cut.
 pub const MAX_LINE_BYTES: usize = 4 << 10;
 
+#[doc(hidden)]
 pub const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Unix time in nanoseconds, by the device's clock. In JSON it is RFC 3339 with nine decimal places.

@@ -12,25 +12,31 @@ use tercet_core::roots::{RootUpdate, Roots};
 
 /// Names the versions of the member lists that a node holds, its number of root updates and the serial of its client authorities, as in
 /// `aws=0.3, gcp=1.0, root-updates:1, client-authorities:2`. It is absent until one of those changes.
+#[doc(hidden)]
 pub const VERSIONS_HEADER: &str = "tercet-members";
 /// The detail with which a node refuses requests until it has been added and has caught up. The refusal names the node in `node`.
+#[doc(hidden)]
 pub const JOINING: &str =
     "this node is joining its cloud and has not caught up yet; add it with `tercet member add`, or ask another node";
 /// Begins the reason of a node that is not ready because the members of its cloud have the files of different epochs.
+#[doc(hidden)]
 pub const MISSED_RENEWAL: &str = "a node missed a renewal of this cloud";
 /// The file in which nodes and clients keep the [`MemberLists`].
+#[doc(hidden)]
 pub const LISTS_FILE: &str = "members.json";
 
 const ROOT_UPDATES: &str = "root-updates:";
 const CLIENT_AUTHORITIES: &str = "client-authorities:";
 
 /// The versions of the lists in a [`VERSIONS_HEADER`].
+#[doc(hidden)]
 pub fn versions(lists: &[MemberList]) -> String {
     let each = lists.iter().map(|list| format!("{}={}.{}", list.cloud, list.epoch, list.serial));
     each.collect::<Vec<_>>().join(", ")
 }
 
 /// The clouds and versions in a [`VERSIONS_HEADER`]. Malformed items are skipped.
+#[doc(hidden)]
 pub fn parse_versions(header: &str) -> impl Iterator<Item = (&str, (u32, u32))> {
     header.split(',').filter_map(|item| {
         let (cloud, version) = item.trim().split_once('=')?;
@@ -40,11 +46,13 @@ pub fn parse_versions(header: &str) -> impl Iterator<Item = (&str, (u32, u32))> 
 }
 
 /// The number of root updates in a [`VERSIONS_HEADER`].
+#[doc(hidden)]
 pub fn parse_root_updates(header: &str) -> usize {
     parse_number(header, ROOT_UPDATES)
 }
 
 /// The serial of the client authorities in a [`VERSIONS_HEADER`], or 0.
+#[doc(hidden)]
 pub fn parse_client_authorities(header: &str) -> u32 {
     parse_number(header, CLIENT_AUTHORITIES)
 }
@@ -54,9 +62,11 @@ fn parse_number<T: std::str::FromStr + Default>(header: &str, name: &str) -> T {
 }
 
 /// The nodes that a reader's own files name, each with its cloud. An address that the reader does not know is empty.
+#[doc(hidden)]
 pub type Configured = [(CloudId, ListedNode)];
 
 /// An address as nodes write it: a host name is in lower case, and has no final dot.
+#[doc(hidden)]
 pub fn usual_spelling(address: &str) -> String {
     let named = || {
         let (host, port) = address.rsplit_once(':')?;

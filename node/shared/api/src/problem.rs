@@ -62,10 +62,7 @@ impl Problem {
 
     /// Tells apart refusals that share a code, such as an erased event from one that never existed.
     pub fn reason(&self) -> Option<Reason> {
-        match self.extra.get(reason::MEMBER) {
-            Some(reason) => Reason::deserialize(reason).ok(),
-            None => crate::compat::refusal(&self.code, &self.detail),
-        }
+        Reason::deserialize(self.extra.get(reason::MEMBER)?).ok()
     }
 }
 
@@ -94,12 +91,11 @@ mod tests {
     }
 
     #[test]
-    fn an_erased_event_is_known_by_its_reason_or_by_the_text_of_an_older_node() {
+    fn an_erased_event_is_known_by_its_reason_and_never_by_its_text() {
         let reason = |json: Value| serde_json::from_value::<Problem>(json).unwrap().reason();
-        let older = "event a was erased, and its id cannot be used again; submit it under a new id";
+        let text = "event a was erased, and its id cannot be used again; submit it under a new id";
         assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "reason": "erased" })), Some(Reason::Erased));
-        assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "detail": older })), Some(Reason::Erased));
-        assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "detail": "no" })), None);
+        assert_eq!(reason(serde_json::json!({ "code": "id_reuse", "detail": text })), None);
     }
 
     #[test]

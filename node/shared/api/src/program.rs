@@ -14,7 +14,7 @@ const MAX_VERSION_BYTES: usize = 32;
 #[non_exhaustive]
 pub struct Program {
     pub version: String,
-    /// `None` if the node did not tell. Before 0.3.0, a node tells only administrators.
+    /// `None` if the node did not tell.
     pub known_rules: Option<u32>,
 }
 
@@ -24,6 +24,7 @@ impl Program {
     }
 
     /// Whether a node's text can be a version, and so be shown as one.
+    #[doc(hidden)]
     pub fn is_version(text: &str) -> bool {
         text.len() <= MAX_VERSION_BYTES
             && text.starts_with(|char: char| char.is_ascii_digit())
@@ -31,6 +32,7 @@ impl Program {
     }
 
     /// The text of `--version`. Packaging takes the version number from its first word.
+    #[doc(hidden)]
     pub fn own_version() -> &'static str {
         static TEXT: LazyLock<String> =
             LazyLock::new(|| Program::new(env!("CARGO_PKG_VERSION"), Some(RULES)).to_string());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tercet_core::ids::CloudId;
 pub use tercet_core::queues::{Guarantee, Stage};
 
-/// The header with a request's options, separated by commas. Unlike a field of the body, earlier releases ignore it.
+/// The header with a request's options, separated by commas.
 pub const OPTIONS_HEADER: &str = "tercet-queue-options";
 /// Fail unless a second cloud stores the change.
 pub const NEVER_ALONE: &str = "never-alone";

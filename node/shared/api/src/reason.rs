@@ -35,6 +35,8 @@ pub enum Reason {
     Stalled,
     /// The node belongs to an epoch that a renewal or a replacement has ended.
     Superseded,
+    /// The node's cloud has not started the rules of its program. `waitsFor` says whom it waits for, and what to do.
+    Upgrading,
     /// A reason that has no name in this version.
     #[serde(other)]
     Other,

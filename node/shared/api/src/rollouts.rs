@@ -23,7 +23,7 @@ pub struct Rollout {
     pub replicas: Vec<RolloutReplica>,
     /// The height of the register that this response reflects.
     pub height: u64,
-    /// How many replicas the service should have. An older node gives 0.
+    /// How many replicas the service should have.
     #[serde(default)]
     pub wanted_replicas: u8,
     /// The device that runs a release command now.

@@ -15,11 +15,6 @@ use tercet_core::roots::RootUpdate;
 pub struct RootStatus {
     /// Whether this node leads its cloud. A follower may be behind, and has no connection to other clouds.
     pub is_leader: bool,
-    /// Whether all nodes of this cloud run a version that knows root updates.
-    pub is_upgraded: bool,
-    /// The highest rules that this cloud has adopted. Nodes before 0.5.0 omit it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub adopted_rules: Option<u32>,
     /// The root updates that this cloud has committed, oldest first.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
     pub updates: Vec<RootUpdate>,
@@ -36,20 +31,14 @@ pub struct RootStatus {
     /// The replaced clouds whose successors this cloud has not admitted yet.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub awaited: Vec<CloudId>,
-    /// Whether this cloud cannot vote yet, after a renewal or a replacement.
+    /// Whether this cloud cannot vote yet, after an upgrade, a renewal or a replacement.
     pub is_recovering: bool,
-    /// Whether this cloud lacks a part of an earlier epoch's log.
-    pub lacks_history: bool,
-    /// The clouds whose logs those are. Nodes before 0.5.0 omit it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schemas", schema(value_type = Option<Vec<Name>>))]
-    pub lacks_history_of: Option<Vec<CloudId>>,
+    /// The clouds of whose earlier epochs' logs this cloud lacks a part.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub lacks_history_of: Vec<CloudId>,
     /// The clouds that voted for contents whose bodies this cloud lacks. Only a content with a quorum's votes counts.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub lacks_bodies_of: Vec<CloudId>,
-    /// Whether a replacement could make QUARANTINED events count, because this cloud's rules are older than 12.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_end_quarantines: bool,
     /// The clouds whose root key was replaced, and whose shares of secrets still await `tercet secret reshare`.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub awaits_reshare: Vec<CloudId>,

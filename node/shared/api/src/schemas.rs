@@ -148,7 +148,7 @@ pub struct ExtrasWithReason {
     #[serde(flatten)]
     #[schema(inline)]
     pub extras: Extras,
-    /// Tells apart refusals that share a code. Nodes before 0.3.0 omit it.
+    /// Tells apart refusals that share a code.
     pub reason: Option<crate::reason::Reason>,
 }
 
@@ -426,16 +426,6 @@ pub struct RootUpdate {
 #[non_exhaustive]
 pub struct RootUpdateSignature {
     pub cloud: Name,
-    pub signature: SignatureHex,
-}
-
-/// An administrator's statement that the cluster is to use newer register rules.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct Switch {
-    pub rules: u32,
-    pub key: KeyHex,
     pub signature: SignatureHex,
 }
 

@@ -7,8 +7,7 @@ use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::services::{
-    CloudLoss, Constraints, Device, DeviceId, Evidence, Judgement, Promise, ReplicaStatus, ServiceDefinition,
-    ServiceSpec, Tier,
+    CloudLoss, Constraints, Device, DeviceId, Evidence, Judgement, Promise, ReplicaStatus, ServiceDefinition, Tier,
 };
 use tercet_core::time::WallMillis;
 
@@ -18,8 +17,6 @@ use tercet_core::time::WallMillis;
 pub struct Service {
     /// `TENANT/NAME`.
     pub name: String,
-    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
-    pub service: ServiceSpec,
     /// The SLA targets of its tier.
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub guarantees: Tier,
@@ -43,12 +40,11 @@ pub struct Service {
 pub struct ServiceDetails {
     #[serde(flatten, deserialize_with = "crate::tolerant::flattened")]
     pub summary: Service,
-    /// All fields of the service, of which `service` has only the original ones. An older node leaves it out.
-    #[serde(default)]
+    /// The spec of the service object.
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
-    pub definition: Option<ServiceDefinition>,
+    pub definition: ServiceDefinition,
     /// By device: the replica's `version`, `phase`, `restarts`, `exitCode`, `oomKilled` and `error`, and in `prepared` the result of
-    /// fetching the next version. A device that is dead or has an older agent is left out.
+    /// fetching the next version. A device that is dead or has not reported is left out.
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub replicas: BTreeMap<DeviceId, ReplicaStatus>,
@@ -81,8 +77,8 @@ pub struct ServiceList {
 }
 
 impl ServiceDetails {
-    pub fn new(summary: Service) -> Self {
-        let (definition, replicas, cloud_losses, unmet, anonymous_volumes) = Default::default();
+    pub fn new(summary: Service, definition: ServiceDefinition) -> Self {
+        let (replicas, cloud_losses, unmet, anonymous_volumes) = Default::default();
         Self {
             summary,
             definition,
@@ -121,15 +117,6 @@ impl ServiceReplica {
     pub fn is_down(&self) -> bool {
         crate::rollouts::is_down(&self.state)
     }
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
-#[serde(rename_all = "camelCase")]
-pub struct Services {
-    pub services: Vec<Service>,
-    /// There may be more: ask again with `after` set to this.
-    pub next: Option<String>,
 }
 
 /// A service's measurements and its SLA targets.

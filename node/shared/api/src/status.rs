@@ -3,7 +3,7 @@
 use crate::reason::Reason;
 #[cfg(feature = "schemas")]
 use crate::schemas::{EpochHex, HashHex, Name};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::ids::{CloudId, FedId, Hash, NodeId};
 
@@ -25,16 +25,12 @@ pub struct Status {
     pub term: u64,
     /// The log index up to which this node has applied.
     pub applied: u64,
-    #[serde(serialize_with = "with_convicted")]
     pub clouds: Vec<CloudStatus>,
     /// On the leader, the other nodes of its cloud.
     pub members: Vec<Member>,
     /// How many tenants this cloud knows: it can differ between clouds.
     pub tenants: u64,
     pub counts: Counts,
-    /// Absent from nodes that are older than this field.
-    #[serde(default)]
-    #[cfg_attr(feature = "schemas", schema(required))]
     pub finality: Finality,
     /// Size of this cloud's log in its latest checkpoint; null on a follower.
     pub signed_size: Option<u64>,
@@ -51,12 +47,9 @@ pub struct Status {
     /// The disk that holds this node's state; null if it is in memory.
     pub disk: Option<Disk>,
     /// When this node's TLS certificates expire.
-    #[serde(default)]
-    #[cfg_attr(feature = "schemas", schema(required))]
     pub certificates: Vec<CertificateEnd>,
-    /// The version of this node's program; empty if it is older than this field.
-    #[serde(default)]
-    #[cfg_attr(feature = "schemas", schema(required, example = "0.2.0"))]
+    /// The version of this node's program.
+    #[cfg_attr(feature = "schemas", schema(example = "0.6.0"))]
     pub version: String,
 }
 
@@ -72,13 +65,13 @@ pub struct StatusWithReplaced {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub replaced: Vec<CloudId>,
-    /// The highest register rules that this node's program knows. Nodes before 0.3.0 omit it.
+    /// The highest register rules that this node's program knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_rules: Option<u32>,
-    /// The highest register rules that this node's cloud has adopted. Nodes before 0.4.0 omit it.
+    /// The highest register rules that this node's cloud has adopted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted_rules: Option<u32>,
-    /// The reason behind `refusals`, or else behind `waitsFor`. Some refusals have none, and nodes before 0.3.0 omit it.
+    /// The reason behind `refusals`, or else behind `waitsFor`. Some refusals have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
     /// With the reason `missed_renewal`: the nodes that missed it.
@@ -157,25 +150,13 @@ pub struct CloudStatus {
     #[cfg_attr(feature = "schemas", schema(value_type = BTreeMap<String, u64>))]
     pub audited: BTreeMap<CloudId, u64>,
     /// Whether evidence proves that it signed contradictory statements.
-    #[cfg_attr(feature = "schemas", schema(rename = "convicted", required = false))]
-    pub flagged: bool,
+    pub convicted: bool,
     /// Whether a stream from it is up (on the leader; true for the own cloud).
     pub connected: bool,
     /// Whether the other clouds still form a quorum without it.
     pub lives_without: bool,
     /// Whether conflicting contents cannot both become FINAL even if this cloud is Byzantine.
     pub safe_if_it_lies: bool,
-}
-
-/// Writes `convicted` beside `flagged`, its name in earlier releases. Readers use `flagged`, which every node sends.
-fn with_convicted<S: Serializer>(clouds: &[CloudStatus], serializer: S) -> Result<S::Ok, S::Error> {
-    #[derive(Serialize)]
-    struct Written<'a> {
-        #[serde(flatten)]
-        cloud: &'a CloudStatus,
-        convicted: bool,
-    }
-    serializer.collect_seq(clouds.iter().map(|cloud| Written { cloud, convicted: cloud.flagged }))
 }
 
 /// Events of a cloud by level.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::services::Range;
-use tercet_core::traffic::{RouteSpec, Share, Traffic};
+use tercet_core::traffic::{Policy, RouteDefinition, Share, Traffic};
 
 /// The header that names a cloud which the other two see as down. Every response carries it during the outage.
 pub const DEGRADED_HEADER: &str = "tercet-degraded";
@@ -26,9 +26,9 @@ pub struct HostRoute {
     pub zone: String,
     /// The port on which nodes serve DNS for this host; 0 if they do not.
     pub port: u16,
-    /// The manual routing settings for this host.
+    /// The spec of the host's route object.
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
-    pub route: RouteSpec,
+    pub route: RouteDefinition,
     /// Each with `endpoint`, `cloud`, `address`, `country`, `health`, `permille` and `leftOut`.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
     pub shares: Vec<Share>,
@@ -79,9 +79,24 @@ impl HostRoutes {
             host: host.into(),
             zone: zone.into(),
             port: traffic.zones[zone].port,
-            route: traffic.routes.get(host).cloned().unwrap_or_default(),
+            route: route_of(traffic, host),
             shares: traffic.shares(host, from),
         });
         Self { hosts: hosts.collect(), height }
     }
+}
+
+/// The route of a host, whose fields `Traffic` keeps in separate tables.
+fn route_of(traffic: &Traffic, host: &str) -> RouteDefinition {
+    let spec = traffic.routes.get(host).cloned().unwrap_or_default();
+
+    let mut route = RouteDefinition::default();
+    route.countries = spec.countries;
+    route.frozen = spec.frozen;
+    route.pin = spec.pin;
+    route.service = spec.service;
+    route.shift = spec.shift;
+    route.policy = if traffic.adaptive_hosts().contains(host) { Policy::Adaptive } else { Policy::Static };
+    route.primary = traffic.primary_hosts().contains(host);
+    route
 }

@@ -13,6 +13,7 @@ use tercet_core::ids::CloudId;
 use tercet_core::quote::inert;
 
 /// The member of a JSON document, or of a refusal, that names the cloud whose unconfirmed answer it is.
+#[doc(hidden)]
 pub const ANSWERED_BY: &str = "answeredBy";
 /// The quorum where there is no genesis, which has the weights.
 const MAJORITY: usize = 2;

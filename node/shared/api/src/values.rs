@@ -7,8 +7,10 @@ pub const MAX_READ_BYTES: usize = 1 << 20;
 /// The most names that one read of a prefix covers. Only a tenant whose values are not indexed can reach it, with deleted ones.
 pub const MAX_READ_NAMES: usize = 16_384;
 /// The start of the name of the value with a queue's SQS attributes. Whoever may see the queue may read it.
+#[doc(hidden)]
 pub const SQS_ATTRIBUTES: &str = "sqs/";
 /// The same for a queue's SQS tags.
+#[doc(hidden)]
 pub const SQS_TAGS: &str = "sqs-tags/";
 
 /// The current version of a value.

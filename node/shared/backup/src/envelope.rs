@@ -72,7 +72,7 @@ impl<R: Read> Reader<R> {
             (Kind::Trailer, json) => self.0.expect_end().and_then(|()| parse(&json, "receipt").map(Part::End)),
             (Kind::Abort, why) => Err(Error::Aborted(String::from_utf8_lossy(&why).into_owned())),
             (Kind::Header | Kind::Rows | Kind::Folder, _) => {
-                Err(Error::Invalid("the node did not encrypt it; upgrade the node".into()))
+                Err(Error::Invalid("the node did not encrypt it; back up another cloud".into()))
             }
         }
     }

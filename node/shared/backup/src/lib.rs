@@ -38,14 +38,10 @@ pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Begins a batch of rows.
 const ROWS: &str = "tercet backup rows";
-/// Programs up to rules 9 neither store nor restore a backup whose header names later rules than theirs. So the header of a later
-/// backup names the rules of the first program with backups, and the true ones follow in a batch of one row, under `RULES_KEY`.
-/// An older `tercet` copies that row, and an older `tercetd` refuses it, because no key of a state begins with that byte.
+/// The header of a backup of rules 10 to 12 names these rules. The true ones follow in a batch of one row, under `RULES_KEY`.
 const HEADER_RULES: u32 = 8;
-const RULES_ROW_SINCE: u32 = 10;
 const RULES_KEY: &[u8] = b"\xffrules";
-/// A `tercet` of rules 11 calls a backup unrestorable if that row names later rules. So the row names 11 at most, and later rules
-/// follow in a second such batch, which that `tercet` copies and that `tercetd` refuses in the same way.
+/// In a backup of rules 12, that row names these rules, and the true ones follow in a second such batch.
 const FIRST_ROW_RULES: u32 = 11;
 
 #[derive(Debug, thiserror::Error)]
@@ -158,15 +154,8 @@ pub struct Writer<W>(FrameWriter<W>);
 impl<W: Write> Writer<W> {
     /// Begins a backup. To encrypt it, pass a passphrase and a fresh random salt.
     pub fn new(out: W, header: &Header, encryption: Option<(&Passphrase, [u8; SALT_BYTES])>) -> io::Result<Self> {
-        let rules_rows = match header.rules {
-            ..RULES_ROW_SINCE => Vec::new(),
-            RULES_ROW_SINCE..=FIRST_ROW_RULES => vec![header.rules],
-            _ => vec![FIRST_ROW_RULES, header.rules],
-        };
-        let rules = if rules_rows.is_empty() { header.rules } else { HEADER_RULES };
-
-        let json = serde_json::to_vec(&Header { rules, ..header.clone() })?;
-        Self::begin(out, &Start { json, rules_rows }, encryption)
+        let start = Start { json: serde_json::to_vec(header)?, rules_rows: Vec::new() };
+        Self::begin(out, &start, encryption)
     }
 
     /// Begins a copy of the backup that `reader` reads, with any fields that only a newer program knows.
@@ -392,4 +381,52 @@ fn split(batch: &[u8]) -> Result<Vec<Row<'_>>, wire::WireError> {
         rows.push((reader.lp(MAX_FRAME_BYTES)?, reader.lp(MAX_FRAME_BYTES)?));
     }
     reader.finish().map(|()| rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A backup whose header names these rules, followed by these rows of rules.
+    fn stored(rules: u32, rules_rows: &[u32]) -> Vec<u8> {
+        let header = Header { rules, ..Header::new("aws".parse().unwrap(), WallMillis(0)) };
+        let mut writer = Writer::new(Vec::new(), &header, None).unwrap();
+        for rules in rules_rows {
+            writer.rows(&[(b"\xffrules", &rules.to_be_bytes())]).unwrap();
+        }
+
+        writer.rows(&[(b"h", b"a row")]).unwrap();
+        writer.finish_copy(b"{}").unwrap();
+        std::mem::take(writer.get_mut())
+    }
+
+    #[test]
+    fn the_rules_of_every_release_are_read_and_copied_as_they_are_stored() {
+        for (rules, bytes) in [
+            (8, stored(8, &[])),
+            (9, stored(9, &[])),
+            (10, stored(8, &[10])),
+            (11, stored(8, &[11])),
+            (12, stored(8, &[11, 12])),
+            (RULES, stored(RULES, &[])),
+        ] {
+            let mut reader = Reader::new(&bytes[..], None).unwrap();
+            assert_eq!(reader.header().rules, rules);
+
+            let mut copy = Writer::copying(Vec::new(), &reader, None).unwrap();
+            let rows = reader.next_rows().unwrap().unwrap();
+            assert_eq!(rows[0].0, b"h", "rules {rules}");
+
+            copy.rows(&rows).unwrap();
+            copy.finish_copy(b"{}").unwrap();
+            assert_eq!(*copy.get_mut(), bytes, "rules {rules}");
+        }
+    }
+
+    #[test]
+    fn a_new_backup_names_its_rules_in_its_header_alone() {
+        let bytes = stored(RULES, &[]);
+        let has = |part: &[u8]| bytes.windows(part.len()).any(|it| it == part);
+        assert!(has(format!(r#""rules":{RULES},"#).as_bytes()) && !has(RULES_KEY));
+    }
 }

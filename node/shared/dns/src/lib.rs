@@ -18,10 +18,6 @@ pub use server::Server;
 pub use wire::{ask, ask_texts};
 pub use zones::zones_of;
 
-// The path of earlier releases.
-#[doc(hidden)]
-pub use tercet_outbound::sigv4;
-
 use std::net::IpAddr;
 
 /// A DNS zone. All its names are in lower case, absolute, and without the final dot.

@@ -5,7 +5,7 @@ use serde_json::json;
 use std::io::Write;
 use std::net::TcpListener;
 use std::time::Duration;
-use tercet_anchor::{Endpoint, PostError};
+use tercet_outbound::{Endpoint, PostError};
 
 async fn post(server: &str) -> PostError {
     let endpoint = Endpoint::new("chat", &format!("{server}/my_key"), None, Duration::from_secs(60)).unwrap();
