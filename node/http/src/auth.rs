@@ -64,7 +64,7 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
     if let Some(guest) = parts.extensions.get::<Arc<Guest>>() {
         guest.is_known();
     }
-    admission.context.older_clients.observe(&parts, &caller);
+
     // Only a rotation revokes the cluster's token. A write that began with it may finish; a read may be an endless stream.
     let is_write = parts.method != Method::GET;
     let is_final = is_write && tokens::cluster_token(&admission.context, &admission.token).is_some();

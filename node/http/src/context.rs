@@ -9,7 +9,7 @@ use crate::resources::finality::erasure::expect_not_erased;
 use crate::resources::finality::{listing, watch};
 use crate::resources::register::{dry_runs, objects};
 use crate::resources::{metrics, queues};
-use crate::{Api, MAX_WATCHERS, admission, freshness, older_clients, request, rights, routes, submits, tokens, waits};
+use crate::{Api, MAX_WATCHERS, admission, freshness, request, rights, routes, submits, tokens, waits};
 use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use std::collections::BTreeSet;
@@ -59,7 +59,6 @@ pub(crate) struct Context {
     pub dashboard: dashboard::Snapshots,
     pub committed: signal::Receiver<Arc<tercetd_federation::domains::traffic::Committed>>,
     pub freshness: freshness::Freshness,
-    pub older_clients: older_clients::OlderClients,
     pub policy: rights::Policy,
     pub admin_tokens: AdminTokens,
     pub tokens: tokens::Tokens,
@@ -103,7 +102,6 @@ impl Context {
             dashboard: dashboard::Snapshots::default(),
             committed: tercetd_federation::domains::traffic::follow(&api.replica),
             freshness: freshness::Freshness::default(),
-            older_clients: older_clients::OlderClients::default(),
             policy: domains.policy.clone(),
             sealing: Arc::new(sealing),
             bodies_kib: Semaphore::new(MAX_BODIES_KIB),
@@ -154,7 +152,7 @@ impl Context {
 
     /// Predicts, without a Raft proposal, which of these events would be rejected as over the tenant's quota or as
     /// erased. It checks them in batches, because under load each read of the state waits for `apply`.
-    pub fn over_quota(&self, tenant: &Tenant, keys: &[&EventKey]) -> Result<Vec<Option<Rejection>>, Problem> {
+    pub fn over_quota(&self, tenant: &Tenant, keys: &[&EventKey]) -> Result<Vec<Option<Problem>>, Problem> {
         let mut refused = Vec::with_capacity(keys.len());
         for run in keys.chunks(QUOTA_RUN) {
             refused.extend(self.api.replica.read(|view| {
@@ -167,7 +165,8 @@ impl Context {
                 refused.collect::<Result<Vec<_>, _>>()
             })?);
         }
-        Ok(refused)
+
+        Ok(refused.into_iter().map(|rejection| rejection.map(Problem::of_submission)).collect())
     }
 
     /// Builds the error for an event that is not found. Clients easily forget a CloudEvent's source, so the error

@@ -96,9 +96,13 @@ impl Problem {
         }
     }
 
-    /// The error for a command that a node of this cloud is too old to apply. Its code makes clients try another cloud.
-    pub fn older_node() -> Self {
-        Self::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it")
+    /// The error for a rejected event. An id that has another content is a [`Rejection::IdReuse`], so any other rejection with
+    /// that code is about the id of an erased event.
+    pub fn of_submission(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Refused { code: Code::IdReuse, .. } => Self::from(rejection).because(Reason::Erased),
+            _ => rejection.into(),
+        }
     }
 
     pub fn timed_out(limit: Duration) -> Self {
@@ -157,10 +161,6 @@ impl From<Rejection> for Problem {
             Rejection::IdReuse { first, .. } => problem.with("firstContentHash", first.to_string()),
             Rejection::LeaseHeld { holder, .. } => problem.with("holder", holder.as_str()),
             Rejection::StaleToken { least, .. } => problem.with("leastToken", least),
-            // Older nodes must decode a leader's rejection, so it can carry its reason only as text.
-            Rejection::Refused { code, detail } => {
-                tercet_api::compat::refusal(code.as_str(), &detail).into_iter().fold(problem, Self::because)
-            }
             _ => problem,
         }
     }
@@ -174,7 +174,9 @@ impl From<ProposeError> for Problem {
                 leader.iter().fold(problem, |problem, leader| problem.with("leader", leader.as_str()))
             }
             ProposeError::NoLeader => Self::new(Code::NoLeader, format!("{error}; retry when its nodes are back")),
-            ProposeError::Stopped => Self::new(Code::NoLeader, format!("{error}; ask another node")),
+            ProposeError::NotStarted | ProposeError::Stopped => {
+                Self::new(Code::NoLeader, format!("{error}; ask another node"))
+            }
             ProposeError::Overloaded => Self::new(Code::Overloaded, format!("{error}; retry shortly")),
             ProposeError::OutcomeUnknown => Self::new(Code::OutcomeUnknown, error.to_string()),
         }

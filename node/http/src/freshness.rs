@@ -87,7 +87,7 @@ impl Context {
                     .unwrap_or(false);
                 (is_recovering.then_some(Stale::Recovering), CACHED)
             }
-            // The leader runs an older version, or it is about to be replaced. Reads must not wait for it again and again.
+            // The leader is about to be replaced. Reads must not wait for it again and again.
             Err(_) => (None, replica.patience()),
         };
         *cached = Some((Instant::now() + holds, stale));

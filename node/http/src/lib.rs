@@ -9,11 +9,9 @@
 mod access_log;
 mod admission;
 mod auth;
-mod client_rules;
 mod context;
 mod error;
 mod freshness;
-mod older_clients;
 mod request;
 mod resources;
 mod rights;
@@ -22,10 +20,11 @@ mod serve;
 mod signed;
 mod submits;
 mod tokens;
+mod upgrading;
 mod waits;
 
 pub use access_log::AccessLog;
-pub use serve::{serve, serve_with};
+pub use serve::serve_with;
 
 /// The private items that the tests in `node/tests/http` use.
 #[doc(hidden)]
@@ -49,7 +48,7 @@ use resources::cluster::health;
 use resources::finality::watch;
 use std::convert::Infallible;
 use std::sync::Arc;
-use tercet_core::ids::{Hash, NodeId};
+use tercet_core::ids::NodeId;
 use tercet_core::rejection::Code;
 use tercetd_federation::peers::Federation;
 use tercetd_host::config::Directory;
@@ -72,29 +71,16 @@ pub struct Api {
     pub token_hash: [u8; 32],
 }
 
-impl Api {
-    /// Whether this is the hash of the cluster's token that the node started with.
-    pub fn token_matches(&self, hash: &Hash) -> bool {
-        use subtle::ConstantTimeEq;
-        hash.0.ct_eq(&self.token_hash).into()
-    }
-}
-
 /// The maximum number of open watch streams.
 pub const MAX_WATCHERS: usize = 256;
 
 /// The whole API as a service, and its OpenAPI document at `/openapi.json`. To be called in a
 /// runtime: it starts the tasks that coalesce submissions and wake waiting requests.
 pub fn router(api: Api) -> axum::Router {
-    router_with(api, None, SealingKeys::default())
+    logged_router(api, None, SealingKeys::default(), None)
 }
 
-/// Builds the API's router for a node that reloads its credentials from files.
-pub fn router_with(api: Api, credentials: Option<Arc<Credentials>>, sealing: SealingKeys) -> axum::Router {
-    logged_router(api, credentials, sealing, None)
-}
-
-/// Like [`router_with`], for a node that may have an access log.
+/// Like [`router`], for a node that reloads its credentials from files, and may have an access log.
 pub fn logged_router(
     api: Api,
     credentials: Option<Arc<Credentials>>,

@@ -15,7 +15,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state, map_response_with_stat
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use prometheus_client::registry::Registry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::rejection::Code;
@@ -121,11 +121,8 @@ impl Routes {
     /// The only place that adds a handler to the router, so no route exists without a rule in the policy.
     fn mount(mut self, path: &str, method: Method, handler: Endpoint<'_>, rule: Rule) -> Self {
         let filter = method.clone().try_into().expect("a standard method");
-        // Earlier releases call a role a lease. That path has the same handler and rule, and no description.
-        for path in BTreeSet::from([path.to_owned(), path.replace("/{tenant}/roles", "/{tenant}/leases")]) {
-            self.router = self.router.route(&path, handler(filter));
-            self.policy.add(method.clone(), &path, rule);
-        }
+        self.router = self.router.route(path, handler(filter));
+        self.policy.add(method, path, rule);
         self
     }
 
@@ -156,6 +153,7 @@ impl Routes {
             .layer(from_fn(limit_time))
             .layer(from_fn_with_state(context.clone(), freshness::mark_stale))
             .layer(from_fn_with_state(context.clone(), auth::require_token))
+            .layer(from_fn_with_state(context.clone(), crate::upgrading::refuse_clients))
             .layer(from_fn_with_state(context.clone(), members::announce))
             .layer(from_fn_with_state(context.clone(), metrics::count))
             .layer(map_response_with_state(context.clone(), traffic::tell_degraded))

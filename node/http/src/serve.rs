@@ -58,16 +58,7 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the API over TLS until `stop` resolves, with header timeouts and connection caps. The latest of the routers answers.
-pub async fn serve(
-    listener: TcpListener,
-    tls: Arc<rustls::ServerConfig>,
-    routers: signal::Receiver<axum::Router>,
-    stop: impl Future<Output = ()>,
-) -> io::Result<()> {
-    serve_few(allowed_clients(), ApiSection::default(), listener, tls, routers, stop).await
-}
-
-/// Like [`serve`], with these settings. The boxes keep the server's code in this crate.
+/// The boxes keep the server's code in this crate.
 pub fn serve_with(
     settings: ApiSection,
     listener: TcpListener,

@@ -136,17 +136,12 @@ fn is_visible(line: &str, caller: Option<&Caller>) -> bool {
     caller.zip(tenant).is_some_and(|(caller, tenant)| caller.may(&tenant, Right::Viewer))
 }
 
-/// Legacy metrics whose unit is not seconds, as Prometheus conventions require. They are served only in the OpenMetrics
-/// format, which the Prometheus server scrapes, so that existing dashboards keep working.
-const FORMER: [&str; 2] = ["tercet_certificate_days_left", "tercet_lease_vacant_ms"];
-
 /// Converts OpenMetrics text to the Prometheus text format, in which a counter's HELP and TYPE lines use the name of
 /// its samples.
 fn in_prometheus_form(openmetrics: &str) -> String {
     let mut out = String::with_capacity(openmetrics.len());
     let mut help = None;
-    let is_former = |line: &&str| FORMER.iter().any(|name| line.split([' ', '{']).any(|word| word == *name));
-    for line in openmetrics.lines().filter(|line| !is_former(line)) {
+    for line in openmetrics.lines() {
         if let Some(described) = line.strip_prefix("# HELP ") {
             help = described.split_once(' ');
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|typed| typed.split_once(' ')) {

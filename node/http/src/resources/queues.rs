@@ -32,9 +32,7 @@ use tercet_core::queues::message::{Key, PLAIN};
 use tercet_core::queues::route::{HOPS, Route};
 use tercet_core::queues::{Declaration, Guarantee, Options, QUEUE, QueueId, QueueName, Shown, Stage, Stats};
 use tercet_core::quote::shown;
-use tercet_core::records::Fatal;
 use tercet_core::rejection::Code;
-use tercet_core::rules::FENCED_QUEUES_SINCE;
 use tercetd_federation::peers::queues::{Failed, ForwardedRequest, Found, Served, Task};
 use tercetd_raft::View;
 use tokio::time::timeout;
@@ -101,7 +99,7 @@ pub async fn list(
     let (names, next) = search.page_of(QUEUES_PER_PAGE, &context, QUEUE, |id| caller.sees(id))?;
     // All queues are counted in one read, because under load each read waits for the entries that are being applied.
     let counted = context.api.replica.read(|view| {
-        let (queues, floor) = (view.state.queues(), fencing_floor(view)?);
+        let (queues, floor) = (view.state.queues(), fencing_floor(view));
         let count = |name| Some((as_shown(queues.declared().get(&name)?, floor), queues.stats(&name, view.now), name));
         Ok(Vec::from_iter(names.iter().filter_map(|name| count(name.parse().ok()?))))
     })?;
@@ -125,7 +123,7 @@ pub async fn stats(
     };
 
     // The queue may have moved while this request waited for its home.
-    let declared = as_shown(&context.queue(&name).await?, context.api.replica.read(fencing_floor)?);
+    let declared = as_shown(&context.queue(&name).await?, context.api.replica.read(|view| Ok(fencing_floor(view)))?);
     Ok(Json(context.queue_stats(&name, declared, counted)?))
 }
 
@@ -179,9 +177,8 @@ pub async fn get(
 }
 
 /// What a home adds to the fencing token of a delivery. Consumers compare the sum with the one in a queue's statistics.
-fn fencing_floor(view: View<'_>) -> Result<u64, Fatal> {
-    let is_added = view.state.register().learnt_rules(view.records)? >= FENCED_QUEUES_SINCE;
-    Ok(if is_added { view.state.cloud().renewals_floor() } else { 0 })
+fn fencing_floor(view: View<'_>) -> u64 {
+    view.state.cloud().renewals_floor()
 }
 
 fn as_shown(declared: &Declaration, floor: u64) -> Declaration {

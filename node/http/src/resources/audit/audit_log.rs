@@ -107,7 +107,7 @@ pub async fn log(
 
 /// The position of the first provisional entry, or else the size of the log.
 pub(super) fn settled_size(view: &View<'_>) -> Result<u64, Fatal> {
-    let first = audit::first_cut_where(view.records, |cut| audit::is_provisional(view.state, cut))?;
+    let first = audit::first_cut_where(view.records, |cut| audit::is_provisional(view.state.register(), cut))?;
     Ok(first.map_or(audit::listed(view.records)?.size, |cut| cut.first))
 }
 

@@ -19,7 +19,7 @@ use tercet_api::backups::{BackupRecord, BackupRequest, Backups, MEDIA_TYPE, NotA
 use tercet_api::health::Stale;
 use tercet_api::schemas::Bytes;
 use tercet_core::accounts;
-use tercet_core::backups::{self, Backup, SINCE};
+use tercet_core::backups::{self, Backup};
 use tercet_core::command::Command;
 use tercet_core::quote::shown;
 use tercet_core::rejection::Code;
@@ -134,12 +134,6 @@ fn recipients(context: &Context, caller: &Caller, name: &str) -> Result<Vec<[u8;
     policy.spec.recipients.iter().map(|text| backups::recipient(text).map_err(Problem::invalid)).collect()
 }
 
-async fn expect_upgraded(context: &Context) -> Result<(), Problem> {
-    let detail = "a node of this cloud runs a version without backups, or has just stopped; finish the upgrade";
-    let is_upgraded = context.api.federation.all_nodes_know(SINCE).await;
-    is_upgraded.then_some(()).ok_or_else(|| Problem::new(Code::NoLeader, detail))
-}
-
 /// Returns the time and size of this cloud's latest backup.
 #[utoipa::path(get, path = "/v1/backups", tag = "backups", responses((status = 200, body = Backups)))]
 pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Backups>, Problem> {
@@ -166,7 +160,7 @@ pub async fn record(
     if record.taken_at.0 > context.api.env.wall.now().0 + MAX_SKEW_MS {
         return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));
     }
-    expect_upgraded(&context).await?;
+
     let backup = Backup::new(record.taken_at, record.bytes, record.events);
     let command = Command::Backups(match policy {
         Some(policy) => backups::Command::RecordUnder(policy.name, backup),
@@ -201,7 +195,7 @@ pub async fn stream(
         )?;
         expect_signed(&context, &headers)?;
     }
-    expect_upgraded(&context).await?;
+
     if !search.allow_stale && context.staleness().await == Some(Stale::CutOff) {
         let detail = "this cloud is cut off from the others, so its backup would lack what they have confirmed since; back up \
                       another cloud, or pass --allow-stale if both others are down";

@@ -39,7 +39,7 @@ pub fn routes() -> Routes {
     ]
 }
 
-/// Returns how this node authenticates tokens. An older node, which accepts no bound values, answers 404.
+/// Returns how this node authenticates tokens.
 #[utoipa::path(get, path = "/v1/credentials", tag = "credentials", responses((status = 200, body = TokenStatus)))]
 pub async fn status(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<TokenStatus>, Problem> {
     let (mut status, mut token) = (TokenStatus::default(), ClusterToken::default());

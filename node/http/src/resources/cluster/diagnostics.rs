@@ -27,7 +27,7 @@ pub fn routes() -> Routes {
     routes![diagnostics(Account, LocalState): [Forbidden]]
 }
 
-/// Returns this node's uptime, rules, disk growth, older clients, and the peer addresses that it cannot reach. It is for administrators.
+/// Returns this node's uptime, rules, disk growth, and the peer addresses that it cannot reach. It is for administrators.
 #[utoipa::path(get, path = "/v1/diagnostics", tag = "status", responses((status = 200, body = Diagnostics)))]
 pub async fn diagnostics(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Diagnostics>, Problem> {
     if !matches!(caller, Caller::Administrator(_)) {
@@ -38,7 +38,6 @@ pub async fn diagnostics(State(context): State<Arc<Context>>, caller: Caller) ->
     let mut answer = Diagnostics::default();
     answer.uptime_ms = history.started.elapsed().as_millis() as u64;
     (answer.known_rules, answer.rules_in_force) = (RULES, link.map_or(0, |link| link.rules));
-    answer.older_clients = context.older_clients.list();
     answer.unreached_peers = Some(context.api.federation.unreached_peers().await);
     if let Some(now) = Sample::take(replica).await {
         answer.state_bytes = now.state_bytes;

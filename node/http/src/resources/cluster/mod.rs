@@ -1,4 +1,4 @@
-//! The operation of nodes and clouds: status, health, members, keys, backups and upgrades.
+//! The operation of nodes and clouds: status, health, members, keys and backups.
 
 pub mod backups;
 pub mod credentials;
@@ -8,7 +8,6 @@ pub mod health;
 pub mod members;
 pub mod notifications;
 pub mod roots;
-pub mod rules;
 pub mod signers;
 pub mod status;
 
@@ -24,7 +23,6 @@ pub fn routes() -> Routes {
         .and(members::routes())
         .and(notifications::routes())
         .and(roots::routes())
-        .and(rules::routes())
         .and(signers::routes())
         .and(status::routes())
 }

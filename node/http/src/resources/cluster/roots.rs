@@ -1,7 +1,6 @@
 //! The routes through which `tercetd renew --replace` and `tercetd rotate root` prepare and publish a root update, and the one from
 //! which a client learns of a TLS rotation that it has missed.
 
-use super::rules::expect_switched;
 use crate::Context;
 use crate::error::Problem;
 use crate::request::read_json;
@@ -16,15 +15,12 @@ use std::sync::Arc;
 use tercet_api::members::MemberLists;
 use tercet_api::roots::RootStatus;
 use tercet_core::declared::ObjectId;
-use tercet_core::epochs::MAX_EPOCHS;
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::CloudId;
-use tercet_core::read::QuarantinedEvents;
 use tercet_core::records::Fatal;
 use tercet_core::register::{self, roots::in_force};
 use tercet_core::rejection::Code;
 use tercet_core::roots::{RootUpdateError, Roots};
-use tercet_core::rules::{LATE_SUCCESSORS_SINCE, ROOT_UPDATES_SINCE};
 use tercet_core::secrets::{RESHARE, ReshareSpec, SEALING_KEY, SECRET, SealingKey, SecretSpec};
 use tercetd_federation::domains::services::fleet::spec;
 use tercetd_raft::View;
@@ -33,8 +29,6 @@ use tercetd_raft::View;
 const MAX_BODY_BYTES: usize = 2 << 20;
 /// How many secrets are read under one lock of the applied state.
 const SECRETS_AT_ONCE: usize = 256;
-/// The events that are read under one hold of the state lock.
-const EVENTS_AT_ONCE: usize = 1_024;
 
 /// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "see or replace the root keys";
@@ -60,11 +54,11 @@ pub async fn authorities(State(context): State<Arc<Context>>) -> Json<MemberList
 #[utoipa::path(get, path = "/v1/trust/roots", tag = "roots", responses((status = 200, body = RootStatus)))]
 pub async fn get(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<RootStatus>, Problem> {
     caller.expect_administrator(ADMINISTRATION)?;
+
     let federation = &context.api.federation;
-    let is_upgraded = federation.all_nodes_know(ROOT_UPDATES_SINCE).await;
     let (mut status, roots) = context.api.replica.read(|view| Ok((status(&view)?, view.state.roots().clone())))?;
-    (status.is_leader, status.is_upgraded) = (context.must_lead().is_ok(), is_upgraded);
-    status.may_end_quarantines = may_end_quarantines(&context).await?;
+    status.is_leader = context.must_lead().is_ok();
+    status.is_recovering |= !context.api.replica.has_started();
     status.connected = federation.peers().into_iter().filter(|peer| peer.connected).map(|peer| peer.cloud).collect();
     for cloud in BTreeSet::from_iter(roots.updates().iter().map(|update| &update.cloud)) {
         status.awaits_reshare.extend(awaits_reshare(&context, &roots, cloud)?.then(|| cloud.clone()));
@@ -87,17 +81,7 @@ pub async fn put(
     caller.expect_administrator(ADMINISTRATION)?;
     let offered: MemberLists = read_json(&headers, body, MAX_BODY_BYTES).await?;
     let members = context.api.federation.members().clone();
-    let is_new = check(&members.roots(), &offered)?;
-    // Other clouds' versions do not count, or a cloud could prevent its replacement by claiming to be older.
-    if is_new && !context.api.federation.all_nodes_know(ROOT_UPDATES_SINCE).await {
-        let detail = "a node of this cloud runs a version without root updates; upgrade it first";
-        return Err(Problem::new(Code::BadEpoch, detail));
-    }
-    // A node of an earlier release can read neither such an update nor its successor's epoch.
-    if is_new && offered.root_updates.iter().any(|update| update.successor >= Some(MAX_EPOCHS)) {
-        let learnt = context.api.replica.read(|view| register::learnt_rules(view.records))?;
-        expect_switched(Some(LATE_SUCCESSORS_SINCE).filter(|needed| *needed > learnt))?;
-    }
+    check(&members.roots(), &offered)?;
 
     let stored = members.adopt(offered.root_updates.clone(), offered.lists.clone());
     stored.map_err(|error| Problem::new(Code::Internal, format!("cannot store the root updates: {error}")))?;
@@ -118,11 +102,11 @@ pub async fn put(
         stored.map_err(|error| Problem::new(Code::Internal, format!("cannot store the approval: {error}")))?;
     }
     // A rival update may have arrived meanwhile.
-    check(&members.roots(), &offered).map(|_| StatusCode::ACCEPTED)
+    check(&members.roots(), &offered).map(|()| StatusCode::ACCEPTED)
 }
 
-/// Refuses what `Members::adopt` would ignore silently. Returns whether the updates extend the chain.
-fn check(known: &Roots, offered: &MemberLists) -> Result<bool, Problem> {
+/// Refuses what `Members::adopt` would ignore silently.
+fn check(known: &Roots, offered: &MemberLists) -> Result<(), Problem> {
     let (mut roots, fed) = (known.clone(), known.fed_id());
     for update in &offered.root_updates {
         let held = roots.updates().iter().find(|held| held.serial == update.serial);
@@ -137,8 +121,7 @@ fn check(known: &Roots, offered: &MemberLists) -> Result<bool, Problem> {
     if offered.lists.len().max(offered.renewals.len()) > CLOUDS {
         return Err(Problem::invalid(format!("a request has at most {CLOUDS} member lists, and as many renewals")));
     }
-    offered.lists.iter().try_for_each(|list| list.check_under(&roots)).map_err(Problem::invalid)?;
-    Ok(roots.updates().len() > known.updates().len())
+    offered.lists.iter().try_for_each(|list| list.check_under(&roots)).map_err(Problem::invalid)
 }
 
 fn status(View { state, records, .. }: &View<'_>) -> Result<RootStatus, Fatal> {
@@ -149,27 +132,9 @@ fn status(View { state, records, .. }: &View<'_>) -> Result<RootStatus, Fatal> {
     status.convicted = clouds().filter(|cloud| state.is_flagged(cloud)).cloned().collect();
     status.awaited = clouds().filter(|cloud| state.awaits_successor(cloud)).cloned().collect();
     status.is_recovering = !state.may_vote();
-    status.adopted_rules = Some(register::learnt_rules(*records)?);
-
-    let lacking = state.lacks_history_of(*records)?;
-    status.lacks_history = !lacking.is_empty();
-    status.lacks_history_of = Some(lacking);
+    status.lacks_history_of = state.lacks_history_of(*records)?;
     status.lacks_bodies_of = state.lacks_bodies_of(*records)?;
     Ok(status)
-}
-
-/// Whether users' events are QUARANTINED while a cloud is convicted, under rules that let its successor confirm them.
-async fn may_end_quarantines(context: &Context) -> Result<bool, Fatal> {
-    let replica = &context.api.replica;
-    if replica.read(|view| view.state.are_quarantines_permanent(view.records))? {
-        return Ok(false);
-    }
-
-    let mut quarantined = QuarantinedEvents::default();
-    while !replica.read(|view| quarantined.step(view.state, view.records, EVENTS_AT_ONCE))? {
-        tokio::task::yield_now().await;
-    }
-    Ok(quarantined.of_users() > 0)
 }
 
 /// Whether a secret's share for this cloud is sealed to another key than the newest that its root key in force certifies.

@@ -102,7 +102,7 @@ impl From<SignersError> for Problem {
             SignersError::Refused(rejection) => rejection.into(),
             SignersError::Propose(error) => error.into(),
             SignersError::Broken(error) => error.into(),
-            SignersError::OlderVersion | SignersError::NoKey { .. } => Self::new(Code::BadEpoch, error.to_string()),
+            SignersError::NoKey { .. } => Self::new(Code::BadEpoch, error.to_string()),
         }
     }
 }

@@ -11,7 +11,6 @@ use axum::Json;
 use axum::extract::State;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,14 +39,11 @@ struct PlaneLabels {
 
 fn measure(registry: &mut Registry) -> Measure {
     let [applied, term, is_leader, free, total] = [(); 5].map(|()| Number::default());
-    let certificates = Family::<PlaneLabels, Gauge>::default();
     registry.register("applied_index", "Log index up to which this node has applied", applied.clone());
     registry.register("raft_term", "Raft term", term.clone());
     registry.register("is_leader", "1 if this node leads its cloud", is_leader.clone());
     registry.register("disk_free_bytes", "Free bytes of the disk with this node's state", free.clone());
     registry.register("disk_total_bytes", "Size of that disk in bytes", total.clone());
-    let days = "Days until this node's peer and client certificates expire";
-    registry.register("certificate_days_left", days, certificates.clone());
     let ends = Family::<PlaneLabels, Seconds>::default();
     let when = "When this node's peer and client certificates expire, in Unix time";
     registry.register("certificate_end_timestamp_seconds", when, ends.clone());
@@ -62,7 +58,6 @@ fn measure(registry: &mut Registry) -> Measure {
         }
         for end in api.env.network.certificates() {
             let labels = PlaneLabels { plane: end.plane.as_str() };
-            certificates.get_or_create(&labels).set(end.days_left(api.env.wall.now()));
             ends.get_or_create(&labels).set(end.ends.0 as f64 / 1000.0);
         }
         Ok(())
@@ -92,7 +87,7 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
                 size: head.as_ref().map_or(0, |head| head.size),
                 root: head.map(|head| head.root),
                 audited: others.map(|by| (by.clone(), view.state.audited(cloud, by))).collect(),
-                flagged: view.state.is_flagged(cloud),
+                convicted: view.state.is_flagged(cloud),
                 connected: *cloud == context.cloud || peers.iter().any(|peer| peer.cloud == *cloud && peer.connected),
                 lives_without: genesis.lives_without(cloud),
                 safe_if_it_lies: genesis.safe_if_it_lies(cloud),

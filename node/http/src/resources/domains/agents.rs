@@ -3,7 +3,6 @@
 //! all other routes are under `/v1`.
 
 use crate::Context;
-use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, expect_type, from_json, read_body, read_json};
 use crate::resources::finality::view::timestamp;
@@ -263,20 +262,19 @@ pub async fn report(
 )]
 pub async fn leader(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Search(search): Search<LeaderSearch>,
 ) -> Result<Json<LeaderAnswer>, Problem> {
     let (tenant, lease) = match search {
         LeaderSearch { tenant, lease: None, after } => {
-            return Ok(Json(LeaderAnswer::List(leaders(&context, client, &caller, tenant, after).await?)));
+            return Ok(Json(LeaderAnswer::List(leaders(&context, &caller, tenant, after).await?)));
         }
         LeaderSearch { tenant: Some(tenant), lease: Some(lease), after: None } => (tenant, lease),
         _ => return Err(Problem::invalid("`lease` needs `tenant` and takes no `after`, as in ?tenant=shop&lease=db")),
     };
     let answer = context.api.federation.look_at_lease(tenant, lease, None).await;
     match answer.map_err(|error| context.refused(error))? {
-        LeaseAnswer::Status(status) => Ok(Json(LeaderAnswer::One(leader_of(*status, client)))),
+        LeaseAnswer::Status(status) => Ok(Json(LeaderAnswer::One(leader_of(*status)))),
         LeaseAnswer::Refused(rejection) => Err(rejection.into()),
         _ => Err(Problem::new(Code::Internal, "the cloud's leader sent an unexpected reply; retry the request")),
     }
@@ -284,7 +282,6 @@ pub async fn leader(
 
 async fn leaders(
     context: &Context,
-    client: ClientRules,
     caller: &Caller,
     only: Option<TenantId>,
     after: Option<TenantId>,
@@ -308,21 +305,21 @@ async fn leaders(
         asked += 1;
         for status in context.api.federation.list_leases(tenant).await.map_err(|error| context.refused(error))? {
             let scope = status.lease.spec.scope.clone();
-            page.leaders.push(ListedLeader::new(leader_of(status, client), scope));
+            page.leaders.push(ListedLeader::new(leader_of(status), scope));
         }
     }
     Ok(page)
 }
 
-fn leader_of(LeaseStatus { lease, look, election, holds }: LeaseStatus, client: ClientRules) -> Leader {
+fn leader_of(LeaseStatus { lease, look, election, holds }: LeaseStatus) -> Leader {
     let held = lease.vote.as_ref().filter(|_| holds);
     Leader {
-        leader: held.map(|vote| client.holder(&vote.claim.holder)),
+        leader: held.map(|vote| vote.claim.holder.clone()),
         fencing_token: held.map(|vote| vote.claim.token),
         cloud: look.cloud,
         lease_duration_ms: lease.spec.duration_ms,
         frozen: lease.spec.frozen,
-        preferred_holder: lease.spec.preferred.map(|name| client.holder(&name)),
+        preferred_holder: lease.spec.preferred,
         elected: election.leader().cloned(),
         candidates: election.candidates,
         tenant: lease.spec.tenant,

@@ -20,7 +20,7 @@ use tercet_core::records::Fatal;
 use tercet_core::rejection::Code;
 use tercet_core::services::Tier;
 use tercet_core::services::kind::SERVICE;
-use tercet_core::services::measured::reported::{self, Requests};
+use tercet_core::services::measured::reported::Requests;
 use tercet_core::services::measured::{self, MAX_LATE_MINUTES, MINUTE_MS};
 use tercetd_federation::domains::services::fleet::around_service;
 
@@ -61,9 +61,7 @@ pub async fn report(
         );
         return Err(Problem::new(Code::StaleReport, detail));
     };
-    if !context.api.federation.all_nodes_know(reported::SINCE).await {
-        return Err(Problem::older_node());
-    }
+
     let command = Command::Services(measured::Command::Report { service, source: report.source, minute, requests });
     context.submits.propose(None, command).await.map_err(|error| context.refused(error))?.reply?;
     Ok(StatusCode::NO_CONTENT)

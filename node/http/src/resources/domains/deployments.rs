@@ -71,9 +71,6 @@ pub async fn deploy(
         signed::expect_hmac_allowed(&context, &name)?;
     }
     if deployment.is_later_than(stored(&context, &tenant, &lease)?.deployment.as_ref()) {
-        if !context.api.federation.all_nodes_know(Deployment::SINCE).await {
-            return Err(Problem::older_node());
-        }
         let (tenant, lease) = (tenant.clone(), lease.clone());
         let deploy = match signed.map(|(_, signature)| DeploymentSignature::new(agent, signature)) {
             Some(signed) => agents::Command::SignedDeploy { tenant, lease, deployment, signed },

@@ -1,7 +1,6 @@
 //! The route on which a device reports the status of its replicas. Only a changed status is written to the Raft log.
 
 use crate::Context;
-use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::Params;
 use crate::resources::register::objects::{expect_seen, unknown};
@@ -19,9 +18,9 @@ use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
 use tercet_core::register;
 use tercet_core::services::kind::DEVICE;
-use tercet_core::services::status::{MAX_REPORTED_REPLICAS, SINCE, StatusReport};
+use tercet_core::services::status::{MAX_REPORTED_REPLICAS, StatusReport};
 use tercet_core::services::{self, DeviceId};
-use tercetd_federation::domains::services::assignments::{assignments, is_key};
+use tercetd_federation::domains::services::assignments::is_key;
 
 const MAX_STATUS_BYTES: usize = 256 << 10;
 
@@ -39,7 +38,6 @@ pub fn routes() -> Routes {
 )]
 pub async fn status(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Params(device): Params<DeviceId>,
     headers: HeaderMap,
@@ -56,23 +54,11 @@ pub async fn status(
     if !status.replicas.keys().all(|name| is_key(name)) {
         return Err(Problem::invalid("each key of `replicas` must name a service, as TENANT/NAME"));
     }
-    if client.lacks_service_fields() {
-        client.report_withheld(replica.read(|view| assignments(view.records, &device))?, &mut status);
-    }
+
     status.shorten();
     let report = StatusReport::new(boot, sequence, status);
     let mark = || replica.read(|view| StatusReport::mark(view.records, &device, key.as_ref()));
-    // A device repeats its status with the same sequence while the withheld revisions change. A higher `boot` makes it send a new one.
-    let is_outdated = |stored: StatusReport| (stored.boot, stored.sequence) == (boot, sequence) && stored != report;
-    if client.lacks_service_fields()
-        && replica.read(|view| StatusReport::of(view.records, &device))?.is_some_and(is_outdated)
-    {
-        return Ok(Json(DeviceStatusAnswer::new(boot.saturating_add(1))));
-    }
     if mark()? < Some((boot, sequence)) {
-        if !context.api.federation.all_nodes_know(SINCE).await {
-            return Err(Problem::older_node());
-        }
         let command = Command::Services(match key {
             Some(key) => services::Command::SignedStatus { device: device.clone(), report, key },
             None => services::Command::Status { device: device.clone(), report },

@@ -1,7 +1,6 @@
 //! The routes of one device, for administrators and for the account that is enrolled for the device.
 
 use crate::Context;
-use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::resources::register::objects::{expect_seen, height, unknown};
@@ -24,7 +23,6 @@ use tercet_core::register;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{ATTESTATION, DEVICE, MOVE, PLACEMENT};
 use tercet_core::services::measured::{self, MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS};
-use tercet_core::services::rollout::released_service;
 use tercet_core::services::volume_service;
 use tercet_core::services::{Device, DeviceId, Field, Fleet, PlacementSpec, Reason, challenge};
 use tercetd_federation::controllers::reports::Reports;
@@ -57,7 +55,6 @@ pub struct DeviceSearch {
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Params(name): Params<DeviceId>,
     Search(search): Search<DeviceSearch>,
@@ -67,37 +64,29 @@ pub async fn get(
     if removed.len() > MAX_REMOVALS || !removed.iter().all(|name| is_key(name)) {
         return Err(Problem::invalid(format!("`removed` takes at most {MAX_REMOVALS} services, each as TENANT/NAME")));
     }
+
     let (fleet, assignments, heights, attestation, height) = context.api.replica.read(|view| {
         let attestation = register::object(view.records, &ObjectId::new(ATTESTATION, name.as_str()))?;
-        let (mut assignments, mut heights) = (assignments(view.records, &name)?, BTreeMap::new());
+        let assignments = assignments(view.records, &name)?;
+        let mut heights = BTreeMap::new();
         for service in assignments.keys().map(String::as_str).chain(removed.iter().copied()) {
             heights.insert(service.to_owned(), changed(view.records, &name, service)?);
         }
-        // A device neither starts nor stops a service for which it gets no height. `device_status.rs` reports the reason.
-        assignments.retain(|service, assignment| {
-            assignment.prepare.take_if(|revision| client.cannot_run(revision).is_some());
-            let is_withheld = client.cannot_run(&assignment.run).is_some();
-            if is_withheld {
-                heights.remove(service);
-            }
-            !is_withheld
-        });
         Ok((around_device(view.records, &name)?, assignments, heights, attestation, height(&view)))
     })?;
     let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;
     let reports = Reports::of(&context.api.replica, &fleet)?;
-    let replicas = assignments.iter().filter(|(key, _)| released_service(key).is_none());
+
     let view = DeviceView {
         reasons: reasons(&context, &fleet, &device)?,
         test_root: fleet.has_test_root(&name),
         status: reports.status(&name),
         challenge: challenge(&context.fed, &name, attestation.map(|latest| latest.change)),
-        services: replicas.map(|(service, it)| (service.clone(), it.run.definition.spec())).collect(),
         device,
         height,
     };
     let mut details = DeviceDetails::new(view, assignments);
-    details.changed = Some(heights);
+    details.changed = heights;
     details.address = fleet.declared.get(&name).and_then(|declared| declared.address.clone());
     details.log_requests = context.api.federation.log_requests(&name);
     details.engine_error = reports.cannot_run_containers(&name).map(str::to_owned);
@@ -167,9 +156,6 @@ pub async fn counts(
     minutes.retain(|told| told.minute + MAX_LATE_MINUTES >= now / MINUTE_MS);
     let taken = minutes.len();
     if taken > 0 {
-        if !context.api.federation.is_upgraded().await {
-            return Err(Problem::older_node());
-        }
         let command = Command::Services(measured::Command::Count { device, boot, minutes });
         context.submits.propose(None, command).await.map_err(|error| context.refused(error))?.reply?;
     }

@@ -2,7 +2,6 @@
 //! grant to all of them. Any node answers, and forwards to its cloud's Raft leader where needed.
 
 use crate::Context;
-use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::resources::finality::view::timestamp;
@@ -47,33 +46,28 @@ pub fn routes() -> Routes {
         release(Operator): [BadSignature, UnknownLease],
         show(Operator): [BadGrant, UnknownLease],
     ]
-    .measure(|registry| measure(registry, "role"))
-    .measure(|registry| measure(registry, FORMER_NOUN))
+    .measure(measure)
     .measure(measure_jobs)
 }
 
 /// The maximum number of roles that have metrics. The others are visible only through `/v1`.
 const MAX_MEASURED: usize = 1_000;
-/// The word for a role in the metrics of earlier releases, which are still served for existing dashboards.
-const FORMER_NOUN: &str = "lease";
 
-/// Registers the metrics of roles. `noun` is the prefix of their names, and the label that names the role.
-fn measure(registry: &mut Registry, noun: &'static str) -> Measure {
-    let registry = registry.sub_registry_with_prefix(noun);
-    let [tokens, transitions, vacant, held] = [(); 4].map(|()| Family::<Vec<(&str, String)>, Number>::default());
+/// Registers the metrics of roles.
+fn measure(registry: &mut Registry) -> Measure {
+    let registry = registry.sub_registry_with_prefix("role");
+    let [tokens, transitions, held] = [(); 3].map(|()| Family::<Vec<(&str, String)>, Number>::default());
     let vacant_seconds = Family::<_, Seconds>::default();
     let token = "The fencing token of the current holder; absent while a role is vacant";
     registry.register("fencing_token", token, tokens.clone());
     registry.register("transitions", "How often a role changed hands", transitions.clone());
     registry.register("vacant_seconds", "Time without a holder between tenures", vacant_seconds.clone());
     registry.register("held", "1 while this cloud knows of a holder whose lease has not ended", held.clone());
-    if noun == FORMER_NOUN {
-        registry.register("vacant_ms", "Milliseconds without a holder between tenures", vacant.clone());
-    }
+
     Box::new(move |context| {
         let replica = &context.api.replica;
         // All series are rebuilt, so that former holders and deleted roles disappear from the metrics.
-        [&tokens, &transitions, &vacant, &held].into_iter().for_each(Family::clear);
+        [&tokens, &transitions, &held].into_iter().for_each(Family::clear);
         vacant_seconds.clear();
         let mut left = MAX_MEASURED;
         let tenants = replica.read(|view| {
@@ -85,9 +79,8 @@ fn measure(registry: &mut Registry, noun: &'static str) -> Measure {
             let (leases, now) = replica.read(|view| Ok((view.state.leases(view.records, &tenant)?, view.now)))?;
             for lease in leases.into_iter().take(left) {
                 left -= 1;
-                let mut labels = vec![("tenant", tenant.to_string()), (noun, lease.spec.lease.to_string())];
+                let mut labels = vec![("tenant", tenant.to_string()), ("role", lease.spec.lease.to_string())];
                 transitions.get_or_create(&labels).set(lease.transitions);
-                vacant.get_or_create(&labels).set(lease.vacant_ms);
                 vacant_seconds.get_or_create(&labels).set(lease.vacant_ms as f64 / 1000.0);
                 let tenure = lease.tenure.as_ref().filter(|tenure| !tenure.released && now < tenure.ends);
                 held.get_or_create(&labels).set(tenure.is_some().into());
@@ -154,7 +147,7 @@ pub struct ReleaseSearch {
     abandoned: Option<bool>,
 }
 
-fn view(status: LeaseStatus, client: ClientRules) -> Lease {
+fn view(status: LeaseStatus) -> Lease {
     let LeaseStatus { lease, look, holds, .. } = status;
     let vote = lease.vote.as_ref();
     let held = vote.filter(|_| holds);
@@ -163,14 +156,14 @@ fn view(status: LeaseStatus, client: ClientRules) -> Lease {
         cloud: look.cloud,
         scope: lease.spec.scope,
         lease_duration_ms: lease.spec.duration_ms,
-        holder_identity: held.map(|vote| client.holder(&vote.claim.holder)),
+        holder_identity: held.map(|vote| vote.claim.holder.clone()),
         fencing_token: held.map(|vote| vote.claim.token),
         acquire_time: tenure.map(|tenure| timestamp(tenure.acquired_at)),
         renew_time: held.map(|vote| timestamp(vote.voted_at)),
         lease_transitions: lease.transitions,
         frozen: lease.spec.frozen,
         vote: vote.map(|vote| LeaseVote {
-            holder: client.holder(&vote.claim.holder),
+            holder: vote.claim.holder.clone(),
             token: vote.claim.token,
             renewal: vote.claim.renewal,
             voted_at: timestamp(vote.voted_at),
@@ -180,39 +173,27 @@ fn view(status: LeaseStatus, client: ClientRules) -> Lease {
         free_in_ms: look.free_in_ms,
         tenant: lease.spec.tenant,
         name: lease.spec.lease,
-        preferred_holder: lease.spec.preferred.map(|name| client.holder(&name)),
+        preferred_holder: lease.spec.preferred,
     }
 }
 
 impl Context {
     async fn lease(
         &self,
-        client: ClientRules,
         tenant: TenantId,
         lease: LeaseId,
         CandidateSearch { candidate, session }: CandidateSearch,
     ) -> Result<Json<Answer>, Problem> {
-        self.expect_decodable(candidate.as_ref()).await?;
         let answer = self.api.federation.look_at_lease(tenant, lease, candidate).await;
         match answer.map_err(|error| self.refused(error))? {
             LeaseAnswer::Status(mut status) => {
-                if session.is_some_and(|session| status.lease.may_move(&session, status.look.least_token))
-                    && self.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await
-                {
+                if session.is_some_and(|session| status.lease.may_move(&session, status.look.least_token)) {
                     status.look.free_in_ms = Some(0);
                 }
-                Ok(Json(Answer { lease: view(*status, client) }))
+                Ok(Json(Answer { lease: view(*status) }))
             }
             other => Err(refusal(other)),
         }
-    }
-
-    /// Keeps a host name out of the Raft log while a node could not decode it.
-    async fn expect_decodable(&self, name: Option<&HolderId>) -> Result<(), Problem> {
-        if name.is_none_or(HolderId::is_plain) || self.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await {
-            return Ok(());
-        }
-        Err(Problem::older_node())
     }
 }
 
@@ -241,26 +222,22 @@ fn refusal(answer: LeaseAnswer) -> Problem {
 )]
 pub async fn put(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Answer>, Problem> {
     let request: LeaseRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
-    context.expect_decodable(request.preferred.as_ref()).await?;
-    let mut spec = request.spec(tenant.clone(), name.clone());
-    // To freeze a role, a client sends back the preferred holder under the name that it was shown.
-    let stored = context.api.replica.read(|view| view.state.lease(view.records, &tenant, &name))?;
-    let kept = stored.and_then(|it| it.spec.preferred).filter(|it| Some(client.holder(it)) == spec.preferred);
-    spec.preferred = kept.or(spec.preferred);
+    let spec = request.spec(tenant.clone(), name.clone());
+
     // The request's unverified `by` is used only if the token belongs to no account.
     let by = caller.account(&context)?.map(|account| account.to_string()).or(request.by);
     let asked = Asked { by, why: request.why, at: context.api.env.wall.now() };
     asked.check().map_err(Problem::invalid)?;
+
     let request_id = context.request_id(&headers, ("lease", &tenant, &name), (&spec, &asked.by, &asked.why))?;
     context.commit(request_id, Command::Leases(Box::new(leases::Command::Put(spec, asked)))).await?;
-    context.lease(client, tenant, name, CandidateSearch::default()).await
+    context.lease(tenant, name, CandidateSearch::default()).await
 }
 
 /// Lists a tenant's roles on this cloud.
@@ -273,13 +250,12 @@ pub async fn put(
 )]
 pub async fn list(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     Params(tenant): Params<TenantId>,
 ) -> Result<Json<Leases>, Problem> {
     context.tenant(&tenant).await?;
     let answer = context.api.federation.list_leases(tenant).await;
     let listed = answer.map_err(|error| context.refused(error))?;
-    Ok(Json(Leases { leases: listed.into_iter().map(|status| view(status, client)).collect() }))
+    Ok(Json(Leases { leases: listed.into_iter().map(view).collect() }))
 }
 
 /// Returns one role, as this cloud's Raft leader knows it.
@@ -292,11 +268,10 @@ pub async fn list(
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     Search(search): Search<CandidateSearch>,
 ) -> Result<Json<Answer>, Problem> {
-    context.lease(client, tenant, name, search).await
+    context.lease(tenant, name, search).await
 }
 
 /// Returns a role's history, as far as this node has applied it.
@@ -342,7 +317,6 @@ pub async fn vote(
     body: Body,
 ) -> Result<Json<VoteAnswer>, Problem> {
     let request: ClaimRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
-    context.expect_decodable(Some(&request.holder)).await?;
     let answer = context.api.federation.vote_on_lease(request.claim(tenant, lease)).await;
     match answer.map_err(|error| context.refused(error))? {
         LeaseAnswer::Voted(signed) => Ok(Json(VoteAnswer::from(*signed))),
@@ -367,14 +341,12 @@ pub async fn release(
     body: Body,
 ) -> Result<Json<Released>, Problem> {
     let request: ReleaseRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
-    context.expect_decodable(request.to.as_ref()).await?;
     let release = request.release(tenant, lease);
     if release.verify(&context.fed).is_err() {
         return Err(Problem::new(Code::BadSignature, "the release is not signed by the session that it names"));
     }
-    let is_abandoned =
-        search.abandoned == Some(true) && context.api.federation.all_nodes_know(leases::ABANDON_SINCE).await;
-    let command = if is_abandoned { leases::Command::Abandon } else { leases::Command::Release };
+
+    let command = if search.abandoned == Some(true) { leases::Command::Abandon } else { leases::Command::Release };
     context.commit(None, Command::Leases(Box::new(command(release, context.api.env.wall.now())))).await?;
     Ok(Json(Released { released: true }))
 }
@@ -390,7 +362,6 @@ pub async fn release(
 )]
 pub async fn show(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     Params((tenant, name)): Params<(TenantId, LeaseId)>,
     headers: HeaderMap,
     body: Body,
@@ -405,11 +376,10 @@ pub async fn show(
         );
         return Err(refused(detail));
     }
-    context.expect_decodable(Some(&grant.claim.holder)).await?;
+
     let known = context.api.replica.read(|view| view.state.lease(view.records, &tenant, &name))?;
-    let is_move = known.and_then(|lease| lease.tenure).is_some_and(|tenure| tenure.is_moved_by(&grant.claim))
-        && context.api.federation.all_nodes_know(leases::CLAIMS_SINCE).await;
+    let is_move = known.and_then(|lease| lease.tenure).is_some_and(|tenure| tenure.is_moved_by(&grant.claim));
     let command = if is_move { leases::Command::ShowMove } else { leases::Command::Show };
     context.commit(None, Command::Leases(Box::new(command(grant, context.api.env.wall.now())))).await?;
-    context.lease(client, tenant, name, CandidateSearch::default()).await
+    context.lease(tenant, name, CandidateSearch::default()).await
 }

@@ -15,7 +15,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tercet_api::logs::{LogDevices, LogPage, LogQuery, LogRequest, LogUpload, MAX_LINES, MAX_PAGE_BYTES};
+use tercet_api::logs::{LogDevices, LogPage, LogQuery, LogUpload, MAX_LINES, MAX_PAGE_BYTES};
 use tercet_api::schemas::Name;
 use tercet_core::agents::Status;
 use tercet_core::declared::ObjectId;
@@ -95,14 +95,6 @@ pub async fn read(
         NoLogs::TooManyRequests => Problem::overloaded("log requests of this tenant", MAX_LOG_REQUESTS_PER_TENANT),
         NoLogs::NoAnswer => no_answer(&context, device),
     })?;
-    // An older device ignores `before` and `version`.
-    let request = LogRequest::new(String::new(), service, &query);
-    let received = page.lines.len();
-    page.lines.retain(|line| request.selects(line));
-    if page.truncated && page.lines.len() < received {
-        page.error
-            .get_or_insert_with(|| "the device cannot select lines by version or time; upgrade tercet there".into());
-    }
     page.trim(query.tail);
     Ok(Json(page))
 }

@@ -1,7 +1,6 @@
 //! The services API: the current placement, the replica states that this cloud has received, and SLA measurements.
 
 use super::alerts;
-use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::resources::finality::events::MAX_SUBMIT_BODY_BYTES;
@@ -29,8 +28,9 @@ use tercet_core::records::Fatal;
 use tercet_core::register::TierUsers;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{SERVICE, TIER};
-use tercet_core::services::measured::{Course, DAY_MS, Sum};
+use tercet_core::services::measured::{Course, Sum};
 use tercet_core::services::{CloudLoss, Constraints, Device, DeviceId, DeviceNote, LAG_MS, Standard, TierDefinition};
+use tercet_core::time::DAY_MS;
 use tercet_core::time::WallMillis;
 use tercetd_federation::controllers::reports::{ReplicaState, Reports};
 use tercetd_federation::domains::services::fleet::{around_service, spec};
@@ -57,13 +57,12 @@ pub fn routes() -> Routes {
 #[utoipa::path(get, path = "/v1/services", tag = "services", params(AfterSearch), responses((status = 200, body = ServiceList)))]
 pub async fn list(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<ServiceList>, Problem> {
     let (names, next) = search.page(&context, SERVICE, |id| caller.sees(id))?;
     let shown = names.iter().filter_map(|name| view(&context, &caller, name).transpose());
-    let services = shown.map(|found| found.map(|it| client.service(it))).collect::<Result<_, _>>()?;
+    let services = shown.collect::<Result<_, _>>()?;
     Ok(Json(ServiceList::new(services, next)))
 }
 
@@ -75,11 +74,10 @@ pub async fn list(
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<ServiceDetails>, Problem> {
-    Ok(Json(client.service(known(&context, &caller, &named)?)))
+    known(&context, &caller, &named).map(Json)
 }
 
 /// Returns a service's latency, uptime, error rate and diversity, compared with its tier.
@@ -93,8 +91,8 @@ pub async fn compliance(
     caller: Caller,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<Compliance>, Problem> {
-    let ServiceDetails { summary, unmet, .. } = known(&context, &caller, &named)?;
-    let Service { name, service, guarantees, judgement, devices, .. } = summary;
+    let ServiceDetails { summary, definition, unmet, .. } = known(&context, &caller, &named)?;
+    let Service { name, guarantees, judgement, devices, .. } = summary;
     let end = WallMillis(context.api.env.wall.now().0.saturating_sub(LAG_MS));
     let month_ago = WallMillis(end.0.saturating_sub(30 * DAY_MS));
     let window = |window: &str, sum: Sum| ComplianceWindow {
@@ -115,7 +113,7 @@ pub async fn compliance(
     let month = window("30d", replica.read(|view| course.days(view.records, month_ago, end))?);
     // Devices report their probes once a minute.
     let runs = devices.iter().any(|replica| replica.state == ReplicaState::Runs.to_string());
-    let has_run = service.image.is_none() || course.since.is_some() || runs;
+    let has_run = definition.image.is_none() || course.since.is_some() || runs;
     let compliant = has_run && month.broken.is_empty() && unmet.is_empty();
     windows.push(month);
     let then = course.scores.iter().rfind(|(since, _)| *since <= month_ago).or(course.scores.first());
@@ -212,7 +210,9 @@ fn known(context: &Context, caller: &Caller, (tenant, name): &(TenantId, HolderI
 
 fn view(context: &Context, caller: &Caller, name: &str) -> Result<Option<ServiceDetails>, Fatal> {
     let fleet = context.api.replica.read(|view| around_service(view.records, name))?;
-    let Some(service) = fleet.services.get(name) else { return Ok(None) };
+    let Some((service, definition)) = fleet.services.get(name).zip(fleet.definitions.get(name)) else {
+        return Ok(None);
+    };
     let reports = Reports::of(&context.api.replica, &fleet)?;
     let replica = |device: &Device| ServiceReplica {
         device: device.id.clone(),
@@ -224,16 +224,16 @@ fn view(context: &Context, caller: &Caller, name: &str) -> Result<Option<Service
     let [placed, target] = [&fleet.placements, &fleet.moves].map(|all| all.get(name).cloned().unwrap_or_default());
     let running = placed.iter().filter(|device| reports.state(device, name, service) == ReplicaState::Runs);
     let (requirements, devices) = (fleet.requirements_of(name).map_err(Fatal)?, fleet.named(&placed));
-    let mut details = ServiceDetails::new(Service {
+    let summary = Service {
         name: name.into(),
-        service: service.clone(),
         guarantees: fleet.tier_of(name).map_err(Fatal)?,
         devices: replicas(&placed),
         joining: replicas(&(&target - &placed)),
         has_quorum: 2 * running.count() > placed.len(),
         judgement: requirements.judge(&devices),
         alerts: alerts::about(context, name)?,
-    });
+    };
+    let mut details = ServiceDetails::new(summary, definition.clone());
     details.unmet = requirements.unmet(&devices);
 
     // A replica that is down survives no further failure, and adds no diversity.
@@ -245,15 +245,10 @@ fn view(context: &Context, caller: &Caller, name: &str) -> Result<Option<Service
         details.unmet_now.retain(|it| !details.unmet.contains(it));
     }
 
-    details.definition = fleet.definitions.get(name).cloned();
-    if let Some(definition) = &details.definition {
-        let holder = context
-            .api
-            .replica
-            .read(|view| Ok(role_of(&view, name, definition)?.and_then(|it| holder(it, view.now))))?;
-        details.primary =
-            holder.and_then(|holder| placed.union(&target).find(|it| definition.is_holder(&holder, it)).cloned());
-    }
+    let holder =
+        context.api.replica.read(|view| Ok(role_of(&view, name, definition)?.and_then(|it| holder(it, view.now))))?;
+    details.primary =
+        holder.and_then(|holder| placed.union(&target).find(|it| definition.is_holder(&holder, it)).cloned());
 
     let statuses = placed.iter().filter_map(|device| reports.device(device));
     let paths = BTreeSet::from_iter(statuses.flat_map(|status| DeviceNote::AnonymousVolumes(name).lines(status)));

@@ -19,7 +19,7 @@ use tercet_core::ids::{LeaseId, TenantId};
 use tercet_core::records::Fatal;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::signature::PublicKey;
-use tercet_core::statuses::{self, Entry, MAX_STATUS_BYTES, STATUSES_SINCE, Stored};
+use tercet_core::statuses::{self, Entry, MAX_STATUS_BYTES, Stored};
 use tercet_core::time::Millis;
 use tercetd_federation::domains::values::read_barrier;
 use tercetd_raft::View;
@@ -109,9 +109,7 @@ pub async fn write(
             "the status is not signed for this role by the key that it names",
         ));
     }
-    if !context.api.federation.all_nodes_know(STATUSES_SINCE).await {
-        return Err(Problem::invalid("some nodes of this cloud may not support statuses; upgrade and start them all"));
-    }
+
     let Current { mut stored, revoked, highest_token, now } = current(&context, &tenant, &role).await?;
     if !context.api.replica.read(|view| may_publish(&view, &tenant, &role, &update.key))? {
         let detail = format!("key {} belongs to no account that may campaign for role {tenant}/{role}", update.key);

@@ -84,7 +84,12 @@ pub async fn list(
             format!("host {host:?} has no endpoint or route in any zone; check the name, or declare an endpoint"),
         ));
     }
-    routes.hosts.iter_mut().filter(|host| !is_own(&host.host)).for_each(|host| host.route.service = None);
+
+    for host in routes.hosts.iter_mut().filter(|host| !is_own(&host.host)) {
+        host.route.service = None;
+        host.route.primary = false;
+    }
+
     let mut routes = WeightedRoutes::of(&traffic, routes);
     for weight in routes.adaptive.iter_mut().filter(|(host, _)| is_own(host)).flat_map(|(_, weights)| weights) {
         weight.why = context.api.replica.read(|view| {

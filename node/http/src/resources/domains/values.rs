@@ -54,8 +54,8 @@ pub async fn list(
     prepare_read(&context, &caller, &prefix).await?;
     context.api.replica.read(|view| snapshot(view.records, &prefix))?.map(Json).ok_or_else(|| {
         let detail = format!(
-            "one read of values covers at most {MAX_READ_BYTES} bytes of text and {MAX_READ_NAMES} names; use a longer prefix. Deleted \
-             names count until the tenant's first write after `tercet member finish-upgrade`"
+            "one read of values covers at most {MAX_READ_BYTES} bytes of text and {MAX_READ_NAMES} names; use a longer prefix. After an \
+             upgrade, deleted names may count until the tenant's next write"
         );
         Problem::new(Code::TooLarge, detail)
     })

@@ -45,13 +45,12 @@ struct KindLabels {
 }
 
 fn measure(registry: &mut Registry) -> Measure {
-    let [size, flagged, connected, refused] = [(); 4].map(|()| Family::<CloudLabels, Number>::default());
+    let [size, convicted, connected, refused] = [(); 4].map(|()| Family::<CloudLabels, Number>::default());
     let (audited, done) = (Family::<AuditLabels, Number>::default(), Family::<KindLabels, Counter>::default());
     let signed = Number::default();
     registry.register("log_size", "Leaves of each cloud's log as held here", size.clone());
     registry.register("audited_size", "How far a log is audited by another cloud", audited.clone());
-    registry.register("cloud_convicted", "1 if the cloud is convicted", flagged.clone());
-    registry.register("cloud_flagged", "The former name of tercet_cloud_convicted", flagged.clone());
+    registry.register("cloud_convicted", "1 if the cloud is convicted", convicted.clone());
     registry.register("cloud_connected", "1 while a stream from the cloud is up", connected.clone());
     let why = "1 while this cloud refuses to sign because of the other cloud";
     registry.register("signing_refused", why, refused.clone());
@@ -73,7 +72,7 @@ fn measure(registry: &mut Registry) -> Measure {
             for cloud in genesis.clouds() {
                 let labels = CloudLabels { cloud: cloud.to_string() };
                 size.get_or_create(&labels).set(view.state.head(cloud).map_or(0, |head| head.size));
-                flagged.get_or_create(&labels).set(view.state.is_flagged(cloud).into());
+                convicted.get_or_create(&labels).set(view.state.is_flagged(cloud).into());
                 for by in genesis.clouds().filter(|by| *by != cloud) {
                     let labels = AuditLabels { cloud: cloud.to_string(), by: by.to_string() };
                     audited.get_or_create(&labels).set(view.state.audited(cloud, by));

@@ -33,7 +33,7 @@ impl Spelled {
     pub fn answer(&self, context: &Context, answer: Result<Receipt, Rejection>) -> Result<Receipt, Problem> {
         let (refusal, settled) = match (answer, self.settled) {
             (Err(refusal @ Rejection::IdReuse { .. }), Some(settled)) => (refusal, settled),
-            (answer, _) => return Ok(answer?),
+            (answer, _) => return answer.map_err(Problem::of_submission),
         };
         let known = context.api.replica.read(|view| {
             let Some(event) = view.state.event(view.records, &self.tenant, &self.key)? else { return Ok(None) };

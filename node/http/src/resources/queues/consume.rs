@@ -213,13 +213,12 @@ pub async fn purge(mut asked: Asked<Purge>) -> Answer<Moved> {
 
 impl<T> Asked<T> {
     async fn run(&self, request: Request, waiting: Waiting) -> Result<Found, Problem> {
-        Ok(self.context.forward(&self.name, HOPS, Task::With(request, waiting, self.options)).await?.found)
+        Ok(self.context.forward(&self.name, HOPS, Task::Change(request, waiting, self.options)).await?.found)
     }
 
     /// Runs a request, and turns its result into the answer with `show`.
     async fn change<A>(&self, request: Request, show: impl FnOnce(Done) -> Result<A, Problem>) -> Answer<A> {
         match self.run(request, Waiting::default()).await? {
-            Found::Done(done) => Ok(Json(Extended::new(show(done)?, false))),
             Found::Changed { done, is_alone, upto, missing } => {
                 let mut answer = Extended::new(show(done)?, is_alone);
                 (answer.upto, answer.missing) = (upto.map(|it| it.to_string()), self.context.names(missing));

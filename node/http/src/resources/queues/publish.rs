@@ -95,7 +95,7 @@ pub async fn publish(
     let waiting = Waiting { copied: search.copied.unwrap_or(false), ..Waiting::default() };
     let options = options(&headers)?;
     let options = Options { no_wait: search.copied == Some(false) && !options.never_alone, ..options };
-    let task = Task::With(Request::publish(valid, signed, search.timeout_ms), waiting, options);
+    let task = Task::Change(Request::publish(valid, signed, search.timeout_ms), waiting, options);
     let served = context.forward(&name, search.hops.unwrap_or(HOPS), task).await?;
     let Served { path, found: Found::Published { results, held_by } } = served else { return Err(misfit()) };
     let (mut told, mut results) = (Vec::with_capacity(ids.len()), results.into_iter());

@@ -20,6 +20,7 @@ use tercet_core::ids::RequestId;
 use tercet_core::records::{Fatal, Records, Row};
 use tercet_core::register::change::{Change, Operation};
 use tercet_core::rejection::{Code, Rejection};
+use tercet_core::rules::RULES;
 use tercet_core::signature::PublicKey;
 use tercet_core::time::WallMillis;
 use tercetd_raft::{Replica, View};
@@ -58,52 +59,41 @@ pub async fn dry_run(
         let _turn = turn;
         judge(&shared, &caller, from_json(&bytes)?)
     };
-    let (answer, unlearnt) = spawn_blocking(work).await.map_err(failed)??;
-    crate::resources::cluster::rules::expect_switched(unlearnt)?;
-    if let Some(rules) = unlearnt
-        && !context.api.federation.all_nodes_know(rules).await
-    {
-        let cloud = &context.cloud;
-        let detail =
-            format!("cloud {cloud} has a node that is too old for these changes, or is down; finish the upgrade");
-        return Err(Problem::new(Code::NoLeader, detail));
-    }
-    Ok(Json(answer))
+    spawn_blocking(work).await.map_err(failed)?.map(Json)
 }
 
-/// Executes a dry run. Also returns the rules version that this cloud would have to learn first, if any.
-fn judge(context: &Context, caller: &Caller, request: DryRunRequest) -> Result<(DryRunAnswer, Option<u32>), Problem> {
+/// Executes a dry run.
+fn judge(context: &Context, caller: &Caller, request: DryRunRequest) -> Result<DryRunAnswer, Problem> {
     if request.changes.len() > MAX_CHANGES {
         return Err(Problem::new(
             Code::TooLarge,
             format!("a dry run may have at most {MAX_CHANGES} changes; send fewer"),
         ));
     }
+
     let (replica, key) = (&context.api.replica, author(context, caller, request.key)?);
-    let (learnt, after) = replica.read(|view| {
-        let register = view.state.register();
-        Ok((register.learnt_rules(view.records)?, register.head().results.height))
-    })?;
-    let (mut changes, mut unlearnt) = (Vec::new(), None);
+    let after = replica.read(|view| Ok(view.state.register().head().results.height))?;
+    let mut changes = Vec::new();
     for operations in request.changes {
         let content = event(key, after, operations)?;
         // Parsing the encoded change makes each spec canonical, as the register sees it.
         changes.push(Change::read(&content).map_err(Problem::invalid)?);
-        unlearnt = unlearnt.max(replica.read(|view| view.state.unlearnt_rules(view.records, &content))?);
     }
-    let (rules, now) = (unlearnt.unwrap_or(learnt), context.api.env.wall.now());
-    let refusals = execute(replica, &changes, rules, now)?;
+
+    let now = context.api.env.wall.now();
+    let refusals = execute(replica, &changes, now)?;
     let refused =
         |(at, refusal): (usize, Option<Rejection>)| Some(RefusedChange::new(at, Problem::from(refusal?).into()));
     let mut answer = DryRunAnswer::new(refusals.into_iter().enumerate().filter_map(refused).collect());
+
     let changed = changes.iter().flat_map(|change| &change.operations).map(Operation::id);
     let changed = Vec::from_iter(changed.filter(|id| BILLING_KINDS.contains(&id.kind.as_str())));
     if matches!(caller, Caller::Administrator(_)) && answer.refusals.is_empty() && !changed.is_empty() {
-        let (dry_run, before) = (replica.read(|view| Ok(view.state.dry_run(rules, now)))?, ShortReads(replica));
+        let (dry_run, before) = (replica.read(|view| Ok(view.state.dry_run(RULES, now)))?, ShortReads(replica));
         let (_, after) = dry_run.execute(&before, &changes)?;
         answer.billing = effects::of([&before, &after], &changed, now)?;
     }
-    Ok((answer, unlearnt))
+    Ok(answer)
 }
 
 /// Returns the public key that the dry run treats as the author of the changes.
@@ -147,16 +137,11 @@ fn event(key: PublicKey, after: u64, operations: Vec<Operation>) -> Result<Conte
 
 /// Executes changes on a scratch copy of this node's state. Returns each one's rejection, or `None` if it would be
 /// accepted.
-pub(super) fn execute(
-    replica: &Replica,
-    changes: &[Change],
-    rules: u32,
-    now: WallMillis,
-) -> Result<Vec<Option<Rejection>>, Fatal> {
+pub(super) fn execute(replica: &Replica, changes: &[Change], now: WallMillis) -> Result<Vec<Option<Rejection>>, Fatal> {
     let head = |view: &View<'_>| view.state.register().head();
     let mut attempt = 1;
     loop {
-        let (dry_run, before) = replica.read(|view| Ok((view.state.dry_run(rules, now), head(&view))))?;
+        let (dry_run, before) = replica.read(|view| Ok((view.state.dry_run(RULES, now), head(&view))))?;
         let refusals = dry_run.refusals(&ShortReads(replica), changes).and_then(|refusals| {
             let by_ledger = check_cancellations(&ShortReads(replica), changes)?;
             Ok(Vec::from_iter(refusals.into_iter().zip(by_ledger).map(|(first, second)| first.or(second))))

@@ -3,7 +3,6 @@
 
 pub mod admit;
 
-use crate::client_rules::ClientRules;
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::resources::domains::traffic::own_route_versions;
@@ -231,22 +230,12 @@ pub async fn submit_with(
         })?;
         items.push(Submission { content, signature: Some(signature) });
     }
+
     let mut submitted = admit::Submitted { id, change, items };
     let _slot = submitted.admit(context).await?;
-    let items = submitted.items;
-    for item in &items {
-        let unlearnt = context.api.replica.read(|view| view.state.unlearnt_rules(view.records, &item.content))?;
-        crate::resources::cluster::rules::expect_switched(unlearnt)?;
-        if !context.api.federation.knows_rules_of(&item.content).await? {
-            let detail = format!(
-                "cloud {} has no leader, or a node that is too old for this change or has just stopped; retry, or finish the upgrade",
-                context.cloud
-            );
-            return Err(Problem::new(Code::NoLeader, detail));
-        }
-    }
-    let receipts = context.submits.submit_alone(None, items).await.map_err(|error| context.refused(error))?;
-    receipts.into_iter().collect::<Result<Vec<_>, _>>()?;
+
+    let receipts = context.submits.submit_alone(None, submitted.items).await.map_err(|error| context.refused(error))?;
+    receipts.into_iter().collect::<Result<Vec<_>, _>>().map_err(Problem::of_submission)?;
     Ok(id)
 }
 
@@ -293,7 +282,6 @@ fn sees_change(view: &View<'_>, caller: &Caller, id: &Hash, progress: &Progress)
 )]
 pub async fn list(
     State(context): State<Arc<Context>>,
-    client: ClientRules,
     caller: Caller,
     Search(search): Search<ListSearch>,
 ) -> Result<Json<Objects>, Problem> {
@@ -319,10 +307,6 @@ pub async fn list(
         let has_more = found.len() > limit;
         if is_last || has_more {
             found.truncate(limit);
-            // A change is planned on a list with the deleted objects, and needs the exact specs.
-            if !search.deleted {
-                found.iter_mut().for_each(|object| client.omit_newer_fields(object));
-            }
             let next = found.last().filter(|_| has_more).map(|last| format!("{}/{}", last.kind, last.name));
             return Ok(Json(Objects { objects: found, height, next }));
         }

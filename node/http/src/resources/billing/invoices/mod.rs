@@ -244,6 +244,7 @@ fn open_month(context: &Context) -> Result<Month, Problem> {
 /// Whether figures based on this cut are provisional. That includes a cut that a rollback has removed, and every cut
 /// while the counters are being rebuilt after a rollback.
 fn is_provisional(view: &View<'_>, cut: u64) -> Result<bool, Fatal> {
-    let is_sealed = audit::cut(view.records, cut)?.is_some_and(|cut| !audit::is_provisional(view.state, &cut));
+    let is_sealed =
+        audit::cut(view.records, cut)?.is_some_and(|cut| !audit::is_provisional(view.state.register(), &cut));
     Ok(!is_sealed || billing::progress(view.records)?.is_clearing)
 }

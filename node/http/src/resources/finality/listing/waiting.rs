@@ -108,13 +108,8 @@ struct Found {
 
 async fn find(context: &Context, tenant: &TenantId, after: u64, limit: usize) -> Result<Found, Problem> {
     let (replica, walks) = (&context.api.replica, &context.walks);
-    // Before the switch, an event that a conviction has quarantined becomes PENDING again when that cloud is replaced.
-    let is_permanent = replica.read(|view| view.state.are_quarantines_permanent(view.records))?;
-    let decided = |after, upto| {
-        if is_permanent {
-            lock(&walks.decided).entry(tenant.clone()).or_default().add(after, upto);
-        }
-    };
+    let decided = |after, upto| lock(&walks.decided).entry(tenant.clone()).or_default().add(after, upto);
+
     // After a replacement, a FINAL event can wait too.
     let is_none_waiting = |state: &tercet_core::state::State| state.pending(tenant) == 0 && !state.has_retired();
     if let (true, last) = replica.read(|view| Ok((is_none_waiting(view.state), view.state.last_seq())))? {

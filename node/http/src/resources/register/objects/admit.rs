@@ -21,6 +21,7 @@ use tercet_core::records::Fatal;
 use tercet_core::register::change::{self, Change};
 use tercet_core::register::{self, MAX_WAIT_MS, Progress, SECRETS, values};
 use tercet_core::rejection::Code;
+use tercet_core::rules::RULES;
 use tercet_core::values::VALUE;
 use tercetd_federation::domains::register_heights::{self, Heights};
 use tercetd_host::mutex::lock;
@@ -136,7 +137,7 @@ impl Submitted {
         let cancels = self.change.operations.iter().any(|operation| operation.kind == CANCELLATION);
         if (cancels || !self.is_by_administrator(context)?) && !mutant!(ChangeStoredUnjudged) {
             let changes = std::slice::from_ref(&self.change);
-            let refusals = dry_runs::execute(replica, changes, self.rules(context)?, context.api.env.wall.now())?;
+            let refusals = dry_runs::execute(replica, changes, context.api.env.wall.now())?;
             if let Some(refusal) = refusals.into_iter().flatten().next() {
                 return Err(refusal.into());
             }
@@ -151,18 +152,9 @@ impl Submitted {
         secrets::expect_values(context, &self.change, carried.into_iter().find(|key| values::is_value(key)))
     }
 
-    /// The rules under which the change would be executed.
-    fn rules(&self, context: &Context) -> Result<u32, Fatal> {
-        let content = self.change.content();
-        context.api.replica.read(|view| match view.state.unlearnt_rules(view.records, &content)? {
-            Some(needed) => Ok(needed),
-            None => view.state.register().learnt_rules(view.records),
-        })
-    }
-
     fn secrets(&self, context: &Context) -> Result<Vec<Hash>, Fatal> {
-        let (rules, now) = (self.rules(context)?, context.api.env.wall.now());
-        Ok(context.api.replica.read(|view| Ok(view.state.dry_run(rules, now)))?.secrets(&self.change))
+        let now = context.api.env.wall.now();
+        Ok(context.api.replica.read(|view| Ok(view.state.dry_run(RULES, now)))?.secrets(&self.change))
     }
 }
 
