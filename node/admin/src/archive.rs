@@ -257,7 +257,7 @@ impl<'a> Machine<'a> {
         }
         if has_state {
             ensure!(
-                !is_running(new.entry().peer_addr),
+                !is_running(&new.entry().peer_addr),
                 "{node} is running, so nothing was changed; check the cloud, or stop the node"
             );
             ensure!(
@@ -270,7 +270,13 @@ impl<'a> Machine<'a> {
         let mut notes = self.replace_files()?;
         let (own, _) = Config::load(&config, node)?;
         let addresses = |it: &Config| {
-            Vec::from_iter(it.directory.clouds.iter().flat_map(|it| &it.nodes).map(|it| (it.peer_addr, it.client_addr)))
+            Vec::from_iter(
+                it.directory
+                    .clouds
+                    .iter()
+                    .flat_map(|it| &it.nodes)
+                    .map(|it| (it.peer_addr.clone(), it.client_addr.clone())),
+            )
         };
         if addresses(&own) != addresses(&new) {
             notes +=

@@ -185,7 +185,7 @@ fn place(template: &Template, addresses: &BTreeMap<NodeId, Addresses<Address>>) 
         // Systems other than Linux give only 127.0.0.1 to loopback.
         let address = if TcpListener::bind((address, 0)).is_ok() { address } else { Ipv4Addr::LOCALHOST.into() };
         let place = |node| match addresses.get(node) {
-            Some(at) => Ok(Placed::at(node, *at)),
+            Some(at) => Ok(Placed::at(node, at.clone())),
             None => place_node(node, address),
         };
         cloud.nodes.iter().map(place).collect::<Result<Vec<_>>>()

@@ -119,8 +119,8 @@ impl Target {
     /// The pods' cluster.toml. They reach each other directly, which works because a peer certificate names no host.
     fn pods_config(&self, file: &ClusterFile) -> Result<String> {
         let place = |cloud: &CloudSection, node: &NodeSection| -> Result<Placed> {
-            let (id, client) = (node.id.get_ref(), *node.client_addr.get_ref());
-            let mut at = Addresses { peer: *node.peer_addr.get_ref(), client, listen: None };
+            let (id, client) = (node.id.get_ref(), node.client_addr.get_ref());
+            let mut at = Addresses { peer: node.peer_addr.get_ref().clone(), client: client.clone(), listen: None };
             if cloud.name == self.cloud {
                 ensure!(client.port() != POD_PEER_PORT, "{id} needs another port for clients than {POD_PEER_PORT}");
                 at.peer = format!("{id}.{}:{POD_PEER_PORT}", self.name()).parse::<Address>()?;

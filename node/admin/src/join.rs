@@ -86,12 +86,7 @@ pub fn approve_join(config: &Path, input: &Path) -> Result<String> {
     Ok(serde_json::to_string_pretty(&approve(config, request)?)?)
 }
 
-/// Stores the approval in `input` (`-` is stdin) below `root`, and says what to do next.
-pub fn accept_join(root: &Path, input: &Path) -> Result<String> {
-    let (name, source) = open_input(input)?;
-    accept_approval(root, &name, source)
-}
-
+/// Stores the approval from `source` below `root`, and says what to do next.
 pub(super) fn accept_approval(root: &Path, name: &str, source: impl Read) -> Result<String> {
     accept(
         &root.join(CLUSTER_FILE),
@@ -182,7 +177,7 @@ fn request(
     listen: Option<IpAddr>,
     entropy: &dyn Entropy,
 ) -> Result<Request> {
-    for address in [peer_addr, client_addr] {
+    for address in [&peer_addr, &client_addr] {
         ensure!(
             address.is_connectable(),
             "{address} is not an address that others can connect to; give the node's reachable address and a fixed port, and \
@@ -334,7 +329,7 @@ Then, where the root key of {cloud} is, run one of:
 
 impl Approval {
     fn joined(&self) -> Joined {
-        let Request { peer_addr, client_addr, listen, .. } = self.request;
+        let Request { peer_addr, client_addr, listen, .. } = self.request.clone();
         Joined { cloud: self.cloud.clone(), peer_addr, client_addr, listen }
     }
 }

@@ -48,7 +48,7 @@ pub use certificates::renew_certificates;
 pub use children::die_with_parent;
 pub use context::context;
 pub use helm::Helm;
-pub use join::{accept_join, approve_join, check_not_removed, join_locally, request_join};
+pub use join::{approve_join, check_not_removed, join_locally, request_join};
 pub use machines::create_for_machines;
 pub use pack::{Pack, watching};
 pub use renew::{renew, renew_from_backup};

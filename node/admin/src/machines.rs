@@ -23,7 +23,7 @@ pub fn create_for_machines(config: &Path, dir: &Path, entropy: &dyn Entropy) -> 
         bail!("{}: a cluster already exists here, so nothing was changed; choose another --data-dir", made.display());
     }
     let addresses = file.clouds.iter().flat_map(|cloud| &cloud.nodes).map(|node| {
-        let (peer, client) = (*node.peer_addr.get_ref(), *node.client_addr.get_ref());
+        let (peer, client) = (node.peer_addr.get_ref().clone(), node.client_addr.get_ref().clone());
         (node.id.get_ref().clone(), Addresses { peer, client, listen: node.listen })
     });
     let addresses = addresses.collect();
@@ -109,7 +109,7 @@ fn piped(from: Command, to: Command) -> String {
 }
 
 /// Whether a node's peer address accepts connections.
-pub(super) fn is_running(peer_addr: Address) -> bool {
+pub(super) fn is_running(peer_addr: &Address) -> bool {
     let addresses = peer_addr.to_socket_addrs().into_iter().flatten();
     addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, ANSWER).is_ok())
 }
@@ -118,6 +118,6 @@ pub(super) fn is_running(peer_addr: Address) -> bool {
 pub(super) fn is_local(node: &NodeSection) -> bool {
     match node.peer_addr.get_ref().host() {
         Host::Ip(ip) => ip.is_loopback(),
-        Host::Name(name) => *name == "localhost",
+        Host::Name(name) => name == "localhost",
     }
 }

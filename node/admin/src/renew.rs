@@ -127,7 +127,7 @@ impl<'a> Renewal<'a> {
                     node.id.get_ref()
                 );
             }
-            if is_running(*node.peer_addr.get_ref()) {
+            if is_running(node.peer_addr.get_ref()) {
                 bail!("{} is still running with the old keys in memory; stop it first", node.id.get_ref());
             }
         }
@@ -285,7 +285,7 @@ pub(super) fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) 
         .iter()
         .filter(|other| other.name != cloud.name)
         .flat_map(|other| &other.nodes)
-        .any(|node| is_running(*node.peer_addr.get_ref()));
+        .any(|node| is_running(node.peer_addr.get_ref()));
     let up = program("tercetd").words("up").path_option("--data-dir", file.root());
     format!("To start them:\n\n  {}", up.options("--cloud", others_run.then_some(&cloud.name)))
 }

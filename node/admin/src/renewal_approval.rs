@@ -94,7 +94,7 @@ pub(super) fn hand_out(config: &Path, root: &Path, roots: &Roots, approval: &Ren
 
     let sign = Command::new("tercetd renew").option("--cloud", cloud).path_option("--sign", &path);
     Ok(format!(
-        "{} is not approved yet, because the root keys here are no quorum. From rules 12 on, the other clouds ignore it until \
+        "{} is not approved yet, because the root keys here are no quorum. The other clouds ignore it until \
          then. Send {} to the holders of the other root keys ({}). Each compares the epoch's id, and runs:\n\n  {}\n\n\
          Then run here:\n\n  {}",
         name(approval),

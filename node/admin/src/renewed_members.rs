@@ -51,7 +51,7 @@ pub(super) fn write(
         write_private(&dir.join(LISTS_FILE), &lists.to_file())?;
         // An empty span means that the node joined later, and cluster.toml does not name it.
         if node.id.span().is_empty() {
-            let (peer_addr, client_addr) = (*node.peer_addr.get_ref(), *node.client_addr.get_ref());
+            let (peer_addr, client_addr) = (node.peer_addr.get_ref().clone(), node.client_addr.get_ref().clone());
             write_json(
                 &dir.join(JOIN_FILE),
                 &Joined { cloud: cloud.name.clone(), peer_addr, client_addr, listen: node.listen },

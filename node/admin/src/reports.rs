@@ -112,7 +112,7 @@ impl Reports {
 
     /// Whether a node of `by` reports that `cloud` is convicted.
     pub fn convicts(&self, by: &CloudId, cloud: &CloudId) -> bool {
-        let convicts = |status: &Status| status.clouds.iter().any(|it| it.cloud == *cloud && it.flagged);
+        let convicts = |status: &Status| status.clouds.iter().any(|it| it.cloud == *cloud && it.convicted);
         self.of(by).any(|(_, report)| matches!(report, Report::Running { status, .. } if convicts(status)))
     }
 

@@ -28,12 +28,9 @@ use std::path::{Path, PathBuf};
 pub(super) use successor::NewNode;
 use survey::{Objections, Survey};
 use tercet_api::members::LISTS_FILE;
-use tercet_api::rules::switch_command;
-use tercet_core::epochs::MAX_EPOCHS;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::Command;
 use tercet_core::roots::{RootUpdate, RootUpdateError, Roots};
-use tercet_core::rules::LATE_SUCCESSORS_SINCE;
 use tercet_core::signature::{PublicKey, SigningKey};
 use tercetd_host::config::{ClusterFile, IDENTITY_FILE};
 use tercetd_host::env::Entropy;
@@ -112,7 +109,7 @@ impl Run<'_> {
         let kept = self.kept()?;
         let (mut draft, key) = self.draft(stored, signed, &kept, entropy)?;
         draft.adopted = self.survey.adopted.clone();
-        let overridden = self.check(&draft, &kept).await?;
+        let overridden = self.check(&draft, &kept)?;
         let before = draft.clone();
         self.sign(&mut draft.update, &keys)?;
         let is_complete = match self.roots.check(&draft.update) {
@@ -270,22 +267,17 @@ impl Run<'_> {
     }
 
     /// Refuses the update, or returns a line for each warning, and for each objection that --force overrides.
-    async fn check(&self, draft: &Draft, kept: &Kept<'_>) -> Result<String> {
+    fn check(&self, draft: &Draft, kept: &Kept<'_>) -> Result<String> {
         let Request { cloud, replace, force, .. } = *self.request;
         let Objections { risks: mut objections, warnings } =
-            self.survey.objections().await.map_err(|why| anyhow!(self.refusal(&why)))?;
+            self.survey.objections().map_err(|why| anyhow!(self.refusal(&why)))?;
         ensure!(
             replace || pending::epochs(self.file.root(), cloud)?.is_empty(),
             "a renewal of {cloud} has not started. Nothing was changed; start its nodes, or run `{}`",
             renewing(self.request.config, cloud).words("--cancel")
         );
         draft.nodes.iter().try_for_each(NewNode::expect_free_addresses)?;
-        ensure!(
-            draft.update.successor < Some(MAX_EPOCHS) || self.survey.has_adopted(LATE_SUCCESSORS_SINCE),
-            "{cloud} has used all its epoch numbers, so its successor needs rules {LATE_SUCCESSORS_SINCE}. Nothing was changed; \
-             upgrade the other clouds, and run `{}` first",
-            switch_command(Some(cloud))
-        );
+
         let has_successor = self.roots.first_epoch(cloud) > 0;
         if replace && has_successor && self.survey.awaits_successor().is_none() {
             objections.push(format!("only one other cloud has admitted the successor of {cloud}; wait for the second"));
@@ -353,9 +345,6 @@ impl Run<'_> {
                 "\n- Warning: {} signer sets do not fit into the trust bundle, and certificates under them will no longer verify.",
                 kept.surplus
             );
-        }
-        if update.successor >= Some(MAX_EPOCHS) {
-            plan += "\n- Warning: the successor's epoch is beyond those that programs before 0.5.0 accept. Upgrade every client, device and verifier.";
         }
         plan.extend(self.survey.adopted.iter().map(|adopted| self.describe_adoption(adopted)));
         let signs = |it: &Report| matches!(it, Report::Running { status, .. } if status.signed_size.is_some());

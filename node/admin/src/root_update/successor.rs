@@ -62,11 +62,11 @@ impl std::fmt::Display for NewNode {
 
 impl NewNode {
     fn listed(&self) -> ListedNode {
-        ListedNode::new(self.node.clone(), self.peer_addr, self.client_addr)
+        ListedNode::new(self.node.clone(), &self.peer_addr, &self.client_addr)
     }
 
     pub(super) fn expect_free_addresses(&self) -> Result<()> {
-        for address in [self.peer_addr, self.client_addr] {
+        for address in [&self.peer_addr, &self.client_addr] {
             ensure!(
                 !is_running(address),
                 "{address}, which {} needs, is still in use. Nothing was changed; check --cloud, and stop the old nodes or give the \
@@ -86,8 +86,8 @@ pub(super) fn are_same(some: &[NewNode], others: &[NewNode]) -> bool {
 pub(super) fn current_nodes(section: &CloudSection) -> Vec<NewNode> {
     let nodes = section.nodes.iter().map(|it| NewNode {
         node: it.id.get_ref().clone(),
-        peer_addr: *it.peer_addr.get_ref(),
-        client_addr: *it.client_addr.get_ref(),
+        peer_addr: it.peer_addr.get_ref().clone(),
+        client_addr: it.client_addr.get_ref().clone(),
         listen: it.listen,
     });
     nodes.collect()
@@ -133,7 +133,7 @@ pub(super) fn choose_nodes(
         );
         for address in [peer_addr, client_addr] {
             ensure!(address.is_connectable(), "{address} is not an address that others can connect to");
-            ensure!(addresses.insert(*address), "{address} is the address of another node, or is given twice");
+            ensure!(addresses.insert(address.clone()), "{address} is the address of another node, or is given twice");
         }
         ensure!(listen.is_none() || peer_addr.port() != client_addr.port(), "{node} needs two different ports");
         expect_own_host(file, cloud, node, client_addr)?;

@@ -14,13 +14,12 @@ use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_api::credentials::TokenStatus;
-use tercet_api::diagnostics::Diagnostics;
 use tercet_api::members::MemberLists;
 use tercet_api::roots::RootStatus;
-use tercet_api::unverified::{Unverified, agreed, is_quorum, reached};
+use tercet_api::unverified::{Unverified, agreed, is_quorum};
 use tercet_core::ids::CloudId;
 use tercet_core::mutant;
-use tercet_core::quote::{Command, abridge};
+use tercet_core::quote::Command;
 use tercet_core::register::tokens::SecretToken;
 use tercet_core::roots::{RootUpdate, Roots};
 use tercetd_host::config::{Address, ClusterFile};
@@ -76,7 +75,8 @@ pub(super) struct Objections {
 impl<'a> Survey<'a> {
     pub async fn take(file: &ClusterFile, request: &'a Request<'a>, reports: &Reports) -> Result<Self> {
         let asked = file.clouds.iter().filter(|cloud| !request.replace || cloud.name != *request.cloud);
-        let clouds = asked.map(|it| (it.name.clone(), it.nodes.iter().map(|it| *it.client_addr.get_ref()).collect()));
+        let clouds =
+            asked.map(|it| (it.name.clone(), it.nodes.iter().map(|it| it.client_addr.get_ref().clone()).collect()));
         let (access, token) = (Access::open(file)?, load_token(&file.root().join(ADMIN_TOKEN))?);
         let roots = file.roots()?;
         // A replacement shuts out a cloud, so it never rests on a short wait.
@@ -84,7 +84,8 @@ impl<'a> Survey<'a> {
         let silent =
             Vec::from_iter(silent.filter(|(_, report)| matches!(report, Report::Silent)).map(|(node, _)| node));
         let nodes = file.clouds.iter().flat_map(|cloud| &cloud.nodes);
-        let silent = nodes.filter(|it| silent.contains(&it.id.get_ref())).map(|it| *it.client_addr.get_ref()).collect();
+        let silent =
+            nodes.filter(|it| silent.contains(&it.id.get_ref())).map(|it| it.client_addr.get_ref().clone()).collect();
         let (clouds, answers, convicted) = (clouds.collect(), Vec::new(), BTreeSet::new());
         let mut survey = Self { request, roots, access, token, clouds, silent, answers, convicted, adopted: None };
         survey.ask(survey.clouds.keys().cloned().collect()).await;
@@ -125,11 +126,6 @@ impl<'a> Survey<'a> {
         self.confirmed(counts) == Some(true)
     }
 
-    /// Whether both other clouds have adopted these rules.
-    pub fn has_adopted(&self, rules: u32) -> bool {
-        self.confirmed(|it| it.adopted_rules >= Some(rules)) == Some(true)
-    }
-
     /// What two clouds agree on, or what the adopted one says.
     fn confirmed(&self, fact: impl Fn(&RootStatus) -> bool) -> Option<bool> {
         match &self.adopted {
@@ -139,10 +135,9 @@ impl<'a> Survey<'a> {
     }
 
     /// The reasons against the update. The error is one that --force does not override.
-    pub async fn objections(&self) -> Result<Objections, String> {
+    pub fn objections(&self) -> Result<Objections, String> {
         let (obstacles, mut found) = (self.obstacles(), Objections::default());
-        let upgraded = self.answers.iter().map(|answer| answer.as_ref().map(|it| it.is_upgraded));
-        let is_strict = self.request.replace || reached(None, upgraded) != Some(true);
+        let is_strict = self.request.replace || !is_quorum(None, self.answers.iter().map(Unverified::cloud));
         let (mut fatal, mut risks) = (BTreeSet::from_iter(self.split()), BTreeSet::new());
         let counts = self.can_object(obstacles.iter().map(|it| &it.by));
         for Obstacle { by, why, is_fatal } in obstacles {
@@ -153,18 +148,12 @@ impl<'a> Survey<'a> {
                 false => found.warnings.push(Unverified::new(&by, why).to_string()),
             }
         }
+
         if !fatal.is_empty() {
             return Err(Vec::from_iter(fatal).join(";\n"));
         }
         found.risks.extend(risks);
         found.risks.extend(self.needless_adoption());
-        let older = self.older_clients().await;
-        if !older.is_empty() {
-            let names = Vec::from_iter(BTreeSet::from_iter(older.iter().map(ToString::to_string))).join(", ");
-            let counts = self.can_object(older.iter().map(Unverified::cloud));
-            let into = if counts { &mut found.risks } else { &mut found.warnings };
-            into.push(format!("older programs cannot verify anything under a new root key; first upgrade {names}"));
-        }
         Ok(found)
     }
 
@@ -207,8 +196,7 @@ impl<'a> Survey<'a> {
             // If the cloud that is down is not the one to be replaced, the wrong one may have been named.
             let check = if replace || by == cloud { "Check --cloud, and start" } else { "Start" };
             let why = format!(
-                "no leader of {by} answers: it is down, or runs a version without root updates. {check} it; \
-                 if it has lost its state, first run `{}`",
+                "no leader of {by} answers. {check} it; if it has lost its state, first run `{}`",
                 renewing(self.request.config, by)
             );
             return (vec![why], Vec::new());
@@ -216,9 +204,6 @@ impl<'a> Survey<'a> {
         let answer =
             answer.as_ref().believe("it only chooses among fixed objections, and `can_object` counts the clouds");
         let (mut fatal, mut risks) = (Vec::new(), Vec::new());
-        if !answer.is_upgraded {
-            fatal.push(format!("a node of {by} runs a version without root updates; upgrade all nodes first"));
-        }
         if self.adopted.is_some() {
             if answer.is_recovering || self.convicted.contains(by) {
                 fatal.push(format!(
@@ -265,13 +250,6 @@ impl<'a> Survey<'a> {
                  only {cloud} can have that part, and waiting will not help"
             ));
         }
-        if replace && answer.may_end_quarantines {
-            let finish = Command::new("tercet member finish-upgrade").option("--without", cloud);
-            risks.push(format!(
-                "the successor could confirm events that are QUARANTINED now, beside those that were sent in their place; first run \
-                 `{finish}`"
-            ));
-        }
         let unshared = self.clouds.keys().filter(|other| *other != cloud && answer.awaits_reshare.contains(other));
         risks.extend(unshared.map(|other| {
             format!(
@@ -280,15 +258,6 @@ impl<'a> Survey<'a> {
             )
         }));
         (fatal, risks)
-    }
-
-    /// Names the older programs that each node has seen, if it has seen any.
-    async fn older_clients(&self) -> Vec<Unverified<String>> {
-        let names = |it: Option<Diagnostics>| {
-            let older = it.map(|it| it.older_clients).filter(|older| !older.is_empty()).ok_or(())?;
-            Ok::<_, ()>(abridge(Vec::from_iter(older.iter().map(ToString::to_string)).join(", ")))
-        };
-        self.get_from_answering("diagnostics").await.into_iter().filter_map(|it| it.try_map(names).ok()).collect()
     }
 
     /// Whether a replaced cloud knew the cluster token itself: it is unbound, or nodes have it on their disks.
@@ -377,8 +346,8 @@ impl<'a> Survey<'a> {
 /// Whether a cloud lacks logs or bodies of another cloud than `cloud`, which may have named some that do not exist.
 fn lacks_data_beside(answer: &RootStatus, cloud: &CloudId) -> bool {
     let names_another = |clouds: &Vec<CloudId>| clouds.iter().any(|it| it != cloud);
-    let by_cloud = answer.lacks_history_of.as_ref().filter(|_| !mutant!(ReplacedCloudsHistoryAwaited));
-    by_cloud.map_or(answer.lacks_history, names_another) || names_another(&answer.lacks_bodies_of)
+    let is_planted = mutant!(ReplacedCloudsHistoryAwaited) && !answer.lacks_history_of.is_empty();
+    is_planted || names_another(&answer.lacks_history_of) || names_another(&answer.lacks_bodies_of)
 }
 
 /// Sends a request, and returns the node's reason if it refuses.

@@ -90,59 +90,46 @@ fn keys_for_a_far_epoch_in_the_trust_bundle_do_not_prevent_a_replacement() {
     assert_eq!((kept::names(&kept.keys), kept.next_epoch()), ("epoch 0".into(), 1));
 }
 
-#[tokio::test]
-async fn one_cloud_cannot_veto_a_new_root_key() {
+#[test]
+fn one_cloud_cannot_veto_a_new_root_key() {
     let folder = Folder::new();
     let (file, request) = (folder.file(), folder.request(false));
-    let objections = async |unready: &[&str]| {
+    let objections = |unready: &[&str]| {
         let answers = ["aws", "azure", "gcp"].map(|cloud| {
             let mut answer = RootStatus::default();
-            (answer.is_upgraded, answer.is_recovering) = (!unready.contains(&cloud), unready.contains(&cloud));
+            answer.is_recovering = unready.contains(&cloud);
             Unverified::new(&cloud.parse().unwrap(), answer)
         });
-        Survey::of(&file, &request, answers.into()).objections().await
+        Survey::of(&file, &request, answers.into()).objections()
     };
-    let Objections { risks, warnings } = objections(&["aws"]).await.unwrap();
+    let Objections { risks, warnings } = objections(&["aws"]).unwrap();
     assert!(risks.is_empty() && warnings[0].ends_with("(answered by aws)"), "{risks:?} {warnings:?}");
-    assert!(objections(&["aws", "azure"]).await.is_err());
+    assert_eq!(objections(&["aws", "azure"]).unwrap().risks.len(), 2);
+
+    // With one answer no quorum could commit the update, so --force does not help.
+    let mut survey = Survey::of(&file, &request, vec![Unverified::new(&folder.gcp, RootStatus::default())]);
+    survey.clouds.extend(["aws", "azure"].map(|cloud| (cloud.parse().unwrap(), Vec::new())));
+    assert!(survey.objections().is_err());
 }
 
-#[tokio::test]
-async fn a_replacement_waits_only_for_the_logs_and_bodies_of_the_clouds_that_stay() {
+#[test]
+fn a_replacement_waits_only_for_the_logs_and_bodies_of_the_clouds_that_stay() {
     let folder = Folder::new();
     let (file, request) = (folder.file(), folder.request(true));
     let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
-    let waits = async |history: Option<&CloudId>, bodies: &CloudId| {
+    let waits = |history: &CloudId, bodies: &CloudId| {
         let answers = [&aws, &azure].map(|cloud| {
             let mut answer = RootStatus::default();
-            (answer.is_upgraded, answer.lacks_history) = (true, true);
             answer.connected = vec![aws.clone(), azure.clone()];
-            answer.lacks_history_of = history.map(|of| vec![of.clone()]);
+            answer.lacks_history_of = vec![history.clone()];
             answer.lacks_bodies_of = vec![bodies.clone()];
             Unverified::new(cloud, answer)
         });
-        !Survey::of(&file, &request, answers.into()).objections().await.unwrap().risks.is_empty()
+        !Survey::of(&file, &request, answers.into()).objections().unwrap().risks.is_empty()
     };
 
-    assert!(!waits(Some(&folder.gcp), &folder.gcp).await);
-    assert!(waits(Some(&azure), &folder.gcp).await && waits(Some(&folder.gcp), &azure).await);
-    assert!(waits(None, &folder.gcp).await, "an older node does not say whose history it lacks");
-}
-
-#[tokio::test]
-async fn a_replacement_that_could_end_a_quarantine_waits_for_the_switch() {
-    let folder = Folder::new();
-    let (file, request) = (folder.file(), folder.request(true));
-    let names = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
-    let answers = names.each_ref().map(|cloud| {
-        let mut answer = RootStatus::default();
-        answer.is_upgraded = true;
-        answer.connected = names.to_vec();
-        answer.may_end_quarantines = *cloud == names[0];
-        Unverified::new(cloud, answer)
-    });
-    let risks = Survey::of(&file, &request, answers.into()).objections().await.unwrap().risks;
-    assert!(matches!(&risks[..], [only] if only.contains("finish-upgrade --without gcp")), "{risks:?}");
+    assert!(!waits(&folder.gcp, &folder.gcp));
+    assert!(waits(&azure, &folder.gcp) && waits(&folder.gcp, &azure));
 }
 
 #[test]
@@ -169,7 +156,7 @@ async fn an_adoption_is_advised_only_after_a_proven_conviction_and_needs_only_th
     let (file, request) = (folder.file(), folder.request(true));
     let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
     let mut accusing = RootStatus::default();
-    (accusing.is_upgraded, accusing.convicted) = (true, vec![azure.clone(), folder.gcp.clone()]);
+    accusing.convicted = vec![azure.clone(), folder.gcp.clone()];
     let mut survey = Survey::of(&file, &request, vec![Unverified::new(&aws, accusing)]);
     survey.clouds.insert(azure.clone(), Vec::new());
     survey.prove_convictions().await;
@@ -181,44 +168,43 @@ async fn an_adoption_is_advised_only_after_a_proven_conviction_and_needs_only_th
     assert_eq!(survey.proven_only_intact(), Some(&aws));
     for (adopted, is_allowed) in [(None, false), (Some(azure), false), (Some(aws), true)] {
         survey.adopted = adopted;
-        assert_eq!(survey.objections().await.is_ok(), is_allowed, "{:?}", survey.adopted);
+        assert_eq!(survey.objections().is_ok(), is_allowed, "{:?}", survey.adopted);
     }
 }
 
-#[tokio::test]
-async fn a_replacement_is_advised_only_on_verified_evidence() {
+#[test]
+fn a_replacement_is_advised_only_on_verified_evidence() {
     let folder = Folder::new();
     let (file, request) = (folder.file(), folder.request(false));
     let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
     for is_proven in [false, true] {
         let answers = [&aws, &azure, &folder.gcp].map(|cloud| {
             let mut answer = RootStatus::default();
-            answer.is_upgraded = true;
             answer.convicted.extend((*cloud == aws).then(|| azure.clone()));
             Unverified::new(cloud, answer)
         });
         let mut survey = Survey::of(&file, &request, answers.into());
         survey.convicted.extend(is_proven.then(|| azure.clone()));
-        let warning = survey.objections().await.unwrap().warnings.concat();
+        let warning = survey.objections().unwrap().warnings.concat();
         assert_eq!((warning.contains("--replace"), warning.contains("no valid evidence")), (is_proven, !is_proven));
     }
 }
 
-#[tokio::test]
-async fn an_adoption_needs_force_while_the_third_cloud_works() {
+#[test]
+fn an_adoption_needs_force_while_the_third_cloud_works() {
     let folder = Folder::new();
     let (file, request) = (folder.file(), folder.request(true));
     let [aws, azure] = ["aws", "azure"].map(|name| name.parse::<CloudId>().unwrap());
     for (is_recovering, is_convicted, objects) in [(false, false, true), (true, false, false), (false, true, false)] {
         let answers = [(&aws, false), (&azure, is_recovering)].map(|(cloud, is_recovering)| {
             let mut answer = RootStatus::default();
-            (answer.is_upgraded, answer.is_recovering) = (true, is_recovering);
+            answer.is_recovering = is_recovering;
             Unverified::new(cloud, answer)
         });
         let mut survey = Survey::of(&file, &request, answers.into());
         survey.adopted = Some(aws.clone());
         survey.convicted.extend(is_convicted.then(|| azure.clone()));
-        let risks = survey.objections().await.unwrap().risks;
+        let risks = survey.objections().unwrap().risks;
         assert_eq!(risks.iter().any(|it| it.starts_with("--adopt is not needed")), objects, "{risks:?}");
     }
 }

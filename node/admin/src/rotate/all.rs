@@ -127,7 +127,7 @@ impl Run<'_> {
                 Err(why) => {
                     has_other_cause |= !names_account;
                     failures += &format!("\n  {}  {}", node.id.get_ref(), inert(&abridge(format!("{why:#}"))));
-                    down.extend((!is_running(*node.client_addr.get_ref())).then_some(node.id.get_ref()));
+                    down.extend((!is_running(node.client_addr.get_ref())).then_some(node.id.get_ref()));
                 }
             }
             must_revoke |= names_account;
@@ -161,7 +161,7 @@ impl Run<'_> {
             Ok(self.rotation.lacks(step, answer)?.or(answer.loaded.error.clone()))
         };
         let answer = ask(&access, cloud, node, &tokens).await.map_err(|why| anyhow!(why))?;
-        let digest = answer.loaded.digest.context("runs a version that takes no files through the API; upgrade it")?;
+        let digest = answer.loaded.digest.context("names no digest of its files; see its log")?;
         let Some(why) = lacks(&answer)? else { return Ok(false) };
         // No file of the node changes that.
         if answer.previous_account.is_some() && answer.accepts.contains(&tercetd_host::keys::ADMIN_TOKEN) {

@@ -94,14 +94,14 @@ impl Clients<'_> {
             }
         };
         let copy = format!(
-            "A device follows by itself if it runs this version, and can write to the folder of its context.toml. For any other, \
+            "A device follows by itself if it can write to the folder of its context.toml. For any other, \
              copy {} over the file that `ca` names in that context.toml, usually ca.pem",
             self.file.root().join(CLIENT_CA).display()
         );
         ensure!(
             self.args.ignore_devices,
-            "the rotation is paused, and all clients still work, but {why}. {copy}. Then repeat this command. An older device \
-             cannot report that it has the file. To go on, and shut out every device that lacks it:\n\n  {}",
+            "the rotation is paused, and all clients still work, but {why}. {copy}. Then repeat this command. To go on, and \
+             shut out every device that lacks the file:\n\n  {}",
             self.args.repeated().words("--ignore-devices")
         );
         say!("Warning: {why}. {copy}.");

@@ -157,8 +157,6 @@ struct Answer {
     bearer: String,
     /// The token files next to `cluster.toml` whose token it accepts.
     accepts: Vec<&'static str>,
-    /// Whether its program knows bound values.
-    accepts_bound: bool,
     /// The account that also has the token in `admin.token.previous`.
     previous_account: Option<String>,
 }
@@ -198,7 +196,7 @@ async fn take_step(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
         Subject::Tls => Box::new(tls::Tls::open(&file)?),
         Subject::Root => unreachable!("it has returned above"),
         Subject::Token => {
-            // The printed commands copy these files, and an older program wrote none.
+            // The printed commands copy these files, and the folder of an earlier release has none.
             admin_tokens::publish(file.root())?;
             Box::new(token::Token(file.root(), genesis.fed_id()))
         }
@@ -413,7 +411,6 @@ async fn ask(
     tokens: &[(&'static str, String)],
 ) -> Result<Answer, String> {
     let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
-    let mut accepts_bound = true;
     let mut accepted = String::new();
     let (mut loaded, mut accepts, mut previous_account) = (None::<LoadedCredentials>, Vec::new(), None);
     for (file, token) in tokens {
@@ -425,17 +422,14 @@ async fn ask(
                 loaded = Some(answer.json().map_err(|error| format!("its answer cannot be read: {error}"))?);
                 accepts.push(*file);
                 accepted = access.bearer(token, cloud);
-                let status = send(cloud, access.client.get(&url).bearer_auth(access.bearer(token, cloud))).await;
-                accepts_bound &= !status.is_ok_and(|status| status.status == StatusCode::NOT_FOUND);
                 if *file == PREVIOUS_ADMIN_TOKEN {
                     previous_account = loaded.as_ref().and_then(|loaded| loaded.account.clone());
                 }
             }
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {}
-            StatusCode::NOT_FOUND => return Err("runs a version before 0.2.3; upgrade it first".into()),
             status => return Err(format!("answers {status}; it may still be starting")),
         }
     }
     let refused = "accepts none of the tokens here; pass an administrator's with --token-file";
-    Ok(Answer { loaded: loaded.ok_or(refused)?, bearer: accepted, accepts, accepts_bound, previous_account })
+    Ok(Answer { loaded: loaded.ok_or(refused)?, bearer: accepted, accepts, previous_account })
 }

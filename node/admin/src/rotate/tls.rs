@@ -189,8 +189,8 @@ impl Rotation for Tls<'_> {
         match step {
             Step::Begin => (
                 "creates new authorities, which nodes trust beside the old ones",
-                "Clients of this version learn the new authority with their next request. Give ca/client.pem to older and idle \
-                 clients, and to other programs, before the next step. Running programs reload it.",
+                "Clients learn the new authority with their next request. Give ca/client.pem to idle clients, and to other \
+                 programs, before the next step. Running programs reload it.",
             ),
             Step::Switch => (
                 "gives each node certificates from the new authorities",

@@ -56,9 +56,7 @@ impl Rotation for Token<'_> {
 
     fn lacks(&self, step: Step, node: &Answer) -> Result<Option<String>> {
         let needed = if step == Step::Begin { NEXT_ADMIN_TOKEN } else { ADMIN_TOKEN };
-        Ok(if !node.accepts_bound {
-            Some("runs a version without bound tokens; upgrade it first".into())
-        } else if !node.accepts.contains(&needed) {
+        Ok(if !node.accepts.contains(&needed) {
             Some(format!("does not accept {needed}"))
         } else if let Some(account) = &node.previous_account {
             Some(format!("account {} has the old token too", account.replace('\u{60}', "")))
