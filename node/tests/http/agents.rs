@@ -79,7 +79,7 @@ async fn a_report_is_taken_once_in_time_and_whole() {
 async fn an_agent_that_falls_silent_goes_stale_and_is_not_elected() {
     let clouds = Clouds::one().await;
     let lease = json!({"scope": "cloud:gcp", "durationMs": 3000});
-    clouds.call("gcp-1", json_request("PUT", "/v1/tenants/default/leases/primary", &lease)).await.expect(200);
+    clouds.call("gcp-1", json_request("PUT", "/v1/tenants/default/roles/primary", &lease)).await.expect(200);
     register(&clouds, "ada", json!({"staleMs": 10_000})).await;
     register(&clouds, "bob", json!({"weight": 9, "witness": true})).await;
     let now = clouds.nodes["gcp-1"].api.env.wall.now();

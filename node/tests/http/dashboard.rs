@@ -117,7 +117,7 @@ async fn leaders_are_listed_in_pages_and_only_for_the_callers_tenants() {
     }
     for tenant in others.iter().map(String::as_str).chain(["shop"]) {
         let lease = json!({ "scope": "global", "durationMs": 3000 });
-        clouds.call("gcp-1", json_request("PUT", &format!("/v1/tenants/{tenant}/leases/db"), &lease)).await.expect(200);
+        clouds.call("gcp-1", json_request("PUT", &format!("/v1/tenants/{tenant}/roles/db"), &lease)).await.expect(200);
     }
     let first = clouds.get("gcp-1", "/federation/leader").await.expect(200).json();
     assert_eq!((first["leaders"].as_array().unwrap().len(), &first["next"]), (100, &json!("t-098")));

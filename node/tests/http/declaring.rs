@@ -101,7 +101,7 @@ async fn the_first_change_of_a_cluster_is_executed_under_the_newest_rules() {
         let nodes = clouds.nodes.values().map(|node| &node.api.replica);
         nodes.map(|it| it.read(|view| view.state.register().learnt_rules(view.records)).unwrap()).collect::<Vec<_>>()
     };
-    assert_eq!(learnt(), [RULES; 9], "the genesis names them");
+    assert_eq!(learnt(), [RULES; 9]);
     name_administrator(&clouds).await;
     let link = clouds.nodes["gcp-1"].api.replica.read(|view| view.state.register().last_link(view.records));
     assert_eq!(link.unwrap().map(|link| (link.height, link.rules)), Some((1, RULES)));

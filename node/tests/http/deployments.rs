@@ -7,7 +7,7 @@ use tercet_core::register::change::secret_content;
 use tercet_core::wire::sha256;
 
 const SECRET: [u8; 32] = [3; 32];
-const PATH: &str = "/v1/tenants/shop/leases/db/deployment";
+const PATH: &str = "/v1/tenants/shop/roles/db/deployment";
 
 #[tokio::test(start_paused = true)]
 async fn the_latest_deployment_of_an_agent_that_may_lead_is_kept() {

@@ -65,7 +65,7 @@ async fn a_status_counts_until_another_run_of_the_agent_sends_a_heartbeat() {
     let service = clouds.get("aws-1", SERVICE).await.expect(200).json();
     assert_eq!((&service["replicas"]["a"]["error"], &service["definition"]["image"]), (&json!(error), &json!("web:1")));
     heartbeat(&clouds, 2, "shop-web").await;
-    assert_eq!(state(&clouds).await, "runs", "an older program has replaced the agent");
+    assert_eq!(state(&clouds).await, "runs", "the status is that of an earlier run");
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,45 +112,16 @@ async fn a_device_whose_agent_only_runs_roles_cannot_run_containers() {
     for role in ["shop/shop-web", "shop/db"] {
         clouds.declare("role", role, json!({ "scope": "global", "leaseMs": 3_000 })).await;
     }
-    assert_eq!(state(&clouds).await, "runs", "an older device agent reports the service under the name of a role");
+    assert_eq!(state(&clouds).await, "runs", "the service's key is also the name of a role");
     heartbeat(&clouds, 2, "db").await;
     assert!(state(&clouds).await.as_str().unwrap().contains("run `tercet device run` instead"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_device_gets_no_revision_with_a_newer_field_and_its_status_says_why() {
-    let clouds = placed().await;
-    let get = async |version: &str, path: &str| clouds.call_from(version, "GET", path, &Value::Null).await;
-    let report = async |version: &str, boot: u64| {
-        clouds.call_from(version, "POST", STATUS, &json!({ "boot": boot, "sequence": 1, "status": {} })).await["boot"]
-            .take()
-    };
-    let error = async || get("0.4.0", "/v1/tenants/shop/services/api").await["replicas"]["a"]["error"].take();
-    assert_eq!(report("0.2.3", 1).await, 1);
-    clouds.declare("service", "shop/api", json!({ "tier": "bronze", "image": "api:1", "user": "1000" })).await;
-    clouds.declare("placement", "shop/api", json!({ "devices": ["a"] })).await;
-    for (version, is_given) in [("0.2.3", false), ("0.3.0", true)] {
-        let device = get(version, "/v1/devices/a?removed=shop/api").await;
-        for part in ["assignments", "services", "changed"] {
-            assert_eq!(["shop/web", "shop/api"].map(|it| device[part].get(it).is_some()), [true, is_given], "{part}");
-        }
-        for list in ["/v1/services", "/v1/objects?kind=service"] {
-            let text = get(version, list).await.to_string();
-            assert_eq!((text.contains("shop/api"), text.contains("\"user\"")), (true, is_given), "{text}");
-        }
-        assert_eq!(get(version, "/v1/objects?kind=service&deleted=true").await["objects"][0]["spec"]["user"], "1000");
-    }
-    assert_eq!([report("0.2.3", 1).await, report("0.2.3", 3).await, report("0.2.3", 3).await], [2, 3, 3]);
-    assert_eq!(error().await, "the agent on this device is too old for the service's user; upgrade it");
-    report("0.3.0", 4).await;
-    assert_eq!(error().await, Value::Null);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_client_reads_answers_with_unknown_fields_and_lists_with_an_unreadable_item() {
     let list = placed().await.get("aws-1", "/v1/services").await.expect(200).json();
     let (known, mut newer) = (serde_json::from_value::<ServiceList>(list.clone()).unwrap(), list);
-    for part in ["", "/service", "/definition", "/guarantees", "/devices/0/facts"] {
+    for part in ["", "/definition", "/guarantees", "/devices/0/facts"] {
         newer["services"][0].pointer_mut(part).unwrap()["later"] = json!({ "a": [1] });
     }
     assert_eq!(tolerant::from_value::<ServiceList>(&newer).unwrap(), known);

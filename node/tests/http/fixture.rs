@@ -53,8 +53,6 @@ pub struct Clouds {
     pub network: MemoryNetwork,
     pub directory: Arc<Directory>,
     pub nodes: BTreeMap<String, Node>,
-    /// This node speaks the protocol of 0.2.0 from its next start.
-    pub older: Option<NodeId>,
     /// The time of the last run that a starting node finds on its disk.
     pub last_run: Option<WallMillis>,
 }
@@ -99,7 +97,7 @@ pub fn key_of(name: &str) -> SigningKey {
     SigningKey::from_seed(&sha256(name.as_bytes()).0)
 }
 
-fn directory(nodes_per_cloud: usize, is_new: bool) -> Directory {
+fn directory(nodes_per_cloud: usize, names_rules: bool) -> Directory {
     let clouds: Vec<CloudEntry> = (1..)
         .zip(CLOUDS)
         .map(|(place, name)| CloudEntry {
@@ -120,7 +118,7 @@ fn directory(nodes_per_cloud: usize, is_new: bool) -> Directory {
         root_key: key_of(&format!("root {name}")).public(),
     };
     let genesis = Genesis { voters: CLOUDS.map(voter).to_vec(), quorum: 2, nonce: [1; 32] };
-    let genesis = if is_new { genesis.starting_with(tercet_core::rules::RULES) } else { genesis };
+    let genesis = if names_rules { genesis.starting_with(tercet_core::rules::RULES) } else { genesis };
     let openings = clouds.iter().map(|entry| opening(&genesis, entry)).collect();
     Directory { genesis, openings, clouds }
 }
@@ -156,8 +154,8 @@ impl Clouds {
         Self::start_in(directory(nodes_per_cloud, true), names).await
     }
 
-    /// Three clouds of a cluster that was created before 0.4.0, and so needs the switch.
-    pub async fn upgraded(nodes_per_cloud: usize) -> Self {
+    /// Three clouds of a cluster that was created before 0.4.0.
+    pub async fn of_genesis_without_rules(nodes_per_cloud: usize) -> Self {
         Self::start_in(directory(nodes_per_cloud, false), &CLOUDS).await
     }
 
@@ -165,7 +163,7 @@ impl Clouds {
         let network = MemoryNetwork::new();
         network.set_latency(Duration::from_millis(5));
         let directory = Arc::new(directory);
-        let mut clouds = Self { network, directory, nodes: BTreeMap::new(), older: None, last_run: None };
+        let mut clouds = Self { network, directory, nodes: BTreeMap::new(), last_run: None };
         let directory = clouds.directory.clone();
         for entry in directory.clouds.iter().filter(|entry| names.contains(&entry.cloud.as_str())) {
             for node in &entry.nodes {
@@ -192,10 +190,7 @@ impl Clouds {
 
     async fn start_node(&self, entry: &CloudEntry, node: &NodeId, log: MemoryLog) -> Node {
         let wall = Arc::new(SimulatedWall::default());
-        let mut env = Env { wall: wall.clone(), ..self.network.env(node.clone(), 1) };
-        if self.older.as_ref() == Some(node) {
-            env.network = Arc::new(super::older::Older(env.network));
-        }
+        let env = Env { wall: wall.clone(), ..self.network.env(node.clone(), 1) };
         let peers = PeerClient::new(env.clone());
         let members: Vec<NodeId> = entry.nodes.iter().map(|entry| entry.node.clone()).collect();
         let engine = Arc::new(MemoryEngine::default());
@@ -234,6 +229,9 @@ impl Clouds {
     }
 
     async fn until_ready(&self, node: &str) {
+        let started = tokio::time::timeout(PATIENCE, self.nodes[node].api.replica.until_started()).await;
+        assert!(started.is_ok(), "{node} has not started the rules");
+
         self.until(node, "GET", "/readyz", |answer| answer.status == StatusCode::OK).await;
     }
 
@@ -265,13 +263,6 @@ impl Clouds {
 
     pub async fn get(&self, node: &str, path: &str) -> Answer {
         self.call(node, request("GET", path).body(Body::empty()).unwrap()).await
-    }
-
-    /// Calls `aws-1` as a client of this release does.
-    pub async fn call_from(&self, version: &str, method: &str, path: &str, body: &Value) -> Value {
-        let mut request = json_request(method, path, body);
-        request.headers_mut().insert("user-agent", format!("tercet/{version}").parse().unwrap());
-        self.call("aws-1", request).await.expect(200).json()
     }
 
     pub async fn post(&self, node: &str, path: &str, body: &Value) -> Answer {

@@ -9,7 +9,7 @@ use tercet_core::signature::SigningKey;
 use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep};
 
-const LEASE: &str = "/v1/tenants/default/leases/primary";
+const LEASE: &str = "/v1/tenants/default/roles/primary";
 const LASTS_MS: u32 = 3_000;
 
 fn spec(scope: &str) -> Spec {
@@ -310,10 +310,10 @@ async fn what_is_wrong_with_a_request_is_said() {
         clouds.call("gcp-1", json_request("PUT", LEASE, &fixed)).await.expect(409).json()["code"],
         "lease_fixed"
     );
-    let unknown = clouds.get("gcp-1", "/v1/tenants/default/leases/other").await.expect(404).json();
+    let unknown = clouds.get("gcp-1", "/v1/tenants/default/roles/other").await.expect(404).json();
     assert!(unknown["detail"].as_str().unwrap().contains("tercet role create"));
     let short = json!({"scope": "global", "durationMs": 10});
-    let other = "/v1/tenants/default/leases/other";
+    let other = "/v1/tenants/default/roles/other";
     assert_eq!(
         clouds.call("gcp-1", json_request("PUT", other, &short)).await.expect(400).json()["code"],
         "invalid_request"
@@ -447,25 +447,38 @@ async fn a_running_job_raises_an_alert_only_after_a_period_without_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_names_the_older_clients_of_a_role() {
+async fn a_host_name_can_be_the_preferred_holder() {
     let clouds = created("global", 1).await;
-    for version in ["0.1.0", env!("CARGO_PKG_VERSION")] {
-        let call = super::fixture::request("GET", LEASE).header("user-agent", format!("tercet/{version}"));
-        clouds.call("aws-1", call.body(axum::body::Body::empty()).unwrap()).await.expect(200);
+    for name in ["pg_1", "_", &"A.".repeat(32)] {
+        put(&clouds, &json!({ "scope": "global", "durationMs": LASTS_MS, "preferred": name })).await;
+        assert_eq!(clouds.get("aws-1", LEASE).await.expect(200).json()["lease"]["preferredHolder"], name);
     }
-    let seen = clouds.get("aws-1", "/v1/diagnostics").await.json()["olderClients"].take();
-    assert_eq!(seen, json!([{ "version": "0.1.0", "account": null, "role": "default/primary" }]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_client_reads_a_host_name_as_a_plain_one_and_cannot_store_that() {
-    let clouds = created("global", 1).await;
-    for name in ["pg_1", "_", &"A.".repeat(32)] {
-        let mut role = json!({ "scope": "global", "durationMs": LASTS_MS, "preferred": name });
-        put(&clouds, &role).await;
-        role["preferred"] = clouds.call_from("0.2.3", "GET", LEASE, &role).await["lease"]["preferredHolder"].take();
-        assert_ne!(HolderId::new(role["preferred"].as_str().unwrap()).unwrap().as_str(), "pg-1");
-        clouds.call_from("0.2.3", "PUT", LEASE, &role).await;
-        assert_eq!(clouds.call_from("0.3.0", "GET", LEASE, &role).await["lease"]["preferredHolder"], name);
+async fn the_routes_and_metrics_of_a_role_need_rights_on_its_tenant() {
+    let clouds = Clouds::three(1).await;
+    super::rights::declare(&clouds).await;
+    clouds.declare("role", "left/db", json!({ "scope": "global", "leaseMs": 3_000 })).await;
+    clouds.until("gcp-1", "GET", "/v1/tenants/left/roles/db", |answer| answer.status == 200).await;
+
+    let mut routes = super::listed();
+    routes.retain(|(_, path)| path.contains("/roles"));
+    assert_eq!(routes.len(), 12, "{routes:?}");
+
+    let key = SigningKey::from_seed(&[1; 32]).public().to_string();
+    for (method, pattern) in routes {
+        let path = pattern.replace("{tenant}", "left").replace("{name}", "db").replace("{key}", &key);
+        let (viewer, admitted) = if method == "GET" { (200, 200) } else { (403, 400) };
+        // No account, another tenant's administrator, a viewer, and this tenant's administrator.
+        for (token, expected) in [("wrong", 401), ("a-0-3", 403), ("a-1-0", viewer), ("a-3-0", admitted)] {
+            let mut call = json_request(method.as_str(), &path, &json!({ "unknown": true }));
+            call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+            assert_eq!(clouds.call("gcp-1", call).await.status.as_u16(), expected, "{token}: {method} {path}");
+        }
     }
+
+    let metrics = clouds.get("gcp-1", "/metrics").await.text();
+    assert!(metrics.contains(r#"tercet_role_held{tenant="left",role="db"} 0"#), "{metrics}");
+    assert!(!metrics.contains("tercet_lease_"), "{metrics}");
 }

@@ -18,12 +18,10 @@ mod disclosure;
 mod dry_runs;
 mod erasure;
 mod fixture;
-mod former_names;
 mod leases;
 mod metering;
 mod notifications;
 mod observing;
-mod older;
 mod overload;
 mod placement;
 mod pricing;
@@ -31,6 +29,7 @@ mod queue_failover;
 mod queues;
 mod reading;
 mod refusals;
+mod register;
 mod rights;
 mod rollouts;
 mod secrets;
@@ -40,7 +39,6 @@ mod snapshots;
 mod sockets;
 mod stalls;
 mod submitting;
-mod switch;
 mod tenant_routes;
 mod tokens;
 mod traffic;
@@ -85,6 +83,20 @@ async fn every_route_under_v1_needs_the_token_and_no_other_does() {
                 // A report says itself who sends it; this one is none.
                 assert_eq!(answer.status.as_u16(), 415, "{method} {path}");
             }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_route_is_not_found() {
+    let clouds = Clouds::one().await;
+    let role = json!({ "scope": "global", "durationMs": 3_000 });
+    clouds.call("gcp-1", json_request("PUT", "/v1/tenants/default/roles/db", &role)).await.expect(200);
+
+    for path in ["/v1/tenants/default/leases", "/v1/tenants/default/leases/db", "/v1/rules"] {
+        for method in ["GET", "PUT"] {
+            let refusal = clouds.call("gcp-1", json_request(method, path, &role)).await.expect(404).json();
+            assert_eq!(refusal["code"], "not_found", "{method} {path}");
         }
     }
 }
@@ -143,6 +155,7 @@ async fn status_health_and_metrics_tell_the_same() {
     assert_eq!(status["counts"]["sealed"], 1);
     assert_eq!(status["clouds"][2]["size"], 2, "{status}");
     assert_eq!(status["clouds"][2]["audited"]["aws"], 2);
+    assert_eq!((&status["clouds"][0]["convicted"], status["clouds"][0].get("flagged")), (&false.into(), None));
     assert_eq!(status["clouds"][0]["livesWithout"], true);
     assert_eq!(status["clouds"][0]["safeIfItLies"], false);
     let health = clouds.call("gcp-1", Request::get("/health").body(Body::empty()).unwrap()).await.expect(200).json();
@@ -156,6 +169,7 @@ async fn status_health_and_metrics_tell_the_same() {
     for line in [
         "tercet_events{level=\"SEALED\"} 1",
         "tercet_is_leader 1",
+        "tercet_cloud_convicted{cloud=\"aws\"} 0",
         "tercet_log_size{cloud=\"gcp\"} 2",
         "tercet_audited_size{cloud=\"gcp\",by=\"aws\"} 2",
         "tercet_http_requests_total{method=\"POST\",route=\"/v1/tenants/{tenant}/events\",status=\"201\"} 1",
@@ -164,7 +178,7 @@ async fn status_health_and_metrics_tell_the_same() {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
     let ready = clouds.get("gcp-1", "/readyz?verbose").await.expect(200).json();
-    assert_eq!(ready["checks"][0]["name"], "leader");
+    assert_eq!([&ready["checks"][0]["name"], &ready["checks"][1]["name"]], ["rules", "leader"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet_anchor::PostError;
 use tercet_api::notifications::ReceiverType::{self, Alertmanager, Webhook};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::NodeId;
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
+use tercet_outbound::PostError;
 use tercetd_federation::domains::alerts::notifications::{Config, Receiver, Sink, configure};
 use tercetd_host::mutex::lock;
 use tokio::time::sleep;
@@ -194,18 +194,6 @@ async fn a_receiver_gets_the_pause_that_it_asks_for_up_to_five_minutes() {
         assert_eq!(inbox.within(pause - 6).await, NOTHING);
         assert!(inbox.within(10).await.contains(&"dns.toml.invalid firing".to_owned()));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cloud_of_an_earlier_version_is_not_taken_for_down() {
-    let mut clouds = Clouds::administered().await;
-    clouds.older = Some(NodeId::new("gcp-1").unwrap());
-    clouds.restore("gcp-1", clouds.nodes["gcp-1"].log.copied()).await;
-    let inbox = Arc::<Inbox>::default();
-    ["aws-1", "azure-1"].into_iter().for_each(|node| receive(&clouds, node, Webhook, &inbox));
-    assert_eq!(inbox.within(20).await, NOTHING);
-    kill(&mut clouds, "gcp-1").await;
-    assert_eq!(inbox.within(10).await, ["gcp.down firing"]);
 }
 
 #[tokio::test(start_paused = true)]

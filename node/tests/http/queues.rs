@@ -201,7 +201,7 @@ async fn a_cloud_passes_on_only_messages_whose_quorum_it_has_seen() {
     for name in ["post/jobs", "post/other"] {
         let path = format!("/v1/queues/{name}/messages");
         assert!(clouds.post("aws-1", &path, &json!({ "id": "real", "payload": 1 })).await.status.is_success());
-        let task = Task::Do(Request::Receive { max: 1, lease_ms: None }, Waiting::default());
+        let task = Task::Change(Request::Receive { max: 1, lease_ms: None }, Waiting::default(), Default::default());
         let request = ForwardedRequest { queue: name.parse().unwrap(), route: Route::new(HOPS), task };
         let Found::Received { messages, .. } = federation.run(request).await.unwrap().found else { panic!("{name}") };
         received.extend(messages);
@@ -233,8 +233,11 @@ async fn a_cloud_reports_a_message_as_accepted_only_if_it_has_seen_its_quorum() 
     assert!(clouds.post("aws-1", MESSAGES, &sent[2]).await.status.is_success());
     let messages = sent.map(|it| jobs.read(canonical::parse(it.to_string().as_bytes()).unwrap(), String::new).unwrap());
     let publish = Request::Publish { messages: messages.into(), signature: None, timeout_ms: None };
-    let request =
-        ForwardedRequest { queue: jobs.clone(), route: Route::new(HOPS), task: Task::Do(publish, Waiting::default()) };
+    let request = ForwardedRequest {
+        queue: jobs.clone(),
+        route: Route::new(HOPS),
+        task: Task::Change(publish, Waiting::default(), Default::default()),
+    };
 
     let timed_out = Published::TimedOut { voted: Default::default(), missing: Default::default() };
     let accepted = Published::Accepted { new: true };
@@ -377,17 +380,6 @@ async fn a_leader_election_does_not_lengthen_a_delay() {
     clouds.restart_home_after(0, &[]).await;
     assert_eq!(clouds.consume("gcp-1").await, json!(["a"]));
     assert!((25_000..25_500).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_probe_for_clocks_is_a_request_that_an_older_cloud_refuses() {
-    use tercetd_federation::peers::queues::{ForwardedRequest, Task};
-    let clouds = declared("at-least-once").await;
-    // A request that starts here takes the path that an older node gives every forwarded one.
-    let route = Route::new(0);
-    let probe = ForwardedRequest { queue: "system/clock".parse().unwrap(), route, task: Task::Stats };
-    let refused = clouds.nodes["aws-1"].api.federation.run(probe).await.unwrap_err();
-    assert!(refused.to_string().contains("queue system/clock does not exist"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]

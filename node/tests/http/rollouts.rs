@@ -253,7 +253,6 @@ async fn an_update_and_a_drain_lose_no_request_and_raise_no_alert() {
     shop.apply(service("v2")).await;
     let device_a = shop.get("/v1/devices/a").await;
     assert_eq!(device_a["assignments"]["shop/web"]["run"]["definition"]["image"], "v1");
-    assert_eq!(device_a["services"]["shop/web"]["image"], "v1", "an older agent waits its turn, too");
     assert_ne!(shop.get(ROLLOUT).await["state"], "complete");
     shop.until("complete").await;
     assert_eq!((shop.running().as_str(), shop.lost), ("a=v2 b=v2 c=v2", 0));

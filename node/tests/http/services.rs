@@ -10,7 +10,7 @@ use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{Hash, LeaseId};
 use tercet_core::register::change::secret_content;
-use tercet_core::register::{self, motion::Wish};
+use tercet_core::register::{self, motion::DesiredState};
 use tercet_core::services::Files;
 use tercet_core::services::measured::{self, MINUTE_MS, Minute};
 use tercet_core::time::WallMillis;
@@ -133,11 +133,10 @@ async fn a_report_never_counts_for_another_tenants_service_with_a_similar_name()
         tokio::time::sleep(Duration::from_millis(10)).await;
         states
     };
-    for (at, expected) in [vec![true], vec![false, false]].into_iter().enumerate() {
+    for (at, expected) in [vec![true], vec![true, false]].into_iter().enumerate() {
         clouds.declare("service", TWINS[at], json!({ "tier": "bronze", "image": "web:1" })).await;
         clouds.declare("placement", TWINS[at], json!({ "devices": ["a"] })).await;
-        let of_an_earlier_agent = vec![("shop-eu-web".parse().unwrap(), TWINS[0])];
-        assert_eq!(states(at + 1, of_an_earlier_agent).await, expected);
+        assert_eq!(states(at + 1, report_keys(&TWINS[..1]).into_iter().collect()).await, expected);
     }
     assert_eq!(states(2, report_keys(&TWINS).into_iter().collect()).await, [true, false]);
 }
@@ -174,7 +173,8 @@ async fn a_placement_that_breaks_its_tier_is_never_in_force_however_many_clouds_
     let clouds = placed().await;
     let there = clouds.get("aws-1", "/v1/objects/placement/shop%2Fweb").await.json();
     let (id, replaces) = (ObjectId::new("placement", "shop/web"), there["hash"].as_str().unwrap().parse().ok());
-    let wish = Wish { id, replaces, spec: Some(br#"{"devices":["a"]}"#.into()), why: String::new(), fresh_ms: 60_000 };
+    let wish =
+        DesiredState { id, replaces, spec: Some(br#"{"devices":["a"]}"#.into()), why: String::new(), fresh_ms: 60_000 };
     for liar in ["azure-1", "gcp-1"] {
         let command = Command::Register(register::Command::Move { at: clouds.now(), wishes: vec![wish.clone()] });
         let Committed { reply, .. } = clouds.nodes[liar].api.replica.propose(None, command).await.unwrap();

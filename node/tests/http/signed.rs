@@ -86,7 +86,7 @@ async fn the_hmac_of_an_agent_ends_when_two_clouds_have_seen_it_sign() {
 
 #[tokio::test(start_paused = true)]
 async fn a_deployment_is_stored_with_its_signature() {
-    let (clouds, path) = (with_agent(true).await, "/v1/tenants/shop/leases/db/deployment");
+    let (clouds, path) = (with_agent(true).await, "/v1/tenants/shop/roles/db/deployment");
     clouds.declare("role", "shop/db", json!({ "scope": "global", "leaseMs": 3_000 })).await;
     let (fed, tenant, role) = (clouds.directory.genesis.fed_id(), "shop".parse().unwrap(), "db".parse().unwrap());
     let deployment = Deployment::new(1, 1, "db:1".into(), "db:0".into());

@@ -64,7 +64,8 @@ async fn a_tenant_reads_its_own_routes_and_nothing_of_a_neighbour_or_an_earlier_
         assert!(!of_bank.0.contains("shop"), "{}", of_bank.0);
     }
     let own = call_as(&clouds, "viewer", "GET", "/v1/routes", &Value::Null).await.expect(200).json();
-    assert_eq!((&own["hosts"][0]["route"], &own["adaptive"]), (&json!({ "service": "shop/web" }), &json!({ WWW: [] })));
+    assert_eq!(own["hosts"][0]["route"], json!({ "service": "shop/web", "policy": "adaptive" }));
+    assert_eq!(own["adaptive"], json!({ WWW: [] }));
 
     clouds.declare("zone", "apps.example", json!({ "tenants": ["bank"] })).await;
     assert_eq!(visible(&clouds, "viewer").await.1, 0, "the grant is revoked");

@@ -6,7 +6,7 @@ use tercet_api::leases::{ClaimRequest, GrantRequest, ReleaseRequest, VoteAnswer}
 use tercet_core::leases::{Campaign, Scope, Spec};
 use tercet_core::signature::SigningKey;
 
-const ROLE: &str = "/v1/tenants/shop/leases/db";
+const ROLE: &str = "/v1/tenants/shop/roles/db";
 const LEASE_MS: u32 = 6_000;
 const VOLUME: &str = "/v1/objects/volume/shop%2Fweb";
 
@@ -238,16 +238,6 @@ async fn replicas_that_are_out_of_sync_are_named_by_an_alert_and_change_the_verd
         assert_eq!(shop.get(ROLLOUT).await["replicas"][2]["isOutOfSync"], true);
         assert_eq!(shop.addresses().await, "192.0.2.0");
     }
-
-    let as_older = async |path: &str| {
-        let mut request = json_request("GET", path, &Value::Null);
-        request.headers_mut().insert("user-agent", "tercet/0.3.0".parse().unwrap());
-        shop.clouds.call("aws-1", request).await.expect(200).json()
-    };
-    assert_eq!(as_older("/v1/devices/a").await["assignments"]["shop/web"], Value::Null);
-    let listed = as_older("/v1/objects?limit=1000").await.to_string();
-    assert!(listed.contains("campaign"), "{listed}");
-    assert!(!listed.contains("syncProbe") && !listed.contains("outOfSync"), "{listed}");
 
     shop.behind = "";
     shop.hold(&mut holder, 10).await;
