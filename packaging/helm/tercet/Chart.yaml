@@ -2,7 +2,7 @@ apiVersion: v2
 name: tercet
 description: The nodes of one cloud of a Tercet cluster
 type: application
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
 # The ordinals of a StatefulSet start at the first node's number.
 kubeVersion: ">=1.27.0-0"

@@ -63,6 +63,9 @@ env: []
 # A running pod sees a changed Secret after a minute or two.
 files: {}
 
+# Runs no pods, and keeps their volumes. A release with new rules needs all three clouds stopped before it replaces `image`.
+stopped: false
+
 # Each pod waits for its archive on the standard input, and ignores the Secret. Only for a restore from a backup.
 restore: false
 

@@ -16,9 +16,10 @@ metadata:
   labels: {{- include "tercet.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ len .Values.nodes }}
+  replicas: {{ if .Values.stopped }}0{{ else }}{{ len .Values.nodes }}{{ end }}
   ordinals: {start: {{ regexFind "[0-9]+$" $first | atoi }}}
-  # No node of a new cloud is ready until all have started. Updates still take one pod at a time.
+  # No node of a new cloud is ready until all have started. Updates still take one pod at a time, so a release with new
+  # rules needs `stopped`: its first pod would refuse the others, and never become ready.
   podManagementPolicy: Parallel
   minReadySeconds: 5
   selector:
