@@ -12,10 +12,11 @@
 //! | Names, keys, time and errors | [`ids`], [`signature`], [`time`], [`rejection::Code`] |
 //! | Events | [`content`], [`cloudevents`], [`canonical`], [`events::Level`], [`events::Marks`], [`tenants`] |
 //! | Roles and agents | [`leases`], [`agents`] |
-//! | Objects | [`declared::ObjectId`], [`change`], [`accounts`], [`services`], [`queues`], [`billing`] |
+//! | Other types in the signatures of `tercet` and `tercet-api` | [`declared::ObjectId`], [`change`], [`accounts`], [`alerts`], [`billing`], [`erasure`], [`members`], [`queues`], [`secrets`], [`services`], [`traffic`] |
 //!
-//! Modules that these pages do not show are public only for Tercet's own crates. So is every `Command` and `Fact`, and
-//! every function that takes the node's `State` or `Records`.
+//! Releases keep the items that these pages show, and every type that a documented signature of `tercet` or `tercet-api`
+//! names. All other items are marked `#[doc(hidden)]`: they are public only for Tercet's own crates, and any release
+//! may change them. The same holds for every method that takes the node's `State`, `Ledger` or `Records`.
 //!
 //! # For contributors
 //!
@@ -39,7 +40,6 @@ pub mod command;
 pub mod confirmers;
 mod domains;
 mod election;
-#[doc(hidden)]
 pub mod erasure;
 mod hooks;
 mod parts;
@@ -55,7 +55,7 @@ pub mod rows;
 pub mod state;
 
 #[doc(hidden)]
-pub use base::{attributes, codec, consent, decision, limits, quote, records, rules, secrecy, text, wire};
+pub use base::{attributes, codec, decision, limits, quote, records, rules, secrecy, text, wire};
 pub use base::{
     canonical, cloudevents, content, declared, genesis, ids, rejection, roots, signature, time, transparency,
 };
@@ -64,7 +64,7 @@ pub use domains::*;
 pub use finality::{backlog, mirrors, read};
 pub use finality::{certificate, epochs, events, evidence};
 #[doc(hidden)]
-pub use parts::{KINDS, may_become, needs_of};
+pub use parts::{KINDS, needs_of};
 #[doc(inline)]
 pub use register::{accounts, change};
 #[doc(hidden)]
@@ -85,5 +85,6 @@ pub mod fact {
 pub mod agents {
     pub use crate::domains::agents::*;
     pub use crate::domains::leases::{Candidate, Election};
+    #[doc(hidden)]
     pub use crate::election::elect;
 }

@@ -393,11 +393,6 @@ pub fn needs_of(id: &ObjectId, spec: &[u8]) -> Option<Result<Needs, String>> {
     Declarable.since(&id.kind).map(|_| Declarable.needs(id, spec))
 }
 
-/// Refuses an update that changes an immutable field of a domain's object.
-pub fn may_become(id: &ObjectId, before: &[u8], new: &[u8]) -> Result<(), String> {
-    Declarable.may_become(id, before, Some(new))
-}
-
 fn needs<T: Declared>(id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
     let needs = parse_spec::<T>(spec)?.needs(id)?;
     Ok(Needs { since: needs.since.max(T::since(spec)), ..needs })

@@ -2,7 +2,7 @@
 //! offline, before any node starts with that state, because a node must never run the old epoch again.
 
 use crate::base::declared::Declared;
-use crate::base::records::{MemoryRecords, RecordsMut};
+use crate::base::records::RecordsMut;
 use crate::base::rejection::{Rejection, reply};
 use crate::base::roots::RootUpdate;
 use crate::base::table::Prefix;
@@ -13,7 +13,7 @@ use crate::domains::tenants::TenantSpec;
 use crate::finality::epochs::{self, Opening};
 use crate::finality::ledger::Tx;
 use crate::records::Fatal;
-use crate::state::{Flushed, IN_MEMORY, State};
+use crate::state::State;
 
 impl State {
     /// Whether [`State::load`] needs the row with this key for a summary of a backup: the logs' heads, the event counts
@@ -31,21 +31,6 @@ impl State {
 
         table == Prefix::Tenants as u8
             || is_object && [TenantSpec::KIND, SEALING_KEY].map(str::as_bytes).contains(&kind)
-    }
-
-    /// The value that a backup stores for this row, if it is not the row's own. A restore drops the cached replies, and an
-    /// older client could not verify a backup that has a reply which it does not know.
-    #[doc(hidden)]
-    pub fn value_for_backup(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-        if key != [Prefix::InMemory as u8] {
-            return None;
-        }
-
-        let mut row = MemoryRecords::default();
-        row.put(key.to_vec(), value.to_vec());
-        let Flushed(memory, mut replies) = IN_MEMORY.get(&row, &[]).ok()??;
-        replies.clear();
-        Some(IN_MEMORY.row(&[], &(memory, replies)).1)
     }
 
     /// Moves the state loaded from a backup into the new epoch that the epoch certificate `opening` starts. `note` is

@@ -1,6 +1,5 @@
 //! The state machine: the only place where commands change state. [`State::apply`] runs the same phases for every entry, in the same order.
 
-use crate::base::content::Content;
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, HolderId, LeaseId, RequestId, Tag, TenantId};
 use crate::base::records::{Fatal, Records, RecordsMut, Row};
@@ -24,7 +23,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Deref;
 use std::time::Duration;
 
-pub use crate::finality::ledger::{MAX_NOTES, MAX_TESTIMONY};
+pub use crate::finality::ledger::MAX_TESTIMONY;
 
 /// The number of replies that are cached to deduplicate retries by request id.
 pub const MAX_REPLIES: usize = 1024;
@@ -183,17 +182,6 @@ impl State {
     /// rules.
     pub fn dry_run(&self, rules: u32, time: WallMillis) -> register::DryRun {
         register::DryRun::new(self.register(), &Declarable, Genesis::clone(self.genesis()), rules, time)
-    }
-
-    /// Whether this cloud must [adopt](register::Command::Learn) newer register rules before it accepts this change or
-    /// proposal.
-    pub fn is_unlearnt(&self, records: &dyn Records, change: &Content) -> Result<bool, Fatal> {
-        Ok(self.unlearnt_rules(records, change)?.is_some())
-    }
-
-    /// The version of the register rules that this cloud must adopt before it accepts this change or proposal, if any.
-    pub fn unlearnt_rules(&self, records: &dyn Records, change: &Content) -> Result<Option<u32>, Fatal> {
-        register::unlearnt(records, &Declarable, change)
     }
 
     /// The missing bodies that this cloud needs next, while it is [far behind](register::Register::is_far_behind).

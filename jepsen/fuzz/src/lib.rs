@@ -6,11 +6,11 @@ use serde::de::DeserializeOwned;
 use tercet_core::codec;
 use tercet_core::events::PackedBody;
 use tercet_core::register::change::{Change, read_secret};
-use tercet_core::register::link::Link;
+use tercet_core::register::link::Block;
 use tercet_core::register::motion::Motion;
 use tercet_core::transparency::{Leaf, SignedNote};
-use tercetd_federation::peers::admission::{self, Message, Refused};
 use tercetd_federation::peers::frames::{Answer, Extension, Reply, Request};
+use tercetd_federation::peers::replication::admission::{self, Message, Refused};
 use tercetd_federation::peers::requests::CloudRequest;
 use tercetd_federation::topics::{TopicVisitor, visit_topics};
 
@@ -77,7 +77,7 @@ fn read_body(packed: &PackedBody) {
     let Ok(body) = packed.unpack() else { return };
     let content = &body.content;
     let _ = (content.hash(), content.check(), body.envelope.is_within_limits());
-    let _ = (Link::read(content), Change::read(content), Motion::read(content), read_secret(content));
+    let _ = (Block::read(content), Change::read(content), Motion::read(content), read_secret(content));
 }
 
 #[cfg(test)]

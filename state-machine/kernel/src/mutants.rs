@@ -263,7 +263,6 @@ planted! {
     RootChainNotChecked, Core, "state-machine/kernel/src/base/roots.rs", "a root update need not name the one before it";
     OldRootKeyAccepted, Core, "state-machine/kernel/src/base/roots.rs", "a replaced root key can still certify keys";
     RenewalByOneRootKey, Core, "state-machine/kernel/src/finality/epochs/offers.rs", "a cloud's own root key is enough to renew it";
-    LastEpochsNotReserved, Core, "state-machine/kernel/src/finality/epochs/offers.rs", "before the switch, a cloud's own root key can use up its epoch numbers";
     NoEpochForLateSuccessor, Core, "state-machine/kernel/src/base/roots.rs", "a cloud that has used up its epoch numbers cannot be replaced";
     OneQuotaOfSignerSets, Core, "state-machine/kernel/src/finality/epochs/signers.rs", "the signer sets that a cloud shows itself leave no room for those that the third cloud passes on";
     AllSignerSetsKept, Core, "state-machine/kernel/src/finality/replacement/plan.rs", "a replacement tries to keep more signer sets than a root update holds";

@@ -15,16 +15,25 @@ mod read;
 mod tables;
 mod tree;
 
+#[doc(hidden)]
 pub use append::{MAX_PAGE, Page, Unlisted, unlisted};
-pub use cut::{CUT, CUT_NAME, Cut, Head, MAX_ADVANCE};
+#[doc(hidden)]
+pub use cut::{CUT, CUT_NAME, MAX_ADVANCE};
+pub use cut::{Cut, Head};
+#[doc(hidden)]
 pub use derive::Derivation;
+#[doc(hidden)]
 pub use heads::{draft, objection, stale_clouds};
+#[doc(hidden)]
 pub use layer::{AuditLog, Command, Fact, Urgency, urgency};
+#[doc(hidden)]
 pub use read::{
     Found, body_if, body_of, consistency_proof, content_hash, cut, cut_at, cut_of_change, cut_proof, cuts_root,
     entries, first_cut_where, inclusion_proof, is_on, key_of, last_cut, latest_cut, listed, position, root,
 };
-pub use tables::{Entry, Listed, StoredCut};
+pub use tables::Entry;
+#[doc(hidden)]
+pub use tables::{Listed, StoredCut};
 
 pub mod anchors;
 pub mod bundle;
@@ -35,10 +44,11 @@ pub mod schedule;
 pub mod snapshot;
 
 /// The version of the register rules that introduced the audit log and billing.
-pub const SINCE: u32 = crate::base::rules::AUDIT_SINCE;
+pub(crate) const SINCE: u32 = crate::base::rules::AUDIT_SINCE;
 
 /// Whether the register could still roll this cut back because of a Byzantine cloud, which is possible until the cut's
 /// block is sealed (docs/internals/ordering.md, "Byzantine and renewed clouds").
-pub fn is_provisional(state: &crate::state::State, cut: &StoredCut) -> bool {
-    cut.height > state.register().sealed()
+#[doc(hidden)]
+pub fn is_provisional(register: &crate::register::Register, cut: &StoredCut) -> bool {
+    cut.height > register.sealed()
 }

@@ -15,20 +15,26 @@ use crate::register::{self, objects::Object};
 use serde::{Deserialize, Serialize};
 
 /// The object kind of the audit log's settings.
+#[doc(hidden)]
 pub const AUDIT: &str = "audit";
 /// The object kind of a request for a snapshot.
+#[doc(hidden)]
 pub const SNAPSHOT_REQUEST: &str = "snapshot-request";
 /// The object kind of snapshots.
+#[doc(hidden)]
 pub const SNAPSHOT: &str = "snapshot";
 /// The name of the one `audit` object and of the one `snapshot-request` object.
+#[doc(hidden)]
 pub const SINGLETON: &str = "cluster";
 /// The shortest interval of scheduled snapshots.
 const MIN_INTERVAL_MS: u64 = 600_000;
 /// The shortest interval of cuts.
 const MIN_CUT_INTERVAL_MS: u64 = 5_000;
 /// The interval of cuts, unless the `audit` object shortens it.
+#[doc(hidden)]
 pub const CUT_INTERVAL_MS: u64 = 60_000;
 /// The value of `previous` in the first snapshot, which has no predecessor.
+#[doc(hidden)]
 pub const NO_PREVIOUS: Hash = Hash([0; 32]);
 
 /// The state of the audit log and of billing at one cut. The object's name is its number.
@@ -147,6 +153,7 @@ impl Declared for Snapshot {
 }
 
 /// The spec of the `audit` object, which sets the intervals of snapshots and cuts. Declaring that object starts auditing.
+#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -178,6 +185,7 @@ impl Declared for AuditSpec {
 }
 
 /// The spec of the `snapshot-request` object. Each new version requests a snapshot, and the first one starts auditing.
+#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -197,10 +205,12 @@ impl Declared for RequestSpec {
 }
 
 /// The id of the object that holds the snapshot with this number.
+#[doc(hidden)]
 pub fn id_of(number: u64) -> ObjectId {
     ObjectId::new(SNAPSHOT, number.to_string())
 }
 
+#[doc(hidden)]
 pub fn get(records: &dyn Records, number: u64) -> Result<Option<Snapshot>, Fatal> {
     let spec = register::object(records, &id_of(number))?.and_then(|object| object.spec);
     let read = spec.map(|spec| serde_json::from_slice(&spec)).transpose();
@@ -208,6 +218,7 @@ pub fn get(records: &dyn Records, number: u64) -> Result<Option<Snapshot>, Fatal
 }
 
 /// The number of the latest snapshot, or 0. Numbers have no gaps, so this takes a logarithmic number of reads.
+#[doc(hidden)]
 pub fn count(records: &dyn Records) -> Result<u64, Fatal> {
     let is_missing = |number| Ok(register::object(records, &id_of(number))?.is_none());
     let mut beyond = 1;
@@ -217,11 +228,13 @@ pub fn count(records: &dyn Records) -> Result<u64, Fatal> {
     Ok(search(beyond / 2 + 1, beyond, is_missing)?.unwrap_or(beyond) - 1)
 }
 
+#[doc(hidden)]
 pub fn latest(records: &dyn Records) -> Result<Option<Snapshot>, Fatal> {
     get(records, count(records)?)
 }
 
 /// Binary search for the first snapshot that satisfies `wanted`. Once a snapshot does, all later ones must too.
+#[doc(hidden)]
 pub fn first(records: &dyn Records, wanted: impl Fn(&Snapshot) -> bool) -> Result<Option<Snapshot>, Fatal> {
     let found = search(1, count(records)?, |number| Ok(get(records, number)?.is_some_and(|it| wanted(&it))))?;
     found.map_or(Ok(None), |number| get(records, number))
@@ -244,6 +257,7 @@ pub(super) fn interval_ms(schedule: Option<&Object>) -> u64 {
 }
 
 /// The interval of cuts that is in force.
+#[doc(hidden)]
 pub fn cut_interval_ms(records: &dyn Records) -> Result<u64, Fatal> {
     let schedule = register::spec::<AuditSpec>(records, &ObjectId::new(AUDIT, SINGLETON))?;
     Ok(schedule.and_then(|spec| spec.cut_every_ms).unwrap_or(CUT_INTERVAL_MS))
@@ -251,6 +265,7 @@ pub fn cut_interval_ms(records: &dyn Records) -> Result<u64, Fatal> {
 
 /// Whether the next snapshot needs a new cut: a new interval has begun since the last cut, or the schedule or the
 /// snapshot request has changed. `last_cut` is that cut's register height and time.
+#[doc(hidden)]
 pub fn wants_cut(records: &dyn Records, last_cut: Option<(u64, WallMillis)>, now: WallMillis) -> Result<bool, Fatal> {
     let Some((height, time)) = last_cut else { return Ok(true) };
     let schedule = register::object(records, &ObjectId::new(AUDIT, SINGLETON))?;

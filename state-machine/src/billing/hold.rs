@@ -14,11 +14,11 @@ use crate::base::records::{Fatal, Records};
 use crate::base::rejection::Answer;
 use crate::base::rules::REISSUES_SINCE;
 use crate::base::time::WallMillis;
-use crate::finality::ledger::Ledger;
-use crate::register::{self, Register, objects::Object, restore};
+use crate::register::{self, objects::Object, restore};
 use serde::{Deserialize, Serialize};
 
 /// The kind of the object whose spec is a `ReleaseSpec`.
+#[doc(hidden)]
 pub const RELEASE: &str = "invoice-release";
 
 /// The months that do not close until they are released.
@@ -34,6 +34,7 @@ pub struct Hold {
 }
 
 /// Ends a hold.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -64,11 +65,13 @@ impl Declared for ReleaseSpec {
 }
 
 /// The earliest month that is open for a block with this height and time, which may be a held one.
+#[doc(hidden)]
 pub fn open_month(records: &dyn Records, height: u64, time: WallMillis) -> Result<Month, Fatal> {
     Ok(at(records, height)?.map_or(Month::open_at(time), |hold| hold.month))
 }
 
 /// The hold that is in force at a register height.
+#[doc(hidden)]
 pub fn at(records: &dyn Records, height: u64) -> Result<Option<Hold>, Fatal> {
     let Some(last) = last_cut(records, height)? else { return Ok(None) };
     if !restore::lies_between(0, block(records, &last)?) {
@@ -87,11 +90,6 @@ pub(super) fn of(records: &dyn Records, object: &Object) -> Result<Option<Hold>,
         }
         held => Ok(held),
     }
-}
-
-/// Whether the next block that this cloud writes could be the first one after a restore.
-pub fn may_start(ledger: &Ledger, register: &Register) -> bool {
-    restore::lies_between(register.head().place.number, ledger.cloud().renewals_floor())
 }
 
 /// Finds the first cut after `before`, up to `last`, that starts a hold. Block numbers never fall, so the search skips

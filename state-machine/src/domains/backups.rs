@@ -10,9 +10,6 @@ use crate::base::time::WallMillis;
 use crate::domains::view::DomainView;
 use serde::{Deserialize, Serialize};
 
-/// The version of the register's rules that introduced backups.
-pub const SINCE: u32 = crate::base::rules::RESTORED_SINCE;
-
 pub const BACKUP_POLICY: &str = "backup-policy";
 pub const MAX_POLICIES: usize = 16;
 const MAX_RECIPIENTS: usize = 16;

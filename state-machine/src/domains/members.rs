@@ -18,11 +18,11 @@ use crate::domains::view::DomainView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The register rules that introduced member lists.
-pub const SINCE: u32 = crate::base::rules::MEMBERS_SINCE;
 /// The maximum number of nodes in a cloud's member list, including removed nodes.
+#[doc(hidden)]
 pub const MAX_LISTED_NODES: usize = 500;
 /// The maximum number of changes to a cloud's member list within one epoch.
+#[doc(hidden)]
 pub const MAX_SERIAL: u32 = 2_000;
 /// The maximum length of an address: a host name, a colon and a port.
 const MAX_ADDRESS_BYTES: usize = 260;
@@ -158,6 +158,7 @@ impl MemberList {
 /// The cloud that may give this name to a new node. The name must begin with the cloud's name and a hyphen, and the
 /// longest match wins (PROTOCOL.md section 23). Certificates name only the node, so without this rule a Byzantine cloud
 /// could claim another cloud's next node.
+#[doc(hidden)]
 pub fn owner_of_name<'a>(node: &NodeId, clouds: impl IntoIterator<Item = &'a CloudId>) -> Option<&'a CloudId> {
     let begins =
         |cloud: &&CloudId| node.as_str().strip_prefix(cloud.as_str()).is_some_and(|rest| rest.starts_with('-'));
@@ -165,6 +166,7 @@ pub fn owner_of_name<'a>(node: &NodeId, clouds: impl IntoIterator<Item = &'a Clo
 }
 
 /// A change of a cloud's nodes that an administrator requested.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Change {
@@ -181,6 +183,7 @@ impl Change {
 
 impl Record for Change {}
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
@@ -190,6 +193,7 @@ pub enum Command {
 }
 
 /// Membership changes emit no facts, so watchers are not notified of them.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 
@@ -211,6 +215,7 @@ pub(crate) fn apply(view: DomainView<'_, Fact>, Command::Request(change): &Comma
 
 /// The latest requested membership change, whether or not it has finished. After a restore from a backup it may belong
 /// to an earlier epoch.
+#[doc(hidden)]
 pub fn requested(records: &dyn Records) -> Result<Option<Change>, Fatal> {
     CHANGE.get(records, &[])
 }

@@ -4,20 +4,16 @@
 //! and roles are domains of the kernel.
 
 pub mod agents;
-#[doc(hidden)]
 pub mod alerts;
 #[doc(hidden)]
 pub mod backups;
-#[doc(hidden)]
 pub mod members;
-#[doc(hidden)]
 pub mod secrets;
 pub mod services;
 #[doc(hidden)]
 pub mod sets;
 #[doc(hidden)]
 pub mod statuses;
-#[doc(hidden)]
 pub mod traffic;
 #[doc(hidden)]
 pub mod values;

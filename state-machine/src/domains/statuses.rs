@@ -4,8 +4,6 @@
 //! newest ones in one row per role, and a reader combines the clouds' lists with [`merge`]. Expired and withdrawn
 //! statuses remain as tombstones, so that no cloud can bring back an older one.
 
-pub use crate::base::rules::STATUSES_SINCE;
-
 use crate::base::ids::{CloudId, FedId, LeaseId, TenantId};
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Answer, Code, Rejection};

@@ -18,13 +18,24 @@ mod retention;
 mod status;
 mod waiting;
 
-pub use crate::audit::erasure::{Cause, Marker, Order, marker};
+pub use crate::audit::erasure::erasure_id;
+#[doc(hidden)]
+pub use crate::audit::erasure::marker;
+pub use crate::audit::erasure::{Cause, Marker, Order};
+#[doc(hidden)]
 pub use crate::audit::erasure::{ERASURE, EVENTS, EXPIRY, ErasureSpec, ExpirySpec, RETENTION, RetentionSpec};
-pub use crate::audit::erasure::{MAX_ERASURES, erasure_id, expiry_id, retention_id};
+#[doc(hidden)]
+pub use crate::audit::erasure::{MAX_ERASURES, expiry_id, retention_id};
+#[doc(hidden)]
 pub use peers::{Holding, agreed_marker, holding, unexplained};
+#[doc(hidden)]
 pub use retention::{ExpiredEvents, due_expiry, expiring};
-pub use status::{Progress, Summary, is_erased, obstacle, progress_of, refusal, summary};
-pub use waiting::{Obstacle, due, rejections};
+pub use status::Summary;
+#[doc(hidden)]
+pub use status::{Progress, is_erased, obstacle, progress_of, refusal, summary};
+pub use waiting::Obstacle;
+#[doc(hidden)]
+pub use waiting::{due, rejections};
 
 use crate::base::declared::ObjectId;
 use crate::base::ids::{Tag, TenantId};
@@ -40,9 +51,8 @@ use crate::register::{self, Stateful};
 use apply::Eraser;
 use serde::{Deserialize, Serialize};
 
-/// The version of the register rules that introduced erasure.
-pub const SINCE: u32 = crate::base::rules::ERASED_SINCE;
 /// The maximum number of events that one erasure command processes.
+#[doc(hidden)]
 pub const MAX_PAGE: usize = 256;
 
 /// Erasure counters, by tenant. The row with the empty key holds the serial number of this cloud's latest erasure, and
@@ -67,6 +77,7 @@ impl Counts {
 }
 
 /// This cloud's in-memory erasure state: whether erasure is in use, and the serial number of the latest erasure.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Erasure {
     /// The serial number of this cloud's latest erasure, or `None` until the register first orders an erasure or
@@ -74,6 +85,7 @@ pub struct Erasure {
     serial: Option<u64>,
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
@@ -91,6 +103,7 @@ pub enum Command {
     ExpireAhead { tenant: TenantId, tags: Vec<Tag> },
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 #[non_exhaustive]

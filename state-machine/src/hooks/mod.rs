@@ -14,7 +14,7 @@ use crate::domains::agents::AGENT;
 use crate::domains::secrets::SECRET;
 use crate::domains::services::ServiceDefinition;
 use crate::domains::services::kind::{ATTESTATION, DEVICE, ENROLMENT, SERVICE};
-use crate::domains::traffic::{self, CHALLENGE, ROUTE, grants};
+use crate::domains::traffic::{CHALLENGE, ROUTE, grants};
 use crate::register::accounts::AccountId;
 use crate::register::change::Change;
 use crate::register::objects::Object;
@@ -26,10 +26,6 @@ const DEPLOYED_FIELDS: &str = "image, command, env, release and restart";
 pub(crate) struct DomainHooks;
 
 impl Hooks for DomainHooks {
-    fn admitted_since(&self, kind: &str, spec: &[u8]) -> Option<u32> {
-        traffic::records_since(kind, spec)
-    }
-
     fn secret_values(&self, change: &Change) -> Vec<EventKey> {
         secret_values::named_by(change)
     }

@@ -119,9 +119,6 @@ pub struct CopyBatch {
     pub(super) queues: Vec<Copies>,
 }
 
-/// The earlier name of [`CopyBatch`].
-pub use CopyBatch as Parcel;
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Copies {
     pub queue: QueueName,

@@ -128,14 +128,8 @@ impl Queues {
 }
 
 impl CopyBatch {
-    /// Whether only a cloud with [`FENCED_QUEUES_SINCE`](crate::base::rules::FENCED_QUEUES_SINCE) may store it.
+    /// Whether any of its copies carries the fencing token of a queue's home.
     pub fn is_fenced(&self) -> bool {
         self.queues.iter().flat_map(|of| &of.copies).any(|copied| copied.token().is_some())
-    }
-
-    /// Whether only a cloud with [`EXACT_QUEUES_SINCE`](crate::base::rules::EXACT_QUEUES_SINCE) may store it.
-    pub fn needs_rules_12(&self) -> bool {
-        let mut copies = self.queues.iter().flat_map(|of| &of.copies);
-        copies.any(|copied| matches!(copied, Copied::NeverAlone(..) | Copied::Dropped(..)))
     }
 }

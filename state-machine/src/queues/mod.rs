@@ -20,6 +20,7 @@ mod fence;
 pub mod forget;
 mod index;
 mod merge;
+#[doc(hidden)]
 pub mod message;
 mod policy;
 mod purge;
@@ -38,15 +39,24 @@ mod targets;
 mod unconfirmed;
 mod work;
 
+#[doc(hidden)]
 pub use clock::Readings;
-pub use declared::{Declaration, Guarantee, HOME, HomeSpec, QUEUE, QueueSpec};
-pub use index::{Stage, Totals};
+pub use declared::Guarantee;
+#[doc(hidden)]
+pub use declared::{Declaration, HOME, HomeSpec, QUEUE, QueueSpec};
+pub use index::Stage;
+#[doc(hidden)]
+pub use index::Totals;
 pub use message::{QueueId, QueueName};
+#[doc(hidden)]
 pub use policy::{QUEUE_POLICY, QueuePolicySpec};
+#[doc(hidden)]
 pub use read::{Shown, Stats};
+#[doc(hidden)]
 pub use request::{Done, Options, Receipt, Request, Settlement, Signed, lease_within_limits};
 #[doc(hidden)]
 pub use stamps::Stamp;
+#[doc(hidden)]
 pub use store::Queues;
 
 use crate::base::declared::ObjectId;
@@ -60,19 +70,26 @@ use crate::register::Stateful;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of messages or receipts in one request to a queue.
+#[doc(hidden)]
 pub const MAX_BATCH: usize = 1_024;
 /// The size in bytes at which a batch of messages is full.
+#[doc(hidden)]
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 /// The maximum lease (visibility timeout) of one delivery, including all its extensions.
+#[doc(hidden)]
 pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
 const MIN_LEASE_MS: u64 = 100;
 /// The maximum delay, TTL or `max_wait` of a message: one year.
+#[doc(hidden)]
 pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
 /// The cluster's limit on queues that store messages. A queue counts from its first message on, until it is deleted and empty.
+#[doc(hidden)]
 pub const MAX_QUEUES: usize = 10_000;
 /// The maximum number of messages that all queues together may hold. Each takes about 500 bytes of memory.
+#[doc(hidden)]
 pub const MAX_HELD: u64 = 4_000_000;
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// A number that the proposing Raft leader chose to identify its leadership. It tells apart the pages of the
@@ -82,6 +99,7 @@ pub struct Command {
 }
 
 /// The work that one queue command does.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// A batch of client requests. Each one succeeds or fails independently.
@@ -113,6 +131,7 @@ pub enum Step {
     Moved { queue: QueueName, seqs: Vec<u64> },
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {

@@ -267,8 +267,7 @@ impl Queues {
     }
 
     /// The step that deletes the next batch of the replication journal's pages up to `upto`; `None` if they are all
-    /// deleted. Every node of this cloud must know version 6 of the register rules, because an older node cannot send
-    /// copies of messages from a journal that lacks pages.
+    /// deleted.
     pub fn trim(&self, records: &dyn Records, me: &CloudId, upto: u64) -> Result<Option<Step>, Fatal> {
         Ok(self.journal.next_trim(records, upto)?.map(|parcel| Step::Copy { from: me.clone(), parcel }))
     }

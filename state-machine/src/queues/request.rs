@@ -51,8 +51,7 @@ pub enum Request {
         /// Whether to delete dead letters instead of the other messages.
         dead: bool,
     },
-    /// Like `Publish`, under a salted batch signature. Only nodes that know
-    /// [`SALTED_BATCHES_SINCE`](crate::base::rules::SALTED_BATCHES_SINCE) can read it.
+    /// Like `Publish`, under a salted batch signature.
     PublishSalted {
         /// The messages to publish, at most `MAX_BATCH`. Each succeeds or fails on its own.
         messages: Vec<Content>,

@@ -1,6 +1,6 @@
 //! Packs signer sets and root updates into the type [`Opening`], and unpacks them.
 //!
-//! Released functions, files and messages take all three statements as one list of `Opening`s. Only this module knows
+//! Trust bundles, backups and other stored files hold all three statements as one list of `Opening`s. Only this module knows
 //! how they are packed. Code that treats them differently matches on [`Opening::statement`].
 
 use crate::base::genesis::CLOUDS;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The longest name of an object, in bytes: a tenant, a slash and a name within that tenant.
+#[doc(hidden)]
 pub const MAX_NAME_BYTES: usize = 129;
 
 /// Names an object: its kind, and its name, which begins with its tenant if it has one (`shop/primary`).
@@ -45,6 +46,7 @@ impl fmt::Display for ObjectId {
 }
 
 /// An object's owner, dependencies and permitted writers, as derived from its spec.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Needs {
     /// The owning tenant, whose administrators may change the object. `None` means that the cluster owns it.
@@ -68,6 +70,7 @@ pub struct Needs {
 }
 
 /// The principals that may change an object.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Writers {
     /// Administrators of the cluster or of the object's tenant may change the object.
@@ -86,6 +89,7 @@ pub enum Writers {
 }
 
 /// The author, time and reason of the change that declared an object, for modules that keep a history of their objects.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Declarer {
     /// The author's account, or `None` if root keys signed the change.

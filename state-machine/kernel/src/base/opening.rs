@@ -15,8 +15,6 @@ pub const MAX_NODES_PER_CLOUD: usize = 9;
 /// The maximum number of epochs of one cloud. A checkpoint names all epochs of both other clouds, so this limit bounds
 /// a checkpoint's size.
 pub const MAX_EPOCHS: u32 = 60;
-/// The first of the last epoch numbers, which a cloud's own root key cannot use up even before rules 12.
-pub const FIRST_RESERVED_EPOCH: u32 = 50;
 /// The maximum number of epochs of a cloud that was replaced after it had reached [`MAX_EPOCHS`]. Programs before 0.5.0
 /// refuse a trust bundle with these further epochs.
 pub const MAX_SUCCESSOR_EPOCHS: u32 = 64;

@@ -14,9 +14,6 @@ use std::sync::LazyLock;
 #[error("{0}")]
 pub struct Fatal(pub String);
 
-/// The earlier name of [`Fatal`].
-pub use Fatal as Broken;
-
 impl From<crate::base::codec::CodecError> for Fatal {
     fn from(error: crate::base::codec::CodecError) -> Self {
         Fatal(error.to_string())

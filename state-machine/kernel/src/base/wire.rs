@@ -52,7 +52,6 @@ pub mod domain {
     pub const BUNDLE: &str = "tercet/v1/bundle";
     pub const MEMBERS: &str = "tercet/v1/members";
     pub const LEDGER_ROW: &str = "tercet/v1/ledger-row";
-    pub const SWITCH: &str = "tercet/v1/switch";
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
 }
 

@@ -3,7 +3,7 @@
 //! log.
 
 use super::tokens::{self, PublicToken};
-use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId, parse_spec};
+use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId};
 use crate::base::ids::{Hash, LeaseId, TenantId};
 use crate::base::records::{Fatal, Records, RecordsMut};
 use crate::base::rules::{OBJECT_RIGHTS_SINCE, QUEUE_RIGHTS_SINCE};
@@ -14,27 +14,36 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of keys, and of tokens, in one account.
+#[doc(hidden)]
 pub const MAX_CREDENTIALS: usize = 64;
 /// The maximum number of tenants that one account's rights may name.
+#[doc(hidden)]
 pub const MAX_RIGHTS: usize = 1_000;
 /// The maximum number of cluster administrators.
+#[doc(hidden)]
 pub const MAX_ADMINISTRATORS: usize = 64;
 /// The name prefix of an entry in [`Account::tokens`] that holds the public key of a token (newer tokens are signing
 /// keys). The rest of the name is the token's hash.
+#[doc(hidden)]
 pub const KEY_OF: &str = "key-of-";
 /// The name of an access file's token in its account.
+#[doc(hidden)]
 pub const ACCESS_FILE_TOKEN: &str = "access-file";
 /// The wildcard that grants a right in all tenants.
+#[doc(hidden)]
 pub const ALL_TENANTS: &str = "*";
 const QUEUE: &str = "queue";
 const ROLE: &str = "role";
 const VALUE: &str = "value";
 
 /// The object kind of accounts.
+#[doc(hidden)]
 pub const ACCOUNT: &str = "account";
 /// The kind of the single object that lists the cluster administrators.
+#[doc(hidden)]
 pub const ADMINISTRATORS: &str = "administrators";
 /// The name of an object that exists once per cluster, such as the list of administrators.
+#[doc(hidden)]
 pub const CLUSTER: &str = "cluster";
 
 /// The current accounts, by name.
@@ -96,6 +105,7 @@ pub struct Account {
 
 /// The spec that lists the cluster administrators. It is a single object, so that two administrators cannot remove each
 /// other concurrently.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Named {
@@ -104,6 +114,7 @@ pub struct Named {
 }
 
 /// The cluster administrators, with the state needed to delay the rights of new ones.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administrators {
     named: BTreeSet<AccountId>,
@@ -269,18 +280,13 @@ fn needed_by_right(target: ObjectId, right: Right, rules: u32) -> Result<ObjectI
     }
 }
 
-/// The version of the register rules that an object needs, if it is an account with a right on a queue.
-pub(super) fn rights_since(kind: &str, spec: &[u8]) -> Option<u32> {
-    let account = (kind == ACCOUNT).then(|| parse_spec::<Account>(spec).ok())??;
-    account.queues().next().map(|_| QUEUE_RIGHTS_SINCE)
-}
-
 fn key_entry(token: &Hash) -> String {
     format!("{KEY_OF}{token}")
 }
 
 /// Parses the name of an entry of `Account::tokens`. Returns the token's hash if the entry stores a token's public key,
 /// and `None` if the entry is itself a token.
+#[doc(hidden)]
 pub fn token_of_key_entry(name: &str) -> Option<Hash> {
     name.strip_prefix(KEY_OF)?.parse().ok()
 }
@@ -311,32 +317,38 @@ pub(super) fn name(records: &mut dyn RecordsMut, named: Named, height: u64, seal
     Ok(())
 }
 
+#[doc(hidden)]
 pub fn administrators(records: &dyn Records) -> Result<Administrators, Fatal> {
     Ok(ADMINISTRATORS_ROW.get(records, &[])?.unwrap_or_default())
 }
 
+#[doc(hidden)]
 pub fn find(records: &dyn Records, id: &AccountId) -> Result<Option<Account>, Fatal> {
     ACCOUNTS.get(records, id.as_str().as_bytes())
 }
 
 /// The account that signs with this key.
+#[doc(hidden)]
 pub fn by_key(records: &dyn Records, key: &PublicKey) -> Result<Option<(AccountId, Account)>, Fatal> {
     Ok(owner(records, &key.to_bytes())?.filter(|(_, account)| account.keys.contains(key)))
 }
 
 /// The account that has a token with this hash.
+#[doc(hidden)]
 pub fn by_token(records: &dyn Records, hash: &Hash) -> Result<Option<(AccountId, Account)>, Fatal> {
     let has = |account: &Account| account.tokens.values().any(|token| token.hash == *hash);
     Ok(owner(records, &hash.0)?.filter(|(_, account)| has(account)))
 }
 
 /// Finds the token that signs its bound values with this key. Returns the token's hash and its account.
+#[doc(hidden)]
 pub fn by_token_key(records: &dyn Records, key: &[u8; 32]) -> Result<Option<(Hash, AccountId, Account)>, Fatal> {
     Ok(owner(records, key)?.and_then(|(id, account)| Some((account.token_with_key(key)?, id, account))))
 }
 
 /// Whether a key belongs or once belonged to an account. Changes that the key signed before its removal may still be in
 /// transit.
+#[doc(hidden)]
 pub fn is_known_key(records: &dyn Records, key: &PublicKey) -> Result<bool, Fatal> {
     Ok(last_owner(records, key)?.is_some())
 }
@@ -349,6 +361,7 @@ pub fn last_owner(records: &dyn Records, key: &PublicKey) -> Result<Option<Accou
 
 /// The account that has or had a token, by the token's hash or public key. It is for records of access, and
 /// authenticates nobody.
+#[doc(hidden)]
 pub fn last_owner_of_token(records: &dyn Records, hash_or_key: &[u8; 32]) -> Result<Option<AccountId>, Fatal> {
     CREDENTIALS.get(records, hash_or_key)
 }

@@ -7,7 +7,7 @@ use crate::base::canonical;
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, FedId, Hash, RequestId, TenantId};
-pub use crate::base::roots::RootSignature;
+use crate::base::roots::RootSignature;
 use crate::base::signature::PublicKey;
 use crate::base::wire::{Writer, domain, sha256};
 use hex::FromHex;
@@ -89,17 +89,20 @@ impl Change {
 }
 
 /// The event that distributes a secret to all clouds. No API route returns it, and changes refer to it by its id.
+#[doc(hidden)]
 pub fn secret_content(secret: &[u8; 32]) -> Content {
     own(SECRETS, serde_json::to_vec(&hex::encode(secret)).expect("a text"))
 }
 
 /// Parses the secret in an event made by `secret_content`.
+#[doc(hidden)]
 pub fn read_secret(content: &Content) -> Result<[u8; 32], String> {
     let text: String = serde_json::from_slice(payload(content, SECRETS)?).map_err(|error| error.to_string())?;
     FromHex::from_hex(text).map_err(|_| "a secret must have 32 bytes".to_owned())
 }
 
 /// The key of the event with this source whose id is the hash `named`, such as the event of a change or of a secret.
+#[doc(hidden)]
 pub fn key(source: &str, named: &Hash) -> EventKey {
     EventKey::new(source, named.to_string()).expect("a hash is an id")
 }

@@ -15,11 +15,7 @@ use std::collections::BTreeSet;
 /// The rules of other domains, in the order in which a change meets them.
 #[doc(hidden)]
 pub trait Hooks {
-    // Admission (`rules.rs`, `secret_values.rs`).
-
-    /// The version of the register rules that a cloud must adopt before it accepts this spec, if execution does not
-    /// require that version itself.
-    fn admitted_since(&self, kind: &str, spec: &[u8]) -> Option<u32>;
+    // Admission (`secret_values.rs`).
 
     /// The keys of the events that carry the secret values which a change names.
     fn secret_values(&self, change: &Change) -> Vec<EventKey>;

@@ -47,9 +47,6 @@ pub struct Block {
     pub time: WallMillis,
 }
 
-/// The earlier name of [`Block`].
-pub use Block as Link;
-
 /// A running hash of the outcomes of all changes up to a height (PROTOCOL.md section 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -73,7 +73,6 @@ pub use read::{admits_time, history_before, object_at, objects_under, rules_of};
 pub use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules};
 pub use rights::{delegates, is_signed_by_roots};
 #[doc(hidden)]
-pub use rules::unlearnt;
 #[doc(hidden)]
 pub use settle::settle;
 #[doc(hidden)]
@@ -128,7 +127,7 @@ pub enum Command {
     /// one, this cloud writes a proposal with the same object change and the same timestamp, which the other cloud can
     /// then vote for.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::DesiredState)> },
-    /// Stores an administrator's switch, which the node has verified. A `Learn` entry follows it.
+    /// Stores an administrator's switch. Only the Raft logs of releases before 0.6.0 hold this command.
     KeepSwitch(Box<switch::Switch>),
 }
 

@@ -30,7 +30,7 @@ use std::collections::BTreeSet;
 /// from it.
 pub const BY: &str = "the-clouds";
 /// The version of the register rules that introduced proposals.
-pub const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;
+pub(super) const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;
 /// The maximum age of a proposal that a cloud votes for (PROTOCOL.md section 18, "A proposal"). Without it, one cloud's
 /// observation from last week and another's from today would count as agreement.
 pub const LIFE_MS: u64 = 300_000;
@@ -90,9 +90,6 @@ pub struct DesiredState {
     /// change.
     pub fresh_ms: u64,
 }
-
-/// The earlier name of [`DesiredState`].
-pub use DesiredState as Wish;
 
 #[derive(Serialize, Deserialize)]
 struct Heard {

@@ -1,12 +1,11 @@
 //! The root keys of a quorum of clouds act as an administrator when there is none, or the last one is lost. They can
 //! sign a change, and a short-lived pass that authenticates API requests.
 
-use super::change::RootSignature;
 use crate::base::declared::{Declared, Needs, ObjectId, Writers, parse_spec};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId};
 use crate::base::records::{Fatal, Records};
-use crate::base::roots::{RootUpdate, Roots};
+use crate::base::roots::{RootSignature, RootUpdate, Roots};
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};

@@ -9,14 +9,20 @@ mod receipt;
 mod schedule;
 
 pub(crate) use attempt::apply;
-pub use attempt::{Attempt, Block, Command, MAX_OPEN, Observation, Stage, Step, attempt, open_attempts};
-pub use receipt::{RECEIPT, Receipt, covering, first_receipt, latest_receipt, receipts_of};
+pub use attempt::{Attempt, Block, Stage};
+#[doc(hidden)]
+pub use attempt::{Command, MAX_OPEN, Observation, Step, attempt, open_attempts};
+pub use receipt::Receipt;
+#[doc(hidden)]
+pub use receipt::{RECEIPT, covering, first_receipt, latest_receipt, receipts_of};
+#[doc(hidden)]
 pub use schedule::Schedule;
 
 use crate::base::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
 /// The maximum size in bytes of an anchor's proof, and of a transaction that a cloud stores for broadcast.
+#[doc(hidden)]
 pub const MAX_PROOF_BYTES: usize = 32 << 10;
 
 /// A way to anchor a digest.
@@ -67,6 +73,7 @@ impl std::str::FromStr for Method {
 
 /// Anchors emit no facts of their own. Attempts are not reported to watchers, and a receipt is reported like any
 /// object.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 

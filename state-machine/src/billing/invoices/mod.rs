@@ -11,10 +11,13 @@ mod reports;
 mod sending;
 mod terms;
 
+#[doc(hidden)]
 pub use cancellation::{CANCELLATION, CancellationSpec, MAX_CANCELLATIONS, check_cancellations};
 pub(super) use close::{clear, on_cut};
+#[doc(hidden)]
 pub use description::{DESCRIPTION, DescriptionSpec};
 pub(super) use held::note_correction;
+#[doc(hidden)]
 pub use reports::{at_future_terms, periods_since, usage};
 pub use sending::Tax;
 
@@ -33,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The maximum number of priced lines on an invoice. Further usage goes on the next invoice.
+#[doc(hidden)]
 pub const MAX_LINES: usize = 5_000;
 
 /// The state that is carried from one invoice to the next, keyed by customer.
@@ -139,6 +143,7 @@ impl Invoice {
 }
 
 /// The invoice of a month that is still open, as it would be if the month closed now.
+#[doc(hidden)]
 pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Invoice, Fatal> {
     let (rater, progress) = (Rater::new(records, book, customer)?, progress(records)?);
     let (stored, open) = (account(records, customer)?, progress.open.unwrap_or(month));
@@ -157,6 +162,7 @@ pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
 ///
 /// After a cancellation this is the latest replacement, and its corrections name the invoices that are in force now.
 /// [`revisions`] returns the invoices as they were issued.
+#[doc(hidden)]
 pub fn closed(records: &dyn Records, customer: &str, month: Month) -> Result<Option<Invoice>, Fatal> {
     let Some(mut invoice) = revisions(records, customer, month)?.pop() else { return Ok(None) };
     cancellation::follow_replacements(records, &mut invoice)?;
@@ -164,6 +170,7 @@ pub fn closed(records: &dyn Records, customer: &str, month: Month) -> Result<Opt
 }
 
 /// The invoice with which a month closed, followed by the credit note and the replacement of each cancellation.
+#[doc(hidden)]
 pub fn revisions(records: &dyn Records, customer: &str, month: Month) -> Result<Vec<Invoice>, Fatal> {
     (0..u32::MAX).map_while(|number| revision(records, customer, month, number).transpose()).collect()
 }
@@ -180,12 +187,14 @@ fn revision(records: &dyn Records, customer: &str, month: Month, number: u32) ->
 }
 
 /// The months for which a customer has a closed invoice, in ascending order.
+#[doc(hidden)]
 pub fn invoiced_months(records: &dyn Records, customer: &str) -> Result<Vec<Month>, Fatal> {
     Ok(account(records, customer)?.invoiced)
 }
 
 /// The first `limit` customer names that sort after `after`, among those that were ever declared or have usage in
 /// `month`.
+#[doc(hidden)]
 pub fn customers(records: &dyn Records, month: Month, after: Option<&str>, limit: usize) -> Result<Vec<String>, Fatal> {
     let mut names = declared(records, after, limit)?;
     names.extend(customers_with_usage(records, By::EventMonth, month, after, limit)?);
@@ -193,6 +202,7 @@ pub fn customers(records: &dyn Records, month: Month, after: Option<&str>, limit
 }
 
 /// The first `limit` customers after `after` that may need an invoice for one of these open months.
+#[doc(hidden)]
 pub fn billable(
     records: &dyn Records,
     months: &[Month],
@@ -210,6 +220,7 @@ pub fn billable(
 
 /// A customer's spec as of the end of a month. If the customer did not exist then, returns its last earlier spec, or
 /// else its first one.
+#[doc(hidden)]
 pub fn spec_in(records: &dyn Records, customer: &str, month: Month) -> Result<Option<CustomerSpec>, Fatal> {
     Ok(history(records, customer, NOW)?.in_month(month).cloned())
 }

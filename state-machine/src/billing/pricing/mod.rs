@@ -16,14 +16,27 @@ mod optimizer;
 mod policy;
 mod proposal;
 
+#[doc(hidden)]
 pub use adjustment::{ADJUSTMENT, AdjustmentSpec, Factors, ONE, Step, WINDOW_DAYS};
+#[doc(hidden)]
 pub use assess::{Assessment, Basis, Unavailable};
+#[doc(hidden)]
 pub use automatic::step as automatic_step;
+#[doc(hidden)]
 pub use bounds::{Bounds, check};
-pub use decision::{DECISION, DecisionSpec, Verdict, topic};
+pub use decision::Verdict;
+#[doc(hidden)]
+pub use decision::{DECISION, DecisionSpec, topic};
+#[doc(hidden)]
 pub use figures::Figures;
+#[doc(hidden)]
 pub use floor::Floor;
+#[doc(hidden)]
 pub use history::{Entry, MAX_HISTORY, history};
+#[doc(hidden)]
 pub use optimizer::propose;
+#[doc(hidden)]
 pub use policy::{POLICY_NAME, PRICING, PolicySpec};
-pub use proposal::{Action, Proposal, decimal};
+pub use proposal::Action;
+#[doc(hidden)]
+pub use proposal::{Proposal, decimal};

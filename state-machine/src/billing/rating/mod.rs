@@ -7,11 +7,14 @@ mod history;
 mod periods;
 mod rate;
 
+#[doc(hidden)]
 pub use book::PriceBook;
+#[doc(hidden)]
 pub use fixed::fixed_lines;
 pub(super) use fixed::manual_line;
 pub(super) use history::{History, Span, spans};
 pub(super) use periods::{existence_and_periods, periods};
+#[doc(hidden)]
 pub use rate::rate;
 pub(super) use rate::{Allowances, Terms, rate_on};
 
@@ -20,10 +23,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The pseudo meter name on the invoice line of an SLA credit.
+#[doc(hidden)]
 pub const SLA_CREDIT: &str = "sla-credit";
 pub(super) const MILLION: u32 = 1_000_000;
 
 /// One customer's usage of one meter on one day.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Used {

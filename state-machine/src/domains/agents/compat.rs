@@ -1,5 +1,5 @@
-//! The agent spec of earlier releases. Programs build it with struct literals, so it can never gain a field.
-//! Parsing a spec as this type also decides which rules version it needs, so the accepted JSON must not change.
+//! The spec of an agent up to register rules 8. It decides how old blocks execute: a spec that does not parse as this
+//! type needs later rules. So the accepted JSON must never change.
 
 use super::declared::default_stale_ms;
 use crate::base::ids::Hash;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// the specs of all versions, and describes the fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AgentSpec {
+pub(super) struct AgentSpec {
     pub secret: Hash,
     #[serde(default = "default_stale_ms")]
     pub stale_ms: u64,

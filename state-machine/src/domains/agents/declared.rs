@@ -1,8 +1,10 @@
 //! The `agent` kind, an agent declared once for all clouds, and the `signing` kind, by which the clouds record that an agent signs.
 
-use super::{Agent, AgentSecret, AgentSpec, Command, DEFAULT_STALE_MS, KEYS_SINCE};
+use super::compat::AgentSpec;
+use super::{Agent, AgentSecret, Command, DEFAULT_STALE_MS};
 use crate::base::declared::{Declared, Materialized, Needs, ObjectId, Writers, since_unless};
 use crate::base::ids::{Hash, HolderId};
+use crate::base::rules::KEYS_SINCE;
 use crate::base::signature::PublicKey;
 use serde::{Deserialize, Serialize};
 

@@ -42,8 +42,7 @@ impl Record for Deployment {}
 impl Record for DeploymentSignature {}
 
 impl DeploymentSignature {
-    /// The HTTP header that carries a deployment's signature in hexadecimal. The signature is not in the request body,
-    /// because older nodes refuse unknown fields.
+    /// The HTTP header that carries a deployment's signature in hexadecimal.
     pub const HEADER: &str = "tercet-deployment-signature";
 
     /// Pairs a signature with its agent, without verifying it.
@@ -58,8 +57,6 @@ impl DeploymentSignature {
 }
 
 impl Deployment {
-    /// The first version of the register rules under which nodes can store an agent's image deployment.
-    pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
     /// The maximum length of an image's name, in bytes.
     pub const MAX_IMAGE_BYTES: usize = 255;
 

@@ -9,15 +9,19 @@ mod deployment;
 mod report;
 mod signed;
 
+#[doc(hidden)]
 pub use crate::base::limits::MAX_AGENTS;
+#[doc(hidden)]
 pub use apply::SignedMark;
 pub(crate) use apply::{all, apply, find};
 #[doc(hidden)]
-pub use compat::AgentSpec;
 pub use declared::{AGENT, AgentDefinition, SIGNING, SigningSpec};
 pub use deployment::{Deployment, DeploymentSignature};
-pub use report::{Owned, Report, Standing};
-pub use signed::{KEYS_SINCE, Request, RequestSignature};
+#[doc(hidden)]
+pub use report::Report;
+pub use report::{Owned, Standing};
+#[doc(hidden)]
+pub use signed::{Request, RequestSignature};
 
 use crate::base::ids::{HolderId, LeaseId, TenantId};
 use crate::base::signature::PublicKey;
@@ -25,12 +29,16 @@ use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of roles for which one agent can be a candidate.
+#[doc(hidden)]
 pub const MAX_STANDING: usize = 64;
 /// The longest name of a container, in bytes.
+#[doc(hidden)]
 pub const MAX_CONTAINER_BYTES: usize = 128;
 /// The default time without a report after which an agent is stale.
+#[doc(hidden)]
 pub const DEFAULT_STALE_MS: u64 = 300_000;
 /// The maximum difference, in either direction, between a report's timestamp and the receiving node's clock.
+#[doc(hidden)]
 pub const REPORT_WINDOW_MS: u64 = 300_000;
 
 /// The 32 random bytes that key an agent's HMAC. Every cloud knows them.
@@ -58,6 +66,7 @@ pub struct Agent {
 }
 
 /// An agent and its latest report.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentRecord {
     /// The agent's settings.
@@ -68,6 +77,7 @@ pub struct AgentRecord {
 
 /// An agent's latest accepted report. Its (boot, sequence) is a high-water mark: a report at or below it is rejected as
 /// a replay.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
     /// How many times the agent had started when it sent the report.
@@ -94,6 +104,7 @@ pub enum Status {
     Silent,
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates an agent, or changes its secret, weight, witness flag and stale time.
@@ -124,6 +135,7 @@ pub enum Command {
     },
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {

@@ -37,8 +37,8 @@ pub struct Owned {
 }
 
 /// A fencing token that no tenure has, since tokens start at 1. An agent that reports it does not hold the role, and
-/// the `container` field then holds the reason why the agent is not ready. This reuses the existing report format, so
-/// older nodes accept such reports.
+/// the `container` field then holds the reason why the agent is not ready. Stored and signed reports have no
+/// other field for it.
 const NO_TENURE: u64 = 0;
 
 /// An agent's heartbeat, authenticated by its MAC.

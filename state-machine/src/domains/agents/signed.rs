@@ -2,7 +2,6 @@
 //! names the cloud that it is for, so the cloud that receives it cannot replay it at another.
 
 use crate::base::ids::{CloudId, FedId};
-pub use crate::base::rules::KEYS_SINCE;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain, sha256};
@@ -23,7 +22,7 @@ pub struct Request<'a> {
     pub body: &'a [u8],
 }
 
-/// The signature of a [`Request`]. It travels in a header, which older nodes ignore, as `SENT_AT.SIGNATURE`.
+/// The signature of a [`Request`]. It travels in a header, as `SENT_AT.SIGNATURE`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RequestSignature {

@@ -9,8 +9,11 @@ use crate::base::time::WallMillis;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
 pub const ALERT: &str = "alert";
+#[doc(hidden)]
 pub const ACKNOWLEDGEMENT: &str = "acknowledgement";
+#[doc(hidden)]
 pub const SILENCE: &str = "silence";
 
 /// The bytes of an alert's name that are reserved for the kind of problem, such as `.uptime` in `shop/checkout.uptime`.
@@ -18,6 +21,7 @@ const MAX_WHAT_BYTES: usize = 16;
 
 /// The spec of an alert. Two clouds must propose exactly the same spec, so its text contains no measurement that
 /// changes from second to second.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AlertSpec {
@@ -26,6 +30,7 @@ pub struct AlertSpec {
 }
 
 /// An acknowledgement: an operator is handling an alert. It applies until the alert changes or is raised again.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AcknowledgementSpec {
@@ -33,6 +38,7 @@ pub struct AcknowledgementSpec {
 }
 
 /// A silence: it suppresses the notifications for one alert, or for all alerts about one subject, such as a service.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SilenceSpec {
@@ -41,13 +47,16 @@ pub struct SilenceSpec {
 
 /// The suffix of the alert about a device that has stopped sending heartbeats. No service is placed on the device until
 /// the alert is resolved.
+#[doc(hidden)]
 pub const SILENT: &str = "silent";
 /// The suffix of the alert about a device whose agent reports that its container engine does not answer. Replicas leave
 /// the device until the alert is resolved.
+#[doc(hidden)]
 pub const NO_ENGINE: &str = "no-engine";
 
 /// Builds an alert's name, `SUBJECT.WHAT`, as in `shop/checkout.uptime`. A subject that is too long is truncated, and a
 /// hash of the whole subject is appended to it.
+#[doc(hidden)]
 pub fn name(subject: &str, what: &str) -> String {
     const HASH_BYTES: usize = 16;
     let room = MAX_NAME_BYTES - MAX_WHAT_BYTES;
@@ -58,6 +67,7 @@ pub fn name(subject: &str, what: &str) -> String {
 }
 
 /// The subject of an alert, such as a service or a device: the part of the alert's name before the first dot.
+#[doc(hidden)]
 pub fn subject(name: &str) -> &str {
     name.split_once('.').map_or(name, |(subject, _)| subject)
 }

@@ -7,26 +7,31 @@
 mod proof;
 mod shares;
 
-pub use crate::base::salted_value::{MAX_VALUE_BYTES, SaltedValue};
+#[doc(hidden)]
+pub use crate::base::salted_value::MAX_VALUE_BYTES;
+pub use crate::base::salted_value::SaltedValue;
 pub use proof::{Proof, Purpose};
-pub use shares::{
-    MAX_RESHARED, MAX_SEALING_KEYS, MAX_SERIAL, RESHARE, ReshareSpec, SEALING_KEY, SHARED_SINCE, SealedShare,
-    SealingKey, Share, Shares,
-};
+#[doc(hidden)]
+pub use shares::{MAX_RESHARED, MAX_SEALING_KEYS, MAX_SERIAL, RESHARE, ReshareSpec, SEALING_KEY, SealedShare, Shares};
+pub use shares::{SealingKey, Share};
 
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, since_unless};
 use crate::base::ids::{Hash, HolderId};
 use crate::base::rejection::Answer;
+use crate::base::rules::SHARED_SINCE;
 use serde::{Deserialize, Serialize};
 
 /// The object kind of secrets.
+#[doc(hidden)]
 pub const SECRET: &str = "secret";
 /// The most secrets of one tenant.
+#[doc(hidden)]
 pub const MAX_SECRETS: usize = 1_000;
 /// The version of the register's rules that introduced secrets.
 pub(crate) const SINCE: u32 = crate::base::rules::SECRETS_SINCE;
 
 /// The spec of a secret.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]

@@ -10,7 +10,7 @@ use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::quote::Command;
 use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::roots::Roots;
-pub use crate::base::rules::SHARED_SINCE;
+use crate::base::rules::SHARED_SINCE;
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};

@@ -22,8 +22,8 @@ pub struct Offer {
     pub address: Option<String>,
     pub assignments: BTreeMap<String, Assignment>,
     /// By service, the register height at which its assignment to the device last changed. It includes the removed
-    /// services that the device asked about. `None` if the node runs an older version.
-    pub changed: Option<BTreeMap<String, u64>>,
+    /// services that the device asked about.
+    pub changed: BTreeMap<String, u64>,
 }
 
 /// What a device is told to run for one service, as a quorum of clouds agreed on it.
@@ -58,24 +58,9 @@ pub struct Heights {
 struct Claim<'a> {
     cloud: &'a CloudId,
     height: u64,
-    /// The register height at which the service's assignment to the device last changed. A node of an older version
-    /// does not send it.
-    changed: Option<u64>,
+    /// The register height at which the service's assignment to the device last changed.
+    changed: u64,
     value: Option<Assigned>,
-    /// `value` as a node from before register rules 10 gives it. The identities of volumes stay, so that a cloud cannot
-    /// withhold them by posing as such a node. They are recorded only under those rules.
-    without_peers: Option<Assigned>,
-    /// `without_peers` without the fields that still older nodes omit: the ids of secret values, and the replica's turn
-    /// for restarts.
-    plain: Option<Assigned>,
-}
-
-/// How much of an assignment a quorum has confirmed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Confirmed {
-    Plain,
-    WithoutPeers,
-    Whole,
 }
 
 impl Heights {
@@ -95,18 +80,20 @@ impl Heights {
             if !held.contains(service) && is_quorum(genesis, without.map(|(cloud, _)| cloud)) {
                 continue;
             }
+
             let known = self.assigned.get(service).or(self.removed.get(service)).copied().unwrap_or(0);
             let known = if mutant!(DeviceForgetsHeight) { 0 } else { known };
             let claims = offers.iter().filter_map(|(cloud, offer)| Claim::of(cloud, offer, service));
+
             // Ignore a cloud whose register is below the height that the device last accepted for this service. Do not
             // test the height at which the cloud says the assignment changed: after a rollback of the register, honest
             // clouds report a lower one.
             let claims: Vec<Claim<'_>> = claims.filter(|claim| claim.height >= known).collect();
-            let supported = claims.iter().filter_map(|claim| claim.supported(genesis, &claims));
-            match supported.max_by_key(|(confirmed, height, _)| (*confirmed, *height)) {
-                Some((_, height, value)) => {
-                    self.remember(service, height.max(known), value.is_some());
-                    agreement.decided.insert(service.clone(), value);
+
+            match claims.iter().filter(|claim| claim.has_quorum(genesis, &claims)).max_by_key(|claim| claim.changed) {
+                Some(Claim { changed, value, .. }) => {
+                    self.remember(service, known.max(*changed), value.is_some());
+                    agreement.decided.insert(service.clone(), value.clone());
                 }
                 None => drop(agreement.disputed.insert(service.clone())),
             }
@@ -127,13 +114,11 @@ impl Heights {
 }
 
 impl<'a> Claim<'a> {
-    /// Extracts what a cloud's answer to a device says about one service. Returns `None` if it says nothing: the cloud
-    /// does not assign the service, and the device did not ask it about the service's removal.
+    /// Extracts what a cloud's answer to a device says about one service. Returns `None` if it says nothing: it names
+    /// no height at which the service's assignment changed.
     fn of(cloud: &'a CloudId, offer: &Offer, service: &str) -> Option<Self> {
-        let changed = match &offer.changed {
-            Some(changed) => Some(*changed.get(service)?),
-            None => None,
-        };
+        let changed = *offer.changed.get(service)?;
+
         let assigned = |it: &Assignment| {
             let address = match &it.former_address {
                 Some(former) => Some(former.clone()).filter(|former| !former.is_empty()),
@@ -142,38 +127,13 @@ impl<'a> Claim<'a> {
             Assigned { assignment: it.clone(), address }
         };
         let value = offer.assignments.get(service).map(assigned);
-        let mut without_peers = value.clone();
-        if let Some(Assigned { assignment, .. }) = &mut without_peers {
-            (assignment.peers, assignment.is_stable) = Default::default();
-        }
-        let mut plain = without_peers.clone();
-        if let Some(Assigned { assignment, .. }) = &mut plain {
-            assignment.revisions_mut().for_each(|revision| revision.value_ids.clear());
-            assignment.turn = None;
-        }
-        Some(Self { cloud, height: offer.height, changed, value, without_peers, plain })
+        Some(Self { cloud, height: offer.height, changed, value })
     }
 
-    /// Returns `None` unless a quorum of clouds supports this cloud's answer about a service. Otherwise returns which
-    /// fields the quorum confirmed, the register height for the device to remember, and the confirmed assignment.
-    fn supported(&self, genesis: &Genesis, claims: &[Self]) -> Option<(Confirmed, u64, Option<Assigned>)> {
-        let is_exact =
-            |other: &&Self| self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.value);
-        if is_quorum(genesis, claims.iter().filter(is_exact).map(|it| it.cloud)) {
-            return Some((Confirmed::Whole, self.changed?, self.value.clone()));
-        }
-        let lacks_peers = |other: &&Self| {
-            self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.without_peers)
-        };
-        if is_quorum(genesis, claims.iter().filter(|it| is_exact(it) || lacks_peers(it)).map(|it| it.cloud)) {
-            return Some((Confirmed::WithoutPeers, self.changed?, self.without_peers.clone()));
-        }
-        // A node of an older version omits some fields of a service's assignment. It counts towards the quorum if the
-        // other fields match, and its register has reached the height at which the assignment changed.
-        let is_older = |other: &&Self| other.changed.is_none() && other.plain == self.plain;
-        let supporters = claims.iter().filter(|it| is_exact(it) || is_older(it) && Some(it.height) >= self.changed);
-        let height = self.changed.or(supporters.clone().map(|it| it.height).min())?;
-        is_quorum(genesis, supporters.map(|it| it.cloud)).then(|| (Confirmed::Plain, height, self.plain.clone()))
+    /// Whether a quorum of clouds gives this answer about the service.
+    fn has_quorum(&self, genesis: &Genesis, claims: &[Self]) -> bool {
+        let same = claims.iter().filter(|other| (other.changed, &other.value) == (self.changed, &self.value));
+        is_quorum(genesis, same.map(|claim| claim.cloud))
     }
 }
 

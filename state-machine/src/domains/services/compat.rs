@@ -1,15 +1,15 @@
-//! The device, service and tier specs of earlier releases. Programs build them with struct literals, so they can
-//! never gain a field. Parsing a spec as one of them also decides which rules version it needs, so the accepted JSON
-//! must not change. The matching `Definition` types describe the fields, and have the logic.
+//! The specs of devices, services and tiers up to register rules 5. They decide how old blocks execute: a spec that
+//! does not parse as one of them needs later rules. So the accepted JSON must never change. The matching `Definition`
+//! types describe the fields, and have the logic.
 
 use super::container::HealthCheck;
 use super::declared::{DeclaredFacts, DeviceDefinition};
-use super::device::{Device, DeviceId, Evidence, Label};
+use super::device::{Evidence, Label};
 use super::level::Level;
 use super::service::{ServiceDefinition, role, small};
-use super::tier::{Standard, Tier, TierDefinition};
+use super::tier::Standard;
 use crate::base::address::Probe;
-use crate::base::ids::{CloudId, LeaseId};
+use crate::base::ids::CloudId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ pub struct DeviceSpec {
 }
 
 impl DeviceDefinition {
-    /// The part of the device's spec that Tercet versions up to register rules 5 can read.
+    /// The part of the device's spec that existed up to register rules 5.
     pub fn spec(&self) -> DeviceSpec {
         let Self { address, agent, cloud, cost_milli, declared, drained, .. } = self.clone();
         DeviceSpec { address, agent, cloud, cost_milli, declared, drained }
@@ -39,11 +39,6 @@ impl DeviceDefinition {
 }
 
 impl DeviceSpec {
-    /// See [`DeviceDefinition::device`].
-    pub fn device(&self, id: DeviceId) -> Result<Device, String> {
-        self.widen().device(id)
-    }
-
     /// The same device as a definition, with the later fields unset.
     pub(super) fn widen(&self) -> DeviceDefinition {
         let Self { address, agent, cloud, cost_milli, declared, drained } = self.clone();
@@ -86,7 +81,7 @@ pub struct ServiceSpec {
 }
 
 impl ServiceDefinition {
-    /// The part of the service's spec that programs up to version 5 of the register rules can read.
+    /// The part of the service's spec that existed up to register rules 5.
     pub fn spec(&self) -> ServiceSpec {
         let Self { command, compliance_requirements, env, image, network, probe, role, tier, .. } = self.clone();
         let probe = if let Some(HealthCheck::Http(probe)) = probe { Some(probe) } else { None };
@@ -94,14 +89,7 @@ impl ServiceDefinition {
     }
 }
 
-impl ServiceSpec {
-    /// See [`ServiceDefinition::lease`].
-    pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
-        ServiceDefinition { role: self.role.clone(), ..ServiceDefinition::default() }.lease(tenant)
-    }
-}
-
-/// The fields that a custom tier had up to version 5 of the register rules. [`TierDefinition`] has all of them.
+/// The fields that a custom tier had up to version 5 of the register rules. [`TierDefinition`](super::TierDefinition) has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TierSpec {
@@ -120,20 +108,4 @@ pub struct TierSpec {
     pub evidence: Option<Evidence>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_milli: Option<u32>,
-}
-
-impl TierDefinition {
-    /// The part of a custom tier's spec that programs up to version 5 of the register rules can read.
-    pub fn spec(&self) -> TierSpec {
-        let Self { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli, .. } = *self;
-        TierSpec { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli }
-    }
-}
-
-impl TierSpec {
-    /// See [`TierDefinition::tier`].
-    pub fn tier(&self) -> Result<Tier, String> {
-        // Every later field is optional, so this type's JSON is always a valid definition.
-        serde_json::to_value(self).and_then(TierDefinition::deserialize).map_err(|error| error.to_string())?.tier()
-    }
 }

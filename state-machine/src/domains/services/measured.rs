@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-pub use crate::base::time::DAY_MS;
+use crate::base::time::DAY_MS;
 
 /// The length of an uptime slot, in milliseconds. A service counts as up in a slot if any replica answered a probe in
 /// it.

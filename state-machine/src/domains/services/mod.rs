@@ -37,12 +37,14 @@ mod secrets;
 mod service;
 mod sieve;
 mod spelling;
+#[doc(hidden)]
 pub mod status;
 mod survey;
 mod tier;
 mod volumes;
 
 /// The names of the object kinds that describe services, devices and their placement.
+#[doc(hidden)]
 pub mod kind {
     /// A device's signed hardware report: `AttestationSpec`.
     pub const ATTESTATION: &str = "attestation";
@@ -75,37 +77,66 @@ pub mod kind {
 }
 
 pub use crate::base::address::{Probe, Range};
-pub use crate::base::rules::{RELEASES_SINCE, ROLLOUTS_SINCE, STATEFUL_SINCE};
-pub use crate::base::severity::Severity;
+use crate::base::rules::{RELEASES_SINCE, ROLLOUTS_SINCE, STATEFUL_SINCE};
+#[doc(hidden)]
 pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
+#[doc(hidden)]
 pub use checks::{check_address, check_variable};
+#[doc(hidden)]
 pub use choose::{Placement, Request, STEPS, choose};
 pub use classify::Reason;
 #[doc(hidden)]
-pub use compat::{DeviceSpec, ServiceSpec, TierSpec};
-pub use compliance::{Burn, CreditSpec, LAG_MS, Month, Promise};
-pub use container::{HealthCheck, Port, Protocol, Volume, is_mount_path};
+pub use compat::{DeviceSpec, ServiceSpec};
+pub use compliance::Promise;
+#[doc(hidden)]
+pub use compliance::{Burn, CreditSpec, LAG_MS, Month};
+#[doc(hidden)]
+pub use container::is_mount_path;
+pub use container::{HealthCheck, Port, Protocol, Volume};
 pub use countries::Country;
+#[doc(hidden)]
 pub use declared::{DeclaredFacts, DeviceDefinition, MAX_DEVICES, MoveSpec, PlacementSpec};
 pub use device::{Device, DeviceId, Evidence, Known, Label, Vendor};
+#[doc(hidden)]
 pub use fleet::Fleet;
 pub use groups::Attribute;
-pub use identity::{VolumeIdentity, VolumeSpec, VolumeState, volume_key, volume_service};
-pub use level::{Demand, Judgement, Level, Loss, Miss, Rule, Score};
+pub use identity::{VolumeIdentity, VolumeState};
+#[doc(hidden)]
+pub use identity::{VolumeSpec, volume_key, volume_service};
+#[doc(hidden)]
+pub use level::Rule;
+pub use level::{Demand, Judgement, Level, Loss, Miss, Score};
 pub(crate) use measured::apply;
+#[doc(hidden)]
 pub use measured::{Command, Fact};
+#[doc(hidden)]
 pub use notes::DeviceNote;
+#[doc(hidden)]
 pub use obstacle::{Addition, NoPlace, Obstacle};
+#[doc(hidden)]
 pub use planner::{Availability, FailedSearches, Observed, Planner};
+#[doc(hidden)]
 pub use rebalance::{Sight, Step};
-pub use region::{Place, Region, RegionTable, Regions, UnknownPlace};
-pub use requirements::{CloudLoss, CloudMiss, Constraints, Requirements, Spread};
+#[doc(hidden)]
+pub use region::{Place, RegionTable, UnknownPlace};
+pub use region::{Region, Regions};
+#[doc(hidden)]
+pub use requirements::Requirements;
+pub use requirements::{CloudLoss, CloudMiss, Constraints, Spread};
 pub use revision::{Assignment, Peer, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId};
+#[doc(hidden)]
 pub use secrets::FileAccess;
-pub use service::{Campaigner, ServiceDefinition, replica_holder, standing_name};
+pub use service::{Campaigner, ServiceDefinition};
+#[doc(hidden)]
+pub use service::{replica_holder, standing_name};
+#[doc(hidden)]
 pub use spelling::{normalize_places, state_code};
+pub use survey::Field;
+#[doc(hidden)]
 pub use survey::{
-    ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Field, Files, Finding, GridSpec, Hardware, HardwareRootSpec,
+    ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Files, Finding, GridSpec, Hardware, HardwareRootSpec,
     NetworkSpec, OWN_GRID, SurveySpec, challenge,
 };
-pub use tier::{MAX_REPLICAS, Standard, Tier, TierDefinition};
+#[doc(hidden)]
+pub use tier::{MAX_REPLICAS, TierDefinition};
+pub use tier::{Standard, Tier};

@@ -1,5 +1,5 @@
 //! What a device reports beside its replicas. Stored reports cannot gain fields, so each note is an entry among the replicas, under the
-//! key of a volume that no service has. Earlier releases store such an entry, and ignore it.
+//! key of a volume that no service has.
 
 use super::identity::volume_key;
 use super::revision::ReplicaStatus;

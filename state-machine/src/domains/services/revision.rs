@@ -8,7 +8,6 @@ use crate::base::time::WallMillis;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 /// Replicas restart in turns. This is how long after the start of its turn a replica may still begin a restart.
@@ -31,12 +30,11 @@ pub struct Revision {
     pub secrets: BTreeMap<String, u64>,
     /// The `valueId` of each secret's version, against which a device checks the secret's value. Only revisions that
     /// are sent to devices have these ids, and a device keeps them only if a quorum of clouds sends the same ones.
-    /// Older nodes send none.
     pub value_ids: BTreeMap<String, Hash>,
 }
 
-/// The JSON form of a service's revision. An older device rejects its whole list of services to run if one definition
-/// has an unknown field, so the [`ADDED_FIELDS`] are kept outside the definition.
+/// The JSON form of a service's revision. It keeps the [`ADDED_FIELDS`] outside the definition. The labels of running
+/// containers hold this form, so it must not change.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SplitRevision {
@@ -99,17 +97,6 @@ impl ServiceDefinition {
         id(self) == id(other)
     }
 
-    /// The JSON names of the fields that were added after these register rules.
-    pub fn fields_after(rules: u32) -> impl Iterator<Item = &'static str> {
-        ADDED_FIELDS.iter().filter(move |added| added.rules > rules).flat_map(|added| added.names).copied()
-    }
-
-    /// The fields without which a device that knows only these rules would start the container.
-    pub fn ignored_under(&self, rules: u32) -> Vec<&'static str> {
-        let fields = LazyCell::new(|| self.container().fields());
-        Self::fields_after(rules).filter(|name| fields.contains_key(*name)).collect()
-    }
-
     /// This definition without the fields that only placement and rollouts read.
     fn container(&self) -> Self {
         Self {
@@ -161,14 +148,14 @@ pub struct Assignment {
     /// A revision of the service whose image and secrets the device should fetch in advance, without starting it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepare: Option<Revision>,
-    /// The replica's time slot for restarts, which keeps replicas from restarting together. Older nodes omit it, and so
-    /// does every node before the service has a rollout.
+    /// The replica's time slot for restarts, which keeps replicas from restarting together. It is absent until the
+    /// service has a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<RestartTurn>,
-    /// All replicas of the service, including this one. Older nodes omit them.
+    /// All replicas of the service, including this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<Peer>,
-    /// Whether `run` is the service's last working revision. Older nodes omit it.
+    /// Whether `run` is the service's last working revision.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stable: bool,
     /// The recorded identity of each of the replica's volumes that is not disposable, by its name.
@@ -297,7 +284,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn an_older_device_can_read_a_revision_with_later_fields() {
+    fn the_json_of_a_revision_keeps_later_fields_outside_the_definition() {
         let definition =
             json!({ "tier": "gold", "image": "web", "replicas": 4, "release": ["migrate"], "user": "web" });
         let revision = Revision::new(2, serde_json::from_value(definition).unwrap(), BTreeMap::new());

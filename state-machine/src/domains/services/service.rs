@@ -23,7 +23,7 @@ pub(super) struct AddedFields {
     pub names: &'static [&'static str],
 }
 
-/// The fields that were added after rollouts, oldest first. Validation, revisions and the answers to older clients follow this table.
+/// The fields that were added after rollouts, oldest first. Validation and revisions follow this table.
 pub(super) const ADDED_FIELDS: [AddedFields; 3] = [
     AddedFields {
         rules: RELEASES_SINCE,

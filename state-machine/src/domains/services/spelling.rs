@@ -216,7 +216,7 @@ mod tests {
     fn region(country: &str, state: &str) -> Result<String, String> {
         let spec = normal(DEVICE, json!({ "cloud": "aws", "declared": { "country": country, "state": state } }));
         let spec: DeviceDefinition = serde_json::from_value(spec).expect("a device");
-        let device = spec.spec().device(DeviceId::new("one").expect("a name"))?;
+        let device = spec.device(DeviceId::new("one").expect("a name"))?;
         Ok(device.power_region.map_or("none".into(), |region| region.value.to_string()))
     }
 

@@ -9,8 +9,6 @@ use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The first version of the register rules under which every node can apply a device's [`StatusReport`].
-pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
 /// The maximum number of replicas in one status report of a device.
 pub const MAX_REPORTED_REPLICAS: usize = 256;
 /// The maximum length of an error text in a device's status report. A longer one is cut in the middle.

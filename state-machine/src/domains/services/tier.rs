@@ -244,10 +244,9 @@ pub(super) fn check_replicas(id: &ObjectId, service: &ServiceDefinition, objects
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domains::services::TierSpec;
 
     fn own(json: &str) -> Result<Tier, String> {
-        serde_json::from_str::<TierSpec>(json).map_err(|error| error.to_string())?.tier()
+        serde_json::from_str::<TierDefinition>(json).map_err(|error| error.to_string())?.tier()
     }
 
     #[test]

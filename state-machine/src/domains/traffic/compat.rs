@@ -1,6 +1,6 @@
-//! The zone and route specs of earlier releases. Programs build them with struct literals, so they can never gain
-//! a field. Parsing a spec as one of them also decides which rules version it needs, so the accepted JSON must not
-//! change. The matching `Definition` types describe the fields.
+//! The specs of zones and routes up to register rules 5. They decide how old blocks execute: a spec that does not parse
+//! as one of them needs later rules. So the accepted JSON must never change. The matching `Definition` types describe
+//! the fields.
 
 use super::declared::{RecordSpec, RouteDefinition, Shift, ZoneDefinition};
 use super::outage::Health;

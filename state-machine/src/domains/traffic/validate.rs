@@ -12,17 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const HOST_NAME_RULE: &str = "use only letters, digits and '-', with a letter or digit at both ends of each label";
-/// The DNS record types that zones support only from version 9 of the register rules on.
-const LATER_TYPES: [&str; 3] = ["MX", "CAA", "NS"];
-
-/// Returns the version of the register rules that a cloud should know before it accepts a zone with wildcard, MX, CAA
-/// or NS records. The version is not part of the zone's requirements (`Needs`), because rules before version 5 stored
-/// any record, and a zone stored then must stay editable.
-pub(crate) fn records_since(kind: &str, spec: &[u8]) -> Option<u32> {
-    let zone = (kind == ZONE).then(|| serde_json::from_slice::<ZoneDefinition>(spec).ok())??;
-    let is_later = |it: &RecordSpec| it.name.contains('*') || LATER_TYPES.contains(&&*it.r#type.to_ascii_uppercase());
-    zone.records.iter().any(is_later).then_some(RECORDS_SINCE)
-}
 
 pub(super) fn zones(edits: &[Edit<'_, ZoneDefinition>], objects: &dyn Objects) -> Answer {
     let (zones, hosts) = (objects.all(ZONE)?, hosts(objects)?);

@@ -8,8 +8,6 @@ use crate::base::signature::{PublicKey, Signature};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Reader, WireError, Writer, domain};
 
-/// The maximum size of an encoded lease claim in bytes, without its signature.
-pub const CLAIM_BYTES: usize = 512;
 /// The maximum size of an encoded grant, in bytes. It fits three clouds with nine signatures each.
 pub const MAX_GRANT_BYTES: usize = 8 << 10;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The rules under which a claim is judged. An old Raft entry must get the answer that it got at first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rules {
-    /// Before `CLAIMS_SINCE`: every claim is for the whole lease, and no holder moves to a new token.
+    /// Before rules 10: every claim is for the whole lease, and no holder moves to a new token.
     Original,
     Current,
 }

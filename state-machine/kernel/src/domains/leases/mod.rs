@@ -16,17 +16,21 @@ mod judge;
 mod ledger;
 mod waits;
 
+#[doc(hidden)]
 pub use crate::base::limits::MAX_LEASES;
-pub use crate::base::rules::{ABANDON_SINCE, CLAIMS_SINCE};
 #[doc(hidden)]
 pub use apply::{all, apply, drop_votes, find, history};
-pub use bytes::{CLAIM_BYTES, MAX_GRANT_BYTES};
-pub use campaign::{Campaign, Look, Plan, Unusable};
+pub use bytes::MAX_GRANT_BYTES;
+pub use campaign::Look;
+#[doc(hidden)]
+pub use campaign::{Campaign, Plan, Unusable};
 
+#[doc(hidden)]
 pub use declared::RoleSpec;
 pub use grant::{Grant, Granted, NotGranted, NotVoted, SignedVote};
 #[doc(hidden)]
 pub use ledger::entry as ledger_entry;
+#[doc(hidden)]
 pub use waits::{MAX_WAITS, Waits};
 
 use crate::base::ids::{CloudId, EpochId, FedId, HolderId, InvalidId, LeaseId, TenantId};
@@ -37,10 +41,13 @@ use std::fmt;
 use std::time::Duration;
 
 /// The shortest duration of a lease, in milliseconds.
+#[doc(hidden)]
 pub const MIN_DURATION_MS: u32 = 200;
 /// The longest duration of a lease, in milliseconds.
+#[doc(hidden)]
 pub const MAX_DURATION_MS: u32 = 600_000;
 /// The maximum number of rows in the history of one lease. Older ones are overwritten.
+#[doc(hidden)]
 pub const MAX_HISTORY: u64 = 1_000;
 
 /// The number of fencing tokens that a role can use while no cloud starts a new epoch. Each new epoch raises the lowest
@@ -50,6 +57,7 @@ const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
 /// candidate exceeds the lowest token that a quorum accepts by at most this margin. A cloud accepts at most twice this
 /// margin above its own minimum, so a Byzantine party needs tens of thousands of tenures, not one, to use up the
 /// tokens.
+#[doc(hidden)]
 pub const TOKEN_SPREAD: u64 = 1 << 16;
 
 /// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
@@ -164,6 +172,7 @@ pub struct Ballot {
 }
 
 /// A lease as one cloud knows it.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// The role's settings on this cloud.
@@ -328,6 +337,7 @@ impl Election {
 }
 
 /// A command on a lease. Its wall-clock time, if it has one, comes from the node that received the request.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a lease, or changes its preferred holder and frozen flag.
@@ -361,19 +371,22 @@ pub enum Command {
     /// Releases a role on behalf of a holder that has stopped answering. The role's history gives [`ABANDONED`] as the
     /// reason.
     Abandon(Release, WallMillis),
-    /// Like `Vote`, under the rules of [`CLAIMS_SINCE`]: the claim may be shorter than the lease, or move its holder to
-    /// a new fencing token.
+    /// Like `Vote`, from rules 10 on: the claim may be shorter than the lease, or move its holder to a new fencing
+    /// token.
     Claim { claim: Claim, waited_out: Option<Ballot>, voted_at: WallMillis },
     /// Like `Show`, but the history records a holder's move to a new fencing token as such, and not as a failover.
     ShowMove(Grant, WallMillis),
 }
 
 /// The reason that a role's history gives for a tenure that continues the previous one.
+#[doc(hidden)]
 pub const MOVED: &str = "the holder moved to a new token after a cloud was renewed";
 
 /// The reason that a role's history gives when the role was released on behalf of a holder that stopped answering.
+#[doc(hidden)]
 pub const ABANDONED: &str = "the program did not renew it in time";
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
@@ -455,6 +468,7 @@ impl Asked {
 /// The time that a Raft leader waits after a vote before it votes for another tenure: W = D(1+r)/(1-r), rounded up, for
 /// the lease duration D and the maximum clock drift r (PROTOCOL.md section 14, "Time"). By then the holder has stopped,
 /// even if its clock is slow by r and the leader's is fast by r. A shorter wait would let two holders act at once.
+#[doc(hidden)]
 pub fn wait_for(duration_ms: u32) -> Duration {
     let (slow, of) = DRIFT;
     if mutant!(LeaseWaitTooShort) {

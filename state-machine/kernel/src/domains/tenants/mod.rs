@@ -2,9 +2,13 @@
 
 mod declared;
 
-pub use crate::base::consent::{BatchTree, MAX_BATCH, TenantSignature, batch_message, single_message};
+pub use crate::base::consent::TenantSignature;
+#[doc(hidden)]
+pub use crate::base::consent::{BatchTree, MAX_BATCH, batch_message, single_message};
+#[doc(hidden)]
 pub use crate::base::limits::{MAX_KEYS, MAX_TENANTS};
 
+#[doc(hidden)]
 pub use declared::TenantSpec;
 
 use crate::base::content::TenantSecret;
@@ -58,12 +62,14 @@ impl Tenant {
     }
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a tenant, or changes its voting policy, quota and keys.
     Put(Tenant),
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {

@@ -26,22 +26,10 @@ impl Ledger {
         self.certify(records, own, tenant, &view.record, &view.bodies, &[])
     }
 
-    /// Builds an event's certificate like `certificate`, but also tries bodies fetched from other clouds. A certificate
-    /// needs an envelope that one of its votes names, and the envelope stored at this cloud may be a different one.
-    pub fn certificate_with(
-        &self,
-        records: &dyn Records,
-        own: &SignedNote,
-        tenant: &TenantId,
-        key: &EventKey,
-        bodies: &[PackedBody],
-    ) -> Result<Option<Certificate>, Fatal> {
-        self.certificate_from(records, own, tenant, key, bodies, &[])
-    }
-
-    /// Builds an event's certificate like `certificate_with`, but also uses convicted clouds' votes from
-    /// [`Ledger::full_testimony`], whose checkpoints may extend beyond the leaves that this cloud holds. The caller
-    /// must have verified those votes' checkpoints and inclusion proofs.
+    /// Builds an event's certificate like `certificate`, but also tries bodies fetched from other clouds: a certificate
+    /// needs an envelope that one of its votes names, and the one stored at this cloud may be another. It also uses
+    /// convicted clouds' votes from [`Ledger::full_testimony`], whose checkpoints may extend beyond the leaves that
+    /// this cloud holds. The caller must have verified those votes' checkpoints and inclusion proofs.
     pub fn certificate_from(
         &self,
         records: &dyn Records,

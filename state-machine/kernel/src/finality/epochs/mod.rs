@@ -7,12 +7,13 @@ mod recovery;
 mod restore;
 mod signers;
 
-pub use crate::base::opening::{
-    Closing, FIRST_RESERVED_EPOCH, MAX_EPOCHS, MAX_NODES_PER_CLOUD, MAX_SUCCESSOR_EPOCHS, Opening, OpeningError,
-};
+pub use crate::base::opening::{Closing, Opening, OpeningError};
+#[doc(hidden)]
+pub use crate::base::opening::{MAX_EPOCHS, MAX_NODES_PER_CLOUD, MAX_SUCCESSOR_EPOCHS};
 pub use crate::base::renewal::RenewalApproval;
-pub use crate::base::rules::SIGNER_SETS_SINCE;
-pub use crate::base::signer_set::{MAX_SIGNER_SETS, SignerSet};
+#[doc(hidden)]
+pub use crate::base::signer_set::MAX_SIGNER_SETS;
+pub use crate::base::signer_set::SignerSet;
 #[doc(hidden)]
 pub use crate::finality::replacement::{RetiredChunk, kept_by_replacement, successor_epoch};
 pub(crate) use apply::{admits, introduce, open_leaf_fits};
@@ -20,10 +21,12 @@ pub(crate) use apply::{admits, introduce, open_leaf_fits};
 pub use apply::{adopted, apply, stands};
 #[doc(hidden)]
 pub use offers::Offer;
+#[doc(hidden)]
 pub use recovery::Recovery;
 #[doc(hidden)]
 pub use recovery::finish_recovery;
 pub(crate) use recovery::take_closings;
+#[doc(hidden)]
 pub use restore::Continuation;
 #[doc(hidden)]
 pub use restore::restore;
@@ -32,6 +35,7 @@ pub(crate) use signers::load_signer_sets;
 use crate::base::roots::RootUpdate;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Opens this cloud's own epoch: the first command of a new cluster, and of a cloud that was renewed after losing

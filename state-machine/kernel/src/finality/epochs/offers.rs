@@ -5,9 +5,9 @@
 //! has accepted, the other accepts from it. Otherwise the two could not verify each other's audits.
 
 use super::signers::has_room;
-use super::{FIRST_RESERVED_EPOCH, Opening, RenewalApproval, SignerSet};
+use super::{Opening, RenewalApproval, SignerSet};
 use crate::base::ids::CloudId;
-use crate::base::rules::APPROVED_RENEWALS_SINCE;
+use crate::base::rules::RULES;
 use crate::finality::ledger::Ledger;
 
 /// The circumstances in which another cloud shows an epoch certificate.
@@ -15,8 +15,6 @@ use crate::finality::ledger::Ledger;
 pub struct Offer<'a> {
     /// The cloud at the other end of the connection.
     pub by: &'a CloudId,
-    /// The rules that this cloud has adopted, or may be about to adopt if it has lost its state.
-    pub rules: u32,
     /// The approval of the certificate's cloud, from any source. It is not verified yet.
     pub approval: Option<&'a RenewalApproval>,
     /// Whether the operator has put this certificate into the node's own files.
@@ -27,7 +25,7 @@ impl Ledger {
     /// Whether this cloud may introduce an epoch that another cloud shows. `Introduce` checks the certificate itself.
     pub fn takes_epoch(&self, opening: &Opening, offer: Offer<'_>) -> bool {
         // Either the cloud that passes it on is correct and has accepted it, or the root key is a correct cloud's. This
-        // covers renewals from before the switch, and those that this cloud learns late or learns again.
+        // covers renewals from before rules 12, and those that this cloud learns late or learns again.
         if *offer.by != opening.cloud {
             return true;
         }
@@ -43,8 +41,7 @@ impl Ledger {
             return true;
         }
 
-        let is_approved = || offer.approval.is_some_and(|approval| approval.approves(&self.roots, opening));
-        !needs_approval(opening.number, offer.rules) || is_approved()
+        offer.approval.is_some_and(|approval| approval.approves(&self.roots, opening)) || mutant!(RenewalByOneRootKey)
     }
 
     /// Whether this cloud holds another certificate with this one's cloud and number. Only a replacement of that cloud
@@ -56,16 +53,9 @@ impl Ledger {
             && known.any(|(it, (cloud, epoch))| *cloud == opening.cloud && it.number == opening.number && *epoch != id)
     }
 
-    /// Whether this cloud, under these rules, may learn a signer set that cloud `by` shows. The set's own cloud has one
+    /// Whether this cloud may learn a signer set that cloud `by` shows. The set's own cloud has one
     /// quota, and the third cloud a second one, which holds all that the first can have given it.
-    pub fn takes_signer_set(&self, set: &SignerSet, by: &CloudId, rules: u32) -> bool {
-        self.may_learn(set) && has_room(self, set, rules, *by != set.cloud)
+    pub fn takes_signer_set(&self, set: &SignerSet, by: &CloudId) -> bool {
+        self.may_learn(set) && has_room(self, set, RULES, *by != set.cloud)
     }
-}
-
-/// Whether an epoch needs more than its own cloud's root key. Before the switch, a cloud that is not upgraded accepts
-/// every epoch, so only the last numbers are refused: a successor needs one of them.
-fn needs_approval(number: u32, rules: u32) -> bool {
-    let is_reserved = number >= FIRST_RESERVED_EPOCH && !mutant!(LastEpochsNotReserved);
-    is_reserved || (rules >= APPROVED_RENEWALS_SINCE && !mutant!(RenewalByOneRootKey))
 }

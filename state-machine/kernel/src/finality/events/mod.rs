@@ -11,6 +11,7 @@ mod repeats;
 #[doc(hidden)]
 pub mod stored;
 
+#[doc(hidden)]
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 #[doc(hidden)]
 pub use apply::{apply, note, submit};
@@ -21,11 +22,15 @@ pub use decisions::{decide_as_signed, require_confirmers};
 pub use erased::{erase, resubmitted};
 pub(crate) use in_flight::{InFlight, Touched};
 pub(crate) use level::PerVote;
-pub use level::{Judgement, Level, Marks, VoteFact, judge};
+#[doc(hidden)]
+pub use level::{Judgement, VoteFact, judge};
+pub use level::{Level, Marks};
 pub(crate) use quarantine::{QUARANTINED, announce_quarantines, take_announcement};
 pub(crate) use record::BodyRef;
+#[doc(hidden)]
 pub use record::{Body, Branch, EventRecord, PackedBody, RecordedVote};
 pub(crate) use repeats::repeat_earlier_votes;
+#[doc(hidden)]
 pub use stored::erasable_end;
 pub(crate) use stored::{decode, encode, level_in};
 
@@ -37,8 +42,10 @@ use crate::domains::tenants::TenantSignature;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of events in one `Submit` command.
+#[doc(hidden)]
 pub const MAX_SUBMIT: usize = 1024;
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Submits new events from clients. The Raft leader has verified the events' tenant signatures.
@@ -48,6 +55,7 @@ pub enum Command {
 }
 
 /// One event that a client submits.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission {
     /// The part of the event that the client determines.
@@ -57,6 +65,7 @@ pub struct Submission {
 }
 
 /// The reply to the submission of one event.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The event's tag, which names it in the logs without revealing its key.
@@ -75,6 +84,7 @@ pub struct Receipt {
 }
 
 /// The number of events that this cloud stores, in total and at each level.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// The number of events at all levels.

@@ -9,21 +9,13 @@
 use super::{EventRecord, Judgement, Level, Marks, RecordedVote, judge};
 use crate::base::ids::{EpochId, Tag};
 use crate::base::learnt::learnt;
-use crate::base::records::{Fatal, Records};
+use crate::base::records::Fatal;
 use crate::base::rules::PERMANENT_QUARANTINE_SINCE;
 use crate::finality::backlog;
-use crate::finality::ledger::{Ledger, Tx};
+use crate::finality::ledger::Tx;
 
 /// The `config` of a `held` leaf by which a cloud announces such an event.
 pub(crate) const QUARANTINED: u32 = 1;
-
-impl Ledger {
-    /// Whether no event that is QUARANTINED now will be PENDING again after a replacement.
-    pub fn are_quarantines_permanent(&self, records: &dyn Records) -> Result<bool, Fatal> {
-        let has_conviction = !self.memory.flagged.is_empty() || !self.memory.backlog.unsettled.is_empty();
-        Ok(!has_conviction || learnt(records)? >= PERMANENT_QUARANTINE_SINCE)
-    }
-}
 
 impl Tx<'_> {
     /// Corrects the level that the older rules give, so that a quarantine begins only if it lasts, and never ends.

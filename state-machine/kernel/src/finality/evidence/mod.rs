@@ -372,6 +372,7 @@ fn ordered<T>(lie: fn(Box<T>, Box<T>) -> Lie, a: T, b: T, bytes: impl Fn(&T) -> 
     lie(Box::new(a), Box::new(b))
 }
 
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Convicts a cloud with evidence that it signed contradictory statements.

@@ -13,13 +13,7 @@ fn offer(height: u64, changed: u64, version: u64) -> Offer {
     let mut run = Revision::new(version, serde_json::from_value(definition).unwrap(), BTreeMap::new());
     run.value_ids.insert("db".into(), Hash([1; 32]));
     let assignments = (version > 0).then(|| (WEB.to_owned(), Assignment::new(run, None))).into_iter().collect();
-    Offer { height, address: None, assignments, changed: Some([(WEB.to_owned(), changed)].into()) }
-}
-
-fn older(height: u64, version: u64) -> Offer {
-    let mut offer = Offer { changed: None, ..offer(height, 0, version) };
-    offer.assignments.values_mut().for_each(|assignment| assignment.run.value_ids.clear());
-    offer
+    Offer { height, address: None, assignments, changed: [(WEB.to_owned(), changed)].into() }
 }
 
 fn agree(heights: &mut Heights, offers: &[Offer]) -> Agreement {
@@ -69,33 +63,26 @@ fn a_device_follows_a_rollback_of_the_register_once_that_has_regained_its_height
 }
 
 #[test]
-fn older_nodes_count_but_cannot_raise_the_height_alone() {
-    let mut heights = Heights::default();
-    assert_eq!(version(&mut heights, &[older(u64::MAX, 1), older(5, 1)]), Some(1));
-    assert_eq!(version(&mut heights, &[offer(u64::MAX, u64::MAX, 1), older(5, 1)]), None);
-    assert_eq!(version(&mut heights, &[older(99, 0), older(4, 0)]), None);
-    let mixed = agree(&mut heights, &[offer(7, 7, 2), older(7, 2)]).decided.remove(WEB).flatten().unwrap();
-    assert!(mixed.assignment.run.value_ids.is_empty(), "only one cloud named them");
-    assert_eq!(version(&mut heights, &[older(8, 0), older(9, 0)]), Some(0));
+fn an_answer_without_the_height_of_the_change_does_not_count() {
+    let vague = Offer { changed: BTreeMap::new(), ..offer(7, 7, 2) };
+    assert_eq!(version(&mut Heights::default(), &[vague.clone(), offer(7, 7, 2)]), None);
+    assert_eq!(version(&mut Heights::default(), &[vague.clone(), vague]), None);
 }
 
 #[test]
-fn a_liar_that_poses_as_an_older_node_cannot_keep_the_height_low() {
-    let mut heights = Heights::default();
-    assert_eq!(version(&mut heights, &[older(5, 2), offer(7, 7, 2)]), None);
-    assert_eq!(version(&mut heights, &[older(7, 2), offer(7, 7, 2)]), Some(2));
-    assert_eq!(version(&mut heights, &[older(7, 1), offer(5, 5, 1)]), None);
-}
+fn no_cloud_can_withhold_a_part_of_an_assignment() {
+    let mut whole = offer(5, 5, 1);
+    let assignment = whole.assignments.get_mut(WEB).unwrap();
+    assignment.peers.push(Peer { name: "a".parse().unwrap(), cloud: "aws".parse().unwrap(), address: None });
+    assignment.volumes.insert("data".into(), VolumeIdentity::default());
 
-#[test]
-fn a_node_of_rules_9_counts_without_the_peers_but_no_cloud_can_withhold_the_identity_of_a_volume() {
-    let mut newer = offer(5, 5, 1);
-    let peer = Peer { name: "a".parse().unwrap(), cloud: "aws".parse().unwrap(), address: None };
-    newer.assignments.values_mut().for_each(|it| it.peers.push(peer.clone()));
     let agreed = |offers: &[Offer]| Some(agree(&mut Heights::default(), offers).decided.remove(WEB)??.assignment);
-    assert_eq!(agreed(&[newer.clone(), offer(5, 5, 1)]), offer(5, 5, 1).assignments.remove(WEB));
-    assert_eq!(agreed(&[offer(5, 5, 1), newer.clone(), newer.clone()]).unwrap().peers, [peer]);
-
-    newer.assignments.values_mut().for_each(|it| it.volumes = [("data".into(), VolumeIdentity::default())].into());
-    assert_eq!([agreed(&[newer.clone(), offer(5, 5, 1)]), agreed(&[newer, older(5, 1)])], [None, None]);
+    let omissions: [fn(&mut Assignment); 3] =
+        [|it| it.peers.clear(), |it| it.volumes.clear(), |it| it.run.value_ids.clear()];
+    for omit in omissions {
+        let mut partial = whole.clone();
+        partial.assignments.values_mut().for_each(omit);
+        assert_eq!(agreed(&[partial.clone(), whole.clone()]), None);
+        assert_eq!(agreed(&[partial, whole.clone(), whole.clone()]).as_ref(), whole.assignments.get(WEB));
+    }
 }

@@ -11,8 +11,6 @@ use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The first version of the register rules under which every node can read a service's report of request counts.
-pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
 /// The maximum number of requests that one source may report for one minute of a service's traffic.
 pub const MAX_REQUESTS: u64 = 1_000_000_000;
 /// The maximum number of latency buckets in one report of a service's requests.

@@ -144,11 +144,6 @@ impl RolloutSpec {
         self.replicas.get(device).is_some_and(|replica| replica.revision.id != self.target.id || is_moving)
     }
 
-    /// The JSON names of the fields that were added after these register rules.
-    pub fn fields_after(rules: u32) -> impl Iterator<Item = &'static str> {
-        ADDED_FIELDS.iter().filter(move |(_, since)| *since > rules).map(|(name, _)| *name)
-    }
-
     pub fn stage(&self, device: &DeviceId) -> Option<Stage> {
         self.replicas.get(device).map(|replica| replica.stage)
     }

@@ -70,8 +70,6 @@ pub enum Agent<'a> {
     Absent,
     /// The agent is silent, or cannot reach its container engine.
     Dead,
-    /// The agent is an older version, which reports neither revisions nor pulls.
-    Older { is_ready: bool },
     /// The agent reports this status, or `None` if it has no container for the service.
     Reports(Option<&'a ReplicaStatus>),
 }
@@ -228,7 +226,7 @@ impl<'a> Observation<'a> {
         match (self.agent, status.map(|status| status.phase)) {
             (Agent::Absent, _) => Condition::Unwatched,
             (Agent::Dead, _) => Condition::Dead,
-            (Agent::Older { is_ready: true }, _) | (_, Some(Phase::Healthy)) => Condition::Healthy,
+            (_, Some(Phase::Healthy)) => Condition::Healthy,
             (_, Some(Phase::Unhealthy | Phase::Failed)) => Condition::Failing,
             _ if matches!(self.pull(revision), Some(Err(_))) => Condition::Failing,
             _ => Condition::Starting,
@@ -284,7 +282,7 @@ impl Timers {
 
     fn view(&mut self, device: &DeviceId, replica: &Replica, rollout: &RolloutSpec, inputs: &Inputs<'_>) -> View {
         let (seen, now) = (inputs.observation(device), inputs.now_ms);
-        let has_pulled = matches!(seen.agent, Agent::Older { .. }) || seen.pull(&rollout.target) == Some(Ok(()));
+        let has_pulled = seen.pull(&rollout.target) == Some(Ok(()));
         let mut condition = match seen.condition(&replica.revision) {
             // A crashed device's last report says healthy until its agent counts as silent, so believe the clouds'
             // failed probes of its endpoint instead.

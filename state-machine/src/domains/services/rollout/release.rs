@@ -4,7 +4,7 @@
 //! waits for the commands of those services, even if it has none of its own.
 //!
 //! The device gets the command as an assignment of its own, under [`release_key`], and reports it like a replica: `healthy` with exit
-//! code 0 if it has succeeded, and `failed` otherwise. An older device ignores that key.
+//! code 0 if it has succeeded, and `failed` otherwise.
 
 use super::observed::{Agent, Inputs, one_line};
 use super::{DEFAULT_DEADLINE_MS, RevisionRef, RolloutSpec};
