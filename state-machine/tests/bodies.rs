@@ -3,7 +3,7 @@
 use crate::clouds::{Clouds, NAMES, id};
 use tercet_core::command::{Command, Entry, Reply};
 use tercet_core::content::{Envelope, MAX_LOGICAL_CLOCK, MAX_REGION_BYTES};
-use tercet_core::events::{self, Body, Level, MAX_MISSING, MAX_SUBMIT, PackedBody, Submission};
+use tercet_core::events::{self, Body, Level, MAX_SUBMIT, PackedBody, Submission};
 use tercet_core::fact::{Fact, LedgerFact};
 use tercet_core::ids::{Hash, RequestId};
 use tercet_core::mirrors::{self, ChunkOutcome};
@@ -56,8 +56,21 @@ fn the_level_that_an_event_had_before_its_body_came_is_told_with_the_body() {
 
 #[test]
 fn a_cloud_that_misses_more_bodies_than_it_lists_gets_them_all() {
-    const EVENTS: usize = MAX_MISSING + 3 * MAX_SUBMIT;
-    let mut clouds = Clouds::default();
+    // From rules 11 on, a log that overflows the shared list gets a reserve of the same size.
+    for (rules, lists) in [(10, 1), (tercet_core::rules::RULES, 2)] {
+        fetch_more_bodies_than_are_listed(rules, lists);
+    }
+}
+
+fn fetch_more_bodies_than_are_listed(rules: u32, lists: usize) {
+    const LIST: usize = 4 * MAX_SUBMIT;
+    const EVENTS: usize = 2 * LIST + 3 * MAX_SUBMIT;
+    let mut clouds = Clouds::under_rules(rules);
+    let gcp = &mut clouds.clouds.get_mut("gcp").unwrap().1;
+    let mut limits = gcp.limits();
+    limits.missing_bodies = LIST;
+    gcp.set_limits(limits);
+
     // gcp hears of the events before it knows their tenant, so it keeps no body.
     let late = tenants::Tenant { max_pending: u64::MAX, ..clouds.tenant("late", Confirm::Auto) };
     let put = |clouds: &mut Clouds, cloud| clouds.must(cloud, Command::Tenants(tenants::Command::Put(late.clone())));
@@ -74,7 +87,8 @@ fn a_cloud_that_misses_more_bodies_than_it_lists_gets_them_all() {
         while matches!(clouds.send_log(&id("aws"), "aws", "gcp"), Some(ChunkOutcome::Extended { .. })) {}
     }
     let held = |clouds: &Clouds| clouds.clouds["gcp"].1.counts().events as usize;
-    assert_eq!((held(&clouds), clouds.clouds["gcp"].1.missing_bodies(usize::MAX).len()), (0, MAX_MISSING));
+    assert_eq!((held(&clouds), clouds.clouds["gcp"].1.missing_bodies(usize::MAX).len()), (0, lists * LIST));
+
     put(&mut clouds, "gcp");
     // Each round brings 1000 bodies, or lists more of what is missing.
     for _ in 0..EVENTS / 500 {

@@ -92,9 +92,7 @@ fn every_form_of_import_is_seen() {
 fn nothing_knows_what_is_above_it_and_no_domain_knows_another() {
     for (part, text) in parts() {
         for other in named(&text) {
-            // The signature of `audit::is_provisional` takes a `State`, and is part of a release.
-            let is_released = part == "audit/mod" && other == "state";
-            assert!(floor(&other) <= floor(&part) || is_released, "{part} imports {other}, which is above it");
+            assert!(floor(&other) <= floor(&part), "{part} imports {other}, which is above it");
 
             // A domain sees neither finality nor the register. `domains/mod.rs` re-exports the kernel's domains.
             let is_allowed = floor(&other) == 0 || other == part || other == "domains/view";

@@ -1,5 +1,5 @@
 //! For any order of votes, audits, duplicates and lies, honest clouds reach the same levels, no level ever regresses,
-//! and no honest cloud is accused.
+//! and no honest cloud is accused. If a liar votes twice on an event, they may agree on it only after its replacement.
 
 use crate::clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
@@ -102,7 +102,7 @@ fn take(clouds: &mut Clouds, step: &Step) {
     }
 }
 
-/// FINAL and SEALED stay. QUARANTINED may end when a lying cloud votes again.
+/// No level falls. QUARANTINED rises to FINAL only when a lying cloud votes again.
 fn levels_never_go_back(clouds: &Clouds, seen: &mut BTreeMap<(String, String, String), Level>) {
     for (label, (cloud, state)) in &clouds.clouds {
         for (tenant, event) in all_events() {
@@ -110,7 +110,7 @@ fn levels_never_go_back(clouds: &Clouds, seen: &mut BTreeMap<(String, String, St
             let level = state.level(&cloud.records, &TenantId::new(tenant).unwrap(), &key).unwrap();
             let Some(level) = level else { continue };
             let before = seen.insert((label.clone(), tenant.to_string(), event.clone()), level);
-            let kept = before.is_none_or(|before| before <= level || before == Level::Quarantined);
+            let kept = before.is_none_or(|before| before <= level);
             assert!(kept, "{event} at {label} fell from {before:?} to {level:?}");
         }
     }
@@ -126,6 +126,82 @@ fn standing(clouds: &Clouds, label: &str, tenant: &str, event: &str) -> String {
     match state.event(&cloud.records, &TenantId::new(tenant).unwrap(), &key).unwrap() {
         None => "unknown".into(),
         Some(view) => format!("{:?} {:?} {:?}", view.record.level, view.record.marks, view.record.settled),
+    }
+}
+
+/// Whether gcp's two votes on an event have left it QUARANTINED at one honest cloud and PENDING at the other. A cloud that
+/// saw only the vote which ruled out a quorum keeps its quarantine. The other waits for the successor.
+fn is_split(clouds: &Clouds, tenant: &str, event: &str) -> bool {
+    let (tenant, key) = (TenantId::new(tenant).unwrap(), EventKey::new("", event).unwrap());
+    let mut levels = BTreeSet::new();
+    for label in ["aws", "azure"] {
+        let (cloud, state) = &clouds.clouds[label];
+        let Some(view) = state.event(&cloud.records, &tenant, &key).unwrap() else { return false };
+        let votes_of_gcp = view.record.votes.iter().filter(|vote| vote.cloud == id("gcp")).count();
+        if votes_of_gcp < 2 || !state.is_flagged(&id("gcp")) {
+            return false;
+        }
+        levels.insert(view.record.level);
+    }
+    levels == BTreeSet::from([Level::Pending, Level::Quarantined])
+}
+
+/// The honest clouds agree on every event. On one that [`is_split`], they do once gcp has been replaced and
+/// every operator has decided.
+fn agree_after_a_lie(clouds: &mut Clouds) -> Result<(), TestCaseError> {
+    let agree = |clouds: &Clouds, (tenant, event): &(&str, String)| {
+        let [aws, azure] = ["aws", "azure"].map(|label| standing(clouds, label, tenant, event));
+        let seen = ["aws", "azure"].map(|label| clouds.show(label, tenant, event)).join("\n");
+        prop_assert_eq!(aws, azure, "{}", seen);
+        Ok(())
+    };
+
+    let (split, others): (Vec<_>, Vec<_>) = all_events().partition(|(tenant, event)| is_split(clouds, tenant, event));
+    others.iter().try_for_each(|event| agree(clouds, event))?;
+
+    if !split.is_empty() {
+        clouds.replace("gcp");
+        clouds.exchange(&NAMES);
+    }
+    for (_, event) in split.iter().filter(|(tenant, _)| *tenant == "bank") {
+        // A cloud that has voted refuses both, and one that holds the event for QUARANTINED refuses to confirm it.
+        for verdict in [Verdict::Confirm, Verdict::RejectOperator] {
+            NAMES.iter().for_each(|label| _ = clouds.decide(label, event, "X", verdict));
+        }
+        clouds.exchange(&NAMES);
+    }
+    split.iter().try_for_each(|event| agree(clouds, event))
+}
+
+#[test]
+fn an_event_that_a_second_vote_leaves_quarantined_at_one_honest_cloud_has_one_level_in_the_end() {
+    use Step::{Decide, Send, Submit};
+    let three_contents: &[Step] = &[
+        Submit { at: 0, event: 0, payload: 1 },
+        Submit { at: 2, event: 0, payload: 2 },
+        Submit { at: 3, event: 0, payload: 0 },
+        Send { from: 2, to: 0 },
+        Send { from: 3, to: 1 },
+    ];
+    let two_rejections: &[Step] = &[
+        Submit { at: 1, event: 0, payload: 0 },
+        Decide { at: 1, event: 4, confirm: false },
+        Submit { at: 3, event: 0, payload: 0 },
+        Decide { at: 3, event: 4, confirm: true },
+        Submit { at: 2, event: 2, payload: 0 },
+        Decide { at: 2, event: 4, confirm: false },
+        Send { from: 3, to: 1 },
+        Send { from: 2, to: 0 },
+    ];
+
+    for (steps, tenant, event) in [(three_contents, "shop", "0"), (two_rejections, "bank", "4")] {
+        let mut clouds = Clouds::default();
+        clouds.twin("gcp");
+        run(&mut clouds, steps);
+        clouds.exchange(&["aws", "azure"]);
+
+        assert!(is_split(&clouds, tenant, event), "{tenant}");
+        agree_after_a_lie(&mut clouds).unwrap();
     }
 }
 
@@ -232,7 +308,7 @@ proptest! {
 
     #[test]
     fn the_table_of_events_in_flight_changes_no_reply_fact_or_row(steps in (3..=4_usize).prop_flat_map(|labels| prop::collection::vec(step(labels), 1..30))) {
-        let mut clouds = Clouds::buffering();
+        let mut clouds = Clouds::buffering(tercet_core::rules::RULES);
         clouds.twin("gcp");
         for (number, step) in steps.iter().enumerate() {
             // Most of the steps' own events get several contents, and leave the table.
@@ -268,10 +344,6 @@ proptest! {
         clouds.twin("gcp");
         run(&mut clouds, &steps);
         clouds.exchange(&["aws", "azure"]);
-        for (tenant, event) in all_events() {
-            let (aws, azure) = (standing(&clouds, "aws", tenant, &event), standing(&clouds, "azure", tenant, &event));
-            prop_assert_eq!(aws, azure, "{}\n{}", clouds.show("aws", tenant, &event), clouds.show("azure", tenant, &event));
-        }
         for label in ["aws", "azure"] {
             let (cloud, state) = &clouds.clouds[label];
             prop_assert!(!state.is_flagged(&id("aws")) && !state.is_flagged(&id("azure")), "an honest cloud is flagged");
@@ -279,6 +351,7 @@ proptest! {
                 prop_assert_eq!(evidence.verify(&clouds.genesis, &clouds.openings), Ok(()));
             }
         }
+        agree_after_a_lie(&mut clouds)?;
     }
 
     #[test]

@@ -26,3 +26,4 @@ mod scenarios;
 mod statuses;
 mod support;
 mod vectors;
+mod versions;

@@ -5,15 +5,14 @@ use tercet_core::audit::{self, Cut};
 use tercet_core::command::Command;
 use tercet_core::mirrors::{ChunkOutcome, LogChunk, PeerLimits};
 use tercet_core::register;
-use tercet_core::rules::PEERS_SINCE;
+use tercet_core::rules::{PEERS_SINCE, RULES};
 use tercet_core::state::State;
 use tercet_core::transparency::{leaf_hash, root_from_inclusion, verify_consistency};
 
 const PAIR: [&str; 2] = ["aws", "azure"];
 
 fn under_rules(rules: u32) -> Clouds {
-    let mut clouds = Clouds::default();
-    NAMES.iter().for_each(|at| learn(&mut clouds, at, rules));
+    let mut clouds = Clouds::under_rules(rules);
     clouds.exchange(&NAMES);
     clouds
 }
@@ -51,7 +50,7 @@ fn cut_short(rules: u32) -> Clouds {
 
 #[test]
 fn every_leaf_and_prefix_of_an_unfinished_chunk_can_be_proven_under_its_checkpoint() {
-    let (mut clouds, gcp) = (under_rules(PEERS_SINCE), id("gcp"));
+    let (mut clouds, gcp) = (under_rules(RULES), id("gcp"));
     submit(&mut clouds, "gcp", "order", 36);
     let note = clouds.note("gcp").unwrap();
     let (size, root) = (note.body.size, note.body.root);
@@ -74,7 +73,7 @@ fn every_leaf_and_prefix_of_an_unfinished_chunk_can_be_proven_under_its_checkpoi
 
 #[test]
 fn an_unfinished_chunk_reaches_the_third_cloud_only_under_the_new_rules() {
-    for (rules, size) in [(PEERS_SINCE - 1, 1), (PEERS_SINCE, 5)] {
+    for (rules, size) in [(PEERS_SINCE - 1, 1), (PEERS_SINCE, 5), (RULES, 5)] {
         let mut clouds = cut_short(rules);
         clouds.restarts = true;
         clouds.exchange(&PAIR);
@@ -84,10 +83,9 @@ fn an_unfinished_chunk_reaches_the_third_cloud_only_under_the_new_rules() {
 
 #[test]
 fn a_cloud_that_lost_its_disks_in_mid_stream_is_renewed_and_all_get_its_old_log() {
-    let mut clouds = cut_short(PEERS_SINCE);
+    let mut clouds = cut_short(RULES);
     let old = state(&clouds, "gcp").head(&id("gcp")).unwrap().epoch;
     clouds.lose("gcp");
-    learn(&mut clouds, "gcp", PEERS_SINCE);
     clouds.reopen("gcp");
     PAIR.iter().for_each(|at| clouds.introduce_all(at));
     clouds.exchange(&NAMES);
@@ -104,7 +102,7 @@ fn a_cloud_that_lost_its_disks_in_mid_stream_is_renewed_and_all_get_its_old_log(
 
 #[test]
 fn a_fork_between_two_unfinished_chunks_convicts_their_sender() {
-    let mut clouds = under_rules(PEERS_SINCE);
+    let mut clouds = under_rules(RULES);
     clouds.twin("gcp");
     for (from, to, events) in [("gcp", "aws", 5), ("gcp-twin", "azure", 7)] {
         submit(&mut clouds, from, to, events);
@@ -118,7 +116,7 @@ fn a_fork_between_two_unfinished_chunks_convicts_their_sender() {
 
 #[test]
 fn a_checkpoint_that_ends_within_an_unfinished_chunk_is_audited() {
-    let mut clouds = under_rules(PEERS_SINCE);
+    let mut clouds = under_rules(RULES);
     submit(&mut clouds, "gcp", "early", 2);
     let early = clouds.note("gcp").unwrap();
     submit(&mut clouds, "gcp", "late", 5);
@@ -165,7 +163,7 @@ fn votes_without_bodies_crowd_out_no_other_clouds_bodies_once_the_rules_allow_it
 #[test]
 fn the_budget_of_leaves_grows_with_events_and_not_with_votes() {
     for (has_bodies, budget) in [(true, 64), (false, 6)] {
-        let mut clouds = under_rules(PEERS_SINCE);
+        let mut clouds = under_rules(RULES);
         limit(&mut clouds, "aws", |limits| limits.unbacked_leaves = 4);
         submit(&mut clouds, "gcp", "order", 40);
         clouds.withheld = (!has_bodies).then_some(tercet_core::ids::Tag([0; 32]));

@@ -7,14 +7,14 @@ use std::error::Error;
 use std::fmt::Write as _;
 use tercet_core::certificate::Certificate;
 use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::rules::RULES;
 use tercet_core::transparency::Verdict;
-use tercet_core::{command, register};
 
 struct Script(Clouds);
 
 impl Default for Script {
     fn default() -> Self {
-        Self(Clouds::buffering())
+        Self(Clouds::buffering(RULES))
     }
 }
 
@@ -127,11 +127,8 @@ impl goldenscript::Runner for Script {
                 let (from, to) = (next("who is asked")?, next("who asks")?);
                 clouds.send_testimony(&from, &to);
             }
-            // rules CLOUD VERSION: it adopts that version of the register rules.
-            "rules" => {
-                let (cloud, rules) = (next("a cloud")?, next("a version")?.parse()?);
-                clouds.must(&cloud, command::Command::Register(register::Command::Learn { rules }));
-            }
+            // rules VERSION: the script starts with a cluster under these older rules.
+            "rules" => *clouds = Clouds::buffering(next("a version")?.parse()?),
             // twin CLOUD: a second copy with the same keys, named with -twin.
             "twin" => clouds.twin(&next("a cloud")?),
             // lose CLOUD: all its state and keys; it comes back, with a new epoch not open yet.
@@ -170,7 +167,7 @@ fn tenant(context: &Context) -> &str {
 
 #[test]
 fn a_convicted_clouds_audit_seals_what_both_others_voted_for_without_review() {
-    let mut clouds = Clouds::buffering();
+    let mut clouds = Clouds::buffering(RULES);
     let level = |clouds: &Clouds| clouds.show("aws", "shop", "order-2").lines().next().unwrap().to_owned();
     clouds.twin("gcp");
     clouds.submit("gcp", "shop", "order-1", "A").unwrap();
@@ -217,6 +214,7 @@ scenarios!(
     operators_confirm_and_reject,
     three_different_votes_are_quarantined,
     an_unaudited_vote_causes_no_quarantine,
+    an_unaudited_vote_quarantines_under_rules_8,
     a_cloud_votes_twice,
     a_cloud_forks_its_log,
     a_fork_goes_on_while_it_is_proven,

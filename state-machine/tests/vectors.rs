@@ -18,11 +18,12 @@ use tercet_core::epochs::{Closing, SignerSet};
 use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::ids::{EpochId, EventKey, Hash, HolderId, LeaseId, RequestId, Tag, TenantId};
 use tercet_core::leases::{Claim, Grant, Release, Scope};
-use tercet_core::register::change::{Change, Operation, RootSignature};
-use tercet_core::register::link::{Link, Place, Results};
+use tercet_core::register::change::{Change, Operation};
+use tercet_core::register::link::{Block, Place, Results};
 use tercet_core::register::objects::Object;
 use tercet_core::register::roots::Pass;
 use tercet_core::register::tokens::{BoundValue, PublicToken, SecretToken};
+use tercet_core::roots::RootSignature;
 use tercet_core::roots::Roots;
 use tercet_core::tenants::{TenantSignature, batch_message, single_message};
 use tercet_core::time::WallMillis;
@@ -115,7 +116,7 @@ fn register() -> Value {
     let id: Hash = content.key.id().parse().unwrap();
     let parent = Place { number: 20, link: Hash([6; 32]) };
     let results = Results { hash: Hash([8; 32]), height: 6 };
-    let link = Link {
+    let link = Block {
         changes: vec![id],
         height: 8,
         parent,

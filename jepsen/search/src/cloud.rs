@@ -9,12 +9,16 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, Hash, NodeId};
 use tercet_core::mirrors::{self, Checked, ChunkOutcome, LogChunk, PeerLimits};
 use tercet_core::records::{Fatal, MemoryRecords};
-use tercet_core::register::{self, motion::Motion, motion::Wish};
+use tercet_core::register::{self, motion::DesiredState, motion::Motion};
+use tercet_core::rules::APPROVED_RENEWALS_SINCE;
 use tercet_core::signature::SigningKey;
 use tercet_core::state::{Applied, State};
 use tercet_core::time::{Millis, WallMillis};
 use tercet_core::transparency::{NoteBody, SignedNote};
 use tercet_core::{codec, wire::sha256};
+
+/// Before rules 12, nodes introduced every epoch below this number without an approval.
+const FIRST_RESERVED_EPOCH: u32 = 50;
 
 /// The wall clock at the start.
 const START_MS: u64 = 1_800_000_000_000;
@@ -137,12 +141,12 @@ impl Cloud {
         Ok(reply.ok())
     }
 
-    pub fn propose(&mut self, wish: &Wish) -> Result<(), Fatal> {
+    pub fn propose(&mut self, wish: &DesiredState) -> Result<(), Fatal> {
         self.apply(Command::Register(register::Command::Move { at: self.wall(), wishes: vec![wish.clone()] })).map(drop)
     }
 
     /// Agrees to a proposal whose date is too far from this cloud's clock, if there is one.
-    pub fn answer(&mut self, wish: Wish) -> Result<(), Fatal> {
+    pub fn answer(&mut self, wish: DesiredState) -> Result<(), Fatal> {
         let Some(date) = wish.unanswered(&self.state, &self.records, self.clock())? else { return Ok(()) };
         self.apply(Command::Register(register::Command::Answer { at: self.wall(), wishes: vec![(date, wish)] }))
             .map(drop)
@@ -159,14 +163,16 @@ impl Cloud {
         keys.retain(|it| !known.contains(it));
         keys.sort_by_key(|it| (!it.is_root_update(), !it.is_epoch(), it.number));
         for keys in keys {
-            let (rules, set) = (self.rules()?, SignerSet::from(&keys));
-            let offer = Offer { by, rules, approval, is_configured: keys.number == 0 };
+            let set = SignerSet::from(&keys);
+            let offer = Offer { by, approval, is_configured: keys.number == 0 };
+            let is_unchecked = self.rules()? < APPROVED_RENEWALS_SINCE && keys.number < FIRST_RESERVED_EPOCH;
+
             let command = match keys.root_update() {
                 Some(update) => Command::Epochs(epochs::Command::UpdateRoots(Box::new(update))),
-                None if keys.is_epoch() && self.state.takes_epoch(&keys, offer) => {
+                None if keys.is_epoch() && (is_unchecked || self.state.takes_epoch(&keys, offer)) => {
                     Command::Mirrors(mirrors::Command::Introduce(keys))
                 }
-                None if !keys.is_epoch() && self.state.takes_signer_set(&set, by, rules) => {
+                None if !keys.is_epoch() && self.state.takes_signer_set(&set, by) => {
                     Command::Epochs(epochs::Command::LearnSigners(set))
                 }
                 None => continue,

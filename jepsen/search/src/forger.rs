@@ -5,7 +5,7 @@ use tercet_core::content::TenantSecret;
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{FedId, Hash, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_CHUNK_BYTES};
-use tercet_core::records::Broken;
+use tercet_core::records::Fatal;
 use tercet_core::transparency::{Frontier, Leaf, Nodes, SignedNote, Verdict, Vote};
 use tercet_core::transparency::{consistency_proof, inclusion_proof, leaf_hash, root_at};
 
@@ -20,9 +20,9 @@ pub struct Branch {
 }
 
 impl Nodes for Branch {
-    fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
+    fn node(&self, level: u8, index: u64) -> Result<Hash, Fatal> {
         let found = self.subtrees.get(&(level, index)).copied();
-        found.ok_or_else(|| Broken(format!("the branch has no subtree {index} of level {level}")))
+        found.ok_or_else(|| Fatal(format!("the branch has no subtree {index} of level {level}")))
     }
 }
 

@@ -14,7 +14,7 @@ use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, Tag, TenantId};
 use tercet_core::mirrors::LogChunk;
 use tercet_core::records::Records;
-use tercet_core::register::link::{self, Link, Place, Results};
+use tercet_core::register::link::{self, Block, Place, Results};
 use tercet_core::register::motion::Motion;
 use tercet_core::register::{self, LINKS, MOTIONS, REGISTER};
 use tercet_core::signature::{Signature, SigningKey};
@@ -56,7 +56,7 @@ pub struct Face {
     pub epoch: u32,
     serial: u32,
     bodies: BTreeMap<Tag, Vec<PackedBody>>,
-    latest_block: Option<(Place, Link)>,
+    latest_block: Option<(Place, Block)>,
     invented: u64,
 }
 
@@ -215,7 +215,7 @@ impl Seen<'_> {
         self.state.events(self.records, tenant, after, usize::MAX).into_iter().flatten().map(|(_, record)| record)
     }
 
-    fn block(&self, place: Place) -> Option<(Place, Link)> {
+    fn block(&self, place: Place) -> Option<(Place, Block)> {
         Some((place, register::link_at(self.records, &place).ok()??))
     }
 }
@@ -334,7 +334,7 @@ impl<'a> Hand<'a> {
         Some(())
     }
 
-    fn link(&self, parent: Parent, twist: Twist) -> Option<Link> {
+    fn link(&self, parent: Parent, twist: Twist) -> Option<Block> {
         let (seen, register) = (self.seen, self.seen.state.register());
         let head = seen.block(register.head().place)?;
         let (place, parent) = match parent {
@@ -347,7 +347,7 @@ impl<'a> Hand<'a> {
         // Each branch gets another block.
         let time = WallMillis(seen.wall.0.max(parent.time.0) + self.side as u64);
         let changes = register.waiting_ids().copied().collect();
-        let mut link = Link {
+        let mut link = Block {
             changes,
             height: parent.height + 1,
             parent: place,
@@ -394,14 +394,14 @@ impl<'a> Hand<'a> {
         (from..).find(|number| tag(*number).is_none_or(|tag| !self.face.branch.voted.contains(&tag)))
     }
 
-    fn write_block(&mut self, number: u64, link: Link) -> Option<()> {
+    fn write_block(&mut self, number: u64, link: Block) -> Option<()> {
         let content = link.content(number);
         self.face.latest_block = Some((Place { number, link: content.hash() }, link));
         self.write(content)
     }
 
     /// Writes a block even if this branch has a vote on its number.
-    fn write_again(&mut self, number: u64, link: Link) -> Option<()> {
+    fn write_again(&mut self, number: u64, link: Block) -> Option<()> {
         self.face.branch.voted.remove(&self.seen.state.tag(&links(), &link::key(number))?);
         self.write_block(number, link)
     }
@@ -471,7 +471,7 @@ impl<'a> Hand<'a> {
         let (link, now) = (self.link(Parent::Head, Twist::Empty)?, self.seen.wall.0);
         let is_ahead = matches!(burst, Burst::Range | Burst::Pairs);
         let first = self.number(if is_ahead { Number::Range } else { Number::Next }, link.parent.number)?;
-        let rival = |at: u64| Link { time: WallMillis(link.time.0 + 2 * at), ..link.clone() };
+        let rival = |at: u64| Block { time: WallMillis(link.time.0 + 2 * at), ..link.clone() };
 
         for at in 0..count.min(MAX_BURST) {
             let tag = self.invent_tag();

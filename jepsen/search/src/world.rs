@@ -7,7 +7,7 @@ use crate::steps::{
     Act, Burst, Claim, Clock, Contest, How, Prefix, Renewal, Side, Step, Subject, Successor, To, Whose,
 };
 use serde::Serialize;
-use tercet_core::change::{Change, Operation, RootSignature};
+use tercet_core::change::{Change, Operation};
 use tercet_core::command::Command;
 use tercet_core::content::{Content, TenantSecret};
 use tercet_core::declared::ObjectId;
@@ -16,7 +16,8 @@ use tercet_core::events::{self, Submission};
 use tercet_core::genesis::{CLOUDS, Genesis, Voter};
 use tercet_core::ids::{CloudId, EventKey, Hash, RequestId, TenantId};
 use tercet_core::mirrors::LogChunk;
-use tercet_core::register::{self, motion::Wish};
+use tercet_core::register::{self, motion::DesiredState};
+use tercet_core::roots::RootSignature;
 use tercet_core::rules::{LATE_SUCCESSORS_SINCE, PEERS_SINCE};
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
 use tercet_core::time::DAY_MS;
@@ -375,10 +376,10 @@ impl World {
     }
 
     /// A cloud's wish that another is recorded as down.
-    fn wish(&mut self, at: usize, about: &CloudId) -> Result<Wish, Fault> {
+    fn wish(&mut self, at: usize, about: &CloudId) -> Result<DesiredState, Fault> {
         self.memory.wanted.insert(about.clone(), self.now);
         let (id, why) = (ObjectId::new("outage", about.as_str()), self.clouds[at].id().to_string());
-        Ok(Wish { id, replaces: None, spec: Some(br#"{"health":"down"}"#.to_vec()), why, fresh_ms: 5_000 })
+        Ok(DesiredState { id, replaces: None, spec: Some(br#"{"health":"down"}"#.to_vec()), why, fresh_ms: 5_000 })
     }
 
     pub fn has_switched(&self) -> bool {

@@ -39,7 +39,7 @@ fn the_switch_ends_the_stops_that_are_known_from_rules_11() {
     ];
     for steps in traces {
         assert_eq!(
-            broken(&format!("--liar gcp --rules 11-12 --strict --replay {steps},change-a-alone,wait-long")),
+            broken(&format!("--liar gcp --rules 11-13 --strict --replay {steps},change-a-alone,wait-long")),
             None,
             "{steps}"
         );
@@ -48,7 +48,7 @@ fn the_switch_ends_the_stops_that_are_known_from_rules_11() {
 
 #[test]
 fn a_stop_that_outlasts_the_switch_is_counted_and_ends_with_the_replacement() {
-    let line = "--rules 10-12 --liar azure --replay signers-all-b,serve-b-cut,serve-a,repeat";
+    let line = "--rules 10-13 --liar azure --replay signers-all-b,serve-b-cut,serve-a,repeat";
 
     let report = report(line);
     assert_eq!((report.after_replacement, report.findings.len()), (1, 0));
@@ -58,7 +58,7 @@ fn a_stop_that_outlasts_the_switch_is_counted_and_ends_with_the_replacement() {
 #[test]
 fn a_block_that_one_cloud_was_misled_into_sealing_is_excused_only_before_the_switch() {
     let steps = "change-b-contested,renew-next-a,block-next-head-plain-a,bridge-b";
-    let line = |first: &str| format!("--rules 10-12 --liar gcp --replay {first}{steps}");
+    let line = |first: &str| format!("--rules 10-13 --liar gcp --replay {first}{steps}");
 
     assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Running));
     assert_eq!(report(&line("")).unchecked, 1);
@@ -70,7 +70,7 @@ fn a_block_that_one_cloud_was_misled_into_sealing_is_excused_only_before_the_swi
 #[test]
 fn a_misled_cloud_that_refuses_every_block_goes_on_after_the_replacement_and_its_own_renewal() {
     let steps = "block-range-head-plain-b,burst-range-a,change-a-alone,renew-next-adopting-a,bridge-b";
-    for rules in ["10-12", "11-12"] {
+    for rules in ["10-13", "11-13"] {
         let line = format!("--rules {rules} --liar azure --weights 2/1/1 --replay {steps}");
 
         let report = report(&line);
@@ -82,7 +82,7 @@ fn a_misled_cloud_that_refuses_every_block_goes_on_after_the_replacement_and_its
 #[test]
 fn an_old_proposal_is_executed_only_if_a_correct_cloud_voted_for_its_block_before_the_switch() {
     let steps = "renew-next-adopting-b,propose-b-peer,serve-b,block-next-head-plain-both,day";
-    let line = |first: &str| format!("--rules 11-12 --liar azure --replay {first}{steps}");
+    let line = |first: &str| format!("--rules 11-13 --liar azure --replay {first}{steps}");
 
     assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Proposals));
     assert_eq!(broken(&line("")), None);

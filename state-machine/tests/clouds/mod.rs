@@ -16,6 +16,7 @@ use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, EpochId, EventKey, FedId, NodeId, Tag, TenantId};
 use tercet_core::mirrors::{self, ChunkOutcome};
 use tercet_core::records::MemoryRecords;
+use tercet_core::register::{self, RULES};
 use tercet_core::rejection::Rejection;
 use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
@@ -25,6 +26,8 @@ use tercet_core::time::{Millis, WallMillis};
 use tercet_core::transparency::{Leaf, SignedNote, Verdict};
 
 pub const NAMES: [&str; 3] = ["aws", "azure", "gcp"];
+/// The rules of a cloud whose Raft log has adopted none.
+pub const FIRST_RULES: u32 = 2;
 
 #[derive(Clone)]
 pub struct Cloud {
@@ -76,6 +79,8 @@ pub struct Clouds {
     pub tenant_key: SigningKey,
     pub openings: Vec<Opening>,
     pub signer_sets: Vec<SignerSet>,
+    /// The rules that a new, renewed or restored cloud adopts with its first entry.
+    rules: u32,
     /// How many openings were lost: another epoch of the same number has other keys.
     forgotten: u8,
     /// Milliseconds that passed beside one for each entry.
@@ -115,7 +120,17 @@ impl Default for Clouds {
 }
 
 impl Clouds {
+    /// A new cluster under today's rules.
     pub fn new(weights: [u32; 3], quorum: u32) -> Self {
+        Self::create(RULES, weights, quorum)
+    }
+
+    /// A cluster as an earlier release ran it, for tests of replay. Its genesis names rules only if they are today's.
+    pub fn under_rules(rules: u32) -> Self {
+        Self::create(rules, [1, 1, 1], 2)
+    }
+
+    fn create(rules: u32, weights: [u32; 3], quorum: u32) -> Self {
         let roots: BTreeMap<CloudId, SigningKey> =
             NAMES.iter().enumerate().map(|(at, name)| (id(name), key(10 + at as u8))).collect();
         let voter = |(at, (cloud, root)): (usize, (&CloudId, &SigningKey))| Voter {
@@ -125,7 +140,9 @@ impl Clouds {
         };
         let voters = roots.iter().enumerate().map(voter).collect();
         let genesis = Genesis { voters, quorum, nonce: [7; 32] };
+        let genesis = if rules == RULES { genesis.starting_with(RULES) } else { genesis };
         genesis.check().expect("a sound genesis");
+
         let fed = genesis.fed_id();
         let mut this = Self {
             fed,
@@ -134,6 +151,7 @@ impl Clouds {
             tenant_key: key(99),
             openings: Vec::new(),
             signer_sets: Vec::new(),
+            rules,
             forgotten: 0,
             passed: 0,
             withheld: None,
@@ -146,7 +164,9 @@ impl Clouds {
             let node = key(20 + at as u8);
             this.openings.push(opening(&fed, &this.roots[&id(name)], &id(name), 0, &node));
             this.clouds.insert((*name).to_string(), Cloud::empty(&this.genesis, name, node, format!("{name}-region")));
+            this.start_rules(name);
         }
+
         for (at, name) in NAMES.iter().enumerate() {
             this.must(name, Command::Epochs(epochs::Command::Open(this.openings[at].clone())));
             for opening in this.openings.clone().iter().filter(|opening| opening.cloud != id(name)) {
@@ -158,14 +178,26 @@ impl Clouds {
         this
     }
 
-    /// Clouds that keep their events in flight in memory.
-    pub fn buffering() -> Self {
-        let mut clouds = Self { buffers: true, ..Self::default() };
+    /// Clouds under these rules that keep their events in flight in memory.
+    pub fn buffering(rules: u32) -> Self {
+        let mut clouds = Self { buffers: true, ..Self::under_rules(rules) };
         // The hash is among the rows, which must not depend on what is in memory.
         for name in NAMES {
             clouds.must(name, Command::Replicas(tercet_core::replicas::Command::StartHash));
         }
         clouds
+    }
+
+    /// All three clouds adopt newer rules, as does each that is renewed or restored later.
+    pub fn adopt(&mut self, rules: u32) {
+        self.rules = rules;
+        NAMES.iter().for_each(|label| self.start_rules(label));
+    }
+
+    fn start_rules(&mut self, label: &str) {
+        if self.rules > FIRST_RULES {
+            self.must(label, Command::Register(register::Command::Learn { rules: self.rules }));
+        }
     }
 
     pub fn tenant(&self, name: &str, confirm: Confirm) -> Tenant {
@@ -232,6 +264,7 @@ impl Clouds {
     pub fn lose(&mut self, label: &str) {
         let (renewed, node) = self.renewal(label);
         self.clouds.insert(label.to_string(), Cloud::empty(&self.genesis, label, node, "restored".into()));
+        self.start_rules(label);
         self.commit_updates(label);
         self.introduce_all(label);
         for (name, confirm) in [("shop", Confirm::Auto), ("bank", Confirm::Manual)] {
@@ -258,6 +291,7 @@ impl Clouds {
         restored.unwrap().expect("the note is of this state");
         self.clouds.insert(label.clone(), (Cloud { id, key, records, index, region }, state));
         self.openings.push(renewed);
+        self.start_rules(&label);
         self.reopen(&label);
     }
 

@@ -49,7 +49,11 @@ struct World(Clouds);
 
 impl World {
     fn new(scope: &str) -> Self {
-        let mut world = Self(Clouds::default());
+        Self::of(Clouds::default(), scope)
+    }
+
+    fn of(clouds: Clouds, scope: &str) -> Self {
+        let mut world = Self(clouds);
         for cloud in NAMES {
             world.must(cloud, leases::Command::Put(spec(scope), Asked::default()));
         }
@@ -219,8 +223,7 @@ fn a_frozen_lease_keeps_its_holder_and_lets_nobody_new_in() {
 
 #[test]
 fn under_rules_11_a_freeze_bars_even_the_last_holder() {
-    let mut world = World::new("global");
-    world.0.must("aws", Command::Register(tercet_core::register::Command::Learn { rules: 11 }));
+    let mut world = World::of(Clouds::under_rules(11), "global");
     let ada = claim("ada", 1, 0);
     world.vote("aws", &ada, None).unwrap();
     world.show("aws", &ada);

@@ -4,8 +4,9 @@ use crate::placement::planner::{CLOUDS, MIB, put};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
+use tercet_core::alerts::Severity;
 use tercet_core::declared::ObjectId;
-use tercet_core::services::{Availability, CloudLoss, DeviceId, Fleet, Observed, Planner, Severity, Step};
+use tercet_core::services::{Availability, CloudLoss, DeviceId, Fleet, Observed, Planner, Step};
 
 const WEB: &str = "shop/web";
 

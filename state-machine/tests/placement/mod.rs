@@ -11,10 +11,11 @@ mod pools;
 use plain::{Plain, for_each_set};
 use pools::{Random, Toy, gold, name, place, pools, random_pool, random_rule};
 use std::collections::BTreeSet;
+use tercet_core::alerts::Severity;
 use tercet_core::ids::CloudId;
 use tercet_core::services::{
     Attribute, Country, Demand, Device, DeviceId, Evidence, Judgement, Known, Level, Region, RegionTable, Request,
-    Rule, STEPS, Severity, Vendor, choose,
+    Rule, STEPS, Vendor, choose,
 };
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, Put, Value, account};
 use super::*;
-use tercet_core::register::motion::Wish;
+use tercet_core::register::motion::DesiredState;
 
 const MIB: u64 = 1 << 20;
 
@@ -18,7 +18,7 @@ fn on(service: &'static str, device: &str) -> Put<'static> {
 
 /// Device a has 1 GiB and one core, and bank/web takes port 80 and half of both. Device b is empty and unlimited.
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let all = [
         ("device", "a", json!({ "cloud": "aws", "memoryBytes": 1024 * MIB, "cpuMilli": 1000 })),
         ("device", "b", json!({ "cloud": "aws" })),
@@ -59,7 +59,7 @@ fn of_two_motions_for_one_port_only_the_first_takes_effect() {
     let wanted = [("placement", "shop/one"), ("move", "shop/two")];
     let wishes = wanted.map(|(kind, name)| {
         let spec = Some(br#"{"devices":["b"]}"#.to_vec());
-        Wish { id: ObjectId::new(kind, name), replaces: None, spec, why: String::new(), fresh_ms: 5_000 }
+        DesiredState { id: ObjectId::new(kind, name), replaces: None, spec, why: String::new(), fresh_ms: 5_000 }
     });
     for cloud in ["aws", "gcp"] {
         let (at, wishes) = (WallMillis(1_000_000 + cluster.0.clouds.passed), wishes.to_vec());

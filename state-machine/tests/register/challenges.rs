@@ -1,6 +1,6 @@
 //! ACME challenges: who may present one for which host, and who deletes it.
 
-use super::cluster::{Cluster, Put, Value, account, learn};
+use super::cluster::{Cluster, Put, Value, account};
 use super::*;
 use tercet_core::traffic::MAX_CHALLENGES;
 
@@ -22,7 +22,7 @@ fn route<'a>(host: &'a str, service: &str) -> Put<'a> {
 
 /// Bob administers the tenant shop, to which the apex and `WWW` are routed. The zone is granted to nobody.
 fn routed() -> Cluster {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let person = |name, rights: Value| ("account", name, account(&[name], &[], &rights));
     let all = [
         person("bob", json!({ "shop": "tenant-admin" })),
@@ -112,8 +112,7 @@ fn two_clouds_delete_a_challenge_but_never_create_one() {
 
 #[test]
 fn challenges_need_rules_9_and_a_tenant_has_a_bounded_number() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 8));
+    let mut cluster = Cluster::under_rules(8);
     cluster.must("ann", &[zone(&[], &[])]);
     cluster.refuses("ann", &[challenge("shop/a", WWW)], Code::InvalidRequest, "kind of objects");
     cluster.upgrade();

@@ -10,24 +10,32 @@ pub type Put<'a> = (&'a str, &'a str, Value);
 pub struct Cluster(pub Register);
 
 impl Cluster {
-    /// Tenants shop and bank, written under the rules before 5.
-    pub fn before_upgrade() -> Self {
-        let mut register = Register::default();
-        NAMES.iter().for_each(|at| learn(&mut register, at, 4));
+    /// A new cluster under today's rules, with the tenants shop and bank.
+    pub fn new() -> Self {
+        Self::of(Register::default())
+    }
+
+    /// For tests of replay: a cluster that wrote its tenants under rules 4, and has adopted these rules since. Under
+    /// today's, it is a new one.
+    pub fn under_rules(rules: u32) -> Self {
+        if rules == register::RULES {
+            return Self::new();
+        }
+
+        let mut cluster = Self::of(Register::under_rules(4));
+        cluster.0.clouds.adopt(rules);
+        cluster
+    }
+
+    fn of(mut register: Register) -> Self {
         register.submit_content("aws", "ann", secret_content(&[9; 32]));
         let mut cluster = Self(register);
         cluster.must("ann", &[("tenant", "shop", tenant()), ("tenant", "bank", tenant())]);
         cluster
     }
 
-    pub fn upgraded() -> Self {
-        let mut cluster = Self::before_upgrade();
-        cluster.upgrade();
-        cluster
-    }
-
     pub fn upgrade(&mut self) {
-        NAMES.iter().for_each(|at| learn(&mut self.0, at, register::RULES));
+        self.0.clouds.adopt(register::RULES);
     }
 
     pub fn apply(&mut self, by: &str, puts: &[Put<'_>]) -> Result<(), Rejection> {

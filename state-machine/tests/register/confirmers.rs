@@ -1,7 +1,7 @@
 //! Confirmers: who may be one, whose decisions a cloud votes on, and what becomes of the decisions.
 
 use super::audit::at;
-use super::cluster::{Cluster, Put, Value, learn, secret};
+use super::cluster::{Cluster, Put, Value, secret};
 use super::erasure::{expire_all, renew, stores, work_everywhere};
 use super::*;
 use tercet_core::confirmers::{self, Decision, Export, SOURCE, SignedDecision, Subject, Verdict};
@@ -38,8 +38,7 @@ fn declared() -> Cluster {
 }
 
 fn declared_under(rules: u32) -> Cluster {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, rules));
+    let mut cluster = Cluster::under_rules(rules);
     let lists = PARTIES.map(|(cloud, _)| format!("pay/{cloud}"));
     let mut puts =
         vec![("tenant", "pay", tenant(&cluster, "manual")), ("account", "sam", account("sam", "tenant-admin"))];

@@ -13,7 +13,7 @@ fn both(owner: &str) -> [Option<String>; 2] {
 
 #[test]
 fn an_account_cannot_claim_the_credentials_of_another() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("ann", &[holds("ann", &["ann"], &["ann"])]);
     let key_as_token = json!({"keys": [key("bob").public()], "tokens": {"t": {"hash": key("ann").public()}}});
     for claim in
@@ -28,7 +28,7 @@ fn an_account_cannot_claim_the_credentials_of_another() {
 
 #[test]
 fn an_administrator_takes_back_a_key_that_was_claimed_before_its_owner_existed() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("bob", &[holds("bob", &["bob", "carl"], &[])]);
     cluster.refuses("ann", &[holds("carl", &["carl"], &["carl"])], Code::InUse, "remove it from bob in the same file");
     cluster.must("ann", &[holds("carl", &["carl"], &["carl"]), holds("bob", &["bob"], &[])]);
@@ -37,7 +37,7 @@ fn an_administrator_takes_back_a_key_that_was_claimed_before_its_owner_existed()
 
 #[test]
 fn an_account_can_be_renamed_and_a_deleted_one_returns_without_its_tokens() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("ann", &[holds("ci", &["ci"], &["ci"])]);
     cluster.must("ann", &[holds("build", &["ci"], &["ci"]), ("account", "ci", Value::Null)]);
     assert_eq!(cluster.owners("ci"), both("build"));
@@ -50,7 +50,7 @@ fn an_account_can_be_renamed_and_a_deleted_one_returns_without_its_tokens() {
 
 #[test]
 fn a_token_that_was_revoked_before_the_upgrade_stays_revoked() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     cluster.must("ann", &[holds("ci", &[], &["leaked"])]);
     cluster.must("ann", &[holds("ci", &[], &[])]);
     cluster.upgrade();
@@ -62,7 +62,7 @@ fn a_token_that_was_revoked_before_the_upgrade_stays_revoked() {
 #[test]
 fn credentials_that_were_stolen_before_the_upgrade_return_to_their_owner() {
     for is_still_listed in [true, false] {
-        let mut cluster = Cluster::before_upgrade();
+        let mut cluster = Cluster::under_rules(4);
         cluster.must("ann", &[holds("ann", &["ann"], &["ann"])]);
         cluster.must("bob", &[holds("bob", &["bob", "ann"], &["ann"])]);
         assert_eq!(cluster.owners("ann"), both("bob"), "stored links execute as they did");
@@ -79,7 +79,7 @@ fn credentials_that_were_stolen_before_the_upgrade_return_to_their_owner() {
 
 #[test]
 fn a_key_that_an_administrator_assigned_before_the_upgrade_beats_an_earlier_claim() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     cluster.must("bob", &[holds("bob", &["bob", "carl"], &[])]);
     cluster.must("ann", &[holds("carl", &["carl"], &[])]);
     cluster.upgrade();

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tercet_core::codec;
 use tercet_core::content::{Content, MAX_PAYLOAD_BYTES};
 use tercet_core::queues::admission::{Excess, MIN_COPIES_ROOM};
-use tercet_core::queues::copies::{MAX_UNREAD_MS, Parcel};
+use tercet_core::queues::copies::{CopyBatch, MAX_UNREAD_MS};
 use tercet_core::queues::message::Key;
 use tercet_core::queues::{self, MAX_BATCH, MAX_QUEUES, Options, QueueName, Receipt, Request, Settlement, Stage, Step};
 use tercet_core::time::Millis;
@@ -29,11 +29,11 @@ fn recoded<T: serde::de::DeserializeOwned>(value: impl Serialize) -> T {
     codec::decode(&codec::encode(&value)).unwrap()
 }
 
-fn parcel_of(queues: Vec<(QueueName, &[Copied])>) -> Parcel {
+fn parcel_of(queues: Vec<(QueueName, &[Copied])>) -> CopyBatch {
     recoded(([u64::MAX; 7], queues))
 }
 
-fn parcel(copies: &[Copied]) -> Parcel {
+fn parcel(copies: &[Copied]) -> CopyBatch {
     parcel_of(copies.chunks(MAX_BATCH).map(|copies| (jobs(), copies)).collect())
 }
 
@@ -68,7 +68,7 @@ fn ended(key: Key, stage: Stage) -> Copied {
 impl Script {
     fn with(rules: u32, spec: serde_json::Value) -> Self {
         let mut script = Self::default();
-        script.rules = Some(rules);
+        script.register = Register::under_rules(rules);
         script.declare(&NAMES, spec.as_object().unwrap().clone());
         script
     }
@@ -78,7 +78,7 @@ impl Script {
     }
 
     /// Applies a parcel without any check, as the replay of an older version's Raft log does.
-    fn store(&mut self, at: &str, from: &str, parcel: Parcel) {
+    fn store(&mut self, at: &str, from: &str, parcel: CopyBatch) {
         let command = queues::Command { session: self.session(at), step: Step::Copy { from: id(from), parcel } };
         self.register.clouds.must(at, Command::Queues(Box::new(command)));
     }
@@ -105,7 +105,7 @@ impl Script {
         self.find(at, key_of(n)).map(|shown| shown.stage)
     }
 
-    fn excess(&self, parcel: &mut Parcel, min_room: (u64, u64)) -> Vec<Excess> {
+    fn excess(&self, parcel: &mut CopyBatch, min_room: (u64, u64)) -> Vec<Excess> {
         let (cloud, state) = &self.register.clouds.clouds["aws"];
         let excess = state.queues().excess(&cloud.records, parcel, min_room).unwrap();
         state.queues().remove_excess(parcel, &excess);

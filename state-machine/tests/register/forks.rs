@@ -4,9 +4,9 @@ use super::Step::{Pass, Put, Send};
 use super::*;
 use tercet_core::register::link::Place;
 
-/// Returns a cluster in which aws has executed gcp's link 2, and azure's link 2 has a quorum too.
+/// Returns a cluster under rules 2 in which aws has executed gcp's link 2, and azure's link 2 has a quorum too.
 fn forked(nonce: u8) -> Register {
-    let mut register = Register { written: nonce, ..Register::default() };
+    let mut register = Register { written: nonce, ..Register::under_rules(2) };
     register.clouds.twin("gcp");
     let steps = [
         Put { at: 2, account: 2, right: 1 },
@@ -42,6 +42,12 @@ fn honest_clouds_go_on_when_the_tip_is_not_on_the_branch_that_they_executed() {
     for upgraded in [&["aws", "azure"][..], &["aws"], &["azure"]] {
         let mut register = (1..20).map(forked).find(is_tip_on_other_branch).expect("either hash can be the smaller");
         upgraded.iter().for_each(|label| cluster::learn(&mut register, label, register::RULES));
+        for _ in 0..20 {
+            register.clouds.exchange(&["aws", "azure"]);
+            ["aws", "azure"].iter().for_each(|label| register.pass(label, 300));
+        }
+
+        register.clouds.adopt(register::RULES);
         register.settle(&["aws", "azure"]);
         assert_eq!(table(&register, "aws"), table(&register, "azure"));
         for label in ["aws", "azure"] {
@@ -53,9 +59,8 @@ fn honest_clouds_go_on_when_the_tip_is_not_on_the_branch_that_they_executed() {
 
 /// Returns a cluster in which gcp is convicted, azure has executed more than aws can, and aws has sealed more than azure can.
 fn each_ahead(nonce: u8) -> Register {
-    let mut register = Register { written: nonce, ..Register::default() };
     // aws seals a block without having voted for it, which rules 11 do not allow.
-    NAMES.iter().for_each(|label| cluster::learn(&mut register, label, 10));
+    let mut register = Register { written: nonce, ..Register::under_rules(10) };
     let execute_without_aws = |register: &mut Register, account| {
         run(register, &[Put { at: 1, account, right: 0 }]);
         register.settle(&["azure", "gcp"]);

@@ -18,7 +18,7 @@ fn route<'a>(host: &'a str, service: &str) -> Put<'a> {
 
 /// The tenants shop and bank share a zone. Their administrators are bob and eve.
 fn shared() -> Cluster {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let person = |name, rights: Value| ("account", name, account(&[name], &[], &rights));
     let all = [
         person("bob", json!({ "shop": "tenant-admin" })),
@@ -93,8 +93,7 @@ fn a_tenant_has_a_bounded_number_of_routes() {
 
 #[test]
 fn grants_and_policies_need_upgraded_clouds_and_weights_are_the_clouds_own() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| super::cluster::learn(&mut cluster.0, at, 5));
+    let mut cluster = Cluster::under_rules(5);
     cluster.must("ann", &[("zone", "apps.example", json!({}))]);
     let puts = [zone(&["shop"]), ("route", WWW, json!({ "policy": "adaptive" }))];
     for (kind, name, spec) in &puts {

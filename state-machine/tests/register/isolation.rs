@@ -31,7 +31,7 @@ fn rights(right: &str) -> Value {
 }
 
 fn cluster(has_hidden_objects: bool) -> Cluster {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let mut all = vec![
         ("account", "ann", account(&["ann"], &["ann"], &json!({}))),
         ("account", "banker", account(&["banker"], &["banker"], &json!({"bank": "tenant-admin"}))),

@@ -14,7 +14,7 @@ fn declare(cluster: &mut Cluster, kind: &str, prefix: &str, numbers: Range<usize
 
 #[test]
 fn each_kind_stops_at_its_limit() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     for (kind, prefix, room, spec, text) in [
         ("agent", "shop/a", 256, agent(), "tenant shop may have at most 256 agents"),
         ("role", "shop/r", 1_000, role(), "tenant shop may have at most 1000 roles"),
@@ -34,14 +34,14 @@ fn each_kind_stops_at_its_limit() {
 
 #[test]
 fn the_limit_of_tenants_includes_the_two_of_the_register() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     declare(&mut cluster, "tenant", "t", 2..9_998, &tenant());
     cluster.refuses("ann", &[("tenant", "extra", tenant())], Code::TooLarge, "at most 9998 tenants");
 }
 
 #[test]
 fn stored_objects_count_and_can_be_changed_or_deleted_above_the_limit() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     declare(&mut cluster, "agent", "shop/a", 0..258, &agent());
     cluster.upgrade();
     cluster.must("ann", &[("agent", "shop/a0", Value::Null), ("agent", "shop/a1", agent())]);
@@ -53,7 +53,7 @@ fn stored_objects_count_and_can_be_changed_or_deleted_above_the_limit() {
 
 #[test]
 fn an_account_without_rights_cannot_pad_a_change_of_itself() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let own = |token: &str| [("account", "bob", super::cluster::account(&["bob"], &[token], &json!({})))];
     cluster.refuses("bob", &own(&"t".repeat(256)), Code::TooLarge, "at most 255 bytes");
     let signature = RootSignature { cloud: id("aws"), signature: key("bob").sign(b"anything") };

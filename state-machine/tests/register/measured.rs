@@ -2,11 +2,13 @@
 
 use crate::clouds::Clouds;
 use std::ops::Range;
+use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
 use tercet_core::rejection::Code;
 use tercet_core::services::measured::reported::{MAX_SOURCES, Requests};
-use tercet_core::services::measured::{self, Course, DAY_MS, MINUTE_MS, Minute, Sum};
-use tercet_core::services::{Month, Promise, Severity, Standard};
+use tercet_core::services::measured::{self, Course, MINUTE_MS, Minute, Sum};
+use tercet_core::services::{Month, Promise, Standard};
+use tercet_core::time::DAY_MS;
 use tercet_core::time::WallMillis;
 
 const SERVICE: &str = "shop/web";

@@ -33,7 +33,7 @@ mod values;
 mod waiting;
 mod weights;
 
-use crate::clouds::{Clouds, NAMES, id};
+use crate::clouds::{Clouds, FIRST_RULES, NAMES, id};
 use proptest::prelude::*;
 use serde_json::{json, value::to_raw_value};
 use std::collections::BTreeMap;
@@ -42,9 +42,10 @@ use tercet_core::declared::ObjectId;
 use tercet_core::events::{self, Level, Submission};
 use tercet_core::ids::{EventKey, Hash, RequestId, TenantId};
 use tercet_core::leases::{self, Claim, Grant, Scope, SignedVote, Vote};
-use tercet_core::register::change::{Change, Operation, RootSignature, secret_content};
+use tercet_core::register::change::{Change, Operation, secret_content};
 use tercet_core::register::{self, Progress, objects::Object};
 use tercet_core::rejection::{Code, Rejection};
+use tercet_core::roots::RootSignature;
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::TenantSignature;
 use tercet_core::time::WallMillis;
@@ -70,6 +71,17 @@ impl Default for Register {
 }
 
 impl Register {
+    /// For tests of replay: a cluster of the first release that has adopted these rules. Under today's, it is a new one.
+    fn under_rules(rules: u32) -> Self {
+        if rules == register::RULES {
+            return Self::default();
+        }
+
+        let mut register = Self::of(Clouds::under_rules(FIRST_RULES));
+        register.clouds.adopt(rules);
+        register
+    }
+
     /// With ann as the first administrator, named by root keys, and bob as an account without rights.
     fn of(clouds: Clouds) -> Self {
         let mut this = Self { clouds, written: 0 };
@@ -154,11 +166,6 @@ impl Register {
 
     fn pass(&mut self, at: &str, ms: u64) {
         self.clouds.passed += ms;
-        let (cloud, state) = &self.clouds.clouds[at];
-        // Nodes relay the switch, which this stands in for once a block of its rules is here.
-        if state.register().newer_rules(&cloud.records, register::RULES).unwrap().is_some() {
-            self.clouds.must(at, Command::Register(register::Command::Learn { rules: register::RULES }));
-        }
         let at_wall = WallMillis(1_000_000 + self.clouds.passed);
         self.clouds.must(at, Command::Register(register::Command::Go { at: at_wall }));
     }
@@ -436,6 +443,10 @@ fn blocks_that_lost_a_conflict_do_not_count_as_quarantined_events_of_users() {
 #[test]
 fn what_a_cloud_wrote_alone_for_long_goes_on_with_the_next_one_that_comes_back() {
     let mut register = Register::default();
+    // This block names the sealed height from which ann counts.
+    register.put("aws", "ann", "account", "dan", json!({}));
+    register.settle(&NAMES);
+
     let change = register.put("aws", "ann", "account", "eve", json!({}));
     // It writes links that nobody answers, and each passes the one before over.
     (0..40).for_each(|_| register.pass("aws", 600));
@@ -446,6 +457,20 @@ fn what_a_cloud_wrote_alone_for_long_goes_on_with_the_next_one_that_comes_back()
     // Links that were passed over stay PENDING, and nobody is told of them.
     register.clouds.exchange(&NAMES);
     assert!(NAMES.iter().all(|label| register.clouds.clouds[*label].1.counts().pending == 0));
+}
+
+/// An urgent attempt names only its parent's sealed height (docs/internals/ordering.md, "A writer's claims").
+#[test]
+fn an_administrators_first_change_that_has_waited_long_is_refused_and_succeeds_when_it_is_repeated() {
+    let mut register = Register::default();
+    let first = register.put("aws", "ann", "account", "eve", json!({}));
+    (0..40).for_each(|_| register.pass("aws", 600));
+    register.settle(&["aws", "azure"]);
+    assert_eq!(register.refusal("azure", &first).map(|why| why.code()), Some(Code::Forbidden));
+
+    let again = register.put("aws", "ann", "account", "eve", json!({}));
+    register.settle(&["aws", "azure"]);
+    assert_eq!(register.refusal("azure", &again), None);
 }
 
 #[test]
@@ -470,8 +495,7 @@ fn a_new_administrator_counts_once_every_cloud_has_seen_it_and_a_removed_one_at_
 #[test]
 fn from_rules_8_a_renewed_cloud_that_is_behind_does_not_get_an_administrator_refused() {
     for (rules, expected) in [(7, Some(Code::Forbidden)), (8, None)] {
-        let mut register = Register::default();
-        NAMES.iter().for_each(|label| cluster::learn(&mut register, label, rules));
+        let mut register = Register::under_rules(rules);
         // Without the first change, the renewed cloud cannot execute any link.
         let first = register.object("aws", "administrators", "cluster").unwrap().change;
         let (system, key) =
@@ -479,7 +503,6 @@ fn from_rules_8_a_renewed_cloud_that_is_behind_does_not_get_an_administrator_ref
         register.clouds.withheld = Some(register.clouds.clouds["aws"].1.tag(&system, &key).unwrap());
         register.clouds.lose("aws");
         register.clouds.reopen("aws");
-        cluster::learn(&mut register, "aws", rules);
         NAMES.iter().for_each(|label| register.clouds.introduce_all(label));
         register.clouds.exchange(&NAMES);
         let behind = register.clouds.clouds["aws"].1.register();
@@ -572,7 +595,6 @@ proptest! {
     #[test]
     fn honest_clouds_have_one_table_although_one_cloud_runs_twice(steps in prop::collection::vec(step(4), 1..60)) {
         let mut register = Register::default();
-        NAMES.iter().for_each(|label| cluster::learn(&mut register, label, register::RULES));
         register.clouds.twin("gcp");
         run(&mut register, &steps);
         register.settle(&["aws", "azure"]);

@@ -2,7 +2,7 @@
 
 use super::*;
 use tercet_core::records::Prefix;
-use tercet_core::register::motion::Wish;
+use tercet_core::register::motion::DesiredState;
 
 fn down() -> serde_json::Value {
     json!({ "health": "down" })
@@ -13,7 +13,7 @@ impl Register {
     pub fn want(&mut self, clouds: &[&str], kind: &str, name: &str, spec: &serde_json::Value) {
         let (id, spec) = (ObjectId::new(kind, name), (!spec.is_null()).then(|| spec.to_string().into_bytes()));
         let replaces = self.object(clouds[0], kind, name).map(|known| known.hash(&id));
-        let wish = Wish { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
+        let wish = DesiredState { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
         for cloud in clouds {
             let (at, wishes) = (WallMillis(1_000_000 + self.clouds.passed), vec![wish.clone()]);
             self.clouds.must(cloud, Command::Register(register::Command::Move { at, wishes }));
@@ -40,10 +40,10 @@ fn it_takes_two_clouds_that_want_the_same_at_the_same_time() {
 }
 
 #[test]
-fn a_motion_that_was_under_way_for_long_is_answered_once_and_carries_nothing() {
+fn a_motion_that_was_under_way_for_long_is_answered_once_by_each_cloud_and_carries_nothing() {
     let mut register = Register::default();
     let (id, spec) = (ObjectId::new("outage", "azure"), Some(down().to_string().into_bytes()));
-    let wish = Wish { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
+    let wish = DesiredState { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
     let unanswered = |register: &Register| {
         ["aws", "gcp"].map(|at| {
             let (cloud, state) = &register.clouds.clouds[at];
@@ -55,11 +55,15 @@ fn a_motion_that_was_under_way_for_long_is_answered_once_and_carries_nothing() {
     register.pass("gcp", at.0 - then.0);
     register.settle(&NAMES);
     assert_eq!(unanswered(&register), [None, Some(then)]);
-    register
-        .clouds
-        .must("gcp", Command::Register(register::Command::Answer { at, wishes: vec![(then, wish.clone())] }));
-    register.settle(&NAMES);
-    assert_eq!(unanswered(&register), [None, None]);
+
+    // aws has forgotten its own proposal by now, so it answers the answer. That ends the exchange.
+    for (cloud, left) in [("gcp", [Some(then), None]), ("aws", [None, None])] {
+        let wishes = vec![(then, wish.clone())];
+        register.clouds.must(cloud, Command::Register(register::Command::Answer { at, wishes }));
+        register.settle(&NAMES);
+        assert_eq!(unanswered(&register), left, "after the answer of {cloud}");
+    }
+
     register.want(&["aws"], "outage", "azure", &down());
     assert_eq!(register.object("gcp", "outage", "azure"), None);
 }
@@ -109,14 +113,15 @@ fn a_month_is_credited_once() {
 
 #[test]
 fn newer_rules_begin_with_what_needs_them_and_where_a_clouds_own_log_says_so() {
-    let mut register = Register::default();
+    let mut register = Register::under_rules(2);
     assert_eq!(register.rules(), 2, "an old log that is applied again writes the links that it wrote");
     let change = register.put("aws", "ann", "zone", "shop.example", json!({}));
-    // A node learns the rules that the block names.
-    cluster::learn(&mut register, "azure", 3);
+    // The nodes of that time adopted the rules that the block names.
+    ["aws", "azure"].iter().for_each(|at| cluster::learn(&mut register, at, 3));
     register.settle(&["aws", "azure"]);
     register.clouds.exchange(&NAMES);
     assert_eq!((register.rules(), register.progress("gcp", &change)), (3, Some(Progress::Waiting)));
+    register.clouds.adopt(register::RULES);
     register.settle(&NAMES);
     assert_eq!(register.refusal("gcp", &change), None);
 }
@@ -124,8 +129,7 @@ fn newer_rules_begin_with_what_needs_them_and_where_a_clouds_own_log_says_so() {
 #[test]
 fn the_index_forgets_proposals_after_five_minutes_from_rules_11_on() {
     for (rules, growth) in [(tercet_core::rules::LAST_AUTOMATIC, 10), (register::RULES, 0)] {
-        let mut register = Register::default();
-        NAMES.iter().for_each(|at| cluster::learn(&mut register, at, rules));
+        let mut register = Register::under_rules(rules);
         let [before, after] = [(); 2].map(|()| {
             for _ in 0..10 {
                 register.pass("aws", 70_000);

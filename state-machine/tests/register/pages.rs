@@ -80,7 +80,7 @@ impl Node {
 fn pages_give_the_same_levels_certificates_and_proofs_whenever_they_are_written() {
     let mut levels = std::collections::BTreeSet::new();
     for seed in 0..4 {
-        let (mut random, mut cluster) = (fastrand::Rng::with_seed(seed), Cluster::upgraded());
+        let (mut random, mut cluster) = (fastrand::Rng::with_seed(seed), Cluster::new());
         let (mut nodes, mut tags) = (NAMES.map(Node::of), Vec::new());
         crate::register::erasure::keep(&mut cluster, 240_000);
         let manual = cluster.0.clouds.tenant("manual", tercet_core::tenants::Confirm::Manual);
@@ -139,7 +139,7 @@ fn pages_give_the_same_levels_certificates_and_proofs_whenever_they_are_written(
 #[test]
 fn an_event_takes_little_more_than_its_hashes_once_it_is_erased_also_after_a_conversion() {
     const EVENTS: usize = 2_000;
-    let (mut cluster, mut nodes) = (Cluster::upgraded(), ["aws", "gcp"].map(Node::of));
+    let (mut cluster, mut nodes) = (Cluster::new(), ["aws", "gcp"].map(Node::of));
     crate::register::erasure::keep(&mut cluster, 240_000);
     nodes.iter_mut().for_each(|node| node.flush(&cluster.0, node.label == "aws"));
     let before = nodes.each_ref().map(Node::bytes);

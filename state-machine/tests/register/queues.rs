@@ -25,8 +25,6 @@ pub(super) struct Script {
     /// How far each cloud's wall clock is off.
     skew_ms: BTreeMap<String, i64>,
     backup: Option<crate::clouds::Backup>,
-    /// The rules that a declaration switches to, if not the latest.
-    pub(super) rules: Option<u32>,
     /// Whether requests are logged as they are from rules 11 on, which a script's first `merge` starts.
     is_fenced: bool,
     /// The options of the next request, beside `never_alone`.
@@ -171,10 +169,6 @@ impl Script {
         let (register, secret) = (&mut self.register, secret_content(&[9; 32]));
         let tenant =
             json!({"confirm": "auto", "keys": [], "maxPending": 50, "secret": secret.key.id(), "unsigned": true});
-        let rules = self.rules.unwrap_or(register::RULES);
-        for at in clouds {
-            register.clouds.must(at, Command::Register(register::Command::Learn { rules }));
-        }
         register.submit_content(clouds[0], "ann", secret);
         let change =
             register.change("ann", clouds[0], &[("queue", "post/jobs", json!(self.spec)), ("tenant", "post", tenant)]);
@@ -230,7 +224,8 @@ impl goldenscript::Runner for Script {
             ("fail-over", clouds @ [to, ..]) => {
                 let id = tercet_core::declared::ObjectId::new("home", "post/jobs");
                 let spec = Some(json!({ "cloud": to }).to_string().into_bytes());
-                let wish = register::motion::Wish { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
+                let wish =
+                    register::motion::DesiredState { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
                 for at in clouds {
                     let command = register::Command::Move { at: WallMillis(1), wishes: vec![wish.clone()] };
                     self.register.clouds.must(at, Command::Register(command));
@@ -250,7 +245,7 @@ impl goldenscript::Runner for Script {
                     self.step(at, step);
                 }
             }
-            ("rules", [rules]) => self.rules = Some(rules.parse()?),
+            ("rules", [rules]) => self.register = Register::under_rules(rules.parse()?),
             // Milliseconds pass, and these clouds notice it.
             ("pass", [ms, clouds @ ..]) => {
                 self.register.clouds.passed += ms.parse::<u64>()?;
@@ -378,7 +373,7 @@ impl goldenscript::Runner for Script {
 
 #[test]
 fn a_queue_that_an_older_program_refused_is_refused_alike_when_its_log_is_applied_again() {
-    let mut register = Register::default();
+    let mut register = Register::under_rules(2);
     let change = register.put("aws", "ann", "queue", "post/jobs", json!({ "home": "gcp" }));
     register.settle(&NAMES);
     assert!(register.refusal("gcp", &change).unwrap().to_string().contains("no kind of objects"));
@@ -386,12 +381,8 @@ fn a_queue_that_an_older_program_refused_is_refused_alike_when_its_log_is_applie
 
 #[test]
 fn targets_of_a_quorum_queue_are_refused_in_a_link_of_older_rules() {
-    let mut script = Script::default();
-    for at in NAMES {
-        script.register.clouds.must(at, Command::Register(register::Command::Learn { rules: 4 }));
-    }
+    let mut register = Register::under_rules(4);
     let spec = json!({ "home": "gcp", "guarantee": "global-quorum", "targets": ["aws"] });
-    let register = &mut script.register;
     register.put("aws", "ann", "queue", "post/plain", json!({ "home": "gcp" }));
     register.settle(&NAMES);
     let change = register.put("aws", "ann", "queue", "post/jobs", spec);

@@ -1,7 +1,6 @@
 //! An event stays provable when a cloud that has confirmed it is renewed or replaced.
 
 use super::audit::at;
-use super::cluster::learn;
 use super::*;
 use tercet_core::certificate::Certificate;
 use tercet_core::mirrors;
@@ -11,8 +10,7 @@ const RULES_BEFORE: u32 = 11;
 
 /// Three clouds on these rules, of which gcp has confirmed the event `p1` of a manual tenant.
 fn half_confirmed(rules: u32) -> Register {
-    let mut register = Register::of(Clouds::new([1, 1, 1], 2));
-    NAMES.iter().for_each(|label| learn(&mut register, label, rules));
+    let mut register = Register::under_rules(rules);
     register.clouds.submit("aws", "bank", "p1", "900").unwrap();
     register.clouds.exchange(&NAMES);
     confirm(&mut register, "gcp");
@@ -24,9 +22,8 @@ fn confirm(register: &mut Register, label: &str) {
     register.clouds.exchange(&NAMES);
 }
 
-fn renew(register: &mut Register, label: &str, rules: u32) {
+fn renew(register: &mut Register, label: &str) {
     register.clouds.renew(label);
-    learn(register, label, rules);
     register.clouds.exchange(&NAMES);
 }
 
@@ -60,7 +57,7 @@ const SEALED: [Option<Level>; 3] = [Some(Level::Sealed); 3];
 fn a_half_confirmed_event_gets_a_certificate_however_often_its_voter_is_renewed() {
     for renewals in [1, 7] {
         let mut register = half_confirmed(register::RULES);
-        (0..renewals).for_each(|_| renew(&mut register, "gcp", register::RULES));
+        (0..renewals).for_each(|_| renew(&mut register, "gcp"));
         confirm(&mut register, "aws");
 
         assert_eq!(proven(&register), SEALED, "after {renewals} renewals");
@@ -73,7 +70,7 @@ fn a_half_confirmed_event_gets_a_certificate_however_often_its_voter_is_renewed(
 fn a_vote_is_repeated_when_its_body_comes_back_late() {
     let mut register = half_confirmed(register::RULES);
     register.clouds.withheld = Some(record(&register, "aws").tag);
-    renew(&mut register, "gcp", register::RULES);
+    renew(&mut register, "gcp");
     assert!(at(&register, "gcp").0.may_vote());
     assert_eq!(record(&register, "aws").votes.len(), 1);
 
@@ -92,7 +89,7 @@ fn an_event_that_is_sent_again_during_a_recovery_keeps_its_certificate_when_its_
     // Each cloud in turn loses the body, and gets the event from its client before a peer returns it.
     register.clouds.withheld = Some(record(&register, "aws").tag);
     for label in NAMES {
-        renew(&mut register, label, register::RULES);
+        renew(&mut register, label);
         register.clouds.submit(label, "bank", "p1", "900").unwrap();
         register.clouds.exchange(&NAMES);
     }
@@ -106,7 +103,6 @@ fn a_half_confirmed_event_gets_a_certificate_after_a_restore_of_all_clouds() {
     let mut register = half_confirmed(register::RULES);
     let backup = register.clouds.back_up("aws");
     register.clouds.restore_all(&backup);
-    NAMES.iter().for_each(|label| learn(&mut register, label, register::RULES));
     register.clouds.exchange(&NAMES);
 
     confirm(&mut register, "azure");
@@ -118,7 +114,7 @@ fn no_vote_is_repeated_that_a_certificate_does_not_need() {
     let mut register = half_confirmed(register::RULES);
     confirm(&mut register, "aws");
     for label in ["gcp", "aws", "gcp"] {
-        renew(&mut register, label, register::RULES);
+        renew(&mut register, label);
         assert_eq!(NAMES.map(|label| record(&register, label).votes.len()), [2; 3], "after the renewal of {label}");
     }
 }
@@ -126,11 +122,11 @@ fn no_vote_is_repeated_that_a_certificate_does_not_need() {
 #[test]
 fn an_event_that_lost_its_certificate_under_older_rules_gets_it_at_the_switch() {
     let mut register = half_confirmed(RULES_BEFORE);
-    renew(&mut register, "gcp", RULES_BEFORE);
+    renew(&mut register, "gcp");
     confirm(&mut register, "aws");
     assert_eq!((record(&register, "aws").level, proven(&register)), (Level::Sealed, [None; 3]));
 
-    NAMES.iter().for_each(|label| learn(&mut register, label, register::RULES));
+    register.clouds.adopt(register::RULES);
     let backlog = mirrors::Command::Ingest { chunks: Vec::new(), bodies: Vec::new() };
     register.clouds.must("gcp", Command::Mirrors(backlog));
     register.clouds.exchange(&NAMES);
@@ -141,7 +137,6 @@ fn an_event_that_lost_its_certificate_under_older_rules_gets_it_at_the_switch() 
 fn after_a_replacement_the_event_waits_for_the_third_cloud_whose_vote_gives_the_certificate() {
     let mut register = half_confirmed(register::RULES);
     register.clouds.replace("gcp");
-    learn(&mut register, "gcp", register::RULES);
     register.clouds.exchange(&NAMES);
     confirm(&mut register, "aws");
     assert!(record(&register, "azure").level >= Level::Final);
@@ -156,7 +151,6 @@ fn an_event_that_was_provable_before_a_replacement_waits_for_nobody() {
     let mut register = half_confirmed(register::RULES);
     confirm(&mut register, "aws");
     register.clouds.replace("gcp");
-    learn(&mut register, "gcp", register::RULES);
     register.clouds.exchange(&NAMES);
 
     assert_eq!(is_waiting(&register), [false; 3]);

@@ -6,8 +6,7 @@ use super::*;
 
 /// All clouds have learnt `rules`. Bob administers the tenant shop, and eve operates it.
 fn cluster(rules: u32) -> Cluster {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, rules));
+    let mut cluster = Cluster::under_rules(rules);
     cluster.must(
         "ann",
         &[

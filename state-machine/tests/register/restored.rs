@@ -1,6 +1,5 @@
 //! The register after all three clouds were restored from one backup.
 
-use super::cluster::learn;
 use super::*;
 use tercet_core::rules::REISSUES_SINCE;
 use tercet_core::time::DAY_MS;
@@ -8,7 +7,6 @@ use tercet_core::time::DAY_MS;
 #[test]
 fn clouds_that_have_only_their_own_votes_back_write_no_link() {
     let mut register = Register::default();
-    NAMES.iter().for_each(|at| learn(&mut register, at, register::RULES));
     for name in ["a0", "a1", "a2"] {
         register.put("azure", "ann", "account", name, json!({}));
         register.settle(&["azure", "gcp"]);
@@ -20,7 +18,6 @@ fn clouds_that_have_only_their_own_votes_back_write_no_link() {
 
     // Each gets the closings and its own old log, which is enough to open its epoch.
     for (label, opening) in NAMES.into_iter().zip(first_epochs).skip(1) {
-        learn(&mut register, label, register::RULES);
         let clouds = &mut register.clouds;
         for other in NAMES.into_iter().filter(|other| *other != label) {
             clouds.send_log(&id(other), other, label);
@@ -47,8 +44,7 @@ fn clouds_that_have_only_their_own_votes_back_write_no_link() {
 #[test]
 fn one_cloud_cannot_give_the_first_block_after_a_restore_an_old_number_or_day() {
     for old in ["nothing", "number", "day"] {
-        let mut register = Register::default();
-        NAMES.iter().for_each(|at| learn(&mut register, at, REISSUES_SINCE));
+        let mut register = Register::under_rules(REISSUES_SINCE);
         register.clouds.passed += DAY_MS;
         let change = register.change("ann", "aws", &[("account", "cat", json!({}))]).content();
         let id: Hash = change.key.id().parse().unwrap();
@@ -64,7 +60,6 @@ fn one_cloud_cannot_give_the_first_block_after_a_restore_an_old_number_or_day() 
             write(&mut register);
         }
         register.clouds.restore_all(&register.clouds.back_up("aws"));
-        NAMES[1..].iter().for_each(|at| learn(&mut register, at, REISSUES_SINCE));
         register.clouds.exchange(&NAMES);
         if old != "number" {
             write(&mut register);

@@ -33,7 +33,7 @@ fn service(network: &str, image: &str) -> Value {
 
 #[test]
 fn an_enrolled_device_reports_facts_and_nothing_else() {
-    let mut cluster = delegated(Cluster::upgraded());
+    let mut cluster = delegated(Cluster::new());
     let facts = json!({"address": "10.0.0.7", "declared": {"asn": 64_500, "country": "DE"}});
     cluster.must("rack", &[("device", "rack-1", device(&facts))]);
     for fields in [
@@ -52,7 +52,7 @@ fn an_enrolled_device_reports_facts_and_nothing_else() {
 
 #[test]
 fn a_tenant_administrator_neither_places_services_nor_controls_a_device() {
-    let mut cluster = delegated(Cluster::upgraded());
+    let mut cluster = delegated(Cluster::new());
     let placed = json!({"devices": ["rack-1"]});
     cluster.must("bob", &[("service", "shop/web", service("bridge", "web:1")), ("agent", "shop/db", agent())]);
     cluster.refuses("bob", &[("placement", "shop/web", placed.clone())], Code::Forbidden, "a cluster administrator");
@@ -64,7 +64,7 @@ fn a_tenant_administrator_neither_places_services_nor_controls_a_device() {
 
 #[test]
 fn host_networking_needs_a_cluster_administrator_and_nobody_joins_another_container() {
-    let mut cluster = delegated(Cluster::upgraded());
+    let mut cluster = delegated(Cluster::new());
     for network in ["host", "container:bank.pay", "ns:/proc/1/ns/net", "3f2a9c"] {
         cluster.refuses("bob", &[("service", "shop/web", service(network, "web:1"))], Code::Forbidden, ONLY);
     }
@@ -79,7 +79,7 @@ fn host_networking_needs_a_cluster_administrator_and_nobody_joins_another_contai
 
 #[test]
 fn stored_services_keep_their_network_and_can_still_be_placed_and_deleted() {
-    let mut cluster = delegated(Cluster::before_upgrade());
+    let mut cluster = delegated(Cluster::under_rules(4));
     let stored = [("service", "shop/a", service("host", "a:1")), ("service", "shop/b", service("container:x", "b:1"))];
     cluster.must("bob", &stored);
     cluster.upgrade();
@@ -90,7 +90,7 @@ fn stored_services_keep_their_network_and_can_still_be_placed_and_deleted() {
 
 #[test]
 fn a_refusal_does_not_name_an_object_that_its_author_cannot_see() {
-    let mut cluster = delegated(Cluster::upgraded());
+    let mut cluster = delegated(Cluster::new());
     let route = json!({"service": "shop/web"});
     let web = ("service", "shop/web", service("bridge", "web:1"));
     cluster.must("ann", &[web, ("zone", "a.example", json!({})), ("route", "secret.a.example", route)]);
@@ -101,7 +101,7 @@ fn a_refusal_does_not_name_an_object_that_its_author_cannot_see() {
 
 #[test]
 fn a_change_that_names_an_unknown_secret_blocks_no_other() {
-    let mut register = Cluster::upgraded().0;
+    let mut register = Cluster::new().0;
     let stuck = register.put("aws", "bob", "agent", "shop/x", json!({"secret": Hash([3; 32])}));
     for at in 0..3 {
         register.clouds.exchange(&NAMES);
@@ -116,7 +116,7 @@ fn a_change_that_names_an_unknown_secret_blocks_no_other() {
 
 #[test]
 fn a_right_on_a_role_and_a_prefix_changes_only_those_values() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let rights = json!({"role:shop/pg": "operator", "value:shop/pg/*": "operator", "value:shop/all/*": "viewer"});
     cluster.must("ann", &[("role", "shop/pg", role()), ("account", "pg", account(&["pg"], &[], &rights))]);
     let text = || json!({"text": "a"});
@@ -138,7 +138,7 @@ fn a_right_on_a_role_and_a_prefix_changes_only_those_values() {
 
 #[test]
 fn a_right_on_an_object_needs_rules_10_and_a_valid_target() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     let with = |target: &str, right: &str| [("account", "pg", account(&["pg"], &[], &json!({ target: right })))];
     NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 9));
     cluster.refuses("ann", &with("value:shop/*", "operator"), Code::MissingReference, "upgrade every node");
@@ -153,7 +153,7 @@ fn a_right_on_an_object_needs_rules_10_and_a_valid_target() {
 
 #[test]
 fn a_right_on_a_queue_needs_rules_11_and_changes_no_object() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     let with = |target: &str, right: &str| [("account", "pg", account(&["pg"], &[], &json!({ target: right })))];
     NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 10));
     cluster.must("ann", &[("queue", "shop/jobs", json!({"home": "aws"}))]);

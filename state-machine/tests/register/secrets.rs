@@ -36,7 +36,7 @@ fn wait(cluster: &mut Cluster) {
 
 #[test]
 fn a_value_reaches_a_cloud_that_was_away_and_one_that_is_renewed() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     set(&mut cluster, "shop/db", "first");
     let spec = upload(&mut cluster, "shop/db", "second");
     cluster.0.put("aws", "ann", "secret", "shop/db", spec);
@@ -55,7 +55,7 @@ fn a_value_reaches_a_cloud_that_was_away_and_one_that_is_renewed() {
 
 #[test]
 fn a_change_waits_for_its_value_and_holds_up_no_other() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let (event, spec) = values::event("shop/db", &SaltedValue::new([1; 32], b"late").unwrap()).unwrap();
     let change = cluster.0.put("aws", "ann", "secret", "shop/db", json!(spec));
     let other = cluster.0.put("aws", "ann", "account", "eve", json!({}));
@@ -69,7 +69,7 @@ fn a_change_waits_for_its_value_and_holds_up_no_other() {
 
 #[test]
 fn naming_the_value_of_another_secret_gives_nothing() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let spec = set(&mut cluster, "bank/db", "vault");
     let copies = [
         cluster.0.put("aws", "ann", "secret", "shop/db", spec.clone()),
@@ -83,7 +83,7 @@ fn naming_the_value_of_another_secret_gives_nothing() {
 
 #[test]
 fn only_an_administrator_of_its_tenant_sets_or_deletes_a_secret() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let rights = [
         ("vic", json!({ "shop": "viewer" })),
         ("otto", json!({ "shop": "operator" })),
@@ -100,7 +100,7 @@ fn only_an_administrator_of_its_tenant_sets_or_deletes_a_secret() {
 
 #[test]
 fn a_service_needs_its_secrets_and_keeps_them_from_being_deleted() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     set(&mut cluster, "bank/db", "vault");
     let services = [
         json!({ "tier": "bronze", "secrets": { "DB_PASSWORD": "db" } }),
@@ -120,7 +120,7 @@ fn a_service_needs_its_secrets_and_keeps_them_from_being_deleted() {
 
 #[test]
 fn deleting_a_secret_erases_all_its_values_for_good() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let [(first, one), (_, two), (_, other)] =
         [("shop/db", "a"), ("shop/db", "b"), ("shop/mail", "c")].map(|(name, text)| {
             let salted = SaltedValue::new([cluster.0.written; 32], text.as_bytes()).unwrap();
@@ -149,8 +149,7 @@ fn deleting_a_secret_erases_all_its_values_for_good() {
 
 #[test]
 fn a_deletion_under_older_rules_erases_nothing() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| super::cluster::learn(&mut cluster.0, at, 7));
+    let mut cluster = Cluster::under_rules(7);
     let spec = set(&mut cluster, "shop/db", "hunter2");
     cluster.must("ann", &[("secret", "shop/db", Value::Null)]);
     cluster.upgrade();

@@ -5,7 +5,7 @@ use super::*;
 
 #[test]
 fn only_an_administrator_puts_a_service_on_the_tier_of_another_customer() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let tier = |name| ("tier", name, json!({ "like": "bronze" }));
     let service = |name, tier: &str| [("service", name, json!({ "tier": tier }))];
     cluster.must("ann", &[("account", "bob", account(&["bob"], &[], &json!({ "shop": "tenant-admin" })))]);

@@ -17,7 +17,7 @@ fn endpoint(name: &'static str, label: &str, address: &str) -> Put<'static> {
 
 #[test]
 fn a_record_that_name_servers_refuse_or_misread_is_refused() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     for (record, why) in [
         ("build_box A 192.0.2.9", "build_box.shop.example A: an address needs a valid host name"),
         ("db- AAAA ::1", "valid host name"),
@@ -46,26 +46,20 @@ fn a_record_that_name_servers_refuse_or_misread_is_refused() {
 
 #[test]
 fn mail_authority_delegation_and_wildcard_records_need_rules_9() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| super::cluster::learn(&mut cluster.0, at, 8));
+    let mut cluster = Cluster::under_rules(8);
     let records = ["@ MX 10 mail", "none MX 0 .", "@ CAA 0 issue \"ca.test\"", "eu NS ns.eu", "* A 192.0.2.1"];
     for record in &records[..4] {
         let why = "this type is not supported; write A, AAAA, CNAME, TXT, SRV or HTTPS";
         cluster.refuses("ann", &[zone(&[record])], Code::InvalidRequest, why);
     }
     cluster.refuses("ann", &[zone(&records[4..])], Code::InvalidRequest, "an address needs a valid host name");
-    for (records, rules) in [(&records[..1], Some(9)), (&records[4..], Some(9)), (&["a TXT x"][..], None)] {
-        let change = cluster.0.change("ann", "aws", &[zone(records)]);
-        let (cloud, state) = &cluster.0.clouds.clouds["aws"];
-        assert_eq!(state.unlearnt_rules(&cloud.records, &change.content()).unwrap(), rules);
-    }
     cluster.upgrade();
     cluster.must("ann", &[zone(&records)]);
 }
 
 #[test]
 fn a_delegation_and_a_host_within_it_are_refused_in_either_order_unless_the_host_has_its_own_zone() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("ann", &[zone(&["eu NS ns.test"]), endpoint("a", "www.us", "::1")]);
     for (put, why) in [
         (zone(&["us NS ns.test"]), "would hide endpoint a"),
@@ -79,7 +73,7 @@ fn a_delegation_and_a_host_within_it_are_refused_in_either_order_unless_the_host
 
 #[test]
 fn a_host_and_a_record_that_it_would_hide_are_refused_in_either_order() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let records = ["mail TXT x", "old A 192.0.2.1"];
     cluster.must("ann", &[zone(&records), endpoint("lb", "www", "lb.cloud.test"), endpoint("ip", "mail", "::1")]);
     for (put, why) in [
@@ -97,7 +91,7 @@ fn a_host_and_a_record_that_it_would_hide_are_refused_in_either_order() {
 
 #[test]
 fn a_zone_is_deleted_only_with_the_endpoints_and_routes_that_have_no_other() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let (inner, route) = ("eu.shop.example", "www.eu.shop.example");
     let gone = |kind, name| (kind, name, Value::Null);
     let all = [zone(&[]), ("zone", inner, json!({})), endpoint("a", "www.eu", "::1"), ("route", route, json!({}))];
@@ -111,7 +105,7 @@ fn a_zone_is_deleted_only_with_the_endpoints_and_routes_that_have_no_other() {
 
 #[test]
 fn bad_records_that_were_stored_before_the_upgrade_block_no_change() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     let records = ["build_box A 192.0.2.9", "www A 192.0.2.1", "new TXT x"];
     cluster.must("ann", &[zone(&records[..2]), endpoint("old", "www", "::1")]);
     cluster.upgrade();
@@ -124,7 +118,7 @@ fn bad_records_that_were_stored_before_the_upgrade_block_no_change() {
 
 #[test]
 fn only_cluster_administrators_declare_zones_endpoints_and_routes() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("ann", &[("account", "bob", account(&["bob"], &[], &json!({ "*": "tenant-admin" }))), zone(&[])]);
     for put in [zone(&["a TXT x"]), endpoint("a", "www", "::1"), ("route", "www.shop.example", json!({}))] {
         assert_eq!(cluster.apply("bob", &[put]).unwrap_err().code(), Code::Forbidden);

@@ -1,4 +1,4 @@
-//! The switch to rules 5 while one, two or three clouds are upgraded.
+//! Replay of the logs of one, two or three clouds that adopted rules 5.
 
 use super::cluster::{Cluster, learn};
 use super::*;
@@ -28,7 +28,7 @@ pub fn change(register: &mut Register, clouds: &[&str], name: &str) -> u64 {
 
 #[test]
 fn links_name_rules_5_only_after_the_raft_log_says_so() {
-    let mut cluster = Cluster::before_upgrade();
+    let mut cluster = Cluster::under_rules(4);
     assert_eq!(rules(&cluster.0, "aws"), 2, "a replayed log writes the links that it wrote");
     NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 5));
     assert_eq!(change(&mut cluster.0, &NAMES, "a"), 0);
@@ -38,7 +38,7 @@ fn links_name_rules_5_only_after_the_raft_log_says_so() {
 #[test]
 fn one_upgraded_cloud_delays_one_change_and_the_register_goes_on_under_the_old_rules() {
     for clouds in [&NAMES[..], &["aws", "azure"], &["aws", "gcp"], &["gcp", "aws"]] {
-        let mut register = Cluster::before_upgrade().0;
+        let mut register = Cluster::under_rules(4).0;
         learn(&mut register, clouds[0], 5);
         assert!(change(&mut register, clouds, "a") <= 3_500, "{clouds:?}");
         assert!(change(&mut register, clouds, "b") <= 500, "{clouds:?}");
@@ -48,7 +48,7 @@ fn one_upgraded_cloud_delays_one_change_and_the_register_goes_on_under_the_old_r
 
 #[test]
 fn two_upgraded_clouds_go_on_and_the_third_catches_up_after_its_upgrade() {
-    let mut register = Cluster::before_upgrade().0;
+    let mut register = Cluster::under_rules(4).0;
     ["aws", "azure"].iter().for_each(|at| learn(&mut register, at, 5));
     for name in ["a", "b", "c"] {
         change(&mut register, &NAMES, name);

@@ -1,6 +1,6 @@
 //! Values: their writers and limits, and when a renewed cloud may serve them.
 
-use super::cluster::{Cluster, Put, Value, account, learn};
+use super::cluster::{Cluster, Put, Value, account};
 use super::*;
 use tercet_core::register::value_index;
 use tercet_core::rules::VALUES_SINCE;
@@ -14,8 +14,7 @@ fn value<'a>(name: &'a str, text: &str) -> [Put<'a>; 1] {
 
 #[test]
 fn operators_write_values_of_valid_names_and_sizes_once_the_rules_have_them() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, VALUES_SINCE - 1));
+    let mut cluster = Cluster::under_rules(VALUES_SINCE - 1);
     cluster.refuses("ann", &value(SYNC, "a"), Code::InvalidRequest, "upgrade");
     cluster.upgrade();
     cluster
@@ -37,8 +36,7 @@ fn the_index_skips_deleted_values_and_counts_their_writes_also_from_before_its_r
         let names = Vec::from_iter(existing.into_iter().map(|(id, _)| id.name)).join(" ");
         value_index::writes(records, &prefix).unwrap().map(|writes| format!("{writes}: {names}"))
     };
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, VALUES_SINCE));
+    let mut cluster = Cluster::under_rules(VALUES_SINCE);
     ["shop/a/1", "shop/a/2", "shop/a/3"].iter().for_each(|name| cluster.must("ann", &value(name, "x")));
     cluster.must("ann", &[("value", "shop/a/1", Value::Null)]);
     assert_eq!(read(&cluster, "shop/a/"), None);
@@ -53,7 +51,7 @@ fn the_index_skips_deleted_values_and_counts_their_writes_also_from_before_its_r
 
 #[test]
 fn a_late_write_fails_after_any_newer_version_even_with_the_same_text() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("ann", &value(SYNC, "a"));
     for (is_deleted, version) in [(false, 2), (true, 4)] {
         let late = cluster.0.change("ann", "aws", &value(SYNC, "late"));
@@ -70,7 +68,7 @@ fn a_late_write_fails_after_any_newer_version_even_with_the_same_text() {
 
 #[test]
 fn a_burst_throttles_only_that_value_and_never_a_forced_version_or_a_deletion() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let write = value(SYNC, "a");
     (0..BURST).for_each(|_| cluster.must("ann", &write));
     cluster.refuses("ann", &write, Code::TooFrequent, "one every 5 s");
@@ -95,12 +93,11 @@ fn a_renewed_cloud_abstains_until_it_has_executed_what_it_acknowledged() {
         let (cloud, state) = &register.clouds.clouds[at];
         state.register().may_have_forgotten(state, &cloud.records).unwrap()
     };
-    let mut register = Cluster::upgraded().0;
+    let mut register = Cluster::new().0;
     let change = register.change("ann", "aws", &value(SYNC, "a"));
     register.submit("aws", "ann", &change);
     register.settle(&["aws", "gcp"]);
     register.clouds.lose("gcp");
-    learn(&mut register, "gcp", register::RULES);
     assert!(abstains(&register, "gcp"));
 
     let content = change.content();

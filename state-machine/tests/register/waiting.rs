@@ -20,7 +20,7 @@ fn pass(cluster: &mut Cluster, ms: u64) {
 
 #[test]
 fn a_change_whose_secret_never_arrives_expires() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let change = incomplete(&mut cluster);
     cluster.0.clouds.exchange(&NAMES);
     pass(&mut cluster, register::MAX_WAIT_MS - 10_000);
@@ -33,8 +33,7 @@ fn a_change_whose_secret_never_arrives_expires() {
 
 #[test]
 fn what_waited_under_older_rules_expires_after_the_upgrade() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| cluster::learn(&mut cluster.0, at, 8));
+    let mut cluster = Cluster::under_rules(8);
     incomplete(&mut cluster);
     cluster.0.clouds.exchange(&NAMES);
     pass(&mut cluster, 2 * register::MAX_WAIT_MS);
@@ -45,7 +44,7 @@ fn what_waited_under_older_rules_expires_after_the_upgrade() {
 
 #[test]
 fn a_complete_change_outlasts_an_outage() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let change = cluster.0.put("aws", "ann", "account", "eve", json!({}));
     pass(&mut cluster, 2 * register::MAX_WAIT_MS);
     cluster.0.settle(&NAMES);
@@ -54,7 +53,7 @@ fn a_complete_change_outlasts_an_outage() {
 
 #[test]
 fn a_change_that_expired_at_two_clouds_is_executed_by_all_if_the_third_lists_it() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let change = incomplete(&mut cluster);
     cluster.0.clouds.exchange(&["aws", "azure"]);
     pass(&mut cluster, register::MAX_WAIT_MS);

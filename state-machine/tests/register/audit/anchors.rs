@@ -9,7 +9,7 @@ const TWO: [&str; 2] = ["aws", "gcp"];
 fn want(register: &mut Register, clouds: &[&str], id: ObjectId, spec: Option<&impl serde::Serialize>) {
     let replaces = register.object("aws", &id.kind, &id.name).map(|known| known.hash(&id));
     let spec = spec.map(|spec| tercet_core::canonical::canonicalise(&serde_json::to_vec(spec).unwrap()).unwrap());
-    let wish = Wish { id, replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS };
+    let wish = DesiredState { id, replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS };
     for cloud in clouds {
         let (at, wishes) = (WallMillis(1_000_000 + register.clouds.passed), vec![wish.clone()]);
         register.clouds.must(cloud, Command::Register(register::Command::Move { at, wishes }));
@@ -19,7 +19,7 @@ fn want(register: &mut Register, clouds: &[&str], id: ObjectId, spec: Option<&im
 
 /// Three clouds with one snapshot at the start of each of these days.
 fn with_snapshots(days: &[&str]) -> Register {
-    let (mut register, none) = (upgraded(Clouds::default()), Hash([0; 32]));
+    let (mut register, none) = (Register::default(), Hash([0; 32]));
     let mut previous = none;
     for (day, number) in days.iter().zip(1..) {
         let (federation, time) = (register.clouds.fed, WallMillis::from_rfc3339(&format!("{day}T00:00:00Z")).unwrap());

@@ -4,11 +4,10 @@ mod anchors;
 mod order;
 mod snapshots;
 
-use super::cluster::learn;
 use super::*;
 use tercet_core::audit::{self, CUT, CUT_NAME, Cut, Derivation, Entry, MAX_ADVANCE, Page};
 use tercet_core::records::MemoryRecords;
-use tercet_core::register::motion::{self, Wish};
+use tercet_core::register::motion::{self, DesiredState};
 use tercet_core::state::State;
 
 pub fn at<'a>(register: &'a Register, label: &str) -> (&'a State, &'a MemoryRecords) {
@@ -16,7 +15,7 @@ pub fn at<'a>(register: &'a Register, label: &str) -> (&'a State, &'a MemoryReco
     (state, &cloud.records)
 }
 
-/// Makes one cut, lists it at all clouds, and returns its number. They must have learnt rules 7.
+/// Makes one cut, lists it at all clouds, and returns its number.
 pub fn cut(register: &mut Register) -> u64 {
     register.settle(&NAMES);
     cut_by(register, &NAMES, MAX_ADVANCE).number
@@ -100,7 +99,7 @@ fn vote(register: &mut Register, label: &str, cut: &Cut) {
     let id = ObjectId::new(CUT, CUT_NAME);
     let replaces = register.object(label, CUT, CUT_NAME).map(|known| known.hash(&id));
     let spec = Some(tercet_core::canonical::canonicalise(&serde_json::to_vec(cut).unwrap()).unwrap());
-    let wishes = vec![Wish { id, replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS }];
+    let wishes = vec![DesiredState { id, replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS }];
     let at = WallMillis(1_000_000 + register.clouds.passed);
     register.clouds.must(label, Command::Register(register::Command::Move { at, wishes }));
 }
@@ -128,11 +127,4 @@ pub fn list(register: &mut Register, label: &str, peers: &[&str]) -> usize {
 
 fn entries(register: &Register, label: &str) -> Vec<Entry> {
     audit::entries(at(register, label).1, 0, usize::MAX).unwrap()
-}
-
-/// Three clouds that know rules 7.
-pub fn upgraded(clouds: Clouds) -> Register {
-    let mut register = Register::of(clouds);
-    NAMES.iter().for_each(|label| learn(&mut register, label, register::RULES));
-    register
 }

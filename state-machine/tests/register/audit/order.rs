@@ -8,7 +8,7 @@ use tercet_core::transparency::{self, Frontier, Leaf, SignedNote, Verdict, leaf_
 const TWO: [&str; 2] = ["aws", "azure"];
 
 fn three() -> Register {
-    upgraded(Clouds::default())
+    Register::default()
 }
 
 /// The listed events of the tenants `shop` and `bank`, as `ID=PAYLOAD`, sorted.
@@ -36,7 +36,6 @@ fn renew(register: &mut Register, label: &str) {
     register.clouds.lose(label);
     register.clouds.reopen(label);
     NAMES.iter().for_each(|label| register.clouds.introduce_all(label));
-    learn(register, label, register::RULES);
 }
 
 #[track_caller]
@@ -118,7 +117,7 @@ fn rule_2_an_event_joins_at_the_first_cut_with_matching_confirmations_of_a_quoru
 
 #[test]
 fn rule_2_a_quorum_is_a_weight() {
-    let mut register = upgraded(Clouds::new([2, 2, 1], 4));
+    let mut register = Register::of(Clouds::new([2, 2, 1], 4));
     for (event, other) in [("heavy", "azure"), ("light", "gcp")] {
         ["aws", other].iter().for_each(|label| confirm(&mut register, label, event, "1"));
     }
@@ -266,7 +265,7 @@ fn rule_5_the_late_votes_of_an_absent_cloud_list_nothing_twice() {
         assert_eq!(cut.size_of(&absent.epoch), absent.size);
     }
     let is_provisional = |register: &Register| {
-        audit::is_provisional(at(register, "aws").0, &audit::cut(at(register, "aws").1, 4).unwrap().unwrap())
+        audit::is_provisional(at(register, "aws").0.register(), &audit::cut(at(register, "aws").1, 4).unwrap().unwrap())
     };
     assert!(is_provisional(&register));
     register.settle(&NAMES);
@@ -349,7 +348,10 @@ fn rule_5_a_convicted_epoch_lists_nothing_more() {
     assert_eq!((cut.heads.len(), cut.convicted.len()), (2, 1));
     assert_eq!(events(&register, "azure"), ["listed=1"]);
     let (state, records) = at(&register, "aws");
-    assert!(!audit::is_provisional(state, &audit::last_cut(records).unwrap().unwrap()), "the other two suffice");
+    assert!(
+        !audit::is_provisional(state.register(), &audit::last_cut(records).unwrap().unwrap()),
+        "the other two suffice"
+    );
     for event in ["listed", "unlisted"] {
         register.clouds.decide("azure", event, "1", Verdict::Confirm).unwrap();
     }
@@ -422,7 +424,7 @@ fn rule_6_a_rolled_back_cut_is_truncated_and_the_other_forks_entries_are_fetched
         cut_by(&mut register, &[honest, liar], MAX_ADVANCE);
         assert_eq!(events(&register, honest), [format!("{event}=1")]);
         let stored = audit::cut(at(&register, honest).1, 2).unwrap().unwrap();
-        assert!(audit::is_provisional(at(&register, honest).0, &stored));
+        assert!(audit::is_provisional(at(&register, honest).0.register(), &stored));
         stored.link
     });
     register.settle(&TWO);

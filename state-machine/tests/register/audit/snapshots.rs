@@ -15,7 +15,7 @@ fn carry(register: &mut Register, number: u64, wanted: Option<&Snapshot>) -> Opt
     let id = snapshot::id_of(number);
     let replaces = register.object("aws", &id.kind, &id.name).map(|known| known.hash(&id));
     let spec = wanted.map(|wanted| json!(wanted).to_string().into_bytes());
-    let wish = Wish { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
+    let wish = DesiredState { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
     for cloud in ["aws", "gcp"] {
         let (at, wishes) = (WallMillis(1_000_000 + register.clouds.passed), vec![wish.clone()]);
         register.clouds.must(cloud, Command::Register(register::Command::Move { at, wishes }));
@@ -46,7 +46,7 @@ fn after(it: &Snapshot) -> Snapshot {
 
 #[test]
 fn snapshots_form_one_chain_that_not_even_two_clouds_can_change() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let one = first(&cluster);
     let two = after(&one);
     (1..=5).for_each(|number| invent_cut(&mut cluster.0, 5 * number, one.log_root));
@@ -75,7 +75,7 @@ fn snapshots_form_one_chain_that_not_even_two_clouds_can_change() {
 
 #[test]
 fn a_snapshot_of_a_cut_that_was_rolled_back_is_refused() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let rolled_back = first(&cluster);
     assert_eq!(carry(&mut cluster.0, 1, Some(&rolled_back)), None, "no cut has taken its place yet");
 
@@ -88,7 +88,7 @@ fn a_snapshot_of_a_cut_that_was_rolled_back_is_refused() {
 
 #[test]
 fn only_administrators_request_snapshots_and_an_interval_divides_a_day() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let every = |minutes: u64| [("audit", "cluster", json!({ "snapshotEveryMs": minutes * 60_000 }))];
     for minutes in [0, 5, 7 * 60, 48 * 60] {
         cluster.refuses("ann", &every(minutes), Code::InvalidRequest, "divide a day");
@@ -174,7 +174,7 @@ fn first_proof(register: &mut Register, held: &Certificate) -> Proven {
 
 #[test]
 fn a_certificate_yields_inclusion_from_its_own_history_and_omission_from_a_rewritten_one() {
-    let (mut honest, mut rewritten) = (upgraded(Clouds::default()), upgraded(Clouds::default()));
+    let (mut honest, mut rewritten) = (Register::default(), Register::default());
     let held = confirmed_apart(&mut honest);
     assert!(matches!(first_proof(&mut honest, &held), Proven::Event { .. }));
     for other in 0..30 {
@@ -187,7 +187,7 @@ fn a_certificate_yields_inclusion_from_its_own_history_and_omission_from_a_rewri
 
 #[test]
 fn a_vote_that_was_convicted_before_a_cut_contained_it_is_no_omission() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     let held = confirmed_apart(&mut register);
     register.clouds.twin("gcp");
     for (liar, payload, to) in [("gcp", "1", "aws"), ("gcp-twin", "2", "azure")] {

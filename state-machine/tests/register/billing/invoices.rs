@@ -2,7 +2,7 @@
 
 use crate::clouds::NAMES;
 use crate::register::audit::{at, cut, cut_by, list};
-use crate::register::cluster::{Cluster, Value, learn};
+use crate::register::cluster::{Cluster, Value};
 use serde_json::json;
 use tercet_core::audit::MAX_ADVANCE;
 use tercet_core::billing::invoices::{self, Invoice};
@@ -14,7 +14,7 @@ use tercet_core::command::{Command, Reply};
 use tercet_core::declared::ObjectId;
 use tercet_core::events::{self, Submission};
 use tercet_core::ids::TenantId;
-use tercet_core::register::{self, motion::Wish};
+use tercet_core::register::{self, motion::DesiredState};
 use tercet_core::tenants::TenantSignature;
 use tercet_core::time::WallMillis;
 
@@ -38,8 +38,7 @@ impl Shop {
     }
 
     pub fn with_rules(rules: u32) -> Self {
-        let mut shop = Self { cluster: Cluster::before_upgrade(), events: 0 };
-        NAMES.iter().for_each(|at| learn(&mut shop.cluster.0, at, rules));
+        let mut shop = Self { cluster: Cluster::under_rules(rules), events: 0 };
         let meter = json!({ "tenant": "shop", "type": "llm", "quantity": "n", "by": ["model"] });
         let puts = [
             ("customer", "acme", json!({})),
@@ -389,7 +388,7 @@ fn a_tenants_service_hours_and_sla_credits_are_on_its_customers_invoice() {
     shop.put("placement", "shop/web", json!({ "devices": ["sea-1"] }));
     shop.go_to("02-01T03:00");
     let (id, spec) = (ObjectId::new("credit", "shop/1970-01"), Some(br#"{"percent":{"web":25}}"#.to_vec()));
-    let wish = Wish { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
+    let wish = DesiredState { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
     for label in ["aws", "azure"] {
         let (at, wishes) = (shop.now(), vec![wish.clone()]);
         shop.cluster.0.clouds.must(label, Command::Register(register::Command::Move { at, wishes }));

@@ -2,7 +2,7 @@
 
 use crate::clouds::NAMES;
 use crate::register::audit::{at, cut, cut_by, list};
-use crate::register::cluster::{Cluster, Value, learn};
+use crate::register::cluster::{Cluster, Value};
 use crate::register::erasure;
 use serde_json::json;
 use tercet_core::audit::{self, MAX_ADVANCE};
@@ -27,7 +27,7 @@ fn meter(quantity: &str) -> Value {
 }
 
 fn metered() -> Cluster {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.must("ann", &[("meter", "input", meter("in"))]);
     cluster
 }
@@ -214,7 +214,7 @@ fn a_replica_that_has_read_ahead_writes_the_same_rows_as_one_that_just_started()
 
 #[test]
 fn usage_that_precedes_its_meter_and_its_customer_is_counted_once() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     for label in TWO {
         report(&mut cluster, label, "sent-twice", json!({ "in": 7 }), Value::Null);
     }
@@ -383,8 +383,7 @@ fn a_cloud_whose_cut_is_rolled_back_counts_again() {
 
 #[test]
 fn before_rules_9_a_day_that_has_begun_keeps_its_price() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 8));
+    let mut cluster = Cluster::under_rules(8);
     cluster.must("ann", &[("meter", "input", meter("in"))]);
     cluster.0.clouds.passed += "1970-01-10".parse::<billing::Day>().unwrap().start().0;
     let price = |price: &str, day: u8, matches: Value| json!({ "meter": "input", "price": price, "from": format!("1970-01-{day:02}"), "match": matches });

@@ -11,7 +11,7 @@ use tercet_core::time::DAY_MS;
 const EVENT: &str = "order-of-jane-doe";
 
 fn erased() -> (Cluster, Tag) {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let tag = sealed(&mut cluster, "shop", EVENT);
     assert_eq!(holders(&cluster, EVENT), [true; 3]);
     order(&mut cluster.0, "aws", &tag);
@@ -21,7 +21,7 @@ fn erased() -> (Cluster, Tag) {
 
 #[test]
 fn the_payload_id_and_plain_hash_go_and_the_votes_and_the_audit_entry_stay() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let (tag, _) = (sealed(&mut cluster, "shop", EVENT), sealed(&mut cluster, "shop", "kept"));
     cut(&mut cluster.0);
     let hash = cluster.0.clouds.content("shop", EVENT, &payload(EVENT)).hash();
@@ -69,7 +69,7 @@ fn a_resubmission_is_refused_whatever_its_content_also_after_a_restart() {
 
 #[test]
 fn a_late_copy_is_dropped_and_makes_the_nodes_scrub_again() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let tag = sealed(&mut cluster, "shop", EVENT);
     let bodies = at(&cluster.0, "aws").0.bodies(at(&cluster.0, "aws").1, &[tag]).unwrap();
     order(&mut cluster.0, "aws", &tag);
@@ -82,7 +82,7 @@ fn a_late_copy_is_dropped_and_makes_the_nodes_scrub_again() {
 
 #[test]
 fn nothing_is_erased_until_every_cloud_has_seen_the_order() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let tag = sealed(&mut cluster, "shop", EVENT);
     let change = order(&mut cluster.0, "aws", &tag);
     cluster.0.settle(&["aws", "azure"]);
@@ -97,7 +97,7 @@ fn nothing_is_erased_until_every_cloud_has_seen_the_order() {
 
 #[test]
 fn an_event_that_is_not_sealed_waits() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let tag = at(&cluster.0, "aws").0.tag(&shop(), &EventKey::new("", EVENT).unwrap()).unwrap();
     order(&mut cluster.0, "aws", &tag);
     work_everywhere(&mut cluster.0);
@@ -111,7 +111,7 @@ fn an_event_that_is_not_sealed_waits() {
 
 #[test]
 fn only_an_administrator_of_the_tenant_orders_it_and_nobody_withdraws_it() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let rights = [
         ("vic", json!({ "shop": "viewer" })),
         ("otto", json!({ "shop": "operator" })),
@@ -134,7 +134,7 @@ fn only_an_administrator_of_the_tenant_orders_it_and_nobody_withdraws_it() {
 
 #[test]
 fn an_order_erases_no_event_of_another_tenant_or_of_the_register() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let foreign = sealed(&mut cluster, "bank", EVENT);
     let change = order(&mut cluster.0, "aws", &foreign);
     let system = TenantId::new(register::SYSTEM).unwrap();
@@ -149,9 +149,8 @@ fn an_order_erases_no_event_of_another_tenant_or_of_the_register() {
 }
 
 #[test]
-fn the_new_kinds_are_refused_until_every_cloud_is_upgraded() {
-    let mut cluster = Cluster::before_upgrade();
-    NAMES.iter().for_each(|at| crate::register::cluster::learn(&mut cluster.0, at, erasure::SINCE - 1));
+fn erasures_are_refused_under_rules_7() {
+    let mut cluster = Cluster::under_rules(tercet_core::rules::ERASED_SINCE - 1);
     let name = format!("shop/{}", sealed(&mut cluster, "shop", EVENT));
     assert!(cluster.apply("ann", &[("erasure", &name, json!({}))]).is_err());
     assert!(cluster.apply("ann", &[("retention", "shop/events", json!({ "keepMs": DAY_MS }))]).is_err());
@@ -190,7 +189,7 @@ fn a_payload_that_reaches_a_renewed_cloud_before_the_marker_is_erased_again() {
 
 #[test]
 fn a_renewed_cloud_that_has_the_payload_erases_it_without_another_change() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     let tag = sealed(&mut cluster, "shop", EVENT);
     // The order's link needs the vote that aws will lose.
     order(&mut cluster.0, "aws", &tag);
@@ -205,7 +204,7 @@ fn a_renewed_cloud_that_has_the_payload_erases_it_without_another_change() {
 
 #[test]
 fn a_renewed_cloud_learns_of_an_erasure_whose_event_needs_its_own_old_vote() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     cluster.0.clouds.submit("aws", "shop", EVENT, "\"another content\"").unwrap();
     let [tag, _] = ["azure", "gcp"].map(|at| cluster.0.clouds.submit(at, "shop", EVENT, &payload(EVENT)).unwrap().tag);
     cluster.0.clouds.exchange(&NAMES);
@@ -268,7 +267,7 @@ proptest! {
 
     #[test]
     fn exactly_the_ordered_events_go_and_none_returns_to_a_cloud_that_erased_it(steps in prop::collection::vec(step(), 1..40)) {
-        let (mut cluster, events) = (Cluster::upgraded(), ["e0", "e1", "e2"]);
+        let (mut cluster, events) = (Cluster::new(), ["e0", "e1", "e2"]);
         // A link under the newest rules, so that a renewed cloud learns them.
         cluster.must("ann", &[("account", "carl", json!({}))]);
         let tags = events.map(|event| sealed(&mut cluster, "shop", event));

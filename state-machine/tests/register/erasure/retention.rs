@@ -4,13 +4,13 @@ use super::*;
 use crate::register::audit::{cut, list};
 use tercet_core::canonical::canonicalise;
 use tercet_core::erasure::{Cause, ExpirySpec};
-use tercet_core::register::motion::{self, Wish};
+use tercet_core::register::motion::{self, DesiredState};
 use tercet_core::time::DAY_MS;
 
 const KEEP_MS: u64 = 240_000;
 
 fn retained() -> Cluster {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     keep(&mut cluster, KEEP_MS);
     cluster
 }
@@ -47,7 +47,8 @@ fn propose(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
     for label in labels {
         let replaces = cluster.0.object(label, &id.kind, &id.name).map(|known| known.hash(&id));
         let spec = Some(canonicalise(&serde_json::to_vec(expiry).unwrap()).unwrap());
-        let wishes = vec![Wish { id: id.clone(), replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS }];
+        let wishes =
+            vec![DesiredState { id: id.clone(), replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS }];
         let at = WallMillis(1_000_000 + cluster.0.clouds.passed);
         cluster.0.clouds.must(label, Command::Register(register::Command::Move { at, wishes }));
         cluster.0.settle(&NAMES);
@@ -148,7 +149,7 @@ fn a_delayed_expiry_does_not_erase_what_a_longer_retention_keeps() {
 
 #[test]
 fn a_retention_has_one_name_and_a_bounded_period() {
-    let mut cluster = Cluster::upgraded();
+    let mut cluster = Cluster::new();
     for (name, keep_ms, why) in [
         ("shop/orders", KEEP_MS, "name it shop/events"),
         ("shop/events", 0, "between 1 second and 100 years"),

@@ -8,7 +8,7 @@ use super::cluster::{Cluster, Value, account};
 use super::*;
 use tercet_core::billing::pricing::{self, AdjustmentSpec, Factors, ONE, PolicySpec, Step};
 use tercet_core::billing::{Day, NOW};
-use tercet_core::register::motion::Wish;
+use tercet_core::register::motion::DesiredState;
 use tercet_core::time::DAY_MS;
 
 /// Three clouds, and the silver customer `code`, whose tokens sell for 2.5 and cost 1.
@@ -16,7 +16,7 @@ struct Shop(Cluster);
 
 impl Shop {
     fn new() -> Self {
-        let mut cluster = Cluster::upgraded();
+        let mut cluster = Cluster::new();
         let meter = json!({ "tenant": "shop", "type": "llm.request", "quantity": "tokens" });
         let customer = json!({ "tier": "silver", "tenant": "bank" });
         let policy = json!({ "autoPricing": true });
@@ -59,7 +59,7 @@ impl Shop {
         let (id, before) = (ObjectId::new(kind, name), self.0.0.object("aws", kind, name));
         let replaces = before.as_ref().map(|known| known.hash(&id));
         let spec = (!spec.is_null()).then(|| spec.to_string().into_bytes());
-        let wish = Wish { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
+        let wish = DesiredState { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
         // Earlier motions for the same have lapsed.
         self.0.0.clouds.passed += 6_000;
         for cloud in clouds {

@@ -55,7 +55,6 @@ fn a_cloud_goes_on_with_a_renewed_one_that_is_locked_by_a_vote_which_nobody_audi
 
     register.clouds.lose("gcp");
     register.clouds.reopen("gcp");
-    learn(&mut register, "gcp", register::RULES);
     NAMES.iter().for_each(|at| register.clouds.introduce_all(at));
     register.clouds.exchange(&NAMES);
     assert!(register.at("gcp").may_vote() && !register.has_executed(&["aws"], &change));
@@ -68,7 +67,7 @@ fn a_cloud_does_not_take_blocks_for_its_own_because_their_envelopes_say_so() {
     for rules in [10, register::RULES] {
         let mut register = under_rules(rules);
         let (mut liar, (next, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
-        (next..next + 4).for_each(|number| liar.vote(&register, Link { height: 0, ..block.clone() }.content(number)));
+        (next..next + 4).for_each(|number| liar.vote(&register, Block { height: 0, ..block.clone() }.content(number)));
         liar.publish(&mut register);
         let change = register.add_account("aws");
         assert_freed(register, rules, &change);
@@ -80,11 +79,11 @@ fn a_stream_of_unacceptable_blocks_delays_a_change_and_after_a_conviction_not_at
     for (name, is_convicted) in NAMES.into_iter().flat_map(|name| [(name, false), (name, true)]) {
         let mut register = under_rules(register::RULES);
         let (mut liar, (mut number, block)) = (Liar::new(&register, name), register.next_block("aws"));
-        let (pair, block) = (liar.others(), Link { rules: register::RULES + 1, ..block });
+        let (pair, block) = (liar.others(), Block { rules: register::RULES + 1, ..block });
         liar.vote(&register, block.content(number));
         liar.publish(&mut register);
         if is_convicted {
-            liar.vote(&register, Link { height: 0, ..block.clone() }.content(number));
+            liar.vote(&register, Block { height: 0, ..block.clone() }.content(number));
             liar.publish(&mut register);
         }
         let change = register.add_account(pair[0]);
@@ -118,7 +117,7 @@ fn votes_that_always_come_one_block_late_do_not_stop_changes() {
 
 #[test]
 fn a_writer_can_neither_backdate_a_change_nor_get_its_administrator_refused() {
-    let edits: [fn(&mut Link); 4] = [|_| (), |it| it.sealed = 0, |it| it.sealed -= 1, |it| it.time.0 -= 40 * DAY_MS];
+    let edits: [fn(&mut Block); 4] = [|_| (), |it| it.sealed = 0, |it| it.sealed -= 1, |it| it.time.0 -= 40 * DAY_MS];
     for (case, edit) in edits.into_iter().enumerate() {
         let mut register = under_rules(register::RULES);
         register.put("aws", "ann", "administrators", "cluster", json!({"accounts": ["ann", "bob"]}));
@@ -127,7 +126,7 @@ fn a_writer_can_neither_backdate_a_change_nor_get_its_administrator_refused() {
         let (mut liar, (number, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
         let (change, time) = (register.put("azure", "bob", "account", "eve", json!({})), register.wall_clock());
         register.clouds.exchange(&PAIR);
-        let mut block = Link { changes: vec![change], time, sealed: block.height - 1, ..block };
+        let mut block = Block { changes: vec![change], time, sealed: block.height - 1, ..block };
         edit(&mut block);
         liar.vote(&register, block.content(number));
         register.time_to_execute(&PAIR, &change, |register| liar.publish(register));
@@ -144,7 +143,7 @@ fn a_cloud_gets_only_a_few_votes_for_blocks_without_a_new_change() {
         let (mut liar, (first, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
         for number in first..first + 40 {
             let changes = Vec::from_iter(repeats.then_some(executed));
-            liar.vote(&register, Link { changes, ..register.next_block("aws").1 }.content(number));
+            liar.vote(&register, Block { changes, ..register.next_block("aws").1 }.content(number));
             liar.publish(&mut register);
             register.run_for(&PAIR, 500);
         }
@@ -178,7 +177,6 @@ fn a_renewed_cloud_catches_up_over_several_windows_of_numbers() {
     }
     register.clouds.lose("gcp");
     register.clouds.reopen("gcp");
-    learn(&mut register, "gcp", register::RULES);
     NAMES.iter().for_each(|at| register.clouds.introduce_all(at));
     register.clouds.exchange(&NAMES);
     assert!(register.at("gcp").register().head().place.number > 1_000);
@@ -215,8 +213,8 @@ fn a_block_or_change_with_a_number_beyond_canonical_json_is_unreadable() {
         Content { payload: text.into_bytes(), ..content }
     };
     let mut register = Register::default();
-    let block = Link { height: 7_777_777_777, ..register.next_block("aws").1 };
-    assert_eq!(Link::read(&enlarge(block.content(9))), None);
+    let block = Block { height: 7_777_777_777, ..register.next_block("aws").1 };
+    assert_eq!(Block::read(&enlarge(block.content(9))), None);
     let change = Change { after: 7_777_777_777, ..register.change("ann", "aws", &[("account", "eve", json!({}))]) };
     let mut content = enlarge(change.content());
     content.key = register::change::key(register::CHANGES, &tercet_core::wire::sha256(&content.payload));
@@ -232,7 +230,7 @@ fn a_change_that_only_the_leader_has_admitted_holds_up_no_other() {
     let change = register.add_account("aws");
     register.time_to_execute(&PAIR, &change, |register| {
         number += 1;
-        liar.vote(register, Link { height: 0, ..block.clone() }.content(number));
+        liar.vote(register, Block { height: 0, ..block.clone() }.content(number));
         liar.publish(register);
     });
 }
@@ -289,7 +287,7 @@ fn a_change_that_only_the_leader_and_the_liar_hold_and_far_votes_hold_up_no_othe
     let change = register.add_account("aws");
     register.time_to_execute(&PAIR, &change, |register| {
         let (next, block) = register.next_block("aws");
-        let far = Link { height: 0, ..block }.content(next - 1 + register::MAX_JUMP);
+        let far = Block { height: 0, ..block }.content(next - 1 + register::MAX_JUMP);
         if !liar.has_voted(&far.key) {
             liar.vote(register, far);
         }

@@ -106,7 +106,6 @@ fn a_renewed_cloud_replays_alike_across_restarts_and_then_stands_in_for_another(
     register.seal();
     register.want(&PAIR, "outage", "gcp", &json!(null));
     register.clouds.lose("gcp");
-    learn(&mut register, "gcp", register::RULES);
     register.clouds.reopen("gcp");
     PAIR.iter().for_each(|at| register.clouds.introduce_all(at));
     register.clouds.exchange(&NAMES);

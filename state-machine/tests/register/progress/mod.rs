@@ -11,7 +11,7 @@ use super::*;
 use tercet_core::content::{Content, Envelope};
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::mirrors::LogChunk;
-use tercet_core::register::link::{self, Link, Place};
+use tercet_core::register::link::{self, Block, Place};
 use tercet_core::state::State;
 use tercet_core::transparency::{self, Audit, Frontier, Leaf, NoteBody, SignedNote, Verdict, leaf_hash};
 
@@ -20,8 +20,7 @@ const STEP_MS: u64 = 250;
 const BOUND_MS: u64 = 90_000;
 
 fn under_rules(rules: u32) -> Register {
-    let mut register = Register::default();
-    NAMES.iter().for_each(|at| learn(&mut register, at, rules));
+    let mut register = Register::under_rules(rules);
     register.add_account("aws");
     register.settle(&NAMES);
     register
@@ -83,11 +82,11 @@ impl Register {
     }
 
     /// A valid, empty child of a cloud's last executed block, and the next number.
-    fn next_block(&self, at: &str) -> (u64, Link) {
+    fn next_block(&self, at: &str) -> (u64, Block) {
         let (cloud, state) = &self.clouds.clouds[at];
         let parent = state.register().head().place;
         let last = state.register().last_link(&cloud.records).unwrap().unwrap();
-        (parent.number + 1, Link { changes: Vec::new(), height: last.height + 1, parent, ..last })
+        (parent.number + 1, Block { changes: Vec::new(), height: last.height + 1, parent, ..last })
     }
 }
 

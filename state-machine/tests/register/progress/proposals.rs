@@ -1,13 +1,13 @@
 //! A liar's proposals do not keep the other two clouds from finding each other's.
 
 use super::*;
-use tercet_core::register::motion::{self, LIFE_MS, Motion, Wish};
+use tercet_core::register::motion::{self, DesiredState, LIFE_MS, Motion};
 
 const PAIR: [&str; 2] = ["aws", "azure"];
 
-fn wish(kind: &str) -> Wish {
+fn wish(kind: &str) -> DesiredState {
     let spec = Some(br#"{"health":"down"}"#.to_vec());
-    Wish { id: ObjectId::new(kind, "gcp"), replaces: None, spec, why: String::new(), fresh_ms: 5_000 }
+    DesiredState { id: ObjectId::new(kind, "gcp"), replaces: None, spec, why: String::new(), fresh_ms: 5_000 }
 }
 
 fn proposal(kind: &str, name: &str, at: u64) -> Content {
@@ -100,7 +100,7 @@ fn a_vote_on_an_old_proposal_changes_nothing_even_in_a_backdated_block() {
         let id = late_vote(&mut register, &mut liar, delay_ms);
         if is_backdated {
             // Each correct cloud hears only the liar, and so expects no better block.
-            liar.vote(&register, Link { changes: vec![id], ..block }.content(number));
+            liar.vote(&register, Block { changes: vec![id], ..block }.content(number));
             for _ in 0..30_000 / STEP_MS {
                 liar.publish(&mut register);
                 register.step(&PAIR);
@@ -131,7 +131,7 @@ fn a_proposal_that_is_final_at_the_leader_alone_stops_nothing() {
     let mut register = under_rules(register::RULES);
     let (mut liar, (number, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
     let id = late_vote(&mut register, &mut liar, 0);
-    liar.vote(&register, Link { height: 0, ..block }.content(number - 1 + register::MAX_JUMP));
+    liar.vote(&register, Block { height: 0, ..block }.content(number - 1 + register::MAX_JUMP));
     liar.show(&mut register, "azure");
     liar.audit(&register, "aws");
     liar.show(&mut register, "aws");
@@ -188,7 +188,7 @@ fn a_proposal_that_a_liars_block_brought_into_force_becomes_final_without_the_li
     let mut register = under_rules(register::RULES);
     let (mut liar, (number, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
     let id = late_vote(&mut register, &mut liar, 0);
-    liar.vote(&register, Link { changes: vec![id], time: register.wall_clock(), ..block }.content(number));
+    liar.vote(&register, Block { changes: vec![id], time: register.wall_clock(), ..block }.content(number));
     PAIR.iter().for_each(|to| liar.show(&mut register, to));
     register.time_to_execute(&PAIR, &id, |_| ());
 
@@ -205,7 +205,7 @@ fn after_the_switch_a_block_of_older_rules_gets_no_vote_for_an_old_proposal() {
     let (mut liar, (number, block)) = (Liar::new(&register, "gcp"), register.next_block("aws"));
     let id = late_vote(&mut register, &mut liar, tercet_core::time::DAY_MS);
     PAIR.iter().for_each(|at| learn(&mut register, at, register::RULES));
-    liar.vote(&register, Link { changes: vec![id], time: register.wall_clock(), ..block }.content(number + 100));
+    liar.vote(&register, Block { changes: vec![id], time: register.wall_clock(), ..block }.content(number + 100));
 
     // The liar is aws's only responsive peer, so aws expects no better block.
     register.add_account("aws");

@@ -12,7 +12,7 @@ struct Attack {
     /// The chance of each kind of action, in percent.
     chances: [u8; 6],
     /// The blocks that a correct cloud has voted for.
-    blocks: BTreeMap<Place, Link>,
+    blocks: BTreeMap<Place, Block>,
     numbers: BTreeMap<tercet_core::ids::Tag, u64>,
     read: [u64; 2],
     /// By height: each sealed block, and the number of the block that sealed it, which may be a descendant.
@@ -44,7 +44,7 @@ impl Attack {
                 let secret = &register.at(at).tenant(&links).unwrap().secret;
                 let mut contents = register.blocks_numbered(at, number).into_iter();
                 let content = contents.find(|it| secret.salted_content(&it.hash()) == vote.content).unwrap();
-                self.blocks.insert(Place { number, link: content.hash() }, Link::read(&content).unwrap().1);
+                self.blocks.insert(Place { number, link: content.hash() }, Block::read(&content).unwrap().1);
                 is_new = true;
             }
         }
@@ -66,8 +66,8 @@ impl Attack {
         }
         let changes = register.at(to).register().waiting_ids().copied().skip(usize::from(omits)).collect();
         let results = if rng.bool() { register.at(to).register().head().results } else { last.results };
-        let child = Link { changes, height: last.height + 1, parent, results, ..last.clone() };
-        let invalid = Link { parent: Place::default(), ..child.clone() };
+        let child = Block { changes, height: last.height + 1, parent, results, ..last.clone() };
+        let invalid = Block { parent: Place::default(), ..child.clone() };
         let is_one_sided = rng.bool();
         for (is_chosen, block) in [(competes, child), (passes_over, invalid)] {
             if is_one_sided {

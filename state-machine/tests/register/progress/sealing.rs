@@ -44,7 +44,6 @@ fn a_renewed_cloud_and_a_successor_seal_the_blocks_that_they_missed() {
         } else {
             register.clouds.renew("gcp");
         }
-        learn(&mut register, "gcp", register::RULES);
         assert_sealed_and_idle(&mut register);
     }
 }

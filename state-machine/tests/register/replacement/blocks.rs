@@ -1,7 +1,7 @@
 //! The register and the audit log across root updates.
 
 use super::*;
-use crate::register::audit::{cut, cut_by, list, upgraded};
+use crate::register::audit::{cut, cut_by, list};
 use crate::register::cluster::learn;
 use tercet_core::audit::{self, MAX_ADVANCE};
 use tercet_core::register::roots::{ROOT_UPDATE, in_force};
@@ -11,7 +11,6 @@ const FIRST: u64 = (1 << 32) + 1;
 
 fn replace_in(register: &mut Register, label: &str) {
     register.clouds.replace(label);
-    learn(register, label, register::RULES);
     register.settle(&NAMES);
     assert_healthy(&register.clouds);
 }
@@ -50,8 +49,7 @@ fn vote_on(register: &mut Register, numbers: std::ops::Range<u64>, shown_to: &[&
 #[test]
 fn one_clouds_vote_on_the_last_allowed_block_number_stops_the_register_only_before_rules_10() {
     for ahead in [256..257, 1..600] {
-        let mut register = Register::default();
-        NAMES.iter().for_each(|at| learn(&mut register, at, 9));
+        let mut register = Register::under_rules(9);
         let tip = change(&mut register, &NAMES, "dan");
         vote_on(&mut register, tip + ahead.start..tip + ahead.end, &PEERS);
         let waiting = register.put("aws", "ann", "account", "eve", json!({}));
@@ -70,7 +68,7 @@ fn one_clouds_vote_on_the_last_allowed_block_number_stops_the_register_only_befo
 #[test]
 fn the_successor_and_one_peer_skip_the_block_numbers_on_which_the_predecessor_voted_ahead() {
     for labels in [["gcp", "azure"], ["aws", "gcp"]] {
-        let mut register = upgraded(Clouds::default());
+        let mut register = Register::default();
         vote_ahead(&mut register, 5);
         replace_in(&mut register, "gcp");
         assert_eq!(change(&mut register, &labels, "eve"), FIRST + 5);
@@ -80,7 +78,7 @@ fn the_successor_and_one_peer_skip_the_block_numbers_on_which_the_predecessor_vo
 
 #[test]
 fn the_peers_go_on_if_the_predecessor_voted_on_more_block_numbers_than_can_be_skipped() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     vote_ahead(&mut register, 300);
     replace_in(&mut register, "gcp");
     assert!((FIRST..FIRST + 300).contains(&change(&mut register, &["gcp", "aws", "azure"], "eve")));
@@ -91,11 +89,9 @@ fn the_peers_go_on_if_the_predecessor_voted_on_more_block_numbers_than_can_be_sk
 fn the_successor_seals_and_stands_in_for_a_peer_although_its_predecessor_voted_on_all_its_numbers() {
     // Under rules 11 the successor is left out, and takes its predecessor's votes for blocks that it has missed.
     for rules in [11, register::RULES] {
-        let mut register = Register::default();
-        NAMES.iter().for_each(|at| learn(&mut register, at, rules));
+        let mut register = Register::under_rules(rules);
         vote_on(&mut register, FIRST..FIRST + 2_000, &PEERS);
         register.clouds.replace("gcp");
-        learn(&mut register, "gcp", rules);
         register.clouds.exchange(&NAMES);
         change(&mut register, &PEERS, "dan");
         register.clouds.exchange(&NAMES);
@@ -114,22 +110,20 @@ fn the_successor_seals_and_stands_in_for_a_peer_although_its_predecessor_voted_o
 
 #[test]
 fn the_peers_go_on_until_the_successor_starts() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     register.clouds.renew("aws");
-    learn(&mut register, "aws", register::RULES);
     register.settle(&NAMES);
     register.clouds.sign_update("gcp", Some(1));
     PEERS.iter().for_each(|peer| register.clouds.commit_updates(peer));
     change(&mut register, &PEERS, "eve");
     register.clouds.renew("gcp");
-    learn(&mut register, "gcp", register::RULES);
     change(&mut register, &PEERS, "fay");
     assert_same_results(&mut register);
 }
 
 #[test]
 fn successors_execute_the_blocks_that_only_replaced_clouds_voted_for() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     for (label, other) in [("gcp", "aws"), ("aws", "azure"), ("azure", "gcp")] {
         change(&mut register, &[label, other], &format!("before-{label}"));
         register.clouds.exchange(&NAMES);
@@ -142,7 +136,7 @@ fn successors_execute_the_blocks_that_only_replaced_clouds_voted_for() {
 
 #[test]
 fn after_a_fork_of_the_register_the_successor_has_the_same_objects_as_its_peers() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     register.clouds.twin("gcp");
     change(&mut register, &["gcp", "aws"], "left");
     change(&mut register, &["gcp-twin", "azure"], "right");
@@ -156,25 +150,23 @@ fn after_a_fork_of_the_register_the_successor_has_the_same_objects_as_its_peers(
 
 #[test]
 fn a_renewed_cloud_writes_no_block_until_it_has_the_predecessors_log() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     change(&mut register, &["aws", "gcp"], "eve");
     register.clouds.replace("gcp");
     register.clouds.renew("azure");
-    learn(&mut register, "azure", register::RULES);
     // The checkpoint of a successor that has not opened yet is enough for azure to open its own epoch.
     let clouds = &mut register.clouds;
     clouds.send_log(&id("gcp"), "gcp", "azure");
     clouds.exchange(&PEERS);
     assert!(state(clouds, "azure").may_vote() && !state(clouds, "gcp").may_vote());
     assert_eq!(state(clouds, "azure").lacks_history(&clouds.clouds["azure"].0.records), Ok(true));
-    learn(&mut register, "gcp", register::RULES);
     assert_same_results(&mut register);
     change(&mut register, &["azure", "gcp"], "fay");
 }
 
 #[test]
 fn a_change_that_root_keys_signed_is_executed_under_the_keys_at_its_height() {
-    let mut register = upgraded(Clouds::default());
+    let mut register = Register::default();
     let old = register.clouds.roots.clone();
     let is_accepted = |register: &mut Register, roots: &BTreeMap<_, SigningKey>, account: &str| {
         let mut change = register.change("stranger", "aws", &[("account", account, json!({}))]);
@@ -207,7 +199,7 @@ fn a_change_that_root_keys_signed_is_executed_under_the_keys_at_its_height() {
 #[test]
 fn cuts_include_the_successors_log_with_and_without_a_conviction() {
     for is_convicted in [false, true] {
-        let mut register = upgraded(Clouds::default());
+        let mut register = Register::default();
         cut(&mut register);
         if is_convicted {
             fork(&mut register.clouds);

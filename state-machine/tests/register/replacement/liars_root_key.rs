@@ -1,13 +1,10 @@
 //! What a Byzantine cloud can do with its own root key, and that it can be replaced afterwards.
 
 use super::*;
-use crate::register::cluster::learn;
 use tercet_core::epochs::{
-    self, FIRST_RESERVED_EPOCH, MAX_EPOCHS, MAX_SIGNER_SETS, Offer, Opening, RenewalApproval, SignerSet,
-    kept_by_replacement, successor_epoch,
+    self, MAX_EPOCHS, MAX_SIGNER_SETS, Offer, Opening, RenewalApproval, SignerSet, kept_by_replacement, successor_epoch,
 };
 use tercet_core::mirrors;
-use tercet_core::rules::{APPROVED_RENEWALS_SINCE, PEERS_SINCE, SIGNER_QUOTAS_SINCE};
 
 /// An epoch certificate of gcp for the node key with this name.
 fn epoch(clouds: &Clouds, number: u32, node: &str) -> Opening {
@@ -26,8 +23,8 @@ fn approval(clouds: &Clouds, epochs: &[Opening], signers: &[&str]) -> RenewalApp
 }
 
 /// Whether aws takes an epoch that cloud `by` shows.
-fn takes(clouds: &Clouds, opening: &Opening, by: &str, rules: u32, approval: Option<&RenewalApproval>) -> bool {
-    state(clouds, "aws").takes_epoch(opening, Offer { by: &id(by), rules, approval, is_configured: false })
+fn takes(clouds: &Clouds, opening: &Opening, by: &str, approval: Option<&RenewalApproval>) -> bool {
+    state(clouds, "aws").takes_epoch(opening, Offer { by: &id(by), approval, is_configured: false })
 }
 
 fn introduce(clouds: &mut Clouds, at: &str, opening: &Opening) {
@@ -36,16 +33,15 @@ fn introduce(clouds: &mut Clouds, at: &str, opening: &Opening) {
 
 /// Cloud `by` shows a signer set, which is learned if the leader would propose it.
 fn show_set(clouds: &mut Clouds, at: &str, by: &str, set: &SignerSet) -> bool {
-    let is_taken = state(clouds, at).takes_signer_set(set, &id(by), SIGNER_QUOTAS_SINCE);
+    let is_taken = state(clouds, at).takes_signer_set(set, &id(by));
     if is_taken {
         clouds.must(at, Command::Epochs(epochs::Command::LearnSigners(set.clone())));
     }
     is_taken
 }
 
-fn under_newest_rules() -> Register {
+fn with_a_change() -> Register {
     let mut register = Register::default();
-    NAMES.iter().for_each(|at| learn(&mut register, at, register::RULES));
     register.put("aws", "ann", "account", "earlier", json!({}));
     register.settle(&NAMES);
     register
@@ -55,7 +51,6 @@ fn under_newest_rules() -> Register {
 #[track_caller]
 fn assert_replaceable(register: &mut Register) {
     register.clouds.replace("gcp");
-    learn(register, "gcp", register::RULES);
     register.settle(&NAMES);
     assert_seals(&mut register.clouds, "after");
 
@@ -71,10 +66,10 @@ fn a_cloud_is_renewed_only_by_a_quorum_of_root_keys_that_names_its_certificate()
         let [first, second, rival] = [(1, "a"), (2, "b"), (1, "c")].map(|(number, node)| epoch(&clouds, number, node));
         let approved = |opening, signers: &[&str]| {
             let approval = approval(&clouds, &[second.clone(), first.clone()], signers);
-            takes(&clouds, opening, "gcp", APPROVED_RENEWALS_SINCE, Some(&approval))
+            takes(&clouds, opening, "gcp", Some(&approval))
         };
 
-        assert!(!takes(&clouds, &first, "gcp", APPROVED_RENEWALS_SINCE, None));
+        assert!(!takes(&clouds, &first, "gcp", None));
         assert!(!approved(&first, &["gcp"]));
         assert_eq!(approved(&first, &["gcp", "azure"]), enough);
         assert_eq!([&first, &second, &rival].map(|it| approved(it, &["gcp", "aws"])), [true, true, false]);
@@ -87,41 +82,30 @@ fn an_approval_counts_each_root_key_once_and_only_while_it_is_in_force() {
     let renewed = epoch(&clouds, 1, "a");
     let mut doubled = approval(&clouds, std::slice::from_ref(&renewed), &["gcp"]);
     doubled.signatures.push(doubled.signatures[0].clone());
-    assert!(!takes(&clouds, &renewed, "gcp", APPROVED_RENEWALS_SINCE, Some(&doubled)));
+    assert!(!takes(&clouds, &renewed, "gcp", Some(&doubled)));
 
     let signed = approval(&clouds, std::slice::from_ref(&renewed), &["gcp", "azure"]);
     clouds.replace_root_key("azure");
-    assert!(!takes(&clouds, &renewed, "gcp", APPROVED_RENEWALS_SINCE, Some(&signed)));
+    assert!(!takes(&clouds, &renewed, "gcp", Some(&signed)));
 }
 
 #[test]
-fn a_renewal_from_before_the_switch_is_learned_later_from_the_third_cloud_or_the_operators_files() {
+fn a_renewal_without_approval_is_learned_later_from_the_third_cloud_or_the_operators_files() {
     let mut clouds = Clouds::default();
     let renewed = epoch(&clouds, 1, "a");
-    assert!(takes(&clouds, &renewed, "gcp", PEERS_SINCE, None));
-    assert!(takes(&clouds, &renewed, "azure", APPROVED_RENEWALS_SINCE, None));
+    assert!(takes(&clouds, &renewed, "azure", None));
 
     let gcp = id("gcp");
-    let configured = Offer { by: &gcp, rules: APPROVED_RENEWALS_SINCE, approval: None, is_configured: true };
+    let configured = Offer { by: &gcp, approval: None, is_configured: true };
     assert!(!state(&clouds, "aws").takes_epoch(&renewed, configured));
     clouds.lose("aws");
     assert!(state(&clouds, "aws").takes_epoch(&renewed, configured));
-    assert!(!takes(&clouds, &renewed, "gcp", APPROVED_RENEWALS_SINCE, None));
-}
-
-#[test]
-fn before_the_switch_a_clouds_own_root_key_cannot_use_the_last_epoch_numbers() {
-    let clouds = Clouds::default();
-    let [below, reserved] = [FIRST_RESERVED_EPOCH - 1, FIRST_RESERVED_EPOCH].map(|number| epoch(&clouds, number, "a"));
-    assert_eq!([&below, &reserved].map(|it| takes(&clouds, it, "gcp", PEERS_SINCE, None)), [true, false]);
-
-    let approval = approval(&clouds, std::slice::from_ref(&reserved), &["aws", "gcp"]);
-    assert!(takes(&clouds, &reserved, "gcp", PEERS_SINCE, Some(&approval)));
+    assert!(!takes(&clouds, &renewed, "gcp", None));
 }
 
 #[test]
 fn a_cloud_that_has_used_up_its_epochs_is_replaced_and_its_successor_can_be_renewed() {
-    let mut register = under_newest_rules();
+    let mut register = with_a_change();
     for number in 1..MAX_EPOCHS {
         // Each peer gets a certificate of its own.
         for at in PEERS {
@@ -136,14 +120,13 @@ fn a_cloud_that_has_used_up_its_epochs_is_replaced_and_its_successor_can_be_rene
     assert_eq!(register.clouds.chain.first_epoch(&id("gcp")), MAX_EPOCHS);
 
     register.clouds.renew("gcp");
-    learn(&mut register, "gcp", register::RULES);
     register.settle(&NAMES);
     assert_seals(&mut register.clouds, "renewed");
 }
 
 #[test]
 fn rival_certificates_are_noticed_and_a_replacement_ends_them() {
-    let mut register = under_newest_rules();
+    let mut register = with_a_change();
     let rivals = ["a", "b"].map(|node| epoch(&register.clouds, 1, node));
     PEERS.iter().zip(&rivals).for_each(|(at, opening)| introduce(&mut register.clouds, at, opening));
     assert_eq!(rivals.each_ref().map(|it| state(&register.clouds, "aws").has_rival_of(it)), [false, true]);
@@ -157,7 +140,7 @@ fn rival_certificates_are_noticed_and_a_replacement_ends_them() {
 
 #[test]
 fn each_cloud_can_learn_every_signer_set_that_a_liar_gave_the_other_and_a_successor_has_its_own_quota() {
-    let mut clouds = under_newest_rules().clouds;
+    let mut clouds = with_a_change().clouds;
     for (_, state) in clouds.clouds.values_mut() {
         let mut limits = state.limits();
         limits.signer_sets = 2;

@@ -152,7 +152,6 @@ fn the_peers_decide_an_event_on_which_the_predecessor_voted_ahead() {
 #[test]
 fn stating_a_block_number_does_not_let_a_successor_contradict_a_vote_on_another_event() {
     let mut register = Register::default();
-    NAMES.iter().for_each(|at| crate::register::cluster::learn(&mut register, at, register::RULES));
     let clouds = &mut register.clouds;
     clouds.submit("gcp", "shop", "paid", "A").unwrap();
     clouds.exchange(&NAMES);
@@ -169,7 +168,6 @@ fn stating_a_block_number_does_not_let_a_successor_contradict_a_vote_on_another_
 fn a_checkpoint_that_overstates_its_audits_takes_no_certificate_away_and_hides_no_true_audit() {
     for is_convicted in [false, true] {
         let mut register = Register::default();
-        NAMES.iter().for_each(|at| crate::register::cluster::learn(&mut register, at, register::RULES));
         let clouds = &mut register.clouds;
         if is_convicted {
             fork(clouds);
@@ -196,7 +194,6 @@ fn a_checkpoint_that_overstates_its_audits_takes_no_certificate_away_and_hides_n
 #[test]
 fn earlier_checkpoints_that_arrive_late_push_out_none_that_a_certificate_rests_on() {
     let mut register = Register::default();
-    NAMES.iter().for_each(|at| crate::register::cluster::learn(&mut register, at, register::RULES));
     let clouds = &mut register.clouds;
     let audits_after = |clouds: &mut Clouds, event: &str| {
         clouds.submit("aws", "shop", event, "A").unwrap();

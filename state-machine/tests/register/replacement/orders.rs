@@ -1,7 +1,6 @@
 //! A replacement amid random submissions and deliveries, while a second copy of the predecessor goes on running.
 
 use super::*;
-use crate::register::cluster::learn;
 
 const IDS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -26,14 +25,12 @@ fn play(register: &mut Register, random: &mut fastrand::Rng, steps: usize, is_sp
 #[test]
 fn in_every_order_the_successor_ends_with_the_levels_and_objects_of_its_peers() {
     for seed in 0..12 {
-        let (mut random, mut register) =
-            (fastrand::Rng::with_seed(seed), crate::register::audit::upgraded(Clouds::default()));
+        let (mut random, mut register) = (fastrand::Rng::with_seed(seed), Register::default());
         register.clouds.twin("gcp");
         play(&mut register, &mut random, 100, true);
         play(&mut register, &mut random, 15, false);
         register.clouds.sign_update("gcp", Some(1));
         register.clouds.renew("gcp");
-        learn(&mut register, "gcp", register::RULES);
         for peer in PEERS {
             play(&mut register, &mut random, 15, false);
             register.clouds.commit_updates(peer);
@@ -47,7 +44,6 @@ fn in_every_order_the_successor_ends_with_the_levels_and_objects_of_its_peers() 
             1 => register.clouds.renew(last),
             _ => register.clouds.replace(last),
         }
-        learn(&mut register, last, register::RULES);
         register.settle(&NAMES);
         register.put("gcp", "ann", "account", "last", json!({}));
         register.settle(&NAMES);

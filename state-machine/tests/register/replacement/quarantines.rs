@@ -5,8 +5,7 @@ use crate::register::cluster::learn;
 
 /// gcp is convicted under these rules. Then two clients race on one id, and azure rejects another event.
 fn contested(rules: u32) -> Register {
-    let mut register = Register::default();
-    NAMES.iter().for_each(|at| learn(&mut register, at, rules));
+    let mut register = Register::under_rules(rules);
     let clouds = &mut register.clouds;
     fork(clouds);
     clouds.submit("aws", "shop", "race", "A").unwrap();
@@ -83,8 +82,7 @@ fn a_cloud_cannot_keep_a_running_successor_from_confirming_by_announcing_a_quara
 /// aws and gcp vote for one content, and azure for another. The event is SEALED, and gcp is replaced and renewed.
 /// Then both others are renewed, and catch up in a random order. Returns whether one showed a quarantine.
 fn quarantines_while_catching_up(rules: u32, seed: u64) -> bool {
-    let mut register = Register::default();
-    NAMES.iter().for_each(|at| learn(&mut register, at, rules));
+    let mut register = Register::under_rules(rules);
     for (at, payload) in [("aws", "A"), ("azure", "B"), ("gcp", "A")] {
         register.clouds.submit(at, "shop", "race", payload).unwrap();
     }
@@ -94,12 +92,10 @@ fn quarantines_while_catching_up(rules: u32, seed: u64) -> bool {
     register.clouds.exchange(&NAMES);
     for change in [Clouds::replace, Clouds::renew] {
         change(&mut register.clouds, "gcp");
-        learn(&mut register, "gcp", rules);
         register.clouds.exchange(&NAMES);
     }
     for at in PEERS {
         register.clouds.renew(at);
-        learn(&mut register, at, rules);
     }
 
     // With short chunks, a vote arrives before the checkpoint that has its cloud's audits.

@@ -49,9 +49,6 @@ fn each_clouds_backup_from_before_the_replacement_restores() {
 #[test]
 fn a_restore_that_learns_of_a_replacement_adds_no_leaf_to_the_old_log() {
     let mut clouds = Clouds::default();
-    for label in NAMES {
-        clouds.must(label, Command::Register(register::Command::Learn { rules: register::RULES }));
-    }
     clouds.submit("azure", "bank", "undecided", "A").unwrap();
     clouds.exchange(&NAMES);
     let backup = clouds.back_up("azure");

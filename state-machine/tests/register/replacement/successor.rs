@@ -203,8 +203,6 @@ fn nobody_waits_for_a_body_that_only_the_predecessor_voted_for_and_a_retry_still
 #[test]
 fn nobody_waits_for_a_body_that_only_the_predecessor_announced_and_those_of_others_still_arrive() {
     let mut clouds = Clouds::default();
-    let learn = |clouds: &mut Clouds, at| clouds.must(at, Command::Register(register::Command::Learn { rules: 12 }));
-    NAMES.iter().for_each(|at| _ = learn(&mut clouds, at));
     clouds.exchange(&NAMES);
     for (at, event) in [("gcp", "lost"), ("azure", "kept")] {
         clouds.submit(at, "bank", event, "A").unwrap();
@@ -214,7 +212,6 @@ fn nobody_waits_for_a_body_that_only_the_predecessor_announced_and_those_of_othe
     assert_eq!(state(&clouds, "aws").missing_bodies(9).len(), 2);
 
     clouds.replace("gcp");
-    learn(&mut clouds, "gcp");
     clouds.exchange(&NAMES);
     assert_eq!(NAMES.map(|label| state(&clouds, label).missing_bodies(9).len()), [0; 3]);
     assert_eq!(NAMES.map(|label| level(&clouds, label, "bank", "kept")), ["PENDING"; 3]);
@@ -260,17 +257,14 @@ fn an_event_is_not_quarantined_while_an_audit_of_the_predecessor_may_still_arriv
 
 #[test]
 fn a_successor_does_not_wait_for_a_body_that_only_its_predecessor_held() {
-    for (rules, missing) in [(10, 1), (11, 0)] {
-        let mut clouds = Clouds::default();
+    for (rules, missing) in [(10, 1), (11, 0), (register::RULES, 0)] {
+        let mut clouds = Clouds::under_rules(rules);
         clouds.exchange(&NAMES);
         clouds.submit("gcp", "bank", "lost", "A").unwrap();
         clouds.decide("gcp", "lost", "A", Verdict::Confirm).unwrap();
         let without_body = extended(&clouds, "gcp", []);
         clouds.ingest("aws", without_body);
         clouds.replace("gcp");
-        for at in NAMES {
-            clouds.must(at, Command::Register(register::Command::Learn { rules }));
-        }
         clouds.exchange(&NAMES);
         assert_eq!(state(&clouds, "gcp").missing_bodies(9).len(), missing, "rules {rules}");
     }
@@ -278,29 +272,25 @@ fn a_successor_does_not_wait_for_a_body_that_only_its_predecessor_held() {
 
 #[test]
 fn an_event_that_awaits_confirmation_outlives_the_replacement_of_every_cloud_in_turn() {
-    let learn = |clouds: &mut Clouds, label: &str| {
-        clouds.must(label, Command::Register(register::Command::Learn { rules: register::RULES }));
-    };
-    for knows_rules_while_it_recovers in [true, false] {
-        let mut clouds = Clouds::default();
+    // The log of an earlier release can hold a recovery from before the successor adopted its peers' rules.
+    for first_rules in [register::RULES, 2] {
+        let mut clouds = Clouds::under_rules(first_rules);
+        let learn = |clouds: &mut Clouds, label: &str| {
+            clouds.must(label, Command::Register(register::Command::Learn { rules: register::RULES }));
+        };
         NAMES.iter().for_each(|label| learn(&mut clouds, label));
         for event in ["unvoted", "voted"] {
             clouds.submit("gcp", "bank", event, "A").unwrap();
         }
         clouds.decide("gcp", "voted", "A", Verdict::Confirm).unwrap();
         clouds.exchange(&NAMES);
+
         for label in ["azure", "aws", "gcp"] {
             clouds.replace(label);
-            if knows_rules_while_it_recovers {
-                learn(&mut clouds, label);
-            }
             clouds.exchange(&NAMES);
             learn(&mut clouds, label);
-            assert_eq!(
-                ["unvoted", "voted"].map(|event| level(&clouds, label, "bank", event)),
-                ["PENDING"; 2],
-                "{label}"
-            );
+            let levels = ["unvoted", "voted"].map(|event| level(&clouds, label, "bank", event));
+            assert_eq!(levels, ["PENDING"; 2], "{label}");
         }
         assert_healthy(&clouds);
     }
