@@ -16,7 +16,7 @@ use tercet_core::fact::Fact;
 use tercet_core::ids::{EventKey, RequestId, TenantId};
 use tercet_core::mirrors;
 use tercet_core::register::change::{Change, Operation};
-use tercet_core::register::{self, motion::Wish};
+use tercet_core::register::{self, motion::DesiredState};
 use tercet_core::signature::SigningKey;
 use tercet_core::state::State;
 use tercet_core::tenants::TenantSignature;
@@ -132,11 +132,17 @@ impl Cloud {
         Ok(Submission { content, signature })
     }
 
-    fn next_cut(&self, last: &Cut) -> Result<Wish> {
+    fn next_cut(&self, last: &Cut) -> Result<DesiredState> {
         let derived = self.derive(last, &audit::draft(&self.state, &self.rows, last, MAX_ADVANCE)?)?;
         let id = ObjectId::new(CUT, CUT_NAME);
         let replaces = register::object(&self.rows, &id)?.map(|it| it.hash(&id));
-        Ok(Wish { id, replaces, spec: Some(serde_json::to_vec(derived.cut())?), why: String::new(), fresh_ms: 5_000 })
+        Ok(DesiredState {
+            id,
+            replaces,
+            spec: Some(serde_json::to_vec(derived.cut())?),
+            why: String::new(),
+            fresh_ms: 5_000,
+        })
     }
 
     fn derive(&self, before: &Cut, cut: &Cut) -> Result<Derivation> {
