@@ -203,10 +203,10 @@ def register_content(source, event_id, payload):
     return content_hash({"tenant": tenant, "key": (source, event_id), "payload": payload, **form})
 
 
-def check_pass(token, trust, at=None):
+def check_pass(token, trust, at):
     """A bearer token that root keys of clouds signed which reach the quorum."""
     word, time, *signed = token.split(".")
-    message = (bound_to(b"bound-pass", trust, at) if at else domain(b"root-pass") + trust.fed) + u64(int(time))
+    message = bound_to(b"bound-pass", trust, at) + u64(int(time))
     valid = {c for c, s in zip(signed[::2], signed[1::2]) if ed25519_verify(trust.root_keys[c], message, bytes.fromhex(s))}
     require(word == "root" and sum(trust.weights[cloud] for cloud in valid) >= trust.quorum, "a pass of root keys")
     return message
@@ -234,7 +234,6 @@ def check_register(vectors, trust):
     check_token(vectors["token"], trust)
     bound = vectors["boundPass"]
     require(check_pass(bound["token"], trust, bound["cloud"]).hex() == bound["message"], "what a bound pass signs")
-    require(check_pass(vectors["pass"]["token"], trust).hex() == vectors["pass"]["message"], "what a pass signs")
     case = vectors["change"]
     payload = bytes.fromhex(case["payload"])
     require(sha256(payload).hex() == case["id"], "the id of a change")
@@ -285,6 +284,19 @@ def refuses(why, verify, *arguments):
     except Refused:
         return
     raise Refused("%s is taken" % why)
+
+
+def check_repeated_keys(cases, bundle):
+    """Each case adds signer sets to `bundle`. Their order must not matter."""
+    for case in cases:
+        for sets in (case["signerSets"], case["signerSets"][::-1]):
+            trust = Trust(dict(bundle, version=2, signer_sets=sets))
+            for name, verify in [("certificate", verify_certificate), ("evidence", verify_evidence), ("grant", verify_grant)]:
+                if case["valid"]:
+                    verify(bytes.fromhex(case[name]), trust)
+                else:
+                    refuses("%s: the %s" % (case["why"], name), verify, bytes.fromhex(case[name]), trust)
+    return len(cases)
 
 
 def check_first_leaves(case, trust):
@@ -354,6 +366,7 @@ def check_vectors():
         ("trust bundles that are refused", check_refused_bundles(load("trust.json"))),
         ("epochs", check_epochs(load("epochs.json"), trust)),
         ("signer sets", check_signer_sets(load("signer-sets.json"), trust, load("certificates.json")["certificates"])),
+        ("repeated keys", check_repeated_keys(load("repeated-keys.json")["cases"], load("trust.json"))),
         ("root updates", check_root_updates(load("root-updates.json"), trust)),
         ("contents", check_contents(load("contents.json"))),
         ("tenant signatures", check_signatures(load("tenant-signatures.json"))),

@@ -28,7 +28,7 @@ use tercet_core::roots::Roots;
 use tercet_core::tenants::{TenantSignature, batch_message, single_message};
 use tercet_core::time::WallMillis;
 use tercet_core::transparency::{
-    Frontier, Leaf, Open, Origin, Predecessor, SignedNote, Verdict, Vote, consistency_proof, inclusion_proof,
+    Frontier, Leaf, NoteBody, Open, Origin, Predecessor, SignedNote, Verdict, Vote, consistency_proof, inclusion_proof,
     leaf_hash, node_hash,
 };
 use tercet_core::wire::sha256;
@@ -51,6 +51,7 @@ fn the_published_vectors_are_what_this_build_writes() {
         ("trust.json", trust()),
         ("epochs.json", epochs()),
         ("signer-sets.json", signer_sets()),
+        ("repeated-keys.json", repeated_keys()),
         ("contents.json", contents()),
         ("tenant-signatures.json", tenant_signatures()),
         ("leaves.json", leaves()),
@@ -135,26 +136,24 @@ fn register() -> Value {
         by: None,
     };
     let roots = ["aws", "gcp"].map(|name| (cloud(name), seeded(&format!("root {name}"))));
-    let pass = Pass::sign(&fed, WallMillis(1_766_200_000_000), &roots);
-    assert!(pass.opens(&federation.genesis, WallMillis(1_766_200_300_000)));
-    assert!(!pass.opens(&federation.genesis, WallMillis(1_766_200_300_001)), "its time is over");
-    assert!(!Pass { roots: pass.roots[..1].to_vec(), ..pass.clone() }.opens(&federation.genesis, pass.at));
-    assert_eq!(Pass::read(&pass.to_text()), Some(pass.clone()));
     let (aws, gcp) = (cloud("aws"), cloud("gcp"));
-    let (bound_pass, in_force) = (Pass::sign_for(&fed, &aws, 0, pass.at, &roots), Roots::new(&federation.genesis));
-    assert!(bound_pass.opens_at(&aws, 0, &in_force, pass.at));
-    assert!(!bound_pass.opens_at(&gcp, 0, &in_force, pass.at) && !bound_pass.opens(&federation.genesis, pass.at));
+    let in_force = Roots::new(&federation.genesis);
+    let pass = Pass::sign_for(&fed, &aws, 0, WallMillis(1_766_200_000_000), &roots);
+    assert!(pass.opens_at(&aws, 0, &in_force, WallMillis(1_766_200_300_000)));
+    assert!(!pass.opens_at(&aws, 0, &in_force, WallMillis(1_766_200_300_001)), "its time is over");
+    assert!(!Pass { roots: pass.roots[..1].to_vec(), ..pass.clone() }.opens_at(&aws, 0, &in_force, pass.at));
+    assert!(!pass.opens_at(&gcp, 0, &in_force, pass.at));
+    assert_eq!(Pass::read(&pass.to_text()), Some(pass.clone()));
     let token = SecretToken::new(fed, &seeded("token").seed());
     let value = token.bind(&aws, 0).to_text();
     let is_valid = |text: &str, at| BoundValue::read(text).unwrap().is_valid_at(&fed, at, 0);
     assert!(is_valid(&value, &aws) && !is_valid(&value, &gcp) && !is_valid(&value.replace(".aws.", ".gcp."), &gcp));
     json!({
-        "boundPass": { "cloud": aws, "token": bound_pass.to_text(), "message": to_hex(Pass::message_for(&fed, &aws, 0, pass.at)) },
+        "boundPass": { "cloud": aws, "token": pass.to_text(), "message": to_hex(Pass::message_for(&fed, &aws, 0, pass.at)) },
         "token": {
             "text": token.to_text(), "public": PublicToken::of(&token.to_text()), "boundValue": value,
             "message": to_hex(BoundValue::message(&fed, &aws, 0)),
         },
-        "pass": { "token": pass.to_text(), "message": to_hex(Pass::message(&fed, pass.at)) },
         "change": { "payload": to_hex(&content.payload), "id": id, "contentHash": content.hash(), "rootMessage": to_hex(message) },
         "link": { "payload": to_hex(&written.payload), "number": 21, "contentHash": written.hash() },
         "object": {
@@ -393,6 +392,77 @@ fn signer_sets() -> Value {
         "certificate": to_hex(valid.0), "grant": to_hex(valid.1.bytes()),
         "mixed": { "certificate": to_hex(mixed.0), "grant": to_hex(mixed.1.bytes()) },
     })
+}
+
+/// Signer sets of aws that repeat a key, or a key's id. In each case the named keys sign the SEALED certificate and the
+/// first grant of the other vectors again, and a fork. The order of the sets never changes the verdict.
+fn repeated_keys() -> Value {
+    let scene = scene().all_audited();
+    let fed = scene.federation.fed();
+    let grant = Grant::decode(&hex::decode(leases()["grants"][0]["bytes"].as_str().unwrap()).unwrap()).unwrap();
+    let keys = |names: &[&str]| {
+        Vec::from_iter(["aws-1", "aws-2", "aws-3"].map(node).into_iter().zip(names.iter().copied().map(seeded)))
+    };
+    let set = |serial, threshold, names: &[&str]| {
+        let public = keys(names).into_iter().map(|(node, key)| (node, key.public()));
+        let mut set = SignerSet::unsigned(cloud("aws"), 0, serial, public.collect());
+        set.threshold = threshold;
+        set.signed_by(&fed, &seeded("root aws"))
+    };
+
+    let case = |why: &str, sets: &[&SignerSet], signers: &[&str], is_valid: bool| {
+        let signers = keys(signers);
+        let sign = |body: NoteBody| {
+            let signatures = signers.iter().map(|(node, key)| body.sign(node, key)).collect();
+            SignedNote { body, signatures }
+        };
+        let mut certificate = scene.certificate().unwrap();
+        let body = certificate.notes[0].body.clone();
+        certificate.notes[0] = sign(body.clone());
+        let evidence = Evidence::fork_at_size(sign(body.clone()), sign(NoteBody { root: sha256(b"fork"), ..body }));
+        let mut grant = grant.clone();
+        let vote = &mut grant.votes[0];
+        vote.signatures = signers.iter().map(|(node, key)| (node.clone(), vote.vote.sign(&fed, key))).collect();
+
+        for order in [sets.to_vec(), sets.iter().copied().rev().collect()] {
+            let mut trust = scene.trust();
+            assert!(trust.merge(order.into_iter().map(|set| set.clone().into())));
+            let verdicts = [
+                Certificate::verify(&certificate.bytes(), &trust).is_ok(),
+                evidence.verify(&trust.genesis, &trust.openings).is_ok(),
+                grant.verify(&trust.genesis, &trust.openings).is_ok(),
+            ];
+            assert_eq!(verdicts, [is_valid; 3], "{why}");
+        }
+        json!({
+            "why": why, "signerSets": sets, "valid": is_valid, "certificate": to_hex(certificate.bytes()),
+            "evidence": to_hex(evidence.bytes()), "grant": to_hex(grant.bytes()),
+        })
+    };
+
+    // The first two keys of aws-1 have the same id, which a search through their numbers found.
+    let one = ["collision 35548", "aws-2 set 1", "aws-3 set 1"];
+    let other = ["collision 65858", "aws-2 set 1", "aws-3 set 1"];
+    let ids = [one, other].map(|names| scene.note("aws").body.sign(&node("aws-1"), &seeded(names[0])).key_id);
+    assert_eq!(ids[0], ids[1]);
+
+    let first = ["aws-1 0", "aws-2 0", "aws-3 0"];
+    let repeating = set(1, 3, &first);
+    let colliding = [&set(1, 2, &one), &set(2, 2, &other)];
+    let cases = [
+        case("a later set repeats the keys with a higher threshold", &[&repeating], &first[..2], true),
+        case("the set with the higher threshold signs", &[&repeating], &first, true),
+        case("a later set has another key with the same id", &colliding, &one[..2], true),
+        case("an earlier set has another key with the same id", &colliding, &other[..2], true),
+        case("only the other key with the same id is certified", &colliding[1..], &one[..2], false),
+        case(
+            "the keys are of one set, and the threshold of another",
+            &[&set(1, 3, &one), colliding[1]],
+            &one[..2],
+            false,
+        ),
+    ];
+    json!({ "cases": cases })
 }
 
 fn leases() -> Value {

@@ -7,6 +7,7 @@ use crate::base::opening::{Opening, OpeningError};
 use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The most signer sets that a cloud may add, over all of its epochs.
 pub const MAX_SIGNER_SETS: u32 = 1_000;
@@ -71,4 +72,27 @@ impl SignerSet {
     pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
     }
+}
+
+/// The sets among `sets` that signed a statement: exactly their threshold of nodes signed it, each once and in order
+/// (PROTOCOL.md section 3). With fewer, a minority of a cloud's nodes could speak for it. Checkpoints and votes on roles
+/// are verified here, and so is everything that contains them.
+///
+/// A set that fails says nothing about the next. Otherwise a Byzantine cloud could disown its statements with a further
+/// set that repeats a key, or that has another key with the same id.
+pub(crate) fn signers_among<'a>(
+    sets: impl Iterator<Item = &'a Opening>,
+    message: &[u8],
+    signatures: &[(&NodeId, &Signature)],
+) -> impl Iterator<Item = &'a Opening> {
+    let is_sorted = signatures.is_sorted_by(|a, b| a.0 < b.0);
+
+    // A signature is verified once for each key, however many sets repeat that key.
+    let mut verdicts = BTreeMap::new();
+    sets.filter(move |set| is_sorted && signatures.len() == set.threshold as usize).filter(move |set| {
+        signatures.iter().all(|&(node, signature)| {
+            let Some(key) = set.key(node) else { return false };
+            *verdicts.entry((node, key.to_bytes())).or_insert_with(|| key.verify(message, signature).is_ok())
+        })
+    })
 }

@@ -7,6 +7,7 @@ mod lies;
 mod orders;
 mod quarantines;
 mod recovery;
+mod repeated_keys;
 mod successor;
 
 use super::*;

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import re
 
-from .ed25519 import (
-    ed25519_verify,
-)
 from .encoding import Reader, Record, check_name, domain, lp, require, u64
-from .trust import Trust
+from .trust import Trust, is_signed
 
 HOLDER_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,63}")
 
@@ -37,11 +34,7 @@ def read_voters(r: Reader, message: bytes, cloud: str, epoch: bytes, trust: Trus
     require((cloud, epoch) in trust.epochs, "a vote of an unknown epoch")
     signed = [(r.text(48), r.raw(64)) for _ in r.count(9)]
     require(all(a[0] < b[0] for a, b in zip(signed, signed[1:])), "the signatures are not sorted by node")
-
-    def is_by(keys: dict[str, bytes]) -> bool:
-        return all(node in keys and ed25519_verify(keys[node], message, signature) for node, signature in signed)
-
-    is_valid = any(len(signed) == threshold and is_by(keys) for threshold, keys in trust.signers(cloud, epoch))
+    is_valid = is_signed(trust.signers(cloud, epoch), message, signed)
     require(is_valid, "a vote is not signed by exactly the threshold of one signer set")
 
 

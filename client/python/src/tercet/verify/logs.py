@@ -5,11 +5,8 @@ from __future__ import annotations
 import base64
 import re
 
-from .ed25519 import (
-    ed25519_verify,
-)
 from .encoding import Reader, Record, Refused, check_name, require, sha256
-from .trust import Trust
+from .trust import Trust, is_signed
 
 Head = tuple[int, bytes]
 
@@ -87,13 +84,11 @@ class Note:
         def is_named(keys: dict[str, bytes]) -> bool:
             return all(node in keys and key_id_of(node, keys[node]) == named for node, named, _ in self.signatures)
 
-        sets = trust.signers(self.cloud, self.epoch)
-        threshold, keys = next((it for it in sets if is_named(it[1])), sets[0])
-        require(len(self.signatures) == threshold, f"a note of {self.cloud} has not {threshold} signatures")
-        for node, key_id, signature in self.signatures:
-            require(node in keys, f"{node} is not a signer of this epoch")
-            valid = key_id == key_id_of(node, keys[node]) and ed25519_verify(keys[node], self.body.encode(), signature)
-            require(valid, f"the signature of node {node} does not verify")
+        named = [(threshold, keys) for threshold, keys in trust.signers(self.cloud, self.epoch) if is_named(keys)]
+        require(named, f"a note of {self.cloud} has keys of no known signer set")
+        signatures = [(node, signature) for node, _, signature in self.signatures]
+        is_valid = is_signed(named, self.body.encode(), signatures)
+        require(is_valid, f"a note of {self.cloud} is not signed by exactly the threshold of one signer set")
 
     def head_of(self, cloud: str, epoch: bytes) -> Head | None:
         """What the note says of that log: its own checkpoint, or the one it audited."""

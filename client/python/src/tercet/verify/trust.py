@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from typing import Any
 
@@ -60,6 +61,20 @@ ROOT_UPDATE = {
     "successor": OPTIONAL_INT,
     "signatures": [{"cloud": str, "signature": 64}],
 }
+
+
+def is_signed(sets: list[tuple[int, dict[str, bytes]]], message: bytes, signatures: list[tuple[str, bytes]]) -> bool:
+    """Whether exactly the threshold of any of these signer sets signed. The nodes must be distinct.
+
+    A set that fails says nothing about the next, or a cloud could disown its statements with a set that repeats a key.
+    """
+    # A signature is verified once for each key, however many sets repeat that key.
+    verify = functools.cache(ed25519_verify)
+    return any(
+        len(signatures) == threshold
+        and all(node in keys and verify(keys[node], message, signature) for node, signature in signatures)
+        for threshold, keys in sets
+    )
 
 
 class Trust:

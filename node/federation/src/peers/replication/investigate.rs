@@ -73,17 +73,13 @@ async fn hunt(
             _ => return Ok(None),
         },
     };
-    let (ours, head, opening) = shared.replica.read(|view| {
+    let (ours, head, keys) = shared.replica.read(|view| {
         let ours = [view.state.note(cloud).cloned(), view.state.longest_note(view.records, cloud)?];
-        Ok((
-            Vec::from_iter(ours.into_iter().flatten()),
-            view.state.head(cloud),
-            view.state.signers_of(&theirs).cloned(),
-        ))
+        Ok((Vec::from_iter(ours.into_iter().flatten()), view.state.head(cloud), view.state.keys_of(&theirs)))
     })?;
-    let (Some(longest), Some(head), Some(opening)) = (ours.last(), head, opening) else { return Ok(None) };
+    let (Some(longest), Some(head)) = (ours.last(), head) else { return Ok(None) };
     let same_log = longest.body.origin == theirs.body.origin;
-    if !same_log || theirs.verify(&shared.fed, &opening).is_err() {
+    if !same_log || theirs.verify_trusted(&shared.fed, &keys).is_err() {
         return Ok(None);
     }
     if let Some(ours) = ours.iter().find(|ours| ours.body.size == theirs.body.size) {

@@ -163,10 +163,10 @@ pub(in crate::peers) async fn keep(shared: &Shared, note: SignedNote) -> bool {
         let is_own = origin.cloud == shared.me && !view.state.is_retired(&origin.epoch);
         let held = (is_own && !view.state.is_flagged(&shared.me))
             || view.state.stray_notes().into_iter().any(|chunk| chunk.note.body == note.body);
-        Ok((held, view.state.signers_of(&note).cloned()))
+        Ok((held, view.state.keys_of(&note)))
     });
-    let Ok((false, Some(opening))) = known else { return false };
-    if note.verify(&shared.fed, &opening).is_err() {
+    let Ok((false, keys)) = known else { return false };
+    if note.verify_trusted(&shared.fed, &keys).is_err() {
         return false;
     }
     let ingest = mirrors::Command::Ingest { chunks: vec![LogChunk::of_note(note)], bodies: Vec::new() };

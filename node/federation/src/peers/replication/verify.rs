@@ -46,19 +46,18 @@ impl Verifier {
     }
 
     pub async fn chunk(&mut self, shared: &Shared, chunk: LogChunk) -> Result<Checked, Fatal> {
-        let (keys, are_named) = match shared.replica.read(|view| Ok(view.state.keys_for(&chunk)))? {
+        let keys = match shared.replica.read(|view| Ok(view.state.keys_for(&chunk)))? {
             Ok(keys) => keys,
             Err(checked) => return Ok(checked),
         };
         if self.notes.get(&chunk.cloud) != Some(&chunk.note) {
             // PROTOCOL.md, "Checkpoints": a note needs the threshold of one signer set. Without this check, a peer could
             // forge another cloud's votes.
-            let signed = chunk.note.verify(&shared.fed, &keys);
+            let signed = chunk.note.verify_trusted(&shared.fed, &keys);
             if let Err(error) = signed
                 && !mutant!(SignatureCheckSkipped)
             {
-                let why = error.to_string();
-                return Ok(if are_named { Checked::Bad(why) } else { Checked::UnknownSigners(why) });
+                return Ok(Checked::UnknownSigners(error.to_string()));
             }
             self.notes.insert(chunk.cloud.clone(), chunk.note.clone());
         }

@@ -39,7 +39,7 @@ async fn a_chunk_is_believed_only_under_its_own_clouds_signatures() {
     let mut altered = honest.clone();
     altered.note.body.root.0[0] ^= 1;
     for forged in [flipped, lone, altered] {
-        assert!(matches!(check(&sim, forged).await, Checked::Bad(_) | Checked::UnknownSigners(_)));
+        assert!(matches!(check(&sim, forged).await, Checked::UnknownSigners(_)));
     }
     assert!(matches!(check(&sim, honest).await, Checked::Good(_)));
     sim.stop().await;

@@ -6,6 +6,7 @@ use crate::base::opening::{Closing, Opening, OpeningError};
 use crate::base::quote::shorten;
 use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
+use crate::base::signer_set::signers_among;
 use crate::base::wire::{Reader, WireError, sha256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -332,7 +333,7 @@ impl SignedNote {
     /// Verifies that the checkpoint names the expected log, and has exactly `threshold` valid signatures by distinct
     /// nodes of one signer set (PROTOCOL.md section 9). With fewer, a minority of a cloud's nodes could speak for the
     /// cloud. `opening` is the checkpoint's epoch certificate or a later signer set of that epoch, and must already be
-    /// trusted.
+    /// trusted. A caller that does not know which set signed must use [`Self::verify_among`].
     pub fn verify(&self, fed: &FedId, opening: &Opening) -> Result<(), NoteError> {
         self.body.origin.check(fed, opening)?;
         self.body.check_form()?;
@@ -353,29 +354,78 @@ impl SignedNote {
     /// `openings`, and trusts them only if the cloud's root key signed them (PROTOCOL.md section 3). Otherwise anyone
     /// could supply keys and forge a checkpoint.
     pub fn verify_among(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NoteError> {
-        let fed = genesis.fed_id();
+        let roots = Roots::among(genesis, openings);
+        self.verify_in_any_set(roots.fed_id(), openings, |keys| check_root_signature(keys, &roots))
+    }
+
+    /// Like [`Self::verify_among`], for epoch certificates and signer sets that the caller already trusts.
+    pub fn verify_trusted(&self, fed: &FedId, openings: &[Opening]) -> Result<(), NoteError> {
+        self.verify_in_any_set(fed, openings, |_| Ok(()))
+    }
+
+    /// [`Self::verify_among`] for Raft entries from before rules 13, which try only one signer set.
+    pub(crate) fn verify_before_rules_13(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NoteError> {
+        let roots = Roots::among(genesis, openings);
+        let check_root = |keys: &Opening| check_root_signature(keys, &roots);
+        let epoch = self.epoch_among(roots.fed_id(), openings)?;
+        check_root(epoch)?;
+        self.verify_in_newest_set(roots.fed_id(), epoch, openings, check_root)
+    }
+
+    /// Accepts the checkpoint if any signer set of its epoch signed it, and `check_root` accepts both.
+    fn verify_in_any_set(
+        &self,
+        fed: &FedId,
+        openings: &[Opening],
+        check_root: impl Fn(&Opening) -> Result<(), OpeningError>,
+    ) -> Result<(), NoteError> {
+        let epoch = self.epoch_among(fed, openings)?;
+        check_root(epoch)?;
+        self.body.check_form()?;
+
+        // The key ids spare the sets that cannot have signed. Usually one is left.
+        let named = epoch.with_signer_sets(openings).filter(|set| self.names_keys_of(set));
+        let named = named.take(if mutant!(OnlyNewestSignersTried) { 1 } else { usize::MAX });
+        let signatures = Vec::from_iter(self.signatures.iter().map(|signed| (&signed.node, &signed.signature)));
+        let text = self.body.text();
+        if signers_among(named, text.as_bytes(), &signatures).any(|set| set.is_epoch() || check_root(set).is_ok()) {
+            return Ok(());
+        }
+
+        // No set signed it. The newest one gives the reason.
+        self.verify_in_newest_set(fed, epoch, openings, check_root)
+    }
+
+    /// Verifies the checkpoint against the last of the sets that its key ids name, or else its epoch certificate.
+    fn verify_in_newest_set(
+        &self,
+        fed: &FedId,
+        epoch: &Opening,
+        openings: &[Opening],
+        check_root: impl Fn(&Opening) -> Result<(), OpeningError>,
+    ) -> Result<(), NoteError> {
+        let set = epoch.with_signer_sets(openings).find(|set| self.names_keys_of(set)).unwrap_or(epoch);
+        if !set.is_epoch() {
+            check_root(set)?;
+        }
+        self.verify(fed, set)
+    }
+
+    /// Finds the certificate of the checkpoint's epoch. It is not verified.
+    fn epoch_among<'a>(&self, fed: &FedId, openings: &'a [Opening]) -> Result<&'a Opening, NoteError> {
         let origin = &self.body.origin;
-        if origin.fed != fed {
+        if origin.fed != *fed {
             let expected = format!("federation {fed}, which this trust bundle is for");
             return Err(NoteError::OtherOrigin { found: origin.to_string(), expected });
         }
 
-        let opening = openings.iter().find(|opening| opening.is_epoch() && Origin::of(&fed, opening) == *origin);
-        let opening = opening.ok_or_else(|| NoteError::UnknownEpoch(origin.to_string()))?;
-
-        // The root key must vouch for the epoch, and for the signer set that the signatures name.
-        let roots = Roots::among(genesis, openings);
-        opening.check_under(&roots)?;
-        let set = opening.with_signer_sets(openings).find(|set| self.names_keys_of(set)).unwrap_or(opening);
-        if !set.is_epoch() && !mutant!(SignerSetNotChecked) {
-            set.check_under(&roots)?;
-        }
-
-        self.verify(&fed, set)
+        let epoch = openings.iter().find(|opening| opening.is_epoch() && Origin::of(fed, opening) == *origin);
+        epoch.ok_or_else(|| NoteError::UnknownEpoch(origin.to_string()))
     }
 
-    /// Whether the key ids of all signatures on the checkpoint belong to this signer set. This verifies no signature.
-    pub fn names_keys_of(&self, set: &Opening) -> bool {
+    /// Whether the key ids of all signatures on the checkpoint belong to this signer set. This verifies no signature,
+    /// and can hold for several sets.
+    pub(crate) fn names_keys_of(&self, set: &Opening) -> bool {
         let is_named = |signed: &NodeSignature| {
             set.key(&signed.node)
                 .is_some_and(|key| signed.key_id == key_id(&self.body.origin.key_name(&signed.node), key))
@@ -390,6 +440,11 @@ impl SignedNote {
             Some(_) => Err(NoteError::Malformed("the signatures are not sorted by node".into())),
         }
     }
+}
+
+/// Checks that the cloud's root key vouches for an epoch certificate or a signer set.
+fn check_root_signature(keys: &Opening, roots: &Roots) -> Result<(), OpeningError> {
+    if !keys.is_epoch() && mutant!(SignerSetNotChecked) { Ok(()) } else { keys.check_under(roots) }
 }
 
 /// Computes the 4-byte id by which a C2SP signed note refers to an Ed25519 key with this name.

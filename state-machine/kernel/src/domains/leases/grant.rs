@@ -7,6 +7,7 @@ use crate::base::ids::{CloudId, FedId, HolderId, LeaseId, NodeId, TenantId};
 use crate::base::opening::Opening;
 use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
+use crate::base::signer_set::signers_among;
 use crate::base::time::WallMillis;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -118,28 +119,14 @@ impl SignedVote {
         let unknown = || NotVoted::UnknownEpoch { cloud: vote.cloud.clone(), epoch: vote.epoch.to_string() };
         let opening = known.ok_or_else(unknown)?;
 
-        // A vote does not say which keys signed it, so each signer set of its epoch is tried.
-        let mut sets = opening.with_signer_sets(openings).filter(|set| !set.is_epoch());
-        if sets.any(|set| self.verify_in(&fed, set).is_ok() && set.check_under(roots).is_ok()) {
+        // A vote has no key ids, so any signer set of its epoch may have signed it.
+        let message = vote.message(&fed);
+        let signatures = Vec::from_iter(self.signatures.iter().map(|(node, signature)| (node, signature)));
+        let mut signers = signers_among(opening.with_signer_sets(openings), &message, &signatures);
+        if signers.any(|set| set.is_epoch() || set.check_under(roots).is_ok()) || mutant!(LeaseSignaturesNotChecked) {
             return Ok(opening);
         }
-        self.verify_in(&fed, opening).map(|()| opening)
-    }
-
-    /// Verifies the vote against one epoch certificate or signer set that the caller already trusts. Exactly the
-    /// threshold of distinct nodes must have signed, so that a minority of a cloud's nodes cannot vote in the cloud's
-    /// name.
-    pub fn verify_in(&self, fed: &FedId, opening: &Opening) -> Result<(), NotVoted> {
-        let not_signed = || NotVoted::NotSigned { cloud: self.vote.cloud.clone(), threshold: opening.threshold };
-        let sorted = self.signatures.windows(2).all(|pair| pair[0].0 < pair[1].0);
-        if self.signatures.len() != opening.threshold as usize || !sorted {
-            return Err(not_signed());
-        }
-        let message = self.vote.message(fed);
-        let valid = |(node, signature): &(NodeId, Signature)| {
-            opening.key(node).is_some_and(|key| key.verify(&message, signature).is_ok())
-        };
-        if self.signatures.iter().all(valid) || mutant!(LeaseSignaturesNotChecked) { Ok(()) } else { Err(not_signed()) }
+        Err(NotVoted::NotSigned { cloud: vote.cloud.clone(), threshold: opening.threshold })
     }
 }
 

@@ -5,7 +5,7 @@ use super::{Opening, SignerSet};
 use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Answer, Rejection};
-use crate::base::rules::SIGNER_QUOTAS_SINCE;
+use crate::base::rules::{EVERY_SIGNER_SET_SINCE, SIGNER_QUOTAS_SINCE};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::SignedNote;
 use crate::base::{genesis::CLOUDS, ids::CloudId};
@@ -162,22 +162,57 @@ impl Ledger {
         [&self.memory.openings[..], &self.signer_sets, &self.refused_sets].concat()
     }
 
-    /// The known signer set whose key ids a checkpoint carries. This verifies no signature.
-    pub fn signers_of(&self, note: &SignedNote) -> Option<&Opening> {
-        let origin = &note.body.origin;
-        let opening =
-            self.opening_of(&origin.epoch).filter(|it| it.cloud == origin.cloud && !self.is_refused(&origin.epoch))?;
-        opening.with_signer_sets(&self.signer_sets).find(|set| note.names_keys_of(set))
+    /// The keys with which [`SignedNote::verify_trusted`] verifies a checkpoint: its epoch certificate, and every known
+    /// signer set that its key ids name. There are none if its epoch is unknown or invalid.
+    pub fn keys_of(&self, note: &SignedNote) -> Vec<Opening> {
+        let mut keys =
+            Vec::from_iter(self.sets_of(note).filter(|set| set.is_epoch() || note.names_keys_of(set)).cloned());
+        // A list of keys has the oldest first.
+        keys.reverse();
+        keys
     }
 
     /// The serial number of the signer set that signed another cloud's latest mirrored checkpoint.
     pub fn serial_in_use(&self, cloud: &CloudId) -> Option<u32> {
-        self.note(cloud).map(|note| self.serial_of(note))
+        self.note(cloud).map(|note| self.serial_of(note).unwrap_or(0))
     }
 
-    /// The serial number of the signer set that signed a checkpoint. The caller must have verified the checkpoint.
-    pub fn serial_of(&self, note: &SignedNote) -> u32 {
-        if self.signer_sets.is_empty() { 0 } else { self.signers_of(note).map_or(0, Opening::serial) }
+    /// The highest serial number among the known signer sets that have a checkpoint's key ids and number of signatures.
+    /// It does not depend on the order in which this cloud learned them.
+    ///
+    /// This verifies no signature, so another key with the same id counts too. That gains a Byzantine cloud nothing: it
+    /// takes the root key, which could as well certify the signing key itself under that serial.
+    pub fn serial_of(&self, note: &SignedNote) -> Option<u32> {
+        let mut highest = None;
+        for set in self.sets_of(note) {
+            if Some(set.serial()) > highest
+                && set.threshold as usize == note.signatures.len()
+                && note.names_keys_of(set)
+            {
+                highest = Some(set.serial());
+            }
+        }
+        highest
+    }
+
+    /// The serial number by which `apply` compares the signers of verified checkpoints. Before rules 13 it is that of
+    /// the last learned set with the checkpoint's key ids.
+    pub(crate) fn serial_under(&self, rules: u32, note: &SignedNote) -> u32 {
+        if self.signer_sets.is_empty() {
+            return 0;
+        }
+        if rules < EVERY_SIGNER_SET_SINCE {
+            return self.sets_of(note).find(|set| note.names_keys_of(set)).map_or(0, Opening::serial);
+        }
+        self.serial_of(note).unwrap_or(0)
+    }
+
+    /// The signer sets of a checkpoint's epoch, from the last learned to the epoch certificate.
+    fn sets_of(&self, note: &SignedNote) -> impl Iterator<Item = &Opening> {
+        let origin = &note.body.origin;
+        let epoch =
+            self.opening_of(&origin.epoch).filter(|it| it.cloud == origin.cloud && !self.is_refused(&origin.epoch));
+        epoch.into_iter().flat_map(|epoch| epoch.with_signer_sets(&self.signer_sets))
     }
 
     /// Whether this cloud may accept a signer set from another cloud. The sets of its own current epoch come only from

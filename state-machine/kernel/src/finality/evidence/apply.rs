@@ -1,11 +1,13 @@
 //! Convicts a Byzantine cloud: stores the evidence, stops auditing (freezes) the epochs in which the cloud equivocated,
 //! and recomputes the level of every event that relied on the cloud.
 
-use super::{Command, EVIDENCE, Evidence, Lie, SHOWN, Shown, Statement};
+use super::{Command, EVIDENCE, Evidence, Lie, NotEvidence, SHOWN, Shown, Statement};
 use crate::base::ids::{CloudId, EpochId, Tag};
+use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Answer, Rejection};
-use crate::base::transparency::Leaf;
+use crate::base::rules::EVERY_SIGNER_SET_SINCE;
+use crate::base::transparency::{Leaf, SignedNote};
 use crate::domains::leases::SignedVote;
 use crate::finality::backlog::{self, PAGE, Places};
 use crate::finality::events::{Branch, EventRecord, Level, RecordedVote};
@@ -33,6 +35,7 @@ pub fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
 
     // An honest cloud is never convicted. So every replica verifies the evidence itself, and checks what an offline
     // verifier cannot see (PROTOCOL.md section 13).
+    check_before_rules_13(tx, &evidence.notes())?;
     evidence
         .verify_parts(&tx.ledger.genesis, &tx.ledger.trusted_keys())
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
@@ -42,6 +45,17 @@ pub fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
 
     convict(tx, (**evidence).clone())?;
     Ok(())
+}
+
+/// Rules before 13 refuse a checkpoint that only an earlier signer set with its key ids verifies.
+fn check_before_rules_13(tx: &Tx<'_>, notes: &[&SignedNote]) -> Answer {
+    if learnt(tx.records)? >= EVERY_SIGNER_SET_SINCE {
+        return Ok(());
+    }
+
+    let keys = tx.ledger.trusted_keys();
+    let verified = notes.iter().try_for_each(|note| note.verify_before_rules_13(&tx.ledger.genesis, &keys));
+    verified.map_err(|error| Rejection::BadEvidence(NotEvidence(error.to_string()).to_string()).into())
 }
 
 /// The reason why a double vote across epochs does not convict, if any. A cloud that lost its state may honestly vote
@@ -116,6 +130,7 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
         return Ok(());
     }
 
+    check_before_rules_13(tx, &[&statement.note])?;
     statement
         .verify(&tx.ledger.genesis, &tx.ledger.trusted_keys())
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;

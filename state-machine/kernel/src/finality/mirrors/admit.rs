@@ -18,7 +18,7 @@ pub enum Checked {
     /// The chunk contains nothing new.
     Known,
     UnknownEpoch,
-    /// The key ids of the chunk's note belong to no known signer set.
+    /// No known signer set signed the chunk's note. The sender may hold one that did, even if the key ids are known.
     UnknownSigners(String),
     /// The chunk's note is validly signed, but contradicts the mirror.
     Contradiction(Box<SignedNote>),
@@ -26,9 +26,9 @@ pub enum Checked {
 }
 
 impl Ledger {
-    /// The checks of a chunk that precede that of its signatures. Returns the signer set that its checkpoint names, or
-    /// else the epoch's certificate, and whether it is the former.
-    pub fn keys_for(&self, chunk: &LogChunk) -> Result<(Opening, bool), Checked> {
+    /// The checks of a chunk that precede that of its signatures. Returns the keys for
+    /// [`SignedNote::verify_trusted`].
+    pub fn keys_for(&self, chunk: &LogChunk) -> Result<Vec<Opening>, Checked> {
         // A checkpoint authenticates only its own log. Otherwise one cloud's signatures could vouch for another's
         // leaves.
         let origin = &chunk.note.body.origin;
@@ -41,9 +41,9 @@ impl Ledger {
 
         // A chunk needs no verification if its checkpoint is held already, and it adds no leaf, body or newer signer
         // set.
-        let signers = self.signers_of(&chunk.note);
         let is_held = |note: &SignedNote| {
-            note.body == chunk.note.body && signers.is_some_and(|set| set.serial() <= self.serial_of(note))
+            note.body == chunk.note.body
+                && self.serial_of(&chunk.note).is_some_and(|serial| serial <= self.serial_of(note).unwrap_or(0))
         };
         let is_known = self.note_in(&chunk.cloud, &chunk.epoch).is_some_and(is_held);
         let end = chunk.first_index.saturating_add(chunk.leaves.len() as u64);
@@ -51,7 +51,8 @@ impl Ledger {
             return Err(Checked::Known);
         }
 
-        Ok((signers.unwrap_or(opening).clone(), signers.is_some()))
+        let keys = self.keys_of(&chunk.note);
+        Ok(if keys.is_empty() { vec![opening.clone()] } else { keys })
     }
 
     /// Checks a validly signed chunk, which the cloud `from` sent, against the mirror and that cloud's budget.
