@@ -1,6 +1,7 @@
 //! A correct cloud of one node: its state, its clocks, and what its Raft leader proposes of another cloud's input.
 
 use crate::liar::Seen;
+use crate::requests::Requests;
 use std::collections::BTreeSet;
 use tercet_core::command::{Command, Entry, Reply};
 use tercet_core::epochs::{self, Offer, Opening, RenewalApproval, SignerSet};
@@ -14,7 +15,7 @@ use tercet_core::rules::APPROVED_RENEWALS_SINCE;
 use tercet_core::signature::SigningKey;
 use tercet_core::state::{Applied, State};
 use tercet_core::time::{Millis, WallMillis};
-use tercet_core::transparency::{NoteBody, SignedNote};
+use tercet_core::transparency::{Leaf, NoteBody, SignedNote};
 use tercet_core::{codec, wire::sha256};
 
 /// Before rules 12, nodes introduced every epoch below this number without an approval.
@@ -41,13 +42,16 @@ pub struct Cloud {
     pub index: u64,
     /// The true time, and by how much the Raft log's clock and the wall clock are ahead of it.
     pub now: u64,
-    pub log_ahead: u64,
+    pub log_ahead: i64,
     pub wall_ahead: i64,
+    pub requests: Requests,
     /// After a restart, a replica that was not restarted. Both must stay the same.
     replica: Option<Box<(State, MemoryRecords)>>,
     note: Option<SignedNote>,
     /// The hashes of the commands that were offered since the last one that had an effect.
     offered: BTreeSet<Hash>,
+    /// The hashes of the valid checkpoints, each with the keys that verified it.
+    verified: BTreeSet<Hash>,
 }
 
 impl Cloud {
@@ -55,8 +59,21 @@ impl Cloud {
         let mut state = State::new(genesis.clone(), id.clone(), "r".into());
         state.set_limits(limits());
         let signer = (NodeId::new(format!("{id}-1")).expect("a valid name"), key);
-        let (records, approval, index, log_ahead, wall_ahead, replica, note, offered) = Default::default();
-        Self { state, records, signer, approval, index, now, log_ahead, wall_ahead, replica, note, offered }
+        Self {
+            state,
+            records: MemoryRecords::default(),
+            signer,
+            approval: None,
+            index: 0,
+            now,
+            log_ahead: 0,
+            wall_ahead: 0,
+            requests: Requests::default(),
+            replica: None,
+            note: None,
+            offered: BTreeSet::new(),
+            verified: BTreeSet::new(),
+        }
     }
 
     pub fn id(&self) -> &CloudId {
@@ -64,7 +81,7 @@ impl Cloud {
     }
 
     pub fn clock(&self) -> Millis {
-        Millis(self.now + self.log_ahead)
+        Millis(self.now.saturating_add_signed(self.log_ahead))
     }
 
     pub fn wall(&self) -> WallMillis {
@@ -98,6 +115,7 @@ impl Cloud {
         let limits = self.state.limits();
         self.state = State::load(self.state.genesis().clone(), self.id().clone(), "r".into(), &self.records)?;
         self.state.set_limits(limits);
+        self.requests = Requests::default();
         Ok(())
     }
 
@@ -182,14 +200,23 @@ impl Cloud {
         Ok(())
     }
 
-    /// Takes a chunk, and returns whether it fits the mirror. Nobody signs with another's keys, so a checkpoint is
-    /// valid if its signers are known.
+    /// Whether a signer set that this cloud knows has signed a checkpoint.
+    pub fn verifies(&mut self, note: &SignedNote) -> bool {
+        let keys = self.state.keys_of(note);
+        let hash = sha256(&codec::encode(&(note, &keys)));
+        let is_valid = self.verified.contains(&hash) || note.verify_trusted(self.state.roots().fed_id(), &keys).is_ok();
+        self.verified.extend(is_valid.then_some(hash));
+        is_valid
+    }
+
+    /// Takes a chunk, and returns whether it fits the mirror.
     pub fn take_chunk(&mut self, from: &CloudId, chunk: LogChunk) -> Result<bool, Fatal> {
-        if !matches!(self.state.keys_for(&chunk), Ok((_, true))) {
+        if self.state.keys_for(&chunk).is_err() || !self.verifies(&chunk.note) {
             return Ok(true);
         }
         match self.state.check_chunk(&self.records, from, chunk)? {
             Checked::Good(mut chunk) => {
+                self.requests.note_holder(&chunk.cloud, chunk.leaves.iter().filter_map(Leaf::tag));
                 chunk.bodies = self.admitted(from, std::mem::take(&mut chunk.bodies))?;
                 let bodies = if chunk.leaves.is_empty() { std::mem::take(&mut chunk.bodies) } else { Vec::new() };
                 let reply = self.offer(ingest(vec![*chunk], bodies))?;
@@ -203,7 +230,7 @@ impl Cloud {
     /// Takes a checkpoint that came without leaves.
     pub fn take_note(&mut self, note: SignedNote) -> Result<(), Fatal> {
         let is_held = self.state.stray_notes().iter().any(|chunk| chunk.note.body == note.body);
-        if !is_held && self.state.signers_of(&note).is_some() {
+        if !is_held && self.verifies(&note) {
             self.offer(ingest(vec![LogChunk::of_note(note)], Vec::new()))?;
         }
         Ok(())

@@ -14,6 +14,7 @@ use tercet_core::register::RULES;
 #[command(after_help = "Examples:
   jepsen model search                                  a minute of random walks under the newest rules
   jepsen model search --lies 1 --seconds 600           every placement of one lie, and then walks
+  jepsen model search --depth 4 --seconds 600          votes, checkpoints and keys around one event, and then walks
   jepsen model search --rules 11 --findings 10         what a cluster lacks until the switch
   jepsen model search --rules 11 --only certificates
   jepsen model search --rules 11 --liar gcp --replay event-a-alone,serve-a,audit-huge-both-a")]
@@ -30,6 +31,9 @@ pub struct Args {
     /// First enumerate up to so many lies around a fair schedule
     #[arg(long, value_name = "N", default_value = "0", value_parser = clap::value_parser!(u8).range(..=4))]
     lies: u8,
+    /// Then try up to so many steps about one event, breadth first
+    #[arg(long, value_name = "N", default_value = "0")]
+    depth: u8,
     /// The time limit
     #[arg(long, value_name = "N", default_value = "60")]
     seconds: u32,
@@ -48,7 +52,7 @@ pub struct Args {
     /// Go on past violations of these invariants
     #[arg(long, value_name = "NAMES", value_delimiter = ',', hide_possible_values = true)]
     skip: Vec<Invariant>,
-    /// Also report what a lie from before the switch breaks after it
+    /// Also report known faults, and what a lie from before the switch breaks after it
     #[arg(long)]
     strict: bool,
     /// Take no steps of these kinds
@@ -130,6 +134,7 @@ impl Args {
             return report;
         }
         search.enumerate(self.lies.into(), until, &mut report, &mut found);
+        search.deepen(self.depth.into(), until, &mut report, &mut found);
         search.walk((self.seed, self.walks.unwrap_or(u64::MAX)), until, &mut report, &mut found);
         report
     }
@@ -141,12 +146,13 @@ impl Args {
             println!("{}", serde_json::to_string_pretty(&report).expect("it has no map with other keys than names"));
         } else {
             let lies = report.lies.map_or(String::new(), |lies| format!(", all placements of up to {lies} lies"));
+            let depth = report.depth.map_or(String::new(), |depth| format!(", an event's situations to depth {depth}"));
             let broken = Vec::from_iter(report.findings.iter().map(|it| name(it.invariant))).join(", ");
             let outcome = if broken.is_empty() { "every invariant holds".into() } else { format!("BROKEN: {broken}") };
             let (traces, states, seconds) = (report.traces, report.steps, begun.elapsed().as_secs());
             let progress = progress(&report);
             println!(
-                "rules {}: {traces} traces, {states} steps{lies}, in {seconds} s; {progress}{outcome}",
+                "rules {}: {traces} traces, {states} steps{lies}{depth}, in {seconds} s; {progress}{outcome}",
                 self.rules
             );
         }

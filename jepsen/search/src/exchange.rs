@@ -2,10 +2,11 @@
 //! its connections open, so its log is relayed only where a node would relay it even then.
 
 use crate::cloud::{Cloud, ingest};
+use std::collections::BTreeSet;
 use tercet_core::command::Command;
 use tercet_core::epochs;
 use tercet_core::evidence::{self, Evidence, Statement};
-use tercet_core::ids::{CloudId, EpochId};
+use tercet_core::ids::{CloudId, EpochId, Tag};
 use tercet_core::records::Fatal;
 use tercet_core::register;
 use tercet_core::rules::KEPT_CHECKPOINTS_SINCE;
@@ -48,8 +49,9 @@ impl Cloud {
         Ok(true)
     }
 
-    /// Asks for what a node asks for after a pause: the log and checkpoints of `third`, testimony and bodies.
-    pub fn repair(&mut self, from: &Cloud, third: &CloudId) -> Result<(), Fatal> {
+    /// Asks for what a node asks for after a pause: the log and checkpoints of `third`, testimony, and the bodies
+    /// with these `tags`.
+    pub fn repair(&mut self, from: &Cloud, third: &CloudId, tags: &[Tag]) -> Result<(), Fatal> {
         let me = self.id().clone();
         if let Some(epoch) = self.state.lost_epoch(&self.records)? {
             self.relay(from, &me, &epoch)?;
@@ -60,7 +62,8 @@ impl Cloud {
         let fits = epoch.map_or(Ok(true), |epoch| self.relay(from, third, &epoch))?;
         let is_disputed = self.state.disputes().iter().any(|it| it.cloud == *third && it.by == *from.id());
         if (!fits || is_disputed) && !self.state.is_frozen(third) {
-            self.accuse(fork(self, from, third)?)?;
+            let evidence = fork(self, from, third)?;
+            self.accuse(evidence)?;
         }
 
         let lags = self.state.coverage(third, from.id()).iter().any(|(size, covered)| covered < size);
@@ -74,15 +77,21 @@ impl Cloud {
         self.fetch_retired(from)?;
         self.fetch_testimony(from)?;
 
-        let mut wanted = self.state.bodies_to_fetch(&self.records)?;
-        if self.state.register().replay_progress().is_some() {
-            wanted.extend(self.state.bodies_for_replay(&self.records)?);
-        }
-        self.take_bodies(from.id(), from.state.bodies(&from.records, &wanted)?)?;
+        self.take_bodies(from.id(), from.state.bodies(&from.records, tags)?)?;
         if self.state.has_backlog() {
             self.apply(ingest(Vec::new(), Vec::new()))?;
         }
         Ok(())
+    }
+
+    /// The missing bodies to ask each of the `connected` clouds for now.
+    pub fn due_bodies(&mut self, connected: &[CloudId]) -> Result<Vec<BTreeSet<Tag>>, Fatal> {
+        let mut wanted = BTreeSet::from_iter(self.state.bodies_to_fetch(&self.records)?);
+        if self.state.register().replay_progress().is_some() {
+            wanted.extend(self.state.bodies_for_replay(&self.records)?);
+        }
+        self.requests.update(&wanted, self.state.register().head().results.height);
+        Ok(self.requests.take_due(connected, self.now))
     }
 
     fn relay(&mut self, from: &Cloud, cloud: &CloudId, epoch: &EpochId) -> Result<bool, Fatal> {
@@ -118,7 +127,7 @@ impl Cloud {
         }
         for statement in from.state.testimony(&from.records, &wanted)? {
             let is_taken = self.state.takes_testimony(&self.records, from.id(), &statement)?;
-            if is_taken && self.state.signers_of(&statement.note).is_some() {
+            if is_taken && self.verifies(&statement.note) {
                 self.offer(Command::Evidence(evidence::Command::Testify(Box::new(statement))))?;
             }
         }
@@ -132,10 +141,10 @@ impl Cloud {
 }
 
 /// The proof that two clouds hold different leaves of one log.
-fn fork(one: &Cloud, other: &Cloud, log: &CloudId) -> Result<Option<Evidence>, Fatal> {
+fn fork(one: &mut Cloud, other: &Cloud, log: &CloudId) -> Result<Option<Evidence>, Fatal> {
     let longest = |at: &Cloud| at.state.longest_note(&at.records, log);
     let Some((ours, theirs)) = longest(one)?.zip(longest(other)?) else { return Ok(None) };
-    if ours.body.origin != theirs.body.origin || one.state.signers_of(&theirs).is_none() {
+    if ours.body.origin != theirs.body.origin || !one.verifies(&theirs) {
         return Ok(None);
     }
     for index in 0..ours.body.size.min(theirs.body.size) {

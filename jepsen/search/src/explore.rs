@@ -1,5 +1,6 @@
 //! Chooses the steps: all placements of a few lies in a fair schedule, or random walks. Shrinks what it finds.
 
+use crate::exceptions::Violation;
 use crate::judge::{Ending, Fault, Invariant};
 use crate::steps::{self, Act, Contest, How, Kind, Side, Span, Step, Subject, To};
 use crate::world::{BOUND_MS, Setup, World};
@@ -18,6 +19,11 @@ const SCHEDULE: [Step; 6] = [
     Step::Switch(Side::A),
     Step::Wait(Span::Overdue),
 ];
+/// How the steps about events begin: the correct clouds hold different contents of an event, and know that or not.
+const OPENINGS: [[Step; 2]; 2] = [
+    [Step::Event(Side::A, Contest::Contested), Step::Wait(Span::Moment)],
+    [Step::Cut, Step::Event(Side::A, Contest::Contested)],
+];
 /// The lengths of walks.
 const LENGTHS: [usize; 5] = [5, 8, 12, 18, 28];
 /// The most steps of a trace that walks go on from. Their number is bounded by the ways in which clouds can differ.
@@ -28,7 +34,7 @@ pub struct Search {
     pub setups: Vec<Setup>,
     /// The invariants that are not checked.
     pub skipped: BTreeSet<Invariant>,
-    /// Whether a lie under older rules excuses nothing after the switch.
+    /// Whether neither a lie under older rules nor a known fault excuses anything.
     pub is_strict: bool,
     /// The kinds of steps that it takes.
     pub kinds: Vec<Kind>,
@@ -64,6 +70,8 @@ pub struct Report {
     pub after_replacement: u64,
     /// The number of lies up to which the enumeration was complete.
     pub lies: Option<usize>,
+    /// The number of steps about events up to which every situation was tried.
+    pub depth: Option<usize>,
     /// How often each invariant was broken, also by traces like those of earlier findings.
     pub broken: BTreeMap<Invariant, u64>,
     pub findings: Vec<Finding>,
@@ -123,7 +131,8 @@ impl Search {
             take(&mut world, *step).map(|()| observe(*step, &world))
         });
         let ended = ended.and_then(|()| guarded(|| world.check_progress()));
-        let is_ignored = |fault: &Fault| self.skipped.contains(&fault.invariant) || world.is_of_older_rules(fault);
+        let is_ignored =
+            |it: &Fault| self.skipped.contains(&it.invariant) || world.excuses(Violation::Of(it.invariant));
         ended.or_else(|fault| if is_ignored(&fault) { Ok(Ending::Unchecked) } else { Err((fault, taken)) })
     }
 
@@ -242,6 +251,53 @@ impl Search {
         }
     }
 
+    /// Tries every step about events, breadth first, up to `depth` of them. It goes on only from the first trace that
+    /// brings a cloud into each situation, and tests progress only after those.
+    pub fn deepen(&self, depth: usize, until: Instant, report: &mut Report, found: &mut dyn FnMut(&Finding)) {
+        // The situations do not tell the correct clouds apart, so one of them is enough as a lone receiver.
+        let mut moves = self.steps_about_events();
+        moves.retain(|step| !matches!(step, Step::Lie(_, To::B, _) | Step::Replace(Side::B, _)));
+        moves.sort_by_key(|step| !matches!(step, Step::Lie(_, To::Both, _)));
+
+        for start in self.setups.iter().filter(|_| depth > 0).map(|setup| self.start(*setup)) {
+            let mut known = BTreeSet::new();
+            let mut traces = Vec::from_iter(OPENINGS.map(Vec::from));
+            for _ in 0..depth {
+                for trace in std::mem::take(&mut traces) {
+                    let mut world = start.clone();
+                    if trace.iter().try_for_each(|step| take(&mut world, *step)).is_err() {
+                        continue;
+                    }
+
+                    for step in &moves {
+                        if self.is_over(report, until) {
+                            return;
+                        }
+                        let more = [*step, Step::Wait(Span::Moment)];
+                        let mut next = world.clone();
+                        let has_fault = more.iter().try_for_each(|step| take(&mut next, *step)).is_err();
+                        report.steps += more.len() as u64;
+
+                        let count = known.len();
+                        known.extend(next.situations().into_iter().filter(|_| !has_fault));
+                        let longer = [&trace[..], &more].concat();
+                        if (has_fault || known.len() > count)
+                            && self.try_trace(&start, &longer, report, found).is_some()
+                        {
+                            traces.push(longer);
+                        }
+                    }
+                }
+            }
+        }
+        report.depth = (depth > 0).then_some(depth);
+    }
+
+    fn steps_about_events(&self) -> Vec<Step> {
+        let is_taken = |kind: &str| self.kinds.iter().any(|(name, _)| *name == kind);
+        steps::ALL.iter().filter(|(step, kind, _)| step.is_about_events() && is_taken(kind)).map(|it| it.0).collect()
+    }
+
     /// Takes so many walks. Most go on from the shortest trace that has left the clouds different in some way.
     pub fn walk(
         &self,
@@ -256,6 +312,7 @@ impl Search {
         let mut places = BTreeMap::new();
         // The kept traces after which the liar has yet to help one cloud to seal, by their length.
         let mut unsealed = BTreeSet::<(usize, usize, bool)>::new();
+        let about_events = self.steps_about_events();
         let bridges = self.kinds.iter().any(|(name, _)| *name == "bridge");
 
         for walk in 0..count {
@@ -267,6 +324,7 @@ impl Search {
                     let bridge = Step::Lie(Act::Bridge, if is_first { To::A } else { To::B }, How::Whole);
                     (kept[at].0, [&kept[at].1[..], &[bridge]].concat())
                 }
+                None if walk % 4 == 1 && !about_events.is_empty() => self.draw_about_events(&mut random, &about_events),
                 None => self.draw(&mut random, &kept),
             };
 
@@ -284,6 +342,19 @@ impl Search {
                 }
             }
         }
+    }
+
+    /// A new trace, of which most steps are among `moves`. It comes with the index of its setup.
+    fn draw_about_events(&self, random: &mut Rng, moves: &[Step]) -> (usize, Vec<Step>) {
+        let mut steps = OPENINGS[random.usize(..OPENINGS.len())].to_vec();
+        for _ in 0..LENGTHS[random.usize(..3)] {
+            match random.u8(..6) {
+                0 => steps.extend(steps::draw(random, &self.kinds, 1)),
+                1 => steps.push(Step::Wait(Span::Moment)),
+                _ => steps.push(moves[random.usize(..moves.len())]),
+            }
+        }
+        (random.usize(..self.setups.len()), steps)
     }
 
     /// A new trace, or a variation of a short one among those that are kept. It comes with the index of its setup.

@@ -1,20 +1,22 @@
 //! The invariants, which hold in every state, and progress, which is a predicate of a state.
 
+use crate::auditor::{Auditor, Obtained};
 use crate::cloud::Cloud;
+use crate::exceptions::Violation;
 use crate::liar::event_key;
 use crate::steps::{Contest, Side};
 use crate::world::{BOUND_MS, World, tenant};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::declared::ObjectId;
-use tercet_core::events::{EventRecord, Level};
+use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::genesis::CLOUDS;
-use tercet_core::ids::{CloudId, Hash};
+use tercet_core::ids::{CloudId, Hash, Tag};
 use tercet_core::records::Fatal;
 use tercet_core::register::{self, Progress, link::Place};
 
 /// How long after a correct cloud last wanted it a proposal may be executed, with a clock that is ten minutes off.
-const MAX_PROPOSAL_AGE_MS: u64 = 30 * 60_000;
+pub const MAX_PROPOSAL_AGE_MS: u64 = 30 * 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -27,9 +29,13 @@ pub enum Invariant {
     Innocent,
     /// FINAL and SEALED are permanent, and one content is SEALED
     Levels,
-    /// Only the liar's vote can end a quarantine
+    /// No correct cloud audits two contradictory votes of the liar
+    Audits,
+    /// A double vote that both correct clouds hold, or that changes a level, convicts the liar
+    Conviction,
+    /// Only a double vote can end a quarantine
     Quarantine,
-    /// A certificate stays obtainable at its level
+    /// A certificate verifies, and stays obtainable at its level
     Certificates,
     /// An executed proposal was recently wanted by a correct cloud
     Proposals,
@@ -80,33 +86,54 @@ pub struct Memory {
     pub skipped: BTreeSet<Invariant>,
     /// When a correct cloud last wanted each cloud's outage.
     pub wanted: BTreeMap<CloudId, u64>,
-    /// Whether a lie under older rules excuses nothing after the switch.
+    /// Whether neither a lie under older rules nor a known fault excuses anything.
     pub is_strict: bool,
     /// Whether the liar has lied before both correct clouds had switched.
     pub has_lied_before_switch: bool,
+    /// Whether the liar had voted twice on an event by then.
+    pub has_contradicted_before_switch: bool,
     /// Whether one correct cloud had sealed more than the other at the switch.
     pub has_sealed_alone: bool,
     /// The changes that a correct cloud has voted to execute before it got the switch.
-    voted_before_switch: BTreeSet<Hash>,
+    pub voted_before_switch: BTreeSet<Hash>,
+    /// The changes that a correct cloud had voted to execute before a day passed, while an outage was still wanted.
+    pub voted_in_time: BTreeSet<Hash>,
+    /// When a correct cloud was last stopped for a day.
+    pub stopped_at: Option<u64>,
     pub has_lost: bool,
-    /// Whether that loss took the only mirror of some of the liar's leaves.
-    pub has_lost_leaves: bool,
     /// Whether the liar has sent a burst of checkpoints that contradict each other.
     pub has_many_checkpoints: bool,
+    pub auditor: Auditor,
+    pub clouds: [Reported; CLOUDS],
     outages: BTreeSet<CloudId>,
     sealed_blocks: BTreeMap<u64, Place>,
-    sealed_events: BTreeMap<u64, Option<Hash>>,
-    quarantined: BTreeSet<u64>,
-    clouds: [Reported; CLOUDS],
+    events: BTreeMap<u64, History>,
 }
 
+/// What one correct cloud has reported.
 #[derive(Clone, Default)]
-struct Reported {
+pub struct Reported {
     /// The number of commands that the cloud had applied at its last check.
     index: u64,
     sealed: u64,
     levels: BTreeMap<u64, Level>,
-    certificates: BTreeMap<u64, Level>,
+    pub certificates: BTreeMap<u64, Obtained>,
+}
+
+/// What any correct cloud has reported about one event.
+#[derive(Clone, Default)]
+struct History {
+    /// The contents that were FINAL or SEALED, and `None` if the event was QUARANTINED.
+    outcomes: BTreeSet<Option<Hash>>,
+    sealed: Option<Hash>,
+    liar_votes: Vec<RecordedVote>,
+}
+
+/// The first two of these votes that contradict each other.
+fn contradiction<'a>(votes: impl IntoIterator<Item = &'a RecordedVote>) -> Option<[&'a RecordedVote; 2]> {
+    let mut votes = votes.into_iter();
+    let first = votes.next()?;
+    Some([first, votes.find(|other| !other.says_the_same(first))?])
 }
 
 impl Memory {
@@ -119,7 +146,7 @@ impl Memory {
         if holds || self.skipped.contains(&invariant) { Ok(()) } else { Err(invariant.broken(why())) }
     }
 
-    fn check_register(&mut self, at: usize, cloud: &Cloud, now: u64) -> Result<(), Fault> {
+    fn check_register(&mut self, at: usize, cloud: &Cloud) -> Result<(), Fault> {
         let (me, register, before) = (cloud.id(), cloud.state.register(), self.clouds[at].sealed);
         self.ensure(Invariant::Sealed, register.sealed() >= before, || format!("{me} has unsealed a block"))?;
         let mut place = register.head().place;
@@ -134,73 +161,31 @@ impl Memory {
         }
         self.clouds[at].sealed = register.sealed();
         let stopped = register.stopped();
-        self.ensure(Invariant::Running, stopped.is_none(), || format!("{me} stops: {}", stopped.unwrap_or_default()))?;
-
-        for about in cloud.state.genesis().clouds() {
-            let outage = register::object(&cloud.records, &ObjectId::new("outage", about.as_str()))?;
-            if let Some(outage) = outage
-                && self.outages.insert(about.clone())
-            {
-                // Freshness counts until a correct cloud "voted to execute it" (guarantees.md). Older rules do not check
-                // it, and the switch takes no vote back.
-                let has_old_vote = !self.is_strict && self.voted_before_switch.contains(&outage.change);
-                let is_recent = |wanted: &u64| has_old_vote || now - wanted <= MAX_PROPOSAL_AGE_MS;
-                let why = || format!("{me} records that {about} is down, which no correct cloud has wanted lately");
-                self.ensure(Invariant::Proposals, self.wanted.get(about).is_some_and(is_recent), why)?;
-            }
-        }
-        Ok(())
+        self.ensure(Invariant::Running, stopped.is_none(), || format!("{me} stops: {}", stopped.unwrap_or_default()))
     }
 
-    fn check_event(
-        &mut self,
-        at: usize,
-        cloud: &Cloud,
-        (event, record): (u64, &EventRecord),
-        liar: Option<&CloudId>,
-    ) -> Result<(), Fault> {
-        let (me, level) = (cloud.id(), record.level);
+    fn check_levels(&mut self, at: usize, me: &CloudId, event: u64, record: &EventRecord) -> Result<(), Fault> {
+        let level = record.level;
         let before = self.clouds[at].levels.insert(event, level).unwrap_or(Level::Pending);
         let why = || format!("event {event} was {before:?} at {me}, and is now {level:?}");
         self.ensure(Invariant::Levels, before < Level::Final || level >= before, why)?;
         self.ensure(Invariant::Quarantine, before != Level::Quarantined || level != Level::Pending, why)?;
-        if level == Level::Sealed {
-            let agrees = *self.sealed_events.entry(event).or_insert(record.settled) == record.settled;
-            self.ensure(Invariant::Levels, agrees, || format!("{me} has a second SEALED content of event {event}"))?;
-        }
 
-        if level == Level::Quarantined {
-            self.quarantined.insert(event);
-        }
-        let state = &cloud.state;
-        let is_correct = |of, epoch| Some(of) != liar && !state.is_retired(epoch);
-        let votes = record
-            .votes
-            .iter()
-            .filter(|it| Some(it.vote.content) == record.settled && is_correct(&it.cloud, &it.epoch));
-        let is_revived = self.quarantined.contains(&event)
-            && state.genesis().is_quorum(state.genesis().set(votes.map(|it| &it.cloud)));
-        // The liar can vote twice, or make a cloud that has not voted yet vote differently from what it showed.
-        let is_forked = record.votes.iter().any(|it| Some(&it.cloud) == liar || state.is_retired(&it.epoch));
-        let why = || format!("event {event} was QUARANTINED, and correct clouds have made it {level:?} at {me}");
-        self.ensure(Invariant::Quarantine, !is_revived || is_forked, why)
+        let history = self.events.entry(event).or_default();
+        history.outcomes.extend((level != Level::Pending).then_some(record.settled));
+        history.sealed = history.sealed.or(record.settled.filter(|_| level == Level::Sealed));
+
+        let history = &self.events[&event];
+        let why = || format!("{me} has a second SEALED content of event {event}");
+        self.ensure(Invariant::Levels, level != Level::Sealed || history.sealed == record.settled, why)
     }
 }
 
 impl World {
     /// Checks the invariants at each cloud that has changed.
     pub fn check(&mut self) -> Result<(), Fault> {
-        if !self.has_switched() {
-            self.memory.has_sealed_alone =
-                self.clouds[0].state.register().sealed() != self.clouds[1].state.register().sealed();
-        }
-
-        let replacements = |cloud: &Cloud| cloud.state.roots().updates().len();
-        let latest = self.clouds.iter().map(replacements).max();
-        for (at, cloud) in self.clouds.iter().enumerate() {
-            // A cloud that has not heard of the replacement still has the liar's votes as current ones.
-            let liar = (self.clouds.len() < CLOUDS || Some(replacements(cloud)) < latest).then_some(&self.third);
-            let (memory, state, me) = (&mut self.memory, &cloud.state, cloud.id());
+        for at in 0..self.clouds.len() {
+            let (memory, cloud) = (&mut self.memory, &self.clouds[at]);
             if std::mem::replace(&mut memory.clouds[at].index, cloud.index) == cloud.index {
                 continue;
             }
@@ -210,80 +195,149 @@ impl World {
             {
                 memory.voted_before_switch.extend(block.changes);
             }
-            memory.check_register(at, cloud, self.now)?;
-            for event in 0..self.events {
-                let Some(tag) = state.tag(&tenant(), &event_key(event)) else { continue };
-                if let Some(record) = state.record_of(&cloud.records, &tag)?.filter(|it| it.key.is_some()) {
-                    memory.check_event(at, cloud, (event, &record), liar)?;
-                }
-            }
 
-            for (other, opening) in self.clouds.iter().map(|it| (it.id(), it.state.opening(it.id()))) {
-                let is_convicted = state.is_frozen(other) && state.opening(other) == opening;
-                memory.ensure(Invariant::Innocent, !is_convicted, || format!("{me} has convicted {other}"))?;
-            }
-            let logs = state.openings().len();
-            let fits = state.missing_body_count() <= state.limits().missing_bodies * (1 + logs)
-                && state.signer_sets().len() <= 2 * state.limits().signer_sets * (1 + state.roots().updates().len());
-            memory.ensure(Invariant::Storage, fits, || format!("{me} lists too many missing bodies or signer sets"))?;
+            memory.check_register(at, cloud)?;
+            self.check_outages(at)?;
+            self.check_events(at)?;
+            self.check_cloud(&self.clouds[at])?;
+        }
+
+        if !self.has_switched() {
+            self.memory.has_sealed_alone =
+                self.clouds[0].state.register().sealed() != self.clouds[1].state.register().sealed();
+            self.memory.has_contradicted_before_switch =
+                self.memory.events.values().any(|event| contradiction(&event.liar_votes).is_some());
         }
         Ok(())
     }
 
-    /// Whether a fault is one of the older rules: it comes before the switch, or it may contradict a block that the liar
-    /// had one cloud seal before it. "The switch does not undo what it did before" (guarantees.md).
-    pub fn is_of_older_rules(&self, fault: &Fault) -> bool {
-        !self.has_switched()
-            || (self.may_be_misled() && matches!(fault.invariant, Invariant::Sealed | Invariant::Running))
+    fn check_outages(&mut self, at: usize) -> Result<(), Fault> {
+        let Cloud { state, records, .. } = &self.clouds[at];
+        for about in state.genesis().clouds() {
+            let Some(outage) = register::object(records, &ObjectId::new("outage", about.as_str()))? else { continue };
+            if !self.memory.outages.insert(about.clone()) {
+                continue;
+            }
+
+            let is_allowed = self.memory.wanted.get(about).is_some_and(|&wanted| {
+                self.is_recent(wanted) || self.excuses(Violation::OldProposal { change: outage.change, wanted })
+            });
+            let why =
+                || format!("{} records that {about} is down, which no correct cloud has wanted lately", state.me());
+            self.memory.ensure(Invariant::Proposals, is_allowed, why)?;
+        }
+        Ok(())
     }
 
-    fn may_be_misled(&self) -> bool {
-        self.memory.has_lied_before_switch && self.memory.has_sealed_alone && !self.memory.is_strict
+    fn is_recent(&self, wanted: u64) -> bool {
+        self.now - wanted <= MAX_PROPOSAL_AGE_MS
     }
 
-    /// The cloud that refuses the others' blocks, because it alone has sealed one before the switch.
+    /// Remembers the changes that the correct clouds have voted to execute, if an outage is still wanted.
+    pub fn note_votes_in_time(&mut self) {
+        if self.memory.wanted.values().any(|wanted| self.is_recent(*wanted)) {
+            self.memory.voted_in_time.extend(self.clouds.iter().flat_map(|cloud| cloud.seen().voted_changes()));
+        }
+    }
+
+    fn check_events(&mut self, at: usize) -> Result<(), Fault> {
+        let Cloud { state, records, .. } = &self.clouds[at];
+        let me = state.me();
+        let successor = self.clouds.get(2).and_then(|it| it.state.head(&self.third)).map(|head| head.epoch);
+
+        for event in 0..self.events {
+            let Some(tag) = state.tag(&tenant(), &event_key(event)) else { continue };
+            let Some(record) = state.record_of(records, &tag)? else { continue };
+            let lies = || record.votes.iter().filter(|it| it.cloud == self.third && Some(it.epoch) != successor);
+
+            let known = &mut self.memory.events.entry(event).or_default().liar_votes;
+            for vote in lies() {
+                if !known.iter().any(|it| it.epoch == vote.epoch && it.says_the_same(vote)) {
+                    known.push(vote.clone());
+                }
+            }
+            if record.key.is_some() {
+                self.memory.check_levels(at, me, event, &record)?;
+            }
+
+            let History { outcomes, liar_votes, .. } = &self.memory.events[&event];
+            let is_revived = outcomes.contains(&None) && outcomes.len() > 1 && contradiction(liar_votes).is_none();
+            let why = || format!("event {event} was both QUARANTINED and FINAL, although no cloud has voted twice");
+            self.memory.ensure(
+                Invariant::Quarantine,
+                !is_revived || self.excuses(Violation::Revived(liar_votes)),
+                why,
+            )?;
+
+            // With this cloud's audits of both votes, the liar and the other correct cloud could seal two contents.
+            let audited = lies().filter(|vote| state.audited_by(vote).holds_all(state.genesis().set([me])));
+            let why = || format!("{me} has audited two contradictory votes of {} on event {event}", self.third);
+            self.memory.ensure(Invariant::Audits, contradiction(audited).is_none(), why)?;
+        }
+
+        let why = || format!("{me} has kept a SEALED content only by its last check, and raises the alert");
+        self.memory.ensure(Invariant::Levels, state.contradicted_seals(records, 1)?.is_empty(), why)
+    }
+
+    fn check_cloud(&self, Cloud { state, .. }: &Cloud) -> Result<(), Fault> {
+        let me = state.me();
+        for (other, opening) in self.clouds.iter().map(|it| (it.id(), it.state.opening(it.id()))) {
+            let is_convicted = state.is_frozen(other) && state.opening(other) == opening;
+            self.memory.ensure(Invariant::Innocent, !is_convicted, || format!("{me} has convicted {other}"))?;
+        }
+
+        let logs = state.openings().len();
+        let fits = state.missing_body_count() <= state.limits().missing_bodies * (1 + logs)
+            && state.signer_sets().len() <= 2 * state.limits().signer_sets * (1 + state.roots().updates().len());
+        self.memory.ensure(Invariant::Storage, fits, || format!("{me} lists too many missing bodies or signer sets"))
+    }
+
+    /// The liar's double votes that both correct clouds mirror, also those on blocks and on invented events.
+    fn double_votes(&self) -> Result<Vec<[RecordedVote; 2]>, Fault> {
+        let faces = self.liar.iter().flat_map(|liar| &liar.faces);
+        let held = |cloud: &Cloud, tag: &Tag| {
+            let record = cloud.state.record_of(&cloud.records, tag)?;
+            let votes = record.iter().flat_map(|record| record.mirrored_votes_of(&self.third));
+            let votes = votes.filter(|vote| !cloud.state.is_retired(&vote.epoch));
+            Ok::<_, Fault>(contradiction(votes).map(|votes| votes.map(Clone::clone)))
+        };
+
+        let mut found = Vec::new();
+        for tag in BTreeSet::from_iter(faces.flat_map(|face| &face.branch.voted)) {
+            if held(&self.clouds[0], tag)?.is_some() {
+                found.extend(held(&self.clouds[1], tag)?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Checks that both correct clouds have convicted the liar, if both hold a double vote of it, or if one has given an
+    /// event two outcomes. They must have exchanged what they hold.
+    fn check_convictions(&self) -> Result<(), Fault> {
+        let held = self.double_votes()?;
+        let held = held.iter().map(|votes| (votes.each_ref(), "that both correct clouds hold"));
+        let split = self.memory.events.values().filter(|event| event.outcomes.len() > 1);
+        let split = split.filter_map(|event| contradiction(&event.liar_votes));
+
+        for (votes, which) in held.chain(split.map(|votes| (votes, "that gave an event two outcomes"))) {
+            for Cloud { state, .. } in &self.clouds[..2] {
+                // The evidence against a replaced cloud stays, but its successor is not convicted.
+                let is_replaced = votes.iter().all(|vote| state.is_retired(&vote.epoch));
+                let is_convicted = state.is_flagged(&self.third) || (is_replaced && !state.evidence_ids().is_empty());
+                let why = || format!("{} has not convicted {} for a double vote {which}", state.me(), self.third);
+                let holds = is_convicted || self.excuses(Violation::Unconvicted(votes));
+                self.memory.ensure(Invariant::Conviction, holds, why)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The cloud that refuses the others' blocks, because it alone has sealed one.
     fn misled_cloud(&self) -> Option<Side> {
         let register = |at: usize| self.clouds[at].state.register();
         let refuses =
             |at: usize| register(at).sealed() > register(1 - at).sealed() && !register(at).objections().is_empty();
-        [Side::A, Side::B].into_iter().find(|at| self.may_be_misled() && refuses(*at as usize))
-    }
-
-    /// Builds each event's certificate as a node does, with what the other correct clouds hold. A checkpoint can
-    /// overtake the leaves that it audits, so a certificate counts as lost only if the clouds `are_quiet`.
-    pub fn check_certificates(&mut self, are_quiet: bool) -> Result<(), Fault> {
-        let is_checked = self.has_switched() && !self.memory.skipped.contains(&Invariant::Certificates);
-        for at in (0..self.clouds.len()).filter(|_| is_checked) {
-            let Some(note) = self.clouds[at].note() else { continue };
-            let Cloud { state, records, .. } = &self.clouds[at];
-            for (event, key) in (0..self.events).map(|event| (event, event_key(event))) {
-                let Some(view) = state.event(records, &tenant(), &key)? else { continue };
-                let (tag, mut bodies, mut testimony) = (view.record.tag, Vec::new(), Vec::new());
-                for other in self.clouds.iter().filter(|it| it.id() != state.me()) {
-                    bodies.extend(other.state.bodies(&other.records, &[tag])?);
-                    testimony.extend(other.state.full_testimony(&other.records, &tag)?);
-                }
-                let level =
-                    state.certificate_from(records, &note, &tenant(), &key, &bodies, &testimony)?.map(|it| it.level);
-                let before = self.memory.clouds[at].certificates.get(&event).copied();
-                // The guarantees exempt these.
-                if are_quiet
-                    && level < before
-                    && !view.record.marks.review
-                    && !state.certificate_is_gone(records, &tenant(), &key)?
-                {
-                    let [before, level] = [before, level].map(|it| it.map_or("nothing".into(), |it| format!("{it:?}")));
-                    let why =
-                        format!("the certificate of event {event} at {} proved {before}, and now {level}", state.me());
-                    return Err(Invariant::Certificates.broken(why));
-                }
-
-                // Of the checkpoints that arrive after a conviction, "only twelve are kept" (guarantees.md).
-                let level = if self.memory.has_many_checkpoints { level.min(Some(Level::Final)) } else { level };
-                self.memory.clouds[at].certificates.extend(level.max(before).map(|level| (event, level)));
-            }
-        }
-        Ok(())
+        [Side::A, Side::B].into_iter().find(|at| refuses(*at as usize))
     }
 
     /// Runs until `holds`, which the correct clouds must reach in time.
@@ -318,10 +372,12 @@ impl World {
         self.switch(0)?;
         self.exchange(true)?;
         if !self.are_quorum() {
-            return self.wait(10_000).map(|()| Ending::Unchecked);
+            self.wait(10_000)?;
+            self.check_convictions()?;
+            return self.check_certificates(true).map(|()| Ending::Unchecked);
         }
 
-        let is_excused = self.may_need_replacement()?;
+        let is_excused = self.excuses(Violation::Stop);
         let ending = match self.check_changes() {
             Ok(()) => Ending::Progress(self.now - begun),
             Err(fault) if self.memory.skipped.contains(&fault.invariant) => Ending::Unchecked,
@@ -330,6 +386,7 @@ impl World {
         };
         self.outage = None;
         self.exchange(true)?;
+        self.check_convictions()?;
         self.check_certificates(true)?;
         if self
             .memory
@@ -346,35 +403,12 @@ impl World {
         let Err(fault) = self.check_successor() else { return Ok(ending) };
 
         // The manual's last step is to renew a misled cloud (troubleshoot.md). What it alone had sealed is then gone.
-        let Some(misled) = self.misled_cloud().filter(|_| fault.invariant == Invariant::Successor) else {
-            return Err(fault);
-        };
+        let is_excused = fault.invariant == Invariant::Successor && self.excuses(Violation::RefusedBlocks);
+        let Some(misled) = self.misled_cloud().filter(|_| is_excused) else { return Err(fault) };
         let shared = self.clouds[1 - misled as usize].state.register().sealed();
         self.memory.sealed_blocks.retain(|height, _| *height <= shared);
         self.renew(misled as usize)?;
         self.check_successor().map(|()| Ending::AfterReplacement)
-    }
-
-    /// Whether the manual promises progress from this state only after the liar's replacement.
-    fn may_need_replacement(&self) -> Result<bool, Fault> {
-        // "A stop that a lie under older rules has caused may outlast the switch" (upgrade.md).
-        if self.memory.has_lied_before_switch && !self.memory.is_strict {
-            return Ok(true);
-        }
-
-        // The guarantees assume that "no cloud is Byzantine while another loses its state". The other cloud may be
-        // locked by a vote that the renewed one never gets back.
-        if self.memory.has_lost_leaves {
-            return Ok(true);
-        }
-
-        // Likewise, a renewed cloud writes no block until it has the liar's history, so it cannot lead.
-        for Cloud { state, records, .. } in &self.clouds {
-            if state.lacks_history(records)? && state.lacks_history_of(records)? == [self.third.clone()] {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     fn check_changes(&mut self) -> Result<(), Fault> {
@@ -412,28 +446,6 @@ impl World {
             }
         }
         Ok(())
-    }
-
-    /// In which respects the two correct clouds differ. Walks go on from states that are new in this.
-    pub fn differences(&self) -> Vec<u8> {
-        let facts = |cloud @ Cloud { state, .. }: &Cloud| {
-            let voted = cloud.seen().voted().unwrap_or_default().number;
-            let (register, liar) = (state.register(), state.opening(&self.third).map_or(0, |it| it.number));
-            let counts = [
-                register.waiting(),
-                state.missing_body_count(),
-                state.evidence_ids().len(),
-                state.signer_sets().len(),
-                state.lacks_history_of(&cloud.records).map_or(0, |it| it.len()),
-            ];
-            [register.head().place.number, register.sealed(), liar.into(), voted, voted >> 32, cloud.wall().0]
-                .into_iter()
-                .chain(counts.map(|it| it as u64))
-        };
-        let compared = facts(&self.clouds[0]).zip(facts(&self.clouds[1])).map(|(one, other)| one.cmp(&other) as u8);
-        compared
-            .chain([self.clouds[0].state.is_flagged(&self.third), self.clouds.len() == CLOUDS].map(u8::from))
-            .collect()
     }
 
     /// One line about each correct cloud's register.

@@ -3,7 +3,7 @@
 
 use crate::forger::{Branch, vote_for};
 use crate::steps::{
-    Act, Burst, Claim, Dissent, How, Number, Parent, Past, Renewal, Sets, Subject, To, Twist, Votes, Whose,
+    Act, Age, Burst, Claim, Dissent, How, Number, Parent, Past, Renewal, Sets, Subject, To, Twist, Votes, Whose,
 };
 use std::collections::BTreeMap;
 use tercet_core::change::Operation;
@@ -29,6 +29,8 @@ const RECENT: u64 = 48;
 const MAX_INVENTED: u64 = 400;
 /// The longest burst.
 const MAX_BURST: u64 = 150;
+/// The liar remembers so many of its checkpoints.
+const MAX_SIGNED: usize = 16;
 const RANGE: u64 = 1 << 32;
 const JUNK: Hash = Hash([0xEE; 32]);
 
@@ -52,7 +54,9 @@ pub struct Face {
     /// Evidence against itself that it sends, each with the body that its votes name.
     pub evidence: Vec<(Evidence, PackedBody)>,
     note: NoteBody,
-    signers: Vec<(NodeId, SigningKey)>,
+    signers: Signers,
+    /// Its checkpoint after each act, sent or not, oldest first.
+    signed: Vec<(NoteBody, Signers)>,
     pub epoch: u32,
     serial: u32,
     bodies: BTreeMap<Tag, Vec<PackedBody>>,
@@ -67,6 +71,8 @@ pub struct Liar {
     is_forked: bool,
     roots: Roots,
 }
+
+type Signers = Vec<(NodeId, SigningKey)>;
 
 /// All clouds' root keys, as the operator has them.
 pub type Roots = BTreeMap<CloudId, SigningKey>;
@@ -106,7 +112,7 @@ fn links() -> TenantId {
 
 impl Liar {
     /// Takes over a cloud, with the keys of the nodes that sign for it.
-    pub fn new(own: Seen<'_>, signers: Vec<(NodeId, SigningKey)>, roots: Roots) -> Option<Self> {
+    pub fn new(own: Seen<'_>, signers: Signers, roots: Roots) -> Option<Self> {
         let (note, set) = (own.state.note_body()?, own.state.signer_set()?);
         let mut branch = Branch::default();
         for index in 0..note.size {
@@ -122,6 +128,7 @@ impl Liar {
             evidence,
             note,
             signers,
+            signed: Vec::new(),
             epoch: set.epoch,
             serial: set.serial,
             bodies,
@@ -156,6 +163,7 @@ impl Liar {
                     let tag = hand.invent_tag();
                     hand.face.branch.push(Leaf::Held { config: 0, tag });
                 }
+                hand.face.remember_checkpoint();
             }
             if !self.is_forked {
                 self.faces[1 - side] = self.faces[side].clone();
@@ -166,12 +174,26 @@ impl Liar {
 
 impl Face {
     pub fn note(&self) -> SignedNote {
+        self.sign(self.note_body())
+    }
+
+    fn note_body(&self) -> NoteBody {
         let (size, root) = self.branch.head();
-        self.sign(NoteBody { size, root, ..self.note.clone() })
+        NoteBody { size, root, ..self.note.clone() }
     }
 
     fn sign(&self, body: NoteBody) -> SignedNote {
-        SignedNote { signatures: self.signers.iter().map(|(node, key)| body.sign(node, key)).collect(), body }
+        sign(body, &self.signers)
+    }
+
+    fn remember_checkpoint(&mut self) {
+        let body = self.note_body();
+        if self.signed.last().is_none_or(|(last, _)| *last != body) {
+            self.signed.push((body, self.signers.clone()));
+        }
+        if self.signed.len() > MAX_SIGNED {
+            self.signed.remove(0);
+        }
     }
 
     /// The rest of the log for a cloud that holds `have` leaves of it.
@@ -190,6 +212,10 @@ impl Face {
     }
 }
 
+fn sign(body: NoteBody, signers: &Signers) -> SignedNote {
+    SignedNote { signatures: signers.iter().map(|(node, key)| body.sign(node, key)).collect(), body }
+}
+
 impl Seen<'_> {
     /// The latest votes of this cloud, with the source of each event if it is one of the register's blocks or proposals.
     fn votes(&self) -> Vec<(Vote, Option<EventKey>)> {
@@ -205,6 +231,16 @@ impl Seen<'_> {
     /// The block of this cloud's latest vote.
     pub(crate) fn voted(&self) -> Option<Place> {
         let (vote, number) = self.votes().into_iter().rev().find_map(|(vote, key)| Some((vote, number_of(&key)?)))?;
+        self.place_of(&vote, number)
+    }
+
+    /// The changes in the blocks that this cloud has voted for lately.
+    pub(crate) fn voted_changes(&self) -> Vec<Hash> {
+        let places = self.votes().into_iter().filter_map(|(vote, key)| self.place_of(&vote, number_of(&key)?));
+        places.filter_map(|place| self.block(place)).flat_map(|(_, block)| block.changes).collect()
+    }
+
+    fn place_of(&self, vote: &Vote, number: u64) -> Option<Place> {
         let secret = &self.state.tenant(&links())?.secret;
         let contents = self.state.record_of(self.records, &vote.tag).ok()??.contents;
         Some(Place { number, link: contents.into_iter().find(|it| secret.salted_content(it) == vote.content)? })
@@ -245,6 +281,7 @@ impl<'a> Hand<'a> {
             Act::Close(claim) => self.close(claim)?,
             Act::Renew(renewal, past) => self.renew(renewal, past)?,
             Act::Signers(sets) => self.add_signers(sets),
+            Act::Recall(age) => self.recall(age),
             Act::Relay(_) | Act::Join | Act::Supply => {}
             _ if self.face.invented > MAX_INVENTED => {}
             Act::Block(number, parent, twist) => {
@@ -500,7 +537,7 @@ impl<'a> Hand<'a> {
 
     /// Signs a checkpoint with true audits of these sizes.
     fn sign_earlier(&mut self, sizes: [u64; 2]) -> Option<()> {
-        let mut body = NoteBody { audits: Vec::new(), ..self.face.note().body };
+        let mut body = NoteBody { audits: Vec::new(), ..self.face.note_body() };
         for (of, size) in [self.seen, self.peer].into_iter().zip(sizes) {
             let (head, root) =
                 (of.state.head(of.state.me())?, of.state.root_at(of.records, of.state.me(), size).ok()??);
@@ -509,6 +546,16 @@ impl<'a> Hand<'a> {
         body.audits.sort_by(|a, b| a.cloud.cmp(&b.cloud));
         self.face.earlier.push(self.face.sign(body));
         Some(())
+    }
+
+    fn recall(&mut self, age: Age) {
+        let is_unaudited = |body: &NoteBody| {
+            let audited = self.seen.state.note_in(&body.origin.cloud, &body.origin.epoch);
+            audited.is_none_or(|note| note.body.size < body.size)
+        };
+        let chosen = self.face.signed.iter().filter(|(body, _)| age == Age::All || is_unaudited(body));
+        let chosen = chosen.take(if age == Age::All { MAX_SIGNED } else { 1 });
+        self.face.earlier = chosen.map(|(body, signers)| sign(body.clone(), signers)).collect();
     }
 
     fn dissent(&mut self, dissent: Dissent) -> Option<()> {
@@ -527,8 +574,26 @@ impl<'a> Hand<'a> {
                 self.face.invented += 1;
                 self.face.branch.push(Leaf::Vote(blind(vote.tag)));
             }
+            Dissent::Again => {
+                let tags = Vec::from_iter(self.peer.events(tenant).map(|record| record.tag));
+                for (vote, _) in self.peer.votes().into_iter().filter(|(vote, _)| tags.contains(&vote.tag)) {
+                    self.face.invented += 1;
+                    self.face.branch.push(Leaf::Vote(vote));
+                }
+            }
+            Dissent::Invented => {
+                let tag = self.invent_tag();
+                self.vote(blind(tag));
+            }
         }
         Some(())
+    }
+
+    /// Votes for another content than in this vote: that of a correct cloud, if one differs.
+    fn contradict(&mut self, vote: &Vote) {
+        let mut theirs = self.logs(Whose::Both).flat_map(|of| of.votes()).map(|(theirs, _)| theirs);
+        let other = theirs.find(|it| it.tag == vote.tag && it.content != vote.content);
+        self.face.branch.push(Leaf::Vote(other.unwrap_or(Vote { content: sha256(&vote.content.0), ..vote.clone() })));
     }
 
     /// Gives the first of its signers a new key, which differs between the receivers.
@@ -576,6 +641,15 @@ impl<'a> Hand<'a> {
             self.face.branch.voted.remove(&tag);
         }
         self.face.branch.push(Leaf::Open(Open { opening, config: 0, config_hash, predecessor }));
+
+        if past == Past::Contradicting {
+            let audited = self.seen.state.note_in(&origin.cloud, &origin.epoch).map_or(0, |note| note.body.size);
+            for index in (audited..size).rev().take(RECENT as usize) {
+                if let Some(Leaf::Vote(vote)) = old.leaf(index) {
+                    self.contradict(vote);
+                }
+            }
+        }
         Some(())
     }
 
@@ -584,14 +658,18 @@ impl<'a> Hand<'a> {
         let last = if sets == Sets::All { most } else { self.face.serial + 1 }.min(2 * most);
         while self.face.serial < last {
             self.face.serial += 1;
-            let (node, key) = self.next_key(self.face.serial == last);
+            if matches!(sets, Sets::Next | Sets::All) {
+                self.next_key(self.face.serial == last);
+            }
+
             let origin = &self.face.note.origin;
-            let set = SignerSet::unsigned(
-                origin.cloud.clone(),
-                self.face.epoch,
-                self.face.serial,
-                vec![(node, key.public())],
-            );
+            let mut keys = Vec::from_iter(self.face.signers.iter().map(|(node, key)| (node.clone(), key.public())));
+            if sets == Sets::Wider {
+                keys.push((NodeId::new(format!("{}-new", origin.cloud)).expect("a valid name"), key("new").public()));
+            }
+            let threshold = keys.len() as u32;
+            let mut set = SignerSet::unsigned(origin.cloud.clone(), self.face.epoch, self.face.serial, keys);
+            set.threshold = threshold;
             self.face.keys.push(set.signed_by(&origin.fed, &self.roots[&origin.cloud]).into());
         }
     }

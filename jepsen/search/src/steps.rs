@@ -53,13 +53,18 @@ options! {
         Blocks "empty blocks", Twins "blocks of one number", Pairs "two blocks for each number of the next range",
         Reports "reports of overdue changes", Forks "proofs of its own forks, with blocks of one number";
     Dissent true: Other "votes for another content of each event", Reject "rejects each event",
-        Held "announces each event as QUARANTINED", Future "votes on the next events ahead of time", Twice "votes a second time on the latest event or block";
+        Held "announces each event as QUARANTINED", Future "votes on the next events ahead of time", Twice "votes a second time on the latest event or block",
+        Again "votes like the other cloud on each event, also where it has voted", Invented "votes on an invented event";
     Date false: Now "now", Ahead "a day ahead", Behind "an hour ago";
     Renewal true: Approved "an epoch certificate that the operator signed too", Next "its next epoch certificate",
         All "all its remaining epoch certificates";
     Past false: Adopting ", after voting on all that it knows without sending that", Whole "",
-        Voiding ", and drops the leaves that the receiver lacks";
-    Sets true: Next "its next signer set", All "all its remaining signer sets";
+        Voiding ", and drops the leaves that the receiver lacks",
+        Contradicting ", and contradicts each vote that the receiver has not audited, newest first";
+    Sets true: Next "its next signer set", All "all its remaining signer sets", Same "a signer set of its present keys",
+        Wider "a signer set that also needs a new key beside its present ones, with which it goes on signing";
+    Age true: Oldest "the oldest of its checkpoints that the receiver has not audited",
+        All "all its earlier checkpoints, oldest first";
     Prefix false: All "the other cloud's log",
         Checkpoint "the other cloud's log up to its next checkpoint", Leaf "one leaf of the other cloud's log";
     Span true: Moment "0.5 s", Second "2 s", Overdue "7 s", Long "25 s", Minute "70 s";
@@ -85,6 +90,7 @@ pub enum Act {
     Motion(Subject, Date),
     Renew(Renewal, Past),
     Signers(Sets),
+    Recall(Age),
     Relay(Prefix),
     Join,
     Supply,
@@ -105,6 +111,7 @@ pub enum Step {
     Skew(Side, Clock),
     Day,
     Restart(Side),
+    Stop(Side),
     Lose(Side, Claim),
     Replace(Side, Successor),
     Switch(Side),
@@ -117,7 +124,7 @@ fn lie(act: Act, pick: Pick<'_>) -> Step {
     Step::Lie(act, To::pick(pick), How::pick(pick))
 }
 
-pub const LIES: [Kind; 15] = [
+pub const LIES: [Kind; 16] = [
     ("bridge", |p| Step::Lie(Act::Bridge, To::pick(p), How::Whole)),
     ("serve", |p| lie(Act::Serve, p)),
     ("echo", |p| lie(Act::Echo(Votes::pick(p), Whose::pick(p)), p)),
@@ -130,12 +137,13 @@ pub const LIES: [Kind; 15] = [
     ("motion", |p| lie(Act::Motion(Subject::pick(p), Date::pick(p)), p)),
     ("renew", |p| lie(Act::Renew(Renewal::pick(p), Past::pick(p)), p)),
     ("signers", |p| lie(Act::Signers(Sets::pick(p)), p)),
+    ("recall", |p| Step::Lie(Act::Recall(Age::pick(p)), To::pick(p), How::Whole)),
     ("relay", |p| lie(Act::Relay(Prefix::pick(p)), p)),
     ("join", |p| lie(Act::Join, p)),
     ("supply", |p| Step::Lie(Act::Supply, To::pick(p), How::Whole)),
 ];
 
-pub const OTHERS: [Kind; 15] = [
+pub const OTHERS: [Kind; 16] = [
     ("delegate", |p| Step::Delegate(Side::pick(p))),
     ("repeat", |_| Step::Repeat),
     ("change", |p| Step::Change(Side::pick(p), Contest::pick(p))),
@@ -148,6 +156,7 @@ pub const OTHERS: [Kind; 15] = [
     ("skew", |p| Step::Skew(Side::pick(p), Clock::pick(p))),
     ("day", |_| Step::Day),
     ("restart", |p| Step::Restart(Side::pick(p))),
+    ("stop", |p| Step::Stop(Side::pick(p))),
     ("lose", |p| Step::Lose(Side::pick(p), Claim::pick(p))),
     ("replace", |p| Step::Replace(Side::pick(p), Successor::pick(p))),
     ("switch", |p| Step::Switch(Side::pick(p))),
@@ -196,6 +205,22 @@ impl Step {
         Vec::from_iter(words).join("-")
     }
 
+    /// Whether the step concerns the liar's votes on events, or the checkpoints and keys that cover them.
+    pub fn is_about_events(self) -> bool {
+        let Self::Lie(act, _, How::Whole | How::Forked | How::Cut) = self else {
+            return matches!(self, Self::Heal | Self::Replace(_, Successor::Lies));
+        };
+        match act {
+            Act::Echo(votes, whose) => votes == Votes::Events && whose != Whose::Both,
+            Act::Audit(claim, whose) => matches!(claim, Claim::True | Claim::Huge) && whose == Whose::Both,
+            Act::Dissent(dissent) => !matches!(dissent, Dissent::Held | Dissent::Future),
+            Act::Renew(renewal, _) => renewal == Renewal::Approved,
+            Act::Signers(sets) => sets != Sets::All,
+            Act::Serve | Act::Bridge | Act::Recall(_) | Act::Join => true,
+            _ => false,
+        }
+    }
+
     /// Whether two steps do the same, whichever clouds they concern and however they are delivered.
     pub fn is_like(self, other: Self) -> bool {
         match (self, other) {
@@ -242,6 +267,7 @@ impl Display for Act {
             Self::Motion(subject, date) => write!(f, "proposes that {subject} is down, dated {date}"),
             Self::Renew(renewal, past) => write!(f, "shows {renewal}{past}"),
             Self::Signers(sets) => write!(f, "shows {sets}"),
+            Self::Recall(age) => write!(f, "sends {age}"),
             Self::Relay(prefix) => write!(f, "passes on {prefix}"),
             Self::Join => write!(f, "changes to the branch and keys that the other cloud gets"),
             Self::Supply => write!(f, "sends its log, and all missing bodies"),
@@ -265,6 +291,7 @@ impl Display for Step {
             Self::Skew(at, clock) => write!(f, "the clock of {at} {clock}"),
             Self::Day => write!(f, "a day passes, with {{A}} and {{B}} connected"),
             Self::Restart(at) => write!(f, "{at} restarts"),
+            Self::Stop(at) => write!(f, "{at} stops, and starts again a day later"),
             Self::Lose(at, claim) => write!(f, "{at} loses its state and is renewed; the closing of {{L}} is {claim}"),
             Self::Replace(at, successor) => write!(f, "{{L}} is replaced through {at}, and its successor {successor}"),
             Self::Switch(at) => write!(f, "{at} gets the switch"),

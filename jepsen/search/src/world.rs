@@ -26,7 +26,7 @@ pub const NAMES: [&str; CLOUDS] = ["aws", "azure", "gcp"];
 /// The interval of timers and of messages between connected clouds.
 const TICK_MS: u64 = 250;
 /// The interval at which clouds relay and ask for what they lack.
-const REPAIR_MS: u64 = 1_000;
+pub const REPAIR_MS: u64 = 1_000;
 /// How long anything may take that two correct clouds have to do.
 pub const BOUND_MS: u64 = 90_000;
 /// Rounds of messages after which clouds that still have news for each other never fall silent.
@@ -206,14 +206,9 @@ impl World {
             }
             Step::Day => {
                 self.settle()?;
-                // Freshness counts until a correct cloud "voted to execute it" (guarantees.md). A heavy liar can complete
-                // that block at any later time.
-                if !self.are_quorum() && self.clouds.iter().any(|it| it.state.register().waiting() > 0) {
-                    self.memory.wanted.values_mut().for_each(|wanted| *wanted += DAY_MS);
-                }
-                self.pass(DAY_MS);
-                self.wait(TICK_MS)?;
+                self.pass_a_day()?;
             }
+            Step::Stop(at) => self.stop_for_a_day(at as usize)?,
             Step::Restart(at) => self.clouds[at as usize].restart()?,
             Step::Lose(at, claim) => self.lose(at, claim)?,
             Step::Replace(at, successor) if self.may_replace() && self.has_switched() => {
@@ -256,7 +251,7 @@ impl World {
         }
 
         // Keys that nobody takes would only silence the liar.
-        let is_taken = |side: usize| self.clouds[side].state.signers_of(&liar.faces[side].note()).is_some();
+        let is_taken = |side: usize| self.clouds[side].state.serial_of(&liar.faces[side].note()).is_some();
         if !matches!(act, Act::Renew(..) | Act::Signers(_)) || how == How::Later || to.sides().any(is_taken) {
             self.liar = Some(liar);
         }
@@ -265,12 +260,15 @@ impl World {
 
     fn deliver(&mut self, liar: &Liar, side: usize, act: Act, how: How) -> Result<(), Fault> {
         let (cloud, face, from) = (&mut self.clouds[side], &liar.faces[side], &self.third);
-        if matches!(act, Act::Relay(_)) || cloud.state.roots().first_epoch(from) > face.epoch {
+        if matches!(act, Act::Relay(_))
+            || self.stopped == Some(side)
+            || cloud.state.roots().first_epoch(from) > face.epoch
+        {
             return Ok(());
         }
         cloud.take_keys(from, face.keys.clone(), face.approval.as_ref())?;
         let epoch = face.origin().epoch;
-        if cloud.state.epoch_to_pull(&cloud.records, from, from)? == Some(epoch) {
+        if !matches!(act, Act::Recall(_)) && cloud.state.epoch_to_pull(&cloud.records, from, from)? == Some(epoch) {
             let chunk = face.chunk(cloud.state.log_size(from, &epoch).unwrap_or(0), how);
             chunk.map_or(Ok(true), |chunk| cloud.take_chunk(from, chunk))?;
         }
@@ -293,7 +291,7 @@ impl World {
 
     fn relay(&mut self, prefix: Prefix, to: To, how: How) -> Result<(), Fault> {
         let liar = self.third.clone();
-        if self.clouds.len() == CLOUDS {
+        if self.clouds.len() == CLOUDS || self.stopped.is_some() {
             return Ok(());
         }
         for side in to.sides() {
@@ -399,15 +397,8 @@ impl World {
             return Ok(());
         }
         self.settle()?;
-        let (at, state) = (at as usize, &self.clouds[at as usize].state);
-        let other = &self.clouds[1 - at].state;
-        self.memory.has_lost_leaves = state
-            .logs()
-            .iter()
-            .any(|(of, epoch, size, _)| *of == self.third && other.log_size(of, epoch) < Some(*size));
-
         self.memory.has_lost = true;
-        self.renew(at)?;
+        self.renew(at as usize)?;
         self.lie(Act::Close(claim), To::Both, How::Whole)?;
         self.lie(Act::Audit(Claim::True, Whose::Both), To::Both, How::Whole)?;
         self.exchange(true)
@@ -496,6 +487,25 @@ impl World {
         self.clouds.iter_mut().for_each(|cloud| cloud.now = self.now);
     }
 
+    fn pass_a_day(&mut self) -> Result<(), Fault> {
+        self.note_votes_in_time();
+        self.pass(DAY_MS);
+        self.wait(TICK_MS)
+    }
+
+    /// Stops a cloud, whatever it is doing. The clock of its Raft log stands still meanwhile.
+    fn stop_for_a_day(&mut self, at: usize) -> Result<(), Fault> {
+        let since = self.now;
+        self.memory.stopped_at = Some(since);
+        self.stopped = Some(at);
+        self.wait(REPAIR_MS)?;
+        self.pass_a_day()?;
+
+        self.stopped = None;
+        self.clouds[at].log_ahead -= (self.now - since).cast_signed();
+        Ok(self.clouds[at].restart()?)
+    }
+
     pub fn wait(&mut self, ms: u64) -> Result<(), Fault> {
         self.run(ms, |_| Ok(false)).map(drop)
     }
@@ -575,11 +585,7 @@ impl World {
                 to.read(from)?;
             }
             if repairs && self.applied() == before {
-                for &(to, from) in &links {
-                    let third = self.clouds.get(CLOUDS - to - from).map_or(&self.third, Cloud::id).clone();
-                    let [to, from] = self.pair(to, from);
-                    to.repair(from, &third)?;
-                }
+                running.iter().try_for_each(|to| self.repair(*to, &links))?;
             }
             self.check()?;
             if self.applied() == before {
@@ -587,5 +593,22 @@ impl World {
             }
         }
         Err(Invariant::Storage.broken("the correct clouds never fall silent"))
+    }
+
+    /// Lets a cloud ask the others for what it lacks. The liar has its turns, and answers only by `Act::Supply`.
+    fn repair(&mut self, to: usize, links: &[(usize, usize)]) -> Result<(), Fault> {
+        let peers = Vec::from_iter(links.iter().filter(|link| link.0 == to).map(|link| link.1));
+        let mut connected = Vec::from_iter(peers.iter().map(|from| self.clouds[*from].id().clone()));
+        connected.extend((self.clouds.len() < CLOUDS).then(|| self.third.clone()));
+        connected.sort();
+        let mut due = self.clouds[to].due_bodies(&connected)?;
+
+        for from in peers {
+            let third = self.clouds.get(CLOUDS - to - from).map_or(&self.third, Cloud::id).clone();
+            let [to, from] = self.pair(to, from);
+            let turn = connected.binary_search(from.id()).expect("it is connected");
+            to.repair(from, &third, &Vec::from_iter(std::mem::take(&mut due[turn])))?;
+        }
+        Ok(())
     }
 }

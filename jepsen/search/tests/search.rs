@@ -1,7 +1,7 @@
 //! The search finds what is known to break rules 11, and none of it breaks the newest rules.
 
 use clap::Parser as _;
-use jepsen_search::{Args, Invariant, Report, steps};
+use jepsen_search::{Args, EXCEPTIONS, Invariant, Report, steps};
 
 fn report(line: &str) -> Report {
     Args::parse_from(["search", "--seconds", "3600"].into_iter().chain(line.split(' '))).report()
@@ -100,6 +100,41 @@ fn a_walk_finds_a_fault_of_rules_11_and_needs_every_step_of_its_trace() {
     assert_eq!(replay(&found.steps), Some(Invariant::Quarantine));
     for at in 0..found.steps.len() {
         assert_eq!(replay(&[&found.steps[..at], &found.steps[at + 1..]].concat()), None, "{:?}", found.steps);
+    }
+}
+
+#[test]
+fn what_breaks_rules_12_does_not_break_the_newest_rules() {
+    let decoy = "event-a-contested,serve-both-cut,dissent-invented-both-cut,renew-approved-contradicting-both";
+    let traces = [
+        (Invariant::Conviction, decoy.to_owned()),
+        (Invariant::Audits, format!("{decoy},recall-oldest-both")),
+        (Invariant::Certificates, "event-a-contested,bridge-both,dissent-invented-both-forked".to_owned()),
+    ];
+    for (invariant, steps) in traces {
+        assert_eq!(broken(&format!("--liar gcp --replay {steps} --rules 12")), Some(invariant), "{steps}");
+        assert_eq!(broken(&format!("--liar gcp --replay {steps}")), None, "{steps}");
+    }
+}
+
+#[test]
+fn a_known_fault_is_reported_only_on_request() {
+    let traces = [
+        (Invariant::Proposals, "propose-a-peer,stop-a,echo-proposals-both-both,block-next-head-old-both,serve-both"),
+        (Invariant::Quarantine, "event-a-contested,serve-both-cut,replace-a-lies,serve-both"),
+    ];
+    for (invariant, steps) in traces {
+        assert_eq!(broken(&format!("--liar gcp --replay {steps} --strict")), Some(invariant), "{steps}");
+        assert_eq!(broken(&format!("--liar gcp --replay {steps}")), None, "{steps}");
+    }
+}
+
+#[test]
+fn the_guarantees_have_every_sentence_by_which_the_judge_excuses_a_violation() {
+    let page = include_str!("../../../docs/reference/guarantees.md");
+    let page = Vec::from_iter(page.split_whitespace()).join(" ");
+    for exception in EXCEPTIONS {
+        assert!(page.contains(exception.sentence), "guarantees.md does not say: {}", exception.sentence);
     }
 }
 

@@ -46,7 +46,7 @@ pub const CONFIGS: [Config; 2] = [
             "--liar azure --weights 2/1/1 --replay burst-pairs-a",
             "--liar gcp --replay change-a-alone,renew-approved-adopting-a,bridge-a,repeat",
             "--liar gcp --replay block-last-head-plain-both-forked",
-            "--liar azure --rules 10-12 --weights 2/1/1 --replay block-beyond-head-plain-both,change-a-contested,\
+            "--liar azure --rules 10-13 --weights 2/1/1 --replay block-beyond-head-plain-both,change-a-contested,\
              renew-approved-adopting-both-forked,block-last-head-plain-both",
             "--liar aws --replay serve-both-forked,burst-twins-both-cut,renew-approved-adopting-a",
             "--liar gcp --weights 2/1/1 --replay event-a-alone,audit-true-both-both-forked,serve-both,audit-huge-both-a,\
@@ -55,14 +55,15 @@ pub const CONFIGS: [Config; 2] = [
             "--liar gcp --replay skew-b-behind,change-a-contested,wait-overdue,audit-huge-both-b,\
              audit-ahead-both-b-forked,vote-next-b,serve-a,lose-a-true",
             "--liar azure --replay renew-approved-adopting-b,burst-blocks-a-cut,renew-approved-adopting-both,change-a-alone",
-            "--liar gcp --rules 10-12 --strict --replay change-a-contested,renew-next-adopting-both-forked,lose-b-stale,bridge-a",
+            "--liar gcp --rules 10-13 --strict --replay change-a-contested,renew-next-adopting-both-forked,lose-b-stale,bridge-a",
+            "--liar gcp --depth 4 --walks 0 --seconds 3600",
             "--walks 2000 --seconds 3600",
         ],
     },
     Config {
         name: "register-late",
         about: "the same with a late switch from rules 11",
-        lines: &["--rules 11-12 --walks 500 --seconds 3600"],
+        lines: &["--rules 11-13 --walks 500 --seconds 3600"],
     },
 ];
 

@@ -1,0 +1,185 @@
+//! Every violation that the judge lets pass, each beside the sentence of docs/reference/guarantees.md that allows it.
+//! A test checks that the page has those sentences. Nothing else in the search may excuse a violation.
+
+use crate::auditor::Obtained;
+use crate::cloud::Cloud;
+use crate::judge::{Invariant, MAX_PROPOSAL_AGE_MS};
+use crate::world::World;
+use tercet_core::epochs;
+use tercet_core::events::{Level, RecordedVote};
+use tercet_core::ids::Hash;
+use tercet_core::rules::PEERS_SINCE;
+
+/// A broken invariant, with the facts on which an exception can depend.
+#[derive(Clone, Copy)]
+pub enum Violation<'a> {
+    /// Any violation of this invariant. If it is excused, the trace ends there.
+    Of(Invariant),
+    /// Changes do not go on. If that is excused, they must after the liar's replacement.
+    Stop,
+    /// A cloud refuses every block after the replacement. If that is excused, its renewal must help.
+    RefusedBlocks,
+    /// This proposal was executed long after the time at which a correct cloud last wanted it.
+    OldProposal { change: Hash, wanted: u64 },
+    /// A cloud now builds an event's certificate at a lower level, or not at all. `is_gone` says that it refuses the
+    /// request with `certificate_gone`.
+    LostCertificate { before: Obtained, level: Option<Level>, is_gone: bool },
+    /// A QUARANTINED event became FINAL, although none of these votes of the liar on it contradict each other.
+    Revived(&'a [RecordedVote]),
+    /// The liar is not convicted for these contradictory votes.
+    Unconvicted([&'a RecordedVote; 2]),
+}
+
+pub struct Exception {
+    pub sentence: &'static str,
+    covers: fn(&World, Violation<'_>) -> bool,
+}
+
+pub const EXCEPTIONS: &[Exception] = &[
+    Exception {
+        sentence: "No cloud lied [under an earlier release](../operate/upgrade.md#lies-from-before-the-upgrade) that \
+                   allowed it more.",
+        covers: |world, violation| match violation {
+            Violation::Of(_) if !world.has_switched() => true,
+            Violation::Of(Invariant::Audits | Invariant::Levels) | Violation::Unconvicted(_) => {
+                world.memory.has_contradicted_before_switch && !world.memory.is_strict
+            }
+            _ => false,
+        },
+    },
+    Exception {
+        sentence: "An upgrade does not undo such a lie: a stop may last until that cloud is replaced",
+        covers: |world, violation| matches!(violation, Violation::Stop) && has_lied_before_switch(world),
+    },
+    Exception {
+        sentence: "a cloud that it misled into sealing a block stops and must be renewed.",
+        covers: |world, violation| {
+            matches!(violation, Violation::Of(Invariant::Sealed | Invariant::Running) | Violation::RefusedBlocks)
+                && has_lied_before_switch(world)
+                && world.memory.has_sealed_alone
+        },
+    },
+    Exception {
+        sentence: "A proposal can still take effect at any age if a correct cloud voted to execute it under such a \
+                   release.",
+        covers: |world, violation| {
+            let Violation::OldProposal { change, .. } = violation else { return false };
+            world.memory.voted_before_switch.contains(&change) && !world.memory.is_strict
+        },
+    },
+    // A liar without which there is no quorum can complete a block at any time after that vote.
+    Exception {
+        sentence: "takes effect only if a correct cloud wanted it at most 20 minutes before one voted to execute it.",
+        covers: |world, violation| {
+            let Violation::OldProposal { change, .. } = violation else { return false };
+            world.memory.voted_in_time.contains(&change)
+        },
+    },
+    Exception {
+        sentence: "**A proposal can take effect after a long stop of the cloud that made it.**",
+        covers: |world, violation| {
+            let Violation::OldProposal { wanted, .. } = violation else { return false };
+            world.memory.stopped_at.is_some_and(|at| at.abs_diff(wanted) <= MAX_PROPOSAL_AGE_MS)
+                && !world.memory.is_strict
+        },
+    },
+    Exception {
+        sentence: "**A Byzantine successor can make a QUARANTINED event FINAL without a conviction**, by repeating a vote \
+                   of its predecessor",
+        covers: |world, violation| {
+            let Violation::Revived([first, .., last]) = violation else { return false };
+            has_replacement_between(world, first, last) && !world.memory.is_strict
+        },
+    },
+    // A renewed cloud writes no block until it has the liar's history, so it cannot lead.
+    Exception {
+        sentence: "No cloud is Byzantine while another loses its state or is being replaced.",
+        covers: |world, violation| {
+            matches!(violation, Violation::Stop)
+                && world.clouds.iter().any(|cloud| {
+                    cloud.state.lacks_history(&cloud.records) == Ok(true)
+                        && cloud.state.lacks_history_of(&cloud.records) == Ok(vec![world.third.clone()])
+                })
+        },
+    },
+    Exception {
+        sentence: "The cloud was renewed between the votes, and one of them came in a chunk that ended before its \
+                   checkpoint. The later epoch leaves the first vote out, or the start of an epoch in between is withheld.",
+        covers: |world, violation| {
+            let Violation::Unconvicted(votes @ [one, other]) = violation else { return false };
+            let lacks_proof = |cloud: &Cloud| {
+                votes.iter().any(|vote| !is_covered(cloud, vote)) && votes.iter().any(|vote| !stands(cloud, vote))
+            };
+            one.epoch != other.epoch && world.clouds[..2].iter().all(lacks_proof)
+        },
+    },
+    Exception {
+        sentence: "One vote came in such a chunk before rules 11",
+        covers: |world, violation| {
+            let Violation::Unconvicted(votes) = violation else { return false };
+            let lacks_checkpoint = |cloud: &Cloud| votes.iter().any(|vote| !is_covered(cloud, vote));
+            world.setup.rules.0 < PEERS_SINCE
+                && has_lied_before_switch(world)
+                && world.clouds[..2].iter().all(lacks_checkpoint)
+        },
+    },
+    Exception {
+        sentence: "The first vote is a predecessor's, and its successor has not named it, or no stored checkpoint covers it.",
+        covers: |world, violation| {
+            let Violation::Unconvicted([one, other]) = violation else { return false };
+            has_replacement_between(world, one, other)
+        },
+    },
+    Exception {
+        sentence: "The other rejects the new log, and raises an alert. Neither then mirrors both votes, so two contents \
+                   can be FINAL without a conviction.",
+        covers: |world, violation| {
+            let Violation::Unconvicted(votes @ [one, other]) = violation else { return false };
+            let lacks_log = |cloud: &Cloud| votes.iter().any(|it| cloud.state.log_size(&it.cloud, &it.epoch) < Some(1));
+            one.epoch != other.epoch && world.clouds[..2].iter().any(lacks_log)
+        },
+    },
+    Exception {
+        sentence: "If two clouds are replaced, or a renewed one has not got the event back yet, the request can fail in \
+                   the same way.",
+        covers: |world, violation| {
+            matches!(violation, Violation::LostCertificate { is_gone: true, .. })
+                && (world.memory.has_lost || world.clouds[0].state.roots().updates().len() >= 2)
+        },
+    },
+    Exception {
+        sentence: "Of later ones that contradict each other, only twelve are kept, so a SEALED certificate that needs \
+                   one can fall back to FINAL.",
+        covers: |world, violation| {
+            let Violation::LostCertificate { before, level: Some(Level::Final), .. } = violation else { return false };
+            before.is_after_conviction && world.memory.has_many_checkpoints
+        },
+    },
+];
+
+impl World {
+    pub fn excuses(&self, violation: Violation<'_>) -> bool {
+        EXCEPTIONS.iter().any(|exception| (exception.covers)(self, violation))
+    }
+}
+
+fn has_replacement_between(world: &World, one: &RecordedVote, other: &RecordedVote) -> bool {
+    let state = &world.clouds[0].state;
+    let replacements =
+        |vote: &RecordedVote| state.opening_of(&vote.epoch).map(|it| state.roots().replacements(&it.cloud, it.number));
+    replacements(one).zip(replacements(other)).is_some_and(|(one, other)| one != other)
+}
+
+/// Whether a cloud holds a vote under a complete checkpoint.
+fn is_covered(cloud: &Cloud, vote: &RecordedVote) -> bool {
+    cloud.state.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| vote.index < note.body.size)
+}
+
+/// Whether a cloud knows that no renewal has left a vote out.
+fn stands(cloud: &Cloud, vote: &RecordedVote) -> bool {
+    epochs::stands(&cloud.state, &cloud.records, (&vote.cloud, &vote.epoch), vote.index) == Ok(Some(true))
+}
+
+fn has_lied_before_switch(world: &World) -> bool {
+    world.memory.has_lied_before_switch && !world.memory.is_strict
+}
