@@ -1,5 +1,5 @@
 //! For any order of votes, audits, duplicates and lies, honest clouds reach the same levels, no level ever regresses,
-//! and no honest cloud is accused. If a liar votes twice on an event, they may agree on it only after its replacement.
+//! and no honest cloud is accused.
 
 use crate::clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::certificate::Certificate;
 use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::rules::{DOUBLE_VOTES_SINCE, RULES};
 use tercet_core::transparency::Verdict;
 
 #[derive(Debug, Clone)]
@@ -129,52 +130,17 @@ fn standing(clouds: &Clouds, label: &str, tenant: &str, event: &str) -> String {
     }
 }
 
-/// Whether gcp's two votes on an event have left it QUARANTINED at one honest cloud and PENDING at the other. A cloud that
-/// saw only the vote which ruled out a quorum keeps its quarantine. The other waits for the successor.
-fn is_split(clouds: &Clouds, tenant: &str, event: &str) -> bool {
-    let (tenant, key) = (TenantId::new(tenant).unwrap(), EventKey::new("", event).unwrap());
-    let mut levels = BTreeSet::new();
-    for label in ["aws", "azure"] {
-        let (cloud, state) = &clouds.clouds[label];
-        let Some(view) = state.event(&cloud.records, &tenant, &key).unwrap() else { return false };
-        let votes_of_gcp = view.record.votes.iter().filter(|vote| vote.cloud == id("gcp")).count();
-        if votes_of_gcp < 2 || !state.is_flagged(&id("gcp")) {
-            return false;
-        }
-        levels.insert(view.record.level);
-    }
-    levels == BTreeSet::from([Level::Pending, Level::Quarantined])
-}
-
-/// The honest clouds agree on every event. On one that [`is_split`], they do once gcp has been replaced and
-/// every operator has decided.
-fn agree_after_a_lie(clouds: &mut Clouds) -> Result<(), TestCaseError> {
-    let agree = |clouds: &Clouds, (tenant, event): &(&str, String)| {
-        let [aws, azure] = ["aws", "azure"].map(|label| standing(clouds, label, tenant, event));
-        let seen = ["aws", "azure"].map(|label| clouds.show(label, tenant, event)).join("\n");
+fn agree_after_a_lie(clouds: &Clouds) -> Result<(), TestCaseError> {
+    for (tenant, event) in all_events() {
+        let [aws, azure] = ["aws", "azure"].map(|label| standing(clouds, label, tenant, &event));
+        let seen = ["aws", "azure"].map(|label| clouds.show(label, tenant, &event)).join("\n");
         prop_assert_eq!(aws, azure, "{}", seen);
-        Ok(())
-    };
-
-    let (split, others): (Vec<_>, Vec<_>) = all_events().partition(|(tenant, event)| is_split(clouds, tenant, event));
-    others.iter().try_for_each(|event| agree(clouds, event))?;
-
-    if !split.is_empty() {
-        clouds.replace("gcp");
-        clouds.exchange(&NAMES);
     }
-    for (_, event) in split.iter().filter(|(tenant, _)| *tenant == "bank") {
-        // A cloud that has voted refuses both, and one that holds the event for QUARANTINED refuses to confirm it.
-        for verdict in [Verdict::Confirm, Verdict::RejectOperator] {
-            NAMES.iter().for_each(|label| _ = clouds.decide(label, event, "X", verdict));
-        }
-        clouds.exchange(&NAMES);
-    }
-    split.iter().try_for_each(|event| agree(clouds, event))
+    Ok(())
 }
 
 #[test]
-fn an_event_that_a_second_vote_leaves_quarantined_at_one_honest_cloud_has_one_level_in_the_end() {
+fn an_event_that_one_of_two_votes_quarantines_is_quarantined_at_both_honest_clouds() {
     use Step::{Decide, Send, Submit};
     let three_contents: &[Step] = &[
         Submit { at: 0, event: 0, payload: 1 },
@@ -195,13 +161,18 @@ fn an_event_that_a_second_vote_leaves_quarantined_at_one_honest_cloud_has_one_le
     ];
 
     for (steps, tenant, event) in [(three_contents, "shop", "0"), (two_rejections, "bank", "4")] {
-        let mut clouds = Clouds::default();
-        clouds.twin("gcp");
-        run(&mut clouds, steps);
-        clouds.exchange(&["aws", "azure"]);
+        // Rules 12 leave it PENDING at the cloud that audited the other vote, until the upgrade.
+        for (rules, at_azure) in [(RULES, "QUARANTINED"), (DOUBLE_VOTES_SINCE - 1, "PENDING")] {
+            let mut clouds = Clouds::under_rules(rules);
+            clouds.twin("gcp");
+            run(&mut clouds, steps);
+            clouds.exchange(&["aws", "azure"]);
+            assert!(clouds.show("aws", tenant, event).starts_with("QUARANTINED"), "{tenant}");
+            assert!(clouds.show("azure", tenant, event).starts_with(at_azure), "{tenant}");
 
-        assert!(is_split(&clouds, tenant, event), "{tenant}");
-        agree_after_a_lie(&mut clouds).unwrap();
+            clouds.adopt(RULES);
+            agree_after_a_lie(&clouds).unwrap();
+        }
     }
 }
 
@@ -308,7 +279,7 @@ proptest! {
 
     #[test]
     fn the_table_of_events_in_flight_changes_no_reply_fact_or_row(steps in (3..=4_usize).prop_flat_map(|labels| prop::collection::vec(step(labels), 1..30))) {
-        let mut clouds = Clouds::buffering(tercet_core::rules::RULES);
+        let mut clouds = Clouds::buffering(RULES);
         clouds.twin("gcp");
         for (number, step) in steps.iter().enumerate() {
             // Most of the steps' own events get several contents, and leave the table.
@@ -351,7 +322,7 @@ proptest! {
                 prop_assert_eq!(evidence.verify(&clouds.genesis, &clouds.openings), Ok(()));
             }
         }
-        agree_after_a_lie(&mut clouds)?;
+        agree_after_a_lie(&clouds)?;
     }
 
     #[test]

@@ -7,18 +7,19 @@ use tercet_core::epochs::{self, MAX_EPOCHS, OpeningError};
 use tercet_core::evidence::Evidence;
 use tercet_core::ids::{Hash, Tag};
 use tercet_core::mirrors::{self, ChunkOutcome, LogChunk};
+use tercet_core::rules::DOUBLE_VOTES_SINCE;
 use tercet_core::transparency::{Frontier, Leaf, NoteBody, Open, Predecessor, SignedNote, Verdict, Vote, leaf_hash};
 use tercet_core::wire::sha256;
 
 /// A log of gcp that its own state machine would never write, signed with gcp's key.
-struct Forged {
-    body: NoteBody,
-    leaves: Vec<Leaf>,
+pub struct Forged {
+    pub body: NoteBody,
+    pub leaves: Vec<Leaf>,
 }
 
 impl Forged {
     /// What gcp really says so far.
-    fn new(clouds: &Clouds) -> Self {
+    pub fn new(clouds: &Clouds) -> Self {
         let (gcp, state) = &clouds.clouds["gcp"];
         let body = clouds.note("gcp").expect("its epoch is open").body;
         let leaf = |index| state.leaf(&gcp.records, &id("gcp"), index).unwrap().expect("below its size");
@@ -32,7 +33,7 @@ impl Forged {
     }
 
     /// The leaves from `first` up to `end` under a note for all: where that is more, `end` is a power of two and one is left.
-    fn chunk(&self, clouds: &Clouds, first: usize, end: usize) -> LogChunk {
+    pub fn chunk(&self, clouds: &Clouds, first: usize, end: usize) -> LogChunk {
         let whole = self.head(self.leaves.len());
         let body = NoteBody { size: whole.size(), root: whole.root(), ..self.body.clone() };
         let signatures = vec![body.sign(&"gcp-1".parse().unwrap(), &clouds.clouds["gcp"].0.key)];
@@ -49,12 +50,12 @@ impl Forged {
 }
 
 /// A vote for a content that nobody submitted.
-fn vote(tag: u8, content: u8) -> Leaf {
+pub fn vote(tag: u8, content: u8) -> Leaf {
     let (tag, content) = (Tag([tag; 32]), Hash([content; 32]));
     Leaf::Vote(Vote { config: 0, tag, verdict: Verdict::Confirm, content, envelope: Hash([0; 32]) })
 }
 
-fn kinds_of_proofs(clouds: &Clouds, cloud: &str) -> Vec<&'static str> {
+pub fn kinds_of_proofs(clouds: &Clouds, cloud: &str) -> Vec<&'static str> {
     let (cloud, state) = &clouds.clouds[cloud];
     let proofs = state.evidence(&cloud.records).unwrap();
     proofs.iter().for_each(|proof| proof.verify(&clouds.genesis, &clouds.openings).unwrap());
@@ -72,7 +73,7 @@ fn a_cloud_that_answers_a_tag_twice_in_one_log_is_convicted_of_a_double_vote() {
 }
 
 /// gcp begins a new epoch that goes on from the first `size` leaves of this log, and says these things in it.
-fn renewed(clouds: &mut Clouds, log: &Forged, size: usize, votes: &[Leaf]) -> Forged {
+pub fn renewed(clouds: &mut Clouds, log: &Forged, size: usize, votes: &[Leaf]) -> Forged {
     clouds.rotate("gcp");
     let opening = clouds.openings.last().unwrap();
     let head = log.head(size);
@@ -88,8 +89,8 @@ fn renewed(clouds: &mut Clouds, log: &Forged, size: usize, votes: &[Leaf]) -> Fo
 }
 
 #[test]
-fn votes_that_no_note_covers_hide_no_double_vote_of_the_next_epoch() {
-    let mut clouds = Clouds::default();
+fn under_rules_12_votes_that_no_note_covers_hide_no_double_vote_of_the_next_epoch() {
+    let mut clouds = Clouds::under_rules(DOUBLE_VOTES_SINCE - 1);
     let mut log = Forged::new(&clouds);
     // A double vote and one more, of a run that has not reached its note.
     log.leaves.extend([vote(1, 1), vote(1, 2), vote(2, 1), vote(3, 1)]);
@@ -106,8 +107,8 @@ fn votes_that_no_note_covers_hide_no_double_vote_of_the_next_epoch() {
 }
 
 #[test]
-fn a_late_note_proves_what_an_epoch_said_that_was_convicted_for_something_else() {
-    let mut clouds = Clouds::default();
+fn under_rules_12_a_late_note_proves_what_an_epoch_said_that_was_convicted_for_something_else() {
+    let mut clouds = Clouds::under_rules(DOUBLE_VOTES_SINCE - 1);
     let mut log = Forged::new(&clouds);
     log.leaves.extend([vote(2, 1), vote(3, 1), vote(4, 1), vote(5, 1)]);
     clouds.ingest("aws", log.chunk(&clouds, 0, 4));

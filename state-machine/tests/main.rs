@@ -7,6 +7,7 @@ mod bundles;
 mod certificates;
 mod clouds;
 mod cost;
+mod double_votes;
 mod evidence;
 mod house;
 mod interleavings;

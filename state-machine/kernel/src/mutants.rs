@@ -90,10 +90,12 @@ planted! {
 
     // ---- Bugs planted for mutation testing in mirrors and audits ----
     TailDropped, Simulation, "state-machine/kernel/src/finality/mirrors/tail.rs", "the votes of an unfinished chunk count, and its checkpoint is dropped";
+    NewVoterNotAsked, Node, "node/federation/src/peers/replication/missing.rs", "a new vote on a missing body does not shorten the pause before the next request";
     MissingListShared, Simulation, "state-machine/kernel/src/finality/mirrors/missing.rs", "one cloud's votes can fill the whole list of missing bodies";
     LongNotesAdmitted, Simulation, "node/federation/src/peers/replication/admission.rs", "only a chunk's checkpoint has a limit on its size";
     AuditSkipped, Core, "state-machine/kernel/src/finality/mirrors/apply.rs", "the root is not recomputed from the leaves before it is audited";
-    DoubleVoteNotLookedFor, Core, "state-machine/kernel/src/finality/mirrors/apply.rs", "a second, different vote of a cloud raises no suspicion";
+    DoubleVoteNotLookedFor, Core, "state-machine/kernel/src/finality/mirrors/double_votes.rs", "a second, different vote of a cloud raises no suspicion";
+    OneSuspectPerEpochPair, Model, "state-machine/kernel/src/finality/mirrors/double_votes.rs", "a double vote that cannot be proven yet hides a second one in the same epochs";
     FlaggedStillAudited, Core, "state-machine/kernel/src/finality/mirrors/apply.rs", "a convicted cloud is audited on";
     CursorSkipsALeaf, Node, "state-machine/kernel/src/finality/mirrors/apply.rs", "the first leaf of a longer run is stored and its vote not taken";
     EpochIgnored, Core, "state-machine/kernel/src/finality/mirrors/apply.rs", "leaves of a closed epoch are still taken";
@@ -259,6 +261,7 @@ planted! {
     // ---- Bugs planted for mutation testing in signer sets ----
     SignerSetNotChecked, Core, "state-machine/kernel/src/base/transparency/note.rs", "a note verifies under a signer set that no root key signed";
     SignerKeyReused, Core, "state-machine/kernel/src/finality/epochs/signers.rs", "a signer set may keep a key of an earlier one";
+    OnlyNewestSignersTried, Model, "state-machine/kernel/src/base/transparency/note.rs", "a note is verified only against the newest signer set that has its key ids";
     RetiredSignersAccepted, Core, "state-machine/kernel/src/finality/mirrors/apply.rs", "a mirror takes new leaves under a signer set that its cloud has replaced";
     RootChainNotChecked, Core, "state-machine/kernel/src/base/roots.rs", "a root update need not name the one before it";
     OldRootKeyAccepted, Core, "state-machine/kernel/src/base/roots.rs", "a replaced root key can still certify keys";
@@ -306,7 +309,7 @@ planted! {
     RestoreKeepsRoleVotes, Core, "state-machine/kernel/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
     QueueRestoreDecidesAgain, Core, "state-machine/src/queues/store.rs", "a restored home delivers a message whose timeout it had reported after the backup";
     LinkWrittenWithoutHistory, Core, "state-machine/kernel/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
-    LongStopIgnored, Node, "node/federation/src/peers/recovery/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
+    RestartedPeerVouches, Node, "node/federation/src/peers/recovery/restart.rs", "a restarted cloud signs on the word of one peer that has restarted too";
     // ---- Bugs planted for mutation testing in changes of a cloud's members ----
     RaftIdByPosition, Simulation, "node/raft/src/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
     VotersNotReconciled, Simulation, "node/federation/src/members/change.rs", "the Raft voters do not follow a committed signer set";

@@ -17,6 +17,8 @@ pub enum Prefix {
     Tenants = b't',
     /// The table of the tenants whose events need a confirmer's signed decision.
     TenantsWithConfirmers = 0x8f,
+    /// The table of the events whose SEALED content was contradicted.
+    ContradictedSeals = 0xa9,
 
     // Logs
     Leaves = b'l',

@@ -170,3 +170,15 @@ pub const EXPIRING_ACCESS_SINCE: u32 = 12;
 /// From this version of the register rules, a frozen role's last holder may return, and the alert of a silent device
 /// says when it is back.
 pub const RETURNS_SINCE: u32 = 12;
+
+/// From this version of the register rules, a checkpoint in evidence is valid if any signer set of its epoch signed it,
+/// and a mirror takes the highest serial among the sets that fit a checkpoint.
+pub const EVERY_SIGNER_SET_SINCE: u32 = 13;
+/// From this version of the register rules, a cloud never audits two contradictory votes, even without evidence. It
+/// proves votes in a mirror's tail too, and either vote of a convicted cloud can quarantine an event.
+pub const DOUBLE_VOTES_SINCE: u32 = 13;
+/// From this version of the register rules, a SEALED event keeps its content, whatever votes and audits follow.
+pub const PERMANENT_SEALS_SINCE: u32 = 13;
+/// From this version of the register rules, a checkpoint that audits one branch of a retired log does not replace an
+/// earlier one that is true of another branch.
+pub const KEPT_BY_BRANCH_SINCE: u32 = 13;

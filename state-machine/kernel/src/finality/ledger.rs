@@ -99,8 +99,8 @@ pub struct InMemory {
     pub flagged: BTreeSet<CloudId>,
     pub frozen: BTreeSet<(CloudId, EpochId)>,
     pub(crate) evidence: Vec<Hash>,
-    /// Events on which a cloud was seen to vote twice, but for which it has not yet signed checkpoints that cover both
-    /// votes, as evidence requires. One event per cloud and pair of epochs is kept, because one is enough to convict.
+    /// For a cloud and two of its logs, the event of the earliest vote in the first that contradicts a vote in the
+    /// second (`mirrors/double_votes.rs`).
     pub(crate) suspected: BTreeMap<(CloudId, EpochId, EpochId), Tag>,
     /// Events whose level may depend on votes that a convicted cloud with a forked log showed only to other clouds.
     pub(crate) testimony: BTreeSet<Tag>,
@@ -478,8 +478,10 @@ impl<'a> Tx<'a> {
             let Some((mut record, changed)) = self.take_record(&tag)? else { continue };
             let heard = self.record_branch_audits(&mut record);
 
-            let judged = self.judge(&record, flagged.union(self.ledger.excluded_from(&record)))?;
+            let flagged = flagged.union(self.ledger.excluded_from(&record));
+            let judged = self.judge(&record, flagged)?;
             let judged = self.make_quarantine_permanent(&record, judged)?;
+            let judged = self.keep_sealed_content(&record, judged, flagged)?;
             self.want_testimony(&record, judged.level);
 
             // A record that did not change is not written again.

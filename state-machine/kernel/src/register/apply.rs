@@ -18,6 +18,7 @@ use crate::base::time::Millis;
 use crate::domains::view::Facts;
 use crate::finality::events;
 use crate::finality::ledger::{self, Tx};
+use crate::finality::mirrors::double_votes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -98,6 +99,7 @@ impl Stateful for Register {
                 self.index.knows_more_kinds = *rules > rules::learnt(tx.records)?.max(VALIDATED_SINCE);
 
                 let had_seal_rules = has_seal_rules(tx.records)?;
+                let had_vote_rules = double_votes::is_enforced(tx.records)?;
                 rules::learn(tx.records, *rules)?;
 
                 // These steps run once, when this cloud reaches rules 12.
@@ -105,6 +107,12 @@ impl Stateful for Register {
                     self.reset_window(tx);
                     events::announce_quarantines(tx);
                     events::repeat_earlier_votes(tx);
+                }
+
+                // And these when it reaches rules 13.
+                if !had_vote_rules && double_votes::is_enforced(tx.records)? {
+                    double_votes::find_dropped(tx)?;
+                    events::review_double_votes(tx)?;
                 }
             }
             Command::Move { at, wishes } => motion::make(tx, self.proposal_time(tx.records, *at)?, wishes)?,

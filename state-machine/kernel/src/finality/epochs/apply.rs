@@ -8,6 +8,7 @@ use crate::base::opening::RootStatement;
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::transparency::{Leaf, NoteBody, Open, Predecessor, empty_root};
+use crate::finality::events::RecordedVote;
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{self, Log, StoredNodes};
@@ -292,6 +293,32 @@ pub fn stands(
         if skipped || head.size == 0 {
             return Ok(Some(false));
         }
+    }
+
+    Ok(None)
+}
+
+/// Whether a vote lies in the logs from which the epoch `later` continues, so that its cloud knew of it when it voted
+/// there. Returns `None` if `later` is no later epoch of the same cloud, or if a first leaf in between is missing.
+pub(crate) fn is_kept_by(
+    ledger: &Ledger,
+    records: &dyn Records,
+    vote: &RecordedVote,
+    later: &EpochId,
+) -> Result<Option<bool>, Fatal> {
+    let number = |epoch: &EpochId| ledger.opening_of(epoch).map(|opening| opening.number);
+    let is_successor = ledger.replacements_before(later) != ledger.replacements_before(&vote.epoch);
+    if is_successor || number(later) <= number(&vote.epoch) {
+        return Ok(None);
+    }
+
+    // The numbers descend, so the walk ends.
+    let mut epoch = *later;
+    while let Some(head) = predecessor(records, &vote.cloud, &epoch)?.filter(|it| number(&it.epoch) < number(&epoch)) {
+        if head.size == 0 || number(&head.epoch) <= number(&vote.epoch) {
+            return Ok(Some(head.epoch == vote.epoch && vote.index < head.size));
+        }
+        epoch = head.epoch;
     }
 
     Ok(None)

@@ -16,7 +16,7 @@ pub use crate::base::signer_set::MAX_SIGNER_SETS;
 pub use crate::base::signer_set::SignerSet;
 #[doc(hidden)]
 pub use crate::finality::replacement::{RetiredChunk, kept_by_replacement, successor_epoch};
-pub(crate) use apply::{admits, introduce, open_leaf_fits};
+pub(crate) use apply::{admits, introduce, is_kept_by, open_leaf_fits};
 #[doc(hidden)]
 pub use apply::{adopted, apply, stands};
 #[doc(hidden)]

@@ -8,6 +8,7 @@ mod level;
 mod quarantine;
 mod record;
 mod repeats;
+mod sealed;
 #[doc(hidden)]
 pub mod stored;
 
@@ -25,7 +26,7 @@ pub(crate) use level::PerVote;
 #[doc(hidden)]
 pub use level::{Judgement, VoteFact, judge};
 pub use level::{Level, Marks};
-pub(crate) use quarantine::{QUARANTINED, announce_quarantines, take_announcement};
+pub(crate) use quarantine::{QUARANTINED, announce_quarantines, review_double_votes, take_announcement};
 pub(crate) use record::BodyRef;
 #[doc(hidden)]
 pub use record::{Body, Branch, EventRecord, PackedBody, RecordedVote};

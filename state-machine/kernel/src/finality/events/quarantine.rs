@@ -10,9 +10,9 @@ use super::{EventRecord, Judgement, Level, Marks, RecordedVote, judge};
 use crate::base::ids::{EpochId, Tag};
 use crate::base::learnt::learnt;
 use crate::base::records::Fatal;
-use crate::base::rules::PERMANENT_QUARANTINE_SINCE;
-use crate::finality::backlog;
+use crate::base::rules::{DOUBLE_VOTES_SINCE, PERMANENT_QUARANTINE_SINCE};
 use crate::finality::ledger::Tx;
+use crate::finality::{backlog, evidence};
 
 /// The `config` of a `held` leaf by which a cloud announces such an event.
 pub(crate) const QUARANTINED: u32 = 1;
@@ -24,9 +24,13 @@ impl Tx<'_> {
             // A quarantine never ends in PENDING.
             (Level::Quarantined, Level::Pending) => (Level::Quarantined, record.marks),
             // It begins only if the audited votes alone rule out a quorum.
-            (Level::Pending, Level::Quarantined) if !self.votes_rule_out_quorum(record)? => {
-                (Level::Pending, Marks::default())
+            (Level::Pending, Level::Quarantined) if self.votes_rule_out_quorum(record)? => return Ok(older),
+            (Level::Pending, Level::Pending | Level::Quarantined)
+                if self.one_of_two_votes_rules_out_quorum(record)? =>
+            {
+                (Level::Quarantined, Marks::default())
             }
+            (Level::Pending, Level::Quarantined) => (Level::Pending, Marks::default()),
             _ => return Ok(older),
         };
 
@@ -59,6 +63,32 @@ impl Tx<'_> {
         let unable = ledger.genesis.set(record.votes.iter().filter(is_lost).map(|vote| &vote.cloud));
         Ok(judge(&ledger.genesis, &audited, unable).level == Level::Quarantined)
     }
+
+    /// From rules 13 on, whether one of a convicted cloud's contradictory votes rules out a quorum. A cloud that saw only
+    /// that vote has quarantined the event for good, so the level would otherwise depend on the order of arrival.
+    fn one_of_two_votes_rules_out_quorum(&self, record: &EventRecord) -> Result<bool, Fatal> {
+        // A cloud that is recovering does not know yet which of its own votes stand.
+        let ledger = &*self.ledger;
+        if ledger.memory.frozen.is_empty() || ledger.is_recovering() || learnt(self.records)? < DOUBLE_VOTES_SINCE {
+            return Ok(false);
+        }
+
+        for vote in record.votes.iter().filter(|vote| ledger.is_convicted_in(&vote.cloud, &vote.epoch)) {
+            let mut alone = record.clone();
+            alone.votes.retain(|other| other.cloud != vote.cloud || other.says_the_same(vote));
+
+            let is_one_of_two = alone.votes.len() < record.votes.len();
+            if is_one_of_two && !ledger.audited_by(vote).is_empty() && self.votes_rule_out_quorum(&alone)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// When this cloud reaches rules 13, judges the events again that a double vote may have left PENDING.
+pub(crate) fn review_double_votes(tx: &mut Tx<'_>) -> Result<(), Fatal> {
+    if tx.ledger.memory.frozen.is_empty() { Ok(()) } else { evidence::touch_all_below_final(tx) }
 }
 
 /// At the switch, schedules the announcement of the events that a conviction has quarantined.

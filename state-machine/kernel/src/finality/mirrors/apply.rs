@@ -2,7 +2,7 @@
 //! the audits. A chunk that does not fit the mirror changes nothing.
 
 use super::kept::{self, Kept};
-use super::{ChunkOutcome, Command, LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES, MAX_CHUNKS, missing, tail};
+use super::{ChunkOutcome, Command, LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES, MAX_CHUNKS, double_votes, missing, tail};
 use crate::base::ids::{CloudId, EpochId, Hash, Tag};
 use crate::base::learnt::learnt;
 use crate::base::records::Fatal;
@@ -11,7 +11,7 @@ use crate::base::rules::PERMANENT_QUARANTINE_SINCE;
 use crate::base::transparency::{Frontier, Leaf, SignedNote, verify_consistency};
 use crate::finality::backlog::{self, PAGE};
 use crate::finality::events::{self, EventRecord, RecordedVote};
-use crate::finality::evidence::{self, Evidence, Lie, Statement};
+use crate::finality::evidence::{self, Evidence, Lie};
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, Run, StoredNodes};
@@ -124,7 +124,8 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Fatal> {
     // not contain.
     let run = Run::new(log.frontier.clone(), fresh, &mut tx.ledger.leaf_hashes);
     let fits = is_within || leads_to_checkpoint(run.frontier(), chunk) || mutant!(AuditSkipped);
-    if !fits || has_older_signers(tx.ledger, log, &chunk.note) {
+    let rules = learnt(tx.records)?;
+    if !fits || has_older_signers(tx.ledger, rules, log, &chunk.note) {
         return Ok(ChunkOutcome::Mismatch);
     }
 
@@ -141,7 +142,8 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Fatal> {
     // Without new leaves, only a later checkpoint or signer set is news, and only if the epoch is still audited.
     let log = &tx.ledger.memory.logs[&at];
     let newer = log.note.as_ref().is_none_or(|known| {
-        let differs = chunk.note.body != known.body || tx.ledger.serial_of(&chunk.note) > tx.ledger.serial_of(known);
+        let differs = chunk.note.body != known.body
+            || tx.ledger.serial_under(rules, &chunk.note) > tx.ledger.serial_under(rules, known);
         differs && chunk.note.body.grew_from(&known.body)
     });
     let news = !fresh.is_empty() || (newer && !tx.ledger.memory.frozen.contains(&at));
@@ -158,6 +160,9 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Fatal> {
             take_checkpoint(tx, &at, &chunk.note)?;
         } else {
             tail::keep(tx, chunk, end)?;
+            if double_votes::is_enforced(tx.records)? {
+                double_votes::convict(tx, &at.0)?;
+            }
         }
 
         // The mirror may now reach audits that other clouds have reported.
@@ -172,7 +177,12 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Fatal> {
         events::receive(tx, body)?;
     }
 
-    Ok(if news { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
+    // A checkpoint that was refused is no progress, however often it comes.
+    let is_refused = fresh.is_empty()
+        && tx.ledger.note_in(&at.0, &at.1) != Some(&chunk.note)
+        && !tx.ledger.memory.frozen.contains(&at)
+        && double_votes::is_enforced(tx.records)?;
+    Ok(if news && !is_refused { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
 }
 
 /// Whether a chunk of a closed epoch adds only leaves that a later epoch has adopted, under a checkpoint beyond them.
@@ -195,9 +205,9 @@ fn is_adopted_tail(tx: &Tx<'_>, log: &Log, chunk: &LogChunk) -> Result<bool, Fat
 /// A checkpoint whose size and root another cloud has audited is accepted all the same, or a Byzantine cloud could keep
 /// two honest ones apart by showing its new signer set to only one of them. Checkpoints of a closed epoch and of this
 /// cloud's own earlier epochs are accepted too, because closings bound those logs.
-fn has_older_signers(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
+fn has_older_signers(ledger: &Ledger, rules: u32, log: &Log, note: &SignedNote) -> bool {
     let Some(known) = &log.note else { return false };
-    ledger.serial_of(note) < ledger.serial_of(known)
+    ledger.serial_under(rules, note) < ledger.serial_under(rules, known)
         && !known.body.grew_from(&note.body)
         && !log.closed
         && note.body.origin.cloud != ledger.me
@@ -250,8 +260,7 @@ pub(crate) fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Lea
     Ok(())
 }
 
-/// Records a mirrored vote. A contradicting second vote (PROTOCOL.md section 12) is marked as suspected, and becomes
-/// evidence once signed checkpoints cover both.
+/// Records a mirrored vote, and remembers if it contradicts another vote of its cloud (PROTOCOL.md section 12).
 fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Fatal> {
     if tx.take_vote_in_flight(&found) {
         return Ok(());
@@ -263,15 +272,13 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Fatal> {
     // A vote can serve as evidence only if its cloud signed a checkpoint that covers it, and the last votes before a
     // cloud lost its data may never be signed. So if the cloud repeats such a vote in a later epoch, the repetition is
     // recorded too, and not dropped as a duplicate.
-    let covered = |vote: &RecordedVote| {
-        tx.ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| note.body.size > vote.index)
-    };
+    let covered = |vote: &RecordedVote| double_votes::is_covered(tx.ledger, vote);
 
     // A predecessor's votes are set apart, because its keys can still sign any vote to accuse the successor.
     let is_comparable = |vote: &&RecordedVote| {
         vote.epoch == found.epoch || !(tx.ledger.is_retired(&vote.epoch) || tx.ledger.is_retired(&found.epoch))
     };
-    let (earlier, retired): (Vec<_>, Vec<_>) = record.mirrored_votes_of(&found.cloud).partition(is_comparable);
+    let earlier = Vec::from_iter(record.mirrored_votes_of(&found.cloud).filter(is_comparable));
 
     let is_known =
         earlier.iter().any(|vote| vote.says_the_same(&found) && (vote.epoch == found.epoch || covered(vote)));
@@ -282,25 +289,9 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Fatal> {
         return Ok(());
     }
 
-    // Note each contradiction under the epoch whose checkpoint the evidence still needs. The next checkpoint then
-    // convicts the cloud before it is audited. An audit of both votes could seal two contents.
-    let contradicted = earlier.iter().filter(|vote| !vote.says_the_same(&found) && !mutant!(DoubleVoteNotLookedFor));
-    let mut waits_for = Vec::from_iter(contradicted.map(|vote| if covered(vote) { found.epoch } else { vote.epoch }));
-    for vote in retired.into_iter().filter(|vote| !vote.says_the_same(&found)) {
-        if tx.ledger.may_differ_from_predecessor(tx.records, &found.vote)? {
-            break;
-        }
-        // A successor may withhold the leaves that name the heads. This cloud must still not audit both votes.
-        let audited = tx.ledger.memory.logs[&(vote.cloud.clone(), vote.epoch)].audited(&tx.ledger.me);
-        if vote.index < audited || is_named(tx, vote)? {
-            waits_for.push(vote.epoch);
-        }
-    }
-
-    // A retired log is audited no more, so a contradiction within it needs no watching.
-    waits_for.retain(|_| !tx.ledger.is_retired(&found.epoch));
-    for epoch in waits_for {
-        tx.ledger.memory.suspected.entry((found.cloud.clone(), epoch, found.epoch)).or_insert(tag);
+    let differs = record.votes.iter().any(|vote| vote.cloud == found.cloud && !vote.says_the_same(&found));
+    if differs && !double_votes::is_enforced(tx.records)? {
+        double_votes::remember_before_rules_13(tx, &record, &found)?;
     }
 
     let at = (found.cloud.clone(), found.epoch);
@@ -315,31 +306,31 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Fatal> {
 
     tx.put_record(record);
     tx.touched.push(tag);
+    if differs && double_votes::is_enforced(tx.records)? {
+        double_votes::remember(tx, &at, tag)?;
+    }
     Ok(())
 }
 
-/// Whether a vote of a replaced cloud lies under a head that a successor has named.
-fn is_named(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Fatal> {
-    tx.ledger.is_under_heads(tx.records, (&vote.cloud, &vote.epoch), vote.index, &Leaf::Vote(vote.vote.clone()))
-}
-
 /// Handles a checkpoint once all of its leaves are mirrored: audits the checkpoint unless its cloud was convicted in
-/// that epoch, and records the checkpoint's audits of other logs.
+/// that epoch or has voted twice, and records the checkpoint's audits of other logs.
 fn take_checkpoint(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Fatal> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
 
-    // An audit states that this cloud found no double vote (PROTOCOL.md section 9), so any conviction must come first.
-    prove_double_votes(tx, at)?;
+    // An audit states that this cloud found no double vote (PROTOCOL.md section 9), whether or not that yields evidence.
+    let may_audit = if double_votes::is_enforced(tx.records)? {
+        double_votes::convict(tx, &at.0)?;
+        double_votes::may_audit(tx, at, note.body.size)?
+    } else {
+        double_votes::convict_before_rules_13(tx, at)?
+    };
 
-    // A successor has contradicted its predecessor, whose vote is not named or not under a stored checkpoint. That
-    // yields no evidence, but an audit could seal both votes.
-    let is_unproven = tx.ledger.memory.suspected.keys().any(|(_, old, new)| *new == at.1 && tx.ledger.is_retired(old));
-    if (tx.ledger.memory.frozen.contains(at) || is_unproven) && !mutant!(FlaggedStillAudited) {
-        // A convicted cloud is no longer audited. Keep its last audited checkpoint, because the proofs that this cloud
-        // gives to others must match the head that it audited.
+    if (tx.ledger.memory.frozen.contains(at) || !may_audit) && !mutant!(FlaggedStillAudited) {
+        // Keep the last audited checkpoint, because the proofs that this cloud gives to others must match the head that
+        // it audited.
         tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
-        if is_unproven {
+        if !may_audit {
             tail::keep_unaudited(tx, at, note)?;
         }
         return keep_forked_note(tx, note);
@@ -362,8 +353,10 @@ fn take_checkpoint(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) 
 /// cloud may have counted the earlier ones, and both must reach the same levels.
 fn take_earlier_checkpoint(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Fatal> {
     let origin = &note.body.origin;
+    let rules = learnt(tx.records)?;
     let is_earlier = |latest: &SignedNote| {
-        latest.body.grew_from(&note.body) && tx.ledger.serial_of(note) >= tx.ledger.serial_of(latest)
+        latest.body.grew_from(&note.body)
+            && tx.ledger.serial_under(rules, note) >= tx.ledger.serial_under(rules, latest)
     };
     if !tx.ledger.has_unverified_audit(&origin.cloud)
         || !tx.ledger.note_in(&origin.cloud, &origin.epoch).is_some_and(is_earlier)
@@ -522,6 +515,11 @@ pub(crate) fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(
 /// Records that cloud `by` has audited more of a log, and schedules a new level computation for the newly covered
 /// events.
 fn advance_audit(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (u64, Hash)) -> Result<(), Fatal> {
+    // Every audit by this cloud passes here, also one that it takes from a checkpoint of its own earlier epochs.
+    if *by == tx.ledger.me && double_votes::is_enforced(tx.records)? && !double_votes::may_audit(tx, at, head.0)? {
+        return Ok(());
+    }
+
     // Audits only grow. Otherwise a FINAL or SEALED event could lose its level.
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let before = log.audited(by);
@@ -589,37 +587,5 @@ pub(crate) fn touch(
         return Err(Fatal(format!("log {}/{} lacks leaves of {from} to {to}", at.0, at.1)));
     }
     tx.touched.extend(leaves.iter().filter_map(Leaf::tag));
-    Ok(())
-}
-
-/// Turns suspected double votes into evidence, once signed checkpoints cover both votes.
-fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> Result<(), Fatal> {
-    let waited =
-        tx.ledger.memory.suspected.iter().filter(|(of, _)| of.0 == *cloud && (of.1 == *epoch || of.2 == *epoch));
-    for (of, tag) in waited.map(|(of, tag)| (of.clone(), *tag)).collect::<Vec<_>>() {
-        let Some(record) = tx.record(&tag)? else { continue };
-
-        // Evidence needs both votes under signed checkpoints. A predecessor's vote counts against its successor only
-        // under a named head, because the old keys can forge any other.
-        let mut proven: Vec<(&RecordedVote, Statement)> = Vec::new();
-        for vote in record.mirrored_votes_of(cloud) {
-            if !tx.ledger.is_retired(&vote.epoch) || is_named(tx, vote)? {
-                proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
-            }
-        }
-
-        let mut pairs = proven.iter().flat_map(|first| proven.iter().map(move |second| (first, second)));
-        // The cloud may have cast contradictory votes in several epochs. A conviction stops the auditing only of the
-        // epochs that the evidence names, so build it from votes of the epochs in which the double vote was noticed.
-        let lie = pairs.find(|((first, _), (second, _))| {
-            let is_first = first.epoch == of.1 || (of.1 == of.2 && !tx.ledger.is_retired(&first.epoch));
-            second.epoch == of.2 && is_first && !first.says_the_same(second)
-        });
-        let Some(((_, first), (_, second))) = lie else { continue };
-
-        tx.ledger.memory.suspected.remove(&of);
-        evidence::convict(tx, Evidence::double_vote(first.clone(), second.clone()))?;
-    }
-
     Ok(())
 }

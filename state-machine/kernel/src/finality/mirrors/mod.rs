@@ -3,6 +3,7 @@
 
 mod admit;
 mod apply;
+pub(crate) mod double_votes;
 mod kept;
 mod limits;
 mod missing;

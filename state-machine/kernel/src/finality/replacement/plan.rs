@@ -13,8 +13,6 @@ use std::collections::BTreeSet;
 
 /// The most node keys in the signer sets that a replacement keeps. The trust bundle must stay below 1 MiB.
 const MAX_KEPT_NODE_KEYS: usize = 3 * MAX_SIGNER_SETS as usize;
-/// The most missing bodies that are examined.
-const MAX_EXAMINED: usize = 4_096;
 
 /// The epoch certificates and signer sets that a replacement keeps, among those of the replaced cloud that the others
 /// have accepted. That cloud can sign more sets than a root update or a trust bundle holds, so the later ones are left
@@ -52,9 +50,14 @@ impl Ledger {
     /// The clouds that voted for a content whose body this cloud lacks, although it has a quorum's votes. Such a body
     /// is always admitted, so the wait ends. Any other may never arrive, and is no loss: it cannot have been FINAL.
     pub fn lacks_bodies_of(&self, records: &dyn Records) -> Result<Vec<CloudId>, Fatal> {
-        let mut lacking = CloudSet::default();
-        for tag in self.missing_bodies(MAX_EXAMINED) {
-            let Some(mut record) = self.record(records, &tag)? else { continue };
+        // Such a body can be absent from the list only if the logs of all its voters have overflowed it.
+        let unlisted = self.memory.unlisted.keys().filter(|(_, store)| !self.is_retired(&self.epoch_in(store)));
+        let overflowed = self.genesis.set(unlisted.map(|(cloud, _)| cloud));
+        let mut lacking = if self.genesis.is_quorum(overflowed) { overflowed } else { CloudSet::default() };
+
+        // The whole list is read, or one cloud's votes on invented events could hide a real one.
+        for tag in &self.memory.missing {
+            let Some(mut record) = self.record(records, tag)? else { continue };
             let tenant = record.key.as_ref().and_then(|(tenant, _)| self.tenants.get(tenant));
             let held = tenant.map_or(Vec::new(), |tenant| record.salted_contents(&tenant.secret).to_vec());
 

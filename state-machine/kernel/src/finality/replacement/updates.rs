@@ -12,6 +12,7 @@ use crate::base::roots::{MAX_ROOT_UPDATES, RootUpdate, Roots};
 use crate::base::rules::{LATE_SUCCESSORS_SINCE, PEERS_SINCE};
 use crate::base::table::{Prefix, Record, Table};
 use crate::finality::ledger::{Fact, Tx};
+use crate::finality::mirrors::double_votes;
 use crate::finality::{backlog, epochs, evidence};
 
 /// All root updates, keyed by their serials.
@@ -55,7 +56,7 @@ pub(crate) fn update_roots(tx: &mut Tx<'_>, update: &RootUpdate) -> Answer {
     }
 
     if update.successor.is_some() {
-        forget_statements(tx, cloud);
+        forget_statements(tx, cloud)?;
         forget_abandoned(tx)?;
         evidence::touch_all_below_final(tx)?;
 
@@ -93,17 +94,22 @@ pub(crate) fn retire(tx: &mut Tx<'_>, cloud: &CloudId, epoch: EpochId) {
 
 /// Drops the statements of a replaced cloud that would pass for its successor's. Only an auditor's longest claim is
 /// kept, so an invented one would hide all of the successor's audits.
-fn forget_statements(tx: &mut Tx<'_>, cloud: &CloudId) {
+fn forget_statements(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), Fatal> {
     let ledger = &mut *tx.ledger;
     for log in ledger.memory.logs.values_mut() {
         log.claims.remove(cloud);
     }
 
-    ledger.memory.suspected.retain(|(of, ..), _| of != cloud);
+    // From rules 13 on its double votes are remembered, because a retired log can still gain this cloud's old audits.
+    if !double_votes::is_enforced(tx.records)? {
+        ledger.memory.suspected.retain(|(of, ..), _| of != cloud);
+    }
+
     ledger.memory.testimony.clear();
     if let Some(recovery) = ledger.memory.recovery.as_mut().filter(|_| *cloud != ledger.me) {
         recovery.closings.retain(|(by, _), _| by != cloud);
     }
+    Ok(())
 }
 
 /// Stops asking for the bodies that only a replaced cloud voted for or announced. The list is bounded, and they would
