@@ -5,7 +5,7 @@
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records, Row};
-use crate::base::rules::KEPT_CHECKPOINTS_SINCE;
+use crate::base::rules::{KEPT_BY_BRANCH_SINCE, KEPT_CHECKPOINTS_SINCE};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::SignedNote;
 use crate::finality::ledger::{Ledger, Tx};
@@ -101,11 +101,15 @@ fn true_of(tx: &Tx<'_>, note: &SignedNote) -> Result<BTreeSet<EpochId>, Fatal> {
     let own = (&body.origin.cloud, body.origin.epoch, (body.size, body.root), &tx.ledger.me);
     let audits = body.audits.iter().map(|it| (&it.cloud, it.epoch, (it.size, it.root), &body.origin.cloud));
 
+    // Each branch of a retired log counts as a log. A certificate cannot hold audits of two branches at one size, so an
+    // audit of one must not replace an earlier audit of the leaves that both share.
+    let is_by_branch = learnt(tx.records)? >= KEPT_BY_BRANCH_SINCE;
+
     let mut logs = BTreeSet::new();
     for (cloud, epoch, head, auditor) in audits.chain([own]) {
         for store in tx.ledger.stores_of(epoch) {
             if is_stored(tx, &(cloud.clone(), store), head, auditor)? {
-                logs.insert(epoch);
+                logs.insert(if is_by_branch { store } else { epoch });
             }
         }
     }
