@@ -4,11 +4,13 @@
 mod commands;
 mod confirmers;
 mod deletions;
+mod late_bodies;
 mod model;
 mod overload;
 mod peers;
 mod queues;
 mod real;
+mod restarts;
 mod restores;
 mod sickness;
 mod sim;

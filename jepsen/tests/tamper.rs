@@ -8,6 +8,7 @@ use jepsen::sim::run::{Options, Prepare, run};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercetd::peer::Service;
 
 /// Changes nothing, and counts the messages that reading and writing gives back, and those that it
 /// does not. Tokio would swallow a panic here.
@@ -19,7 +20,7 @@ struct Honest {
 
 impl Honest {
     fn again(&self, lane: &Lane, frame: Bytes) -> Bytes {
-        if frame.len() == 1 {
+        if Service::of_first_frame(&frame).is_some() {
             return frame;
         }
         let written = Message::decode(lane, &frame).map(|message| message.encode());

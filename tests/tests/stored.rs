@@ -139,7 +139,7 @@ fn an_upgraded_cloud_adopts_nothing_until_a_second_one_runs_and_the_third_follow
     cluster.run("azure-1");
     for cloud in ["aws", "azure"] {
         until_started(&cluster, cloud);
-        // After a long stop, no cloud signs until it has heard from both others, or from the operator.
+        // No cloud has kept running, so each signs only once it has heard from both others, or from the operator.
         cli.run(&["--cloud", cloud, "backup", "not-a-copy"]).ok();
     }
     cli.run(&["account", "create", "ben"]).ok();

@@ -150,7 +150,7 @@ impl OneCloud {
         }))
     }
 
-    /// Declares that a cloud runs on its original disks, not on a restored copy. It then signs again after a long stop,
+    /// Declares that a cloud runs on its original disks, not on a restored copy. It then signs again after a restart,
     /// even while another cloud is unreachable. Only for administrators.
     pub async fn declare_not_a_copy(&self) -> Reply<NotACopy> {
         self.only(self.first()).json(&Call::new(Method::POST, &["v1", "backups", "not-a-copy"])).await

@@ -93,13 +93,8 @@ fn authenticate_for(context: &Context, bearer: &str, replacements: u32) -> Resul
         Caller::Administrator(hash)
     } else if let Some(pass) = Pass::read(bearer) {
         let roots = context.api.federation.members().roots();
-        if pass.opens_at(&context.cloud, replacements, &roots, now) {
-            return Ok(Ok(Caller::Administrator(hash)));
-        }
-        if !pass.opens_under(&roots, now) {
-            return Ok(Err(UNKNOWN.into()));
-        }
-        Caller::Administrator(hash)
+        let opens = pass.opens_at(&context.cloud, replacements, &roots, now);
+        return Ok(if opens { Ok(Caller::Administrator(hash)) } else { Err(UNKNOWN.into()) });
     } else if let Some(held) = Held::by_hash(&context.api.replica, &hash, now)? {
         raise_alert(context, bearer, hash, Some(&held));
         held.caller()

@@ -17,7 +17,6 @@ mod flush;
 mod foresee;
 mod group;
 mod handover;
-pub mod last_run;
 pub mod leader;
 mod log_store;
 mod machine;

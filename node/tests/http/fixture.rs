@@ -14,7 +14,6 @@ use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, NodeId, TenantId};
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::tenants::TenantSignature;
-use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
 use tercetd_federation::controllers::Controllers;
 use tercetd_federation::domains;
@@ -24,10 +23,9 @@ use tercetd_host::env::Env;
 use tercetd_host::env::memory::{MemoryNetwork, SimulatedWall};
 use tercetd_host::peer::{PeerClient, PeerServer};
 use tercetd_http::{Api, router};
-use tercetd_raft::last_run::last_run_row;
 use tercetd_raft::{Replica, ReplicaConfig, Retention};
+use tercetd_storage::MemoryEngine;
 use tercetd_storage::wal::{LateLog, MemoryLog};
-use tercetd_storage::{Engine, MemoryEngine};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
@@ -53,8 +51,6 @@ pub struct Clouds {
     pub network: MemoryNetwork,
     pub directory: Arc<Directory>,
     pub nodes: BTreeMap<String, Node>,
-    /// The time of the last run that a starting node finds on its disk.
-    pub last_run: Option<WallMillis>,
 }
 
 /// What a request was answered.
@@ -163,7 +159,7 @@ impl Clouds {
         let network = MemoryNetwork::new();
         network.set_latency(Duration::from_millis(5));
         let directory = Arc::new(directory);
-        let mut clouds = Self { network, directory, nodes: BTreeMap::new(), last_run: None };
+        let mut clouds = Self { network, directory, nodes: BTreeMap::new() };
         let directory = clouds.directory.clone();
         for entry in directory.clouds.iter().filter(|entry| names.contains(&entry.cloud.as_str())) {
             for node in &entry.nodes {
@@ -194,9 +190,6 @@ impl Clouds {
         let peers = PeerClient::new(env.clone());
         let members: Vec<NodeId> = entry.nodes.iter().map(|entry| entry.node.clone()).collect();
         let engine = Arc::new(MemoryEngine::default());
-        if let Some((key, value)) = self.last_run.map(last_run_row) {
-            engine.write(&[(&key, &value)]).unwrap();
-        }
         let config = ReplicaConfig {
             genesis: self.directory.genesis.clone(),
             cloud: entry.cloud.clone(),

@@ -59,16 +59,3 @@ async fn a_change_that_lacks_its_secret_or_a_second_cloud_is_not_called_stuck() 
     sleep(60 * SECOND).await;
     assert!(!clouds.is_stuck("aws-1").await);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_cloud_that_has_signed_after_a_long_stop_needs_only_one_peer_at_its_next_start() {
-    let mut clouds = Clouds::administered().await;
-    clouds.last_run = Some(tercet_core::time::WallMillis(1));
-    clouds.restore("azure-1", clouds.nodes["azure-1"].log.clone()).await;
-    clouds.until("azure-1", "GET", "/v1/status", |it| it.json()["signedSize"].is_number()).await;
-    clouds.last_run = clouds.nodes["azure-1"].api.replica.last_run().unwrap();
-    clouds.network.crash(&clouds.nodes.remove("gcp-1").unwrap().api.node);
-    clouds.restore("azure-1", clouds.nodes["azure-1"].log.clone()).await;
-    clouds.begin_account("ben").await;
-    clouds.until("aws-1", "GET", "/v1/objects/account/ben", |it| it.status == 200).await;
-}

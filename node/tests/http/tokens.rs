@@ -132,10 +132,8 @@ async fn a_replaced_root_key_signs_no_pass_and_bound_values_stay() {
         node.api.federation.members().adopt(vec![root_update(&clouds, None)], Vec::new()).unwrap();
     }
     for (keys, is_valid) in [(roots(), false), (new_roots(), true)] {
-        for pass in [Pass::sign_for(&fed, &cloud("gcp"), 0, clouds.now(), &keys), Pass::sign(&fed, clouds.now(), &keys)]
-        {
-            assert_eq!(opened(&clouds, &pass.to_text()).await.contains(&"gcp"), is_valid);
-        }
+        let pass = Pass::sign_for(&fed, &cloud("gcp"), 0, clouds.now(), &keys);
+        assert_eq!(opened(&clouds, &pass.to_text()).await.contains(&"gcp"), is_valid);
     }
     assert_eq!(opened(&clouds, &token.bind(&cloud("gcp"), 0).to_text()).await, ["gcp"]);
 }
@@ -177,7 +175,7 @@ async fn a_successor_shows_its_predecessors_values_only_how_it_was_replaced() {
 async fn a_setting_refuses_every_unbound_token_and_pass() {
     let clouds = Clouds::administered().await;
     let (fed, (token, _)) = (clouds.directory.genesis.fed_id(), ann(&clouds, WallMillis(0)).await);
-    let unbound = [token.to_text(), super::fixture::TOKEN.into(), Pass::sign(&fed, clouds.now(), &roots()).to_text()];
+    let unbound = [token.to_text(), super::fixture::TOKEN.into()];
     for bearer in &unbound {
         assert_eq!(opened(&clouds, bearer).await, CLOUDS);
     }

@@ -68,7 +68,7 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     let env = [("LD_PRELOAD", library.display().to_string()), ("FAKETIME", ahead), ("DONT_FAKE_MONOTONIC", "1".into())];
     cluster.env = env.into();
     ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
-    // To them, weeks have passed since the stop.
+    // Both have restarted, so they would wait for gcp.
     for cloud in ["aws", "azure"] {
         eventually("a cloud is told that it is no copy", LIMIT, || {
             let told = cli.run(&["backup", "not-a-copy", "--cloud", cloud]);

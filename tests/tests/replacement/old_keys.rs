@@ -106,9 +106,8 @@ impl Replaced<'_> {
             let (fed, replacements) = (self.roots.fed_id(), self.roots.replacements(&at, u32::MAX));
             for (key, status) in [(self.old, 401), (&self.new, 200)] {
                 let keys = self.quorum(key);
-                for pass in [Pass::sign_for(fed, &at, replacements, now(), &keys), Pass::sign(fed, now(), &keys)] {
-                    assert_eq!(self.cluster.api().get(&url).token(&pass.to_text()).send().status, status, "at {at}");
-                }
+                let pass = Pass::sign_for(fed, &at, replacements, now(), &keys);
+                assert_eq!(self.cluster.api().get(&url).token(&pass.to_text()).send().status, status, "at {at}");
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::controllers::{Controller, Controllers, Factory, Wakeup};
 use crate::peers::health::stuck;
 use crate::peers::hooks::Hooks;
 use crate::peers::queues::ForwardedRequest;
-use crate::peers::recovery::{renewals, replacement, restore};
+use crate::peers::recovery::{renewals, replacement, restart, restore};
 use crate::peers::requests::{Topic, topic};
 use crate::peers::{Federation, Shared};
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
@@ -96,6 +96,7 @@ crate::topics::topics![
     topic::<replacement::FetchRetired>(),
     topic::<stuck::AskPosition>(),
     topic::<renewals::AskApproval>(),
+    topic::<restart::AskHeardSigning>(),
 ];
 
 impl Hooks for Domains {

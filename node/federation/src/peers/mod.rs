@@ -38,8 +38,8 @@ use health::peer_status::PeerStatus;
 use health::{alerts, catching_up, contact, fitness, stalls, stuck};
 use hooks::Hooks;
 use leases::LeaseQuestion;
-use recovery::{backup, guard, long_stop, renewals, replacement, restore};
-use replication::{admission, pull, relay, serve, sign, signers, testimony};
+use recovery::{backup, guard, renewals, replacement, restart, restore};
+use replication::{admission, missing, pull, relay, serve, sign, signers, testimony};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::pin::pin;
@@ -97,6 +97,8 @@ pub struct Shared {
     logs: logs::Requests,
     renewals: renewals::Waiting,
     backups: backup::Slots,
+    heard_signing: restart::HeardSigning,
+    missing_bodies: Mutex<missing::MissingBodies>,
     catching_up: Mutex<catching_up::CatchingUp>,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
@@ -192,6 +194,8 @@ impl Federation {
             logs: logs::Requests::default(),
             renewals: renewals::Waiting::default(),
             backups: backup::Slots::default(),
+            heard_signing: restart::HeardSigning::default(),
+            missing_bodies: Mutex::default(),
             catching_up: Mutex::default(),
             hooks,
             probes: Mutex::default(),
@@ -199,10 +203,9 @@ impl Federation {
             tasks: TaskTracker::new(),
             directory,
         });
-        long_stop::check(&shared);
         shared.tasks.spawn(follow_leadership(shared.clone()));
         for task in [
-            shared.supervised("last-run", |shared| async move { long_stop::run(&shared).await }),
+            shared.supervised("restart", |shared| async move { restart::run(&shared).await }),
             shared.supervised("scrub", |shared| async move { shared.replica.keep_scrubbing().await }),
             shared.supervised("waits", |shared| async move { shared.replica.measure_waits().await }),
             shared.supervised("compare", |shared| async move { shared.replica.keep_comparing().await }),
@@ -230,7 +233,7 @@ impl Federation {
             logs::method(self.shared.clone()),
             erasure::method(self.shared.clone()),
             rotation::method(self.shared.clone()),
-            long_stop::method(self.shared.clone()),
+            restart::method(self.shared.clone()),
             fitness::method(self.shared.clone()),
             contact,
             alerts,

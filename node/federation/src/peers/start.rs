@@ -5,6 +5,7 @@
 //! machine that was upgraded by mistake then adopts nothing, and can go back.
 
 use super::Shared;
+use super::recovery::restart;
 use super::replication::pull;
 use futures::future::{FutureExt, select_all};
 use std::time::Duration;
@@ -30,6 +31,9 @@ pub(super) async fn lead(shared: &Shared) {
         let others = shared.other_clouds();
         let ((), first, _) = select_all(others.iter().map(|cloud| pull::until_welcomed(shared, cloud).boxed())).await;
         tercetd_host::info!("cloud {} runs this release, so this cloud starts rules {RULES}", others[first]);
+    } else if !replica.has_started() {
+        // A new, renewed or restored cloud has signed nothing in its epoch, so two of them can begin without the third.
+        restart::end_doubt(shared);
     }
 
     while !replica.has_started() {

@@ -83,7 +83,7 @@ pub enum Method {
     NextKey = 24,
     /// A node asks another member whether erased payloads are gone from its files.
     Erasure = 30,
-    /// A node that was stopped for long asks another member whether the cloud is known not to be a copy.
+    /// A node asks another member whether the cloud is known not to be a copy, and whom it has heard signing.
     NotACopy = 16,
     /// A follower asks the leader how far the other clouds have executed the register.
     Heights = 40,

@@ -50,7 +50,7 @@ fn find(context: &Context, bearer: &str, hash: Hash) -> Option<Identity> {
     let members = context.api.federation.members();
     if let Some(pass) = Pass::read(bearer) {
         let (roots, now) = (members.roots(), context.api.env.wall.now());
-        let opens = pass.opens_at(&context.cloud, members.replacements(), &roots, now) || pass.opens_under(&roots, now);
+        let opens = pass.opens_at(&context.cloud, members.replacements(), &roots, now);
         return opens.then(|| without_account("root-keys"));
     }
 

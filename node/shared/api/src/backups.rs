@@ -73,7 +73,7 @@ impl Backups {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct NotACopy {
-    /// Whether the node was waiting for both other clouds after a long stop.
+    /// Whether the node was waiting for both other clouds after a restart.
     pub was_waiting: bool,
 }
 

@@ -19,7 +19,7 @@ pub enum Reason {
     Erased,
     /// The node has not been added to its cloud yet, or has not caught up since.
     Joining,
-    /// After a long stop, the cloud may be running on an old copy of its disks.
+    /// After a restart of all its nodes, the cloud may be running on an old copy of its disks.
     MayBeCopy,
     /// The nodes of the cloud have the files of different epochs.
     MissedRenewal,

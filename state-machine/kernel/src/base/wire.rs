@@ -40,7 +40,6 @@ pub mod domain {
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_UPDATE: &str = "tercet/v1/root-update";
-    pub const ROOT_PASS: &str = "tercet/v1/root-pass";
     pub const BOUND_PASS: &str = "tercet/v1/bound-pass";
     pub const BOUND_TOKEN: &str = "tercet/v1/bound-token";
     pub const CHALLENGE: &str = "tercet/v1/challenge";

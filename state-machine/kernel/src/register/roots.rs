@@ -62,22 +62,11 @@ impl Pass {
         at: WallMillis,
         keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>,
     ) -> Self {
-        Self::of_message(&Self::message_for(fed, cloud, replacements, at), at, keys)
-    }
-
-    /// Creates a pass (a bearer token signed by root keys) that is valid at every cloud, so a cloud that receives it
-    /// can replay it at the others. Prefer [`Self::sign_for`].
-    pub fn sign<'a>(fed: &FedId, at: WallMillis, keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>) -> Self {
-        Self::of_message(&Self::message(fed, at), at, keys)
-    }
-
-    fn of_message<'a>(
-        message: &[u8],
-        at: WallMillis,
-        keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>,
-    ) -> Self {
-        let sign =
-            |(cloud, key): &(CloudId, SigningKey)| RootSignature { cloud: cloud.clone(), signature: key.sign(message) };
+        let message = Self::message_for(fed, cloud, replacements, at);
+        let sign = |(cloud, key): &(CloudId, SigningKey)| RootSignature {
+            cloud: cloud.clone(),
+            signature: key.sign(&message),
+        };
         Self { at, roots: keys.into_iter().map(sign).collect() }
     }
 
@@ -85,11 +74,6 @@ impl Pass {
     pub fn message_for(fed: &FedId, cloud: &CloudId, replacements: u32, at: WallMillis) -> Vec<u8> {
         let name = if mutant!(PassNotBound) { "" } else { cloud.as_str() };
         Writer::new(domain::BOUND_PASS).raw(&fed.0).lp(name.as_bytes()).u32(replacements).u64(at.0).finish()
-    }
-
-    /// The message that root keys sign for a pass (a short-lived bearer token) that is valid at every cloud.
-    pub fn message(fed: &FedId, at: WallMillis) -> Vec<u8> {
-        Writer::new(domain::ROOT_PASS).raw(&fed.0).u64(at.0).finish()
     }
 
     /// The text of this root-signed bearer token: `root.TIME`, then `.CLOUD.SIGNATURE` for each root key.
@@ -112,22 +96,7 @@ impl Pass {
 
     /// Whether this bearer token was signed for `cloud` alone by a quorum of root keys, and is valid at `now`.
     pub fn opens_at(&self, cloud: &CloudId, replacements: u32, roots: &Roots, now: WallMillis) -> bool {
-        self.is_fresh(now)
-            && roots.is_quorum(&self.roots, &Self::message_for(roots.fed_id(), cloud, replacements, self.at))
-    }
-
-    /// Whether this bearer token was signed for use at every cloud by a quorum of the genesis's root keys, and is valid
-    /// at `now`. Those keys may have been replaced, so prefer [`Self::opens_under`].
-    pub fn opens(&self, genesis: &Genesis, now: WallMillis) -> bool {
-        self.opens_under(&Roots::new(genesis), now)
-    }
-
-    /// Like [`Self::opens`], under the root keys in force.
-    pub fn opens_under(&self, roots: &Roots, now: WallMillis) -> bool {
-        self.is_fresh(now) && roots.is_quorum(&self.roots, &Self::message(roots.fed_id(), self.at))
-    }
-
-    fn is_fresh(&self, now: WallMillis) -> bool {
         self.at.0.abs_diff(now.0) <= PASS_WINDOW_MS
+            && roots.is_quorum(&self.roots, &Self::message_for(roots.fed_id(), cloud, replacements, self.at))
     }
 }

@@ -96,7 +96,7 @@ pub(in crate::peers) struct Peer {
     /// A valid note of this cloud's log that this peer showed, and that has not been found in the local log yet.
     pub shown: Option<SignedNote>,
     pub refusal: Option<String>,
-    /// Why this cloud does not sign yet, if that depends on this peer (`long_stop.rs`, `restore.rs`).
+    /// Why this cloud does not sign yet, if that depends on this peer (`restart.rs`, `restore.rs`).
     pub withheld: Option<(Reason, String)>,
     /// An epoch of this cloud that this peer knows and this node lacks. It stays set until the process ends.
     pub rival: Option<Rival>,
@@ -138,7 +138,7 @@ pub(in crate::peers) struct PeerStatus {
     pub budgets: Budgets,
     /// Whether this process has waited for the others before its first signature.
     pub guarded: AtomicBool,
-    /// Whether both peers must answer, because this cloud was stopped for a long time (`long_stop.rs`).
+    /// Whether this cloud may have started from an old copy of its disks (`restart.rs`).
     pub may_be_copy: AtomicBool,
     /// Whether both peers have confirmed that the backup which this cloud started from may be used (`restore.rs`).
     pub backup_checked: AtomicBool,
@@ -201,7 +201,7 @@ impl PeerStatus {
             hunts: Mutex::default(),
             budgets: Budgets::default(),
             guarded: AtomicBool::new(false),
-            may_be_copy: AtomicBool::new(false),
+            may_be_copy: AtomicBool::new(true),
             backup_checked: AtomicBool::new(false),
             streams: Mutex::default(),
             own_sets: Mutex::default(),
@@ -289,7 +289,7 @@ impl PeerStatus {
     }
 
     /// Whether enough peers have shown what they hold of this cloud's log, since this process started, to detect an old
-    /// state. After a long stop, `long_stop.rs` decides that first.
+    /// state. After a restart of the whole cloud, `restart.rs` decides that first.
     pub fn is_vouched_for(&self) -> bool {
         !self.may_be_copy.load(Ordering::SeqCst)
             && (self.all_answered() || lock(&self.peers).values().any(|peer| peer.vouches))
@@ -332,22 +332,24 @@ impl PeerStatus {
 
     /// Records the note of this cloud's log among those that cloud `by` showed. The note counts only if this cloud's
     /// nodes signed it (PROTOCOL.md, "Checkpoints"); otherwise a peer could stop this cloud with an invented one. Returns
-    /// false if the note's signer set is unknown here.
+    /// false if no known signer set signed the note.
     pub fn shown(&self, shared: &Shared, by: &CloudId, notes: &[SignedNote]) -> bool {
         let Some(note) = notes.iter().find(|note| note.body.origin.cloud == shared.me) else { return true };
         let known = self.with(by, |peer| peer.shown.as_ref() == Some(note)).unwrap_or(true);
         let Some(opening) = shared.own_opening(&note.body.origin.epoch).filter(|_| !known) else { return true };
         let mut sets = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
         sets.extend(lock(&self.own_sets).iter().filter(|_| !mutant!(NewerSignersIgnored)).cloned());
-        let Some(signers) = opening.with_signer_sets(&sets).find(|set| note.names_keys_of(set)) else { return false };
-        if note.verify(&shared.fed, signers).is_ok() {
-            self.update(by, |peer| {
-                let longer = peer.shown.as_ref().is_none_or(|shown| shown.body.size <= note.body.size);
-                if longer {
-                    peer.shown = Some(note.clone());
-                }
-            });
+        sets.push(opening.clone());
+        if note.verify_trusted(&shared.fed, &sets).is_err() {
+            return false;
         }
+
+        self.update(by, |peer| {
+            let longer = peer.shown.as_ref().is_none_or(|shown| shown.body.size <= note.body.size);
+            if longer {
+                peer.shown = Some(note.clone());
+            }
+        });
         true
     }
 
@@ -423,7 +425,7 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         if head.epoch != epoch {
             return Ok(None);
         }
-        if view.state.signers_of(note).is_none() {
+        if view.state.serial_of(note).is_none() {
             return Ok(Some(format!(
                 "cloud {by} holds a checkpoint of ours under newer node keys than we know: this cloud restored old state; {advice}"
             )));

@@ -1,7 +1,7 @@
 //! Protects against signing from a restored backup, which would fork this cloud's log and which only other clouds can detect. A process
 //! signs nothing until both other clouds have shown what they hold of its log, or one that is itself signing has (`pull/session.rs`). A
 //! peer that is not signing may be a restored backup too, so its answer counts only after it has had time to find that out. This lets
-//! two clouds continue while the third is down. After a long stop, one peer is not enough (`long_stop.rs`).
+//! two clouds continue while the third is down. After a restart of the whole cloud, not every peer is enough (`restart.rs`).
 
 use crate::peers::Shared;
 use crate::peers::frames::{Answer, Question};

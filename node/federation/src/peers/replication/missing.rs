@@ -1,10 +1,14 @@
 //! Decides which missing bodies to ask for next. A renewed cloud cannot accept a tenant's bodies until it has those of the changes that
 //! declared the tenant. It cannot tell the two apart by their tags, so every listed body must get its turn.
+//!
+//! A liar can announce a body long before anybody has it, so that the pauses have grown by then. A cloud that later
+//! votes on it is therefore asked at once, on a schedule of its own, which no other cloud can influence.
 
 use crate::peers::frames::MAX_ASKED_TAGS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_core::ids::{CloudId, Tag};
+use tercet_core::mutant;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -39,9 +43,51 @@ impl WantedBodies {
 
 struct Missing {
     since: Instant,
+    /// The requests that go to the clouds in turn.
+    in_turn: Schedule,
+    asked: usize,
+    /// The requests to each cloud whose log has named this body since the first request.
+    holders: BTreeMap<CloudId, Schedule>,
+}
+
+struct Schedule {
     due: Instant,
     pause: Duration,
-    asked: usize,
+}
+
+impl Schedule {
+    fn starting_at(due: Instant) -> Self {
+        Self { due, pause: FIRST_PAUSE }
+    }
+
+    fn back_off(&mut self, asked_at: Instant) {
+        self.due = asked_at + self.pause;
+        self.pause = (self.pause * 2).min(MAX_PAUSE);
+    }
+}
+
+impl Missing {
+    /// The place of this body among those to ask `cloud` for now, lowest first. Returns `None` if it is not due there.
+    fn priority(&self, cloud: &CloudId, has_turn: bool, now: Instant) -> Option<(bool, Duration, Instant)> {
+        match self.holders.get(cloud).filter(|holder| holder.due <= now) {
+            Some(holder) => Some((holder.pause > FIRST_PAUSE, holder.pause, self.since)),
+            None if has_turn && self.in_turn.due <= now => {
+                Some((self.asked >= FAIR_TRIES, self.in_turn.pause, self.since))
+            }
+            None => None,
+        }
+    }
+
+    /// Records a request that was handed to `cloud` now, and that its connection sends at `sent_at`.
+    fn note_request(&mut self, cloud: &CloudId, now: Instant, sent_at: Instant) {
+        match self.holders.get_mut(cloud).filter(|holder| holder.due <= now) {
+            Some(holder) => holder.back_off(sent_at),
+            None => {
+                self.in_turn.back_off(sent_at);
+                self.asked += 1;
+            }
+        }
+    }
 }
 
 impl MissingBodies {
@@ -49,24 +95,30 @@ impl MissingBodies {
     pub fn update(&mut self, tags: &[Tag], now: Instant) {
         self.tags.retain(|tag, _| tags.binary_search(tag).is_ok());
         for tag in tags {
-            self.tags.entry(*tag).or_insert(Missing {
-                since: now,
-                due: now + FIRST_PAUSE,
-                pause: FIRST_PAUSE,
-                asked: 0,
-            });
+            let in_turn = Schedule::starting_at(now + FIRST_PAUSE);
+            self.tags.entry(*tag).or_insert(Missing { since: now, in_turn, asked: 0, holders: BTreeMap::new() });
+        }
+    }
+
+    /// Records that new leaves in the log of `cloud` name these tags. A correct cloud then has their bodies.
+    pub fn note_holder(&mut self, cloud: &CloudId, tags: impl Iterator<Item = Tag>, now: Instant) {
+        for tag in tags.filter(|_| !mutant!(NewVoterNotAsked)) {
+            // A body that was not asked for yet is usually on its way.
+            if let Some(entry) = self.tags.get_mut(&tag).filter(|entry| entry.asked > 0) {
+                entry.holders.insert(cloud.clone(), Schedule::starting_at(now));
+            }
         }
     }
 
     /// Returns the number of bodies whose retry delay has reached its maximum.
     pub fn stuck(&self) -> usize {
-        self.tags.values().filter(|entry| entry.pause == MAX_PAUSE).count()
+        self.tags.values().filter(|entry| entry.in_turn.pause == MAX_PAUSE).count()
     }
 
     /// Resets the backoff of all bodies that were requested before, so that they are due now.
     pub fn retry(&mut self, now: Instant) {
         for entry in self.tags.values_mut().filter(|entry| entry.asked > 0) {
-            (entry.due, entry.pause) = (now, FIRST_PAUSE);
+            entry.in_turn = Schedule::starting_at(now);
         }
     }
 
@@ -78,21 +130,24 @@ impl MissingBodies {
             if self.fetching.get(cloud).is_some_and(|(unasked, until)| !unasked.is_closed() && now < *until) {
                 continue;
             }
-            let is_due = |entry: &Missing| entry.due <= now && entry.asked % clouds.len() == at;
-            let mut due = Vec::from_iter(self.tags.iter_mut().filter(|(_, entry)| is_due(entry)));
-            due.sort_by_key(|(_, entry)| (entry.asked >= FAIR_TRIES, entry.pause, entry.since));
+
+            let mut due = Vec::from_iter(self.tags.iter_mut().filter_map(|(tag, entry)| {
+                let priority = entry.priority(cloud, entry.asked % clouds.len() == at, now)?;
+                Some((priority, *tag, entry))
+            }));
+            due.sort_by_key(|(priority, ..)| *priority);
             due.truncate(MAX_WANTED);
-            let (tags, (unasked, _unasked)) = (Vec::from_iter(due.iter().map(|(tag, _)| **tag)), oneshot::channel());
+            let tags = Vec::from_iter(due.iter().map(|(_, tag, _)| *tag));
+            let (unasked, _unasked) = oneshot::channel();
             if tags.is_empty() || !send(at, WantedBodies { tags, _unasked }) {
                 continue;
             }
+
             // Each question has `FIRST_PAUSE` for its answer, and the later ones wait for the earlier ones.
             let mut turn = now;
             for question in due.chunks_mut(MAX_ASKED_TAGS) {
-                for (_, entry) in question {
-                    entry.due = turn + entry.pause;
-                    entry.pause = (entry.pause * 2).min(MAX_PAUSE);
-                    entry.asked += 1;
+                for (_, _, entry) in question {
+                    entry.note_request(cloud, now, turn);
                 }
                 turn += FIRST_PAUSE;
             }
@@ -141,6 +196,27 @@ mod tests {
         assert_eq!(second.tags[0], oldest);
         missing.update(&[], now);
         assert!(ask(&mut missing, 2, now + MAX_PAUSE).iter().all(Option::is_none));
+    }
+
+    #[test]
+    fn a_cloud_that_votes_on_a_long_missing_body_is_asked_at_once_whatever_the_other_announces() {
+        let (mut missing, mut now) = (MissingBodies::default(), Instant::now());
+        missing.update(&[tag(0)], now);
+        while missing.stuck() == 0 {
+            now += MAX_PAUSE;
+            ask(&mut missing, 2, now);
+        }
+        now += FIRST_PAUSE;
+        assert!(ask(&mut missing, 2, now).iter().all(Option::is_none));
+
+        let [aws, gcp] = ["aws", "gcp"].map(|name| CloudId::new(name).unwrap());
+        missing.note_holder(&aws, [tag(0)].into_iter(), now);
+        for _ in 0..2 {
+            missing.note_holder(&gcp, [tag(0)].into_iter(), now);
+            assert_eq!(ask(&mut missing, 2, now).remove(0).expect("aws is asked").tags, [tag(0)]);
+            now += FIRST_PAUSE;
+        }
+        assert!(ask(&mut missing, 2, now).remove(0).is_none(), "the pauses at aws double");
     }
 
     #[test]

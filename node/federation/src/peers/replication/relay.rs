@@ -14,6 +14,7 @@ use tercet_core::command::Command;
 use tercet_core::ids::{CloudId, EpochId, Tag};
 use tercet_core::mirrors;
 use tercet_core::records::Fatal;
+use tercetd_host::mutex::lock;
 use tercetd_raft::View;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -28,7 +29,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(5);
 /// cannot be disproven stays disputed forever.
 const DISPUTE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_DISPUTE_PAUSE: Duration = Duration::from_secs(60);
-/// The number of missing events whose voters are looked up for the alert.
+/// The number of events that are looked up for an alert.
 const SAMPLED_TAGS: usize = 64;
 /// How long a replay may stand still before all missing bodies are asked for, and not only those that it needs.
 const REPLAY_FIRST: Duration = Duration::from_secs(10);
@@ -46,7 +47,6 @@ struct Watch {
 #[derive(Default)]
 struct Relay {
     watches: BTreeMap<CloudId, Watch>,
-    missing: MissingBodies,
     /// The running proposal that works off the state machine's backlog.
     backlog_task: Option<JoinHandle<()>>,
     /// While the register is far behind: how far it has come, and since when.
@@ -74,6 +74,7 @@ pub(in crate::peers) async fn run(shared: Arc<Shared>) {
 
 async fn repair(shared: &Arc<Shared>) -> Result<(), Fatal> {
     let mut relay = Relay::default();
+    *lock(&shared.missing_bodies) = MissingBodies::default();
     let (mut applied, mut peer_status) = (shared.replica.applied(), shared.peer_status.watch());
     loop {
         applied.mark_unchanged();
@@ -116,6 +117,21 @@ fn missing_advice(shared: &Shared, missing: &[Tag], stuck: usize) -> Result<Stri
     ))
 }
 
+/// Raises a critical alert if a SEALED content was contradicted. Only a broken assumption or a bug can cause that.
+fn report_contradicted_seals(shared: &Shared) -> Result<(), Fatal> {
+    let tags = shared.replica.read(|view| view.state.contradicted_seals(view.records, SAMPLED_TAGS))?;
+    let message = tags.first().map(|tag| {
+        format!(
+            "the SEALED content of at least {} events was contradicted, such as that with the tag {tag}; cloud {} keeps \
+             the first content, but another cloud may show a second",
+            tags.len(),
+            shared.me
+        )
+    });
+    shared.replica.local_alerts().while_leading().set("events", "sealed-twice", Severity::Critical, message);
+    Ok(())
+}
+
 impl Relay {
     fn check(&mut self, shared: &Arc<Shared>) -> Result<(), Fatal> {
         self.pending = false;
@@ -125,6 +141,7 @@ impl Relay {
         self.check_epochs(shared)?;
         self.check_closed_epochs(shared)?;
         self.request_missing_bodies(shared)?;
+        report_contradicted_seals(shared)?;
         self.check_disputes(shared)
     }
 
@@ -226,8 +243,9 @@ impl Relay {
             self.backlog_task = Some(shared.tasks.spawn(work_off_backlog(shared.clone())));
         }
         self.pending |= has_backlog || !missing.is_empty() || self.replay.is_some();
-        self.missing.update(&missing, now);
-        let stuck = self.missing.stuck();
+        let mut schedule = lock(&shared.missing_bodies);
+        schedule.update(&missing, now);
+        let stuck = schedule.stuck();
         let message = (stuck > 0).then(|| missing_advice(shared, &missing, stuck)).transpose()?;
         shared.replica.local_alerts().while_leading().set("events", "missing-bodies", Severity::Medium, message);
         if missing.is_empty() {
@@ -240,11 +258,11 @@ impl Relay {
         // A body may have been dropped because its tenant or account was unknown, so retry after each new tenant or
         // link.
         if std::mem::replace(&mut self.tenants, tenants) != tenants {
-            self.missing.retry(now);
+            schedule.retry(now);
         }
         let links = shared.peer_status.links();
         let clouds = Vec::from_iter(links.iter().map(|link| &link.cloud));
-        self.missing.ask(&clouds, now, |at, wanted| links[at].wish(Signal::Bodies(wanted)));
+        schedule.ask(&clouds, now, |at, wanted| links[at].wish(Signal::Bodies(wanted)));
         Ok(())
     }
 

@@ -75,18 +75,40 @@ async fn two_old_copies_of_different_age_fork_nothing_without_the_third_cloud() 
 
 #[tokio::test(start_paused = true)]
 async fn two_old_copies_wait_for_a_third_cloud_that_is_late() {
-    old_copies_fork_nothing(false, &["azure", "gcp"], 2).await;
+    old_copies_fork_nothing(false, &["azure", "gcp"], 60).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_clouds_that_start_together_go_on_without_the_third() {
-    let mut sim = Sim::start(1).await;
+async fn two_clouds_restart_one_after_the_other_while_the_third_is_down() {
+    for nodes in [1, 3] {
+        let mut sim = Sim::start(nodes).await;
+        sleep(Duration::from_secs(2)).await;
+        sim.isolate("aws");
+        for (name, event) in [("gcp", "first"), ("azure", "second"), ("gcp", "third")] {
+            sim.restart(sim.logs_of(name)).await;
+            sim.submit(name, event).await;
+            let begun = Instant::now();
+            sim.until_level(&["azure", "gcp"], event, Level::Final).await;
+            assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+        }
+        sim.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_of_the_running_cloud_still_vouches_for_a_restarted_one() {
+    let mut sim = Sim::start(3).await;
+    sleep(Duration::from_secs(2)).await;
     sim.isolate("aws");
-    sim.restore([("azure", sim.log("azure").await), ("gcp", sim.log("gcp").await)]).await;
+    let copies = sim.logs_of("gcp");
+    let leader = sim.leader("azure").await;
+    sim.cut("azure", "gcp");
+    sim.kill(&leader).await;
+    sim.restart(copies).await;
+    sim.heal();
+    sim.isolate("aws");
     sim.submit("gcp", "after").await;
-    let begun = Instant::now();
     sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     sim.stop().await;
 }
 
@@ -110,14 +132,14 @@ async fn an_old_copy_waits_for_the_only_cloud_that_knows_it_is_old() {
     sim.isolate("azure");
     sim.submit("gcp", "forgotten").await;
     sim.until_level(&["aws", "gcp"], "forgotten", Level::Final).await;
-    sim.restart_much_later(copy).await;
+    sim.restart([copy, sim.logs_of("azure")].concat()).await;
     sim.heal();
     sim.isolate("aws");
     sim.submit("gcp", "in-its-place").await;
     sleep(Duration::from_secs(60)).await;
     assert!(sim.signed("gcp").await.is_none());
     let refusal = sim.peers("gcp").await.into_iter().find_map(|peer| peer.refusal).unwrap();
-    assert!(refusal.contains("cloud aws has not answered") && refusal.contains("not-a-copy --cloud gcp"), "{refusal}");
+    assert!(refusal.contains("start aws") && refusal.contains("not-a-copy --cloud gcp"), "{refusal}");
     sim.heal();
     sleep(Duration::from_secs(20)).await;
     assert!(CLOUDS.iter().all(|at| sim.evidence(at) == 0), "an honest cloud is convicted");
@@ -126,18 +148,20 @@ async fn an_old_copy_waits_for_the_only_cloud_that_knows_it_is_old() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_long_stop_a_cloud_signs_once_both_peers_have_answered_or_its_operator_has_spoken() {
+async fn two_clouds_that_restart_together_sign_once_the_third_has_answered_or_the_operator_has_spoken() {
     for is_declared in [false, true] {
         let mut sim = Sim::start(3).await;
         sim.isolate("aws");
-        sim.restart_much_later(sim.logs_of("gcp")).await;
+        sim.restart([sim.logs_of("azure"), sim.logs_of("gcp")].concat()).await;
         sim.submit("gcp", "after").await;
         sleep(Duration::from_secs(30)).await;
         assert_eq!(sim.level("gcp", "after"), Some(Level::Pending));
         if is_declared {
-            assert!(sim.federation("gcp").await.declare_not_a_copy())
+            for name in ["azure", "gcp"] {
+                assert!(sim.federation(name).await.declare_not_a_copy());
+            }
         } else {
-            sim.heal()
+            sim.heal();
         }
         sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
         // The followers have learned of it.
@@ -148,24 +172,6 @@ async fn after_a_long_stop_a_cloud_signs_once_both_peers_have_answered_or_its_op
         sim.until_level(&["azure", "gcp"], "next", Level::Final).await;
         sim.stop().await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cloud_that_started_with_its_clock_ahead_signs_once_the_clock_is_corrected() {
-    const HOUR_MS: i64 = 3_600_000;
-    let mut sim = Sim::start(1).await;
-    sim.isolate("aws");
-    let clock = sim.restart_after("gcp", Duration::from_secs(2 * 3_600)).await;
-    sim.submit("gcp", "after").await;
-    // The second clock is long before the last run, so it is wrong too.
-    for off_ms in [0, -5 * HOUR_MS] {
-        clock.set_off(off_ms);
-        sleep(Duration::from_secs(30)).await;
-        assert_eq!(sim.level("gcp", "after"), Some(Level::Pending));
-    }
-    clock.set_off(-2 * HOUR_MS);
-    sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
-    sim.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,11 +189,11 @@ async fn the_conversion_to_pages_waits_for_room_while_the_node_serves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_stop_of_some_nodes_does_not_hold_up_their_cloud() {
+async fn a_restart_of_some_nodes_does_not_hold_up_their_cloud() {
     let mut sim = Sim::start(3).await;
     sim.isolate("aws");
     let leader = sim.leader("gcp").await;
-    sim.restart_much_later(sim.logs_of("gcp").into_iter().filter(|(node, _)| *node != leader).collect()).await;
+    sim.restart(sim.logs_of("gcp").into_iter().filter(|(node, _)| *node != leader).collect()).await;
     sleep(Duration::from_secs(10)).await;
     sim.kill(&sim.leader("gcp").await).await;
     sim.submit("gcp", "after").await;

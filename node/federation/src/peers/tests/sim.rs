@@ -21,13 +21,12 @@ use tercet_core::time::WallMillis;
 use tercet_core::transparency::{Frontier, Leaf, NoteBody, Origin, SignedNote, Verdict, Vote, leaf_hash};
 use tercet_core::wire::sha256;
 use tercetd_host::config::{CloudEntry, Directory, NodeEntry, latest_opening};
-use tercetd_host::env::memory::{MemoryNetwork, SimulatedWall};
-use tercetd_host::env::{Connection, WallClock};
+use tercetd_host::env::Connection;
+use tercetd_host::env::memory::MemoryNetwork;
 use tercetd_host::peer::{PeerClient, PeerServer};
-use tercetd_raft::last_run::last_run_row;
 use tercetd_raft::{ProposeError, Replica, ReplicaConfig, Retention};
 use tercetd_storage::wal::LateLog;
-use tercetd_storage::{Disk, Engine, MemoryEngine, refs};
+use tercetd_storage::{Disk, MemoryEngine};
 
 pub const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
 /// Longer than anything here takes in simulated time.
@@ -76,7 +75,6 @@ pub fn tenant() -> Tenant {
 struct Node {
     log: LateLog,
     engine: Arc<MemoryEngine>,
-    wall: Arc<SimulatedWall>,
     replica: Replica,
     federation: Arc<Federation>,
     _server: PeerServer,
@@ -151,8 +149,6 @@ impl Sim {
     async fn start_node_on(&mut self, node: &NodeId, log: LateLog, engine: Arc<MemoryEngine>) {
         self.starts += 1;
         let mut env = self.network.env(node.clone(), self.starts);
-        let wall = Arc::new(SimulatedWall::default());
-        env.wall = wall.clone();
         env.network = Arc::new(Watched { inner: env.network.clone(), me: node.clone(), wires: self.wires.clone() });
         let entry = self.directory.cloud_of(node).unwrap();
         let (cloud, region) = (entry.cloud.clone(), entry.region.clone());
@@ -179,7 +175,7 @@ impl Sim {
         let methods = replica.methods().into_iter().chain(federation.methods()).collect();
         let same_cloud = Arc::new(move |peer: &NodeId| members.contains(peer));
         let server = PeerServer::start(env, same_cloud, methods, federation.streams());
-        self.nodes.insert(node.clone(), Node { log, engine, wall, replica, federation, _server: server });
+        self.nodes.insert(node.clone(), Node { log, engine, replica, federation, _server: server });
     }
 
     pub async fn stop(self) {
@@ -205,34 +201,17 @@ impl Sim {
 
     /// Stops clouds of one node, and then starts each from this log.
     pub async fn restore(&mut self, copies: [(&str, LateLog); 2]) {
-        let copies = copies.map(|(name, log)| (self.nodes_of(name).remove(0), log));
+        self.restart(copies.map(|(name, log)| (self.nodes_of(name).remove(0), log)).into()).await;
+    }
+
+    /// Stops these nodes, and starts each from this log.
+    pub async fn restart(&mut self, copies: Vec<(NodeId, LateLog)>) {
         for (node, _) in &copies {
             self.kill(node).await;
         }
         for (node, log) in copies {
             self.start_node(&node, log).await;
         }
-    }
-
-    /// Stops these nodes, and starts each from this log as if it had last run years ago.
-    pub async fn restart_much_later(&mut self, copies: Vec<(NodeId, LateLog)>) {
-        for (node, _) in &copies {
-            self.kill(node).await;
-        }
-        for (node, log) in copies {
-            let engine = Arc::new(MemoryEngine::default());
-            // A store without an applied state is cleared only if it has records.
-            engine.write(&refs(&[last_run_row(WallMillis(1))])).unwrap();
-            self.start_node_on(&node, log, engine).await;
-        }
-    }
-
-    /// Restarts a cloud of one node, whose clock then shows that so much time has passed. Returns that clock.
-    pub async fn restart_after(&mut self, name: &str, stop: Duration) -> Arc<SimulatedWall> {
-        let engine = Arc::new(MemoryEngine::default());
-        let last_run = WallMillis(SimulatedWall::default().now().0 - stop.as_millis() as u64);
-        engine.write(&refs(&[last_run_row(last_run)])).unwrap();
-        self.restart_on(name, engine).await.wall.clone()
     }
 
     /// Restarts a cloud of one node on a disk without room. Returns its engine and its replica.

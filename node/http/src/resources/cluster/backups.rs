@@ -216,7 +216,7 @@ pub async fn stream(
     Ok((headers, Body::from_stream(backup.map(Ok::<_, Infallible>))).into_response())
 }
 
-/// States that this cloud runs on its original disks, so that after a long stop it need not wait for both other clouds. Only for
+/// States that this cloud runs on its original disks, so that after a restart it need not wait for both other clouds. Only for
 /// cluster administrators.
 #[utoipa::path(post, path = "/v1/backups/not-a-copy", tag = "backups", responses((status = 200, body = NotACopy)))]
 pub async fn not_a_copy(
@@ -226,8 +226,6 @@ pub async fn not_a_copy(
 ) -> Result<Json<NotACopy>, Problem> {
     caller.expect_administrator(ADMINISTRATION)?;
     expect_plain(&headers)?;
-    // The statement must outlast a restart that follows the answer.
-    context.api.replica.store_last_run(context.api.env.wall.now()).await;
     let was_waiting = context.api.federation.declare_not_a_copy();
     if was_waiting {
         tercetd_host::warn!("an administrator has stated that this cloud is not a copy");

@@ -28,7 +28,7 @@ pub enum Command {
     Create(create::Create),
     /// Check a backup offline
     Verify(verify::Verify),
-    /// State that a cloud which was stopped for over an hour runs on its original disks
+    /// State that a cloud which has restarted runs on its original disks
     NotACopy(not_a_copy::NotACopy),
 }
 

@@ -1,4 +1,4 @@
-//! `tercet backup not-a-copy`: lets a cloud sign after a long stop although another cloud is away.
+//! `tercet backup not-a-copy`: lets a cloud sign after a restart although another cloud is away.
 
 use clap::Args;
 use tercet_cli_kit::exit::Failure;
@@ -8,8 +8,8 @@ use tercet_cli_kit::session::Globals;
 #[command(after_help = "Examples:
   tercet backup not-a-copy --cloud aws
 
-A cloud that was stopped for over an hour may be an old copy of its disks. It signs only after both other clouds have confirmed that
-they hold nothing newer of its log. If one of them is down, this command lets it continue with the other.
+A cloud whose nodes have all restarted may be an old copy of its disks. It signs once both other clouds have confirmed that they hold
+nothing newer of its log, or one that has kept running. If one is down and the other has restarted too, this command lets it continue.
 
 Never run it for a cloud whose disks were put back from a copy or a snapshot: it could sign a second history, be convicted,
 and need to be replaced. Renew that cloud instead.")]
@@ -20,6 +20,6 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
     globals.show(client.only(cloud).declare_not_a_copy().await?, |answer| match answer.was_waiting {
         true => format!("{cloud} no longer waits for both other clouds; it signs once one of them has answered"),
-        false => format!("{cloud} was not waiting after a long stop, so nothing changed"),
+        false => format!("{cloud} was not waiting after a restart, so nothing changed"),
     })
 }

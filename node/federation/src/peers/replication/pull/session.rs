@@ -23,7 +23,8 @@ use tercet_core::alerts::Severity;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, EpochId, Hash, NodeId};
 use tercet_core::mirrors::{ChunkOutcome, LogChunk};
-use tercet_core::transparency::SignedNote;
+use tercet_core::transparency::{Leaf, SignedNote};
+use tercetd_host::mutex::lock;
 use tercetd_raft::Waits;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -249,8 +250,15 @@ impl Session<'_> {
         }
         Stats::add(&self.shared.peer_status.stats.chunks_received);
         match self.verifier.chunk(self.shared, chunk).await.map_err(io::Error::other)? {
-            Checked::Good(chunk) => return Ok(Some(Piece::Chunk { chunk, serial })),
-            Checked::Known => self.fits(&cloud, serial).await?,
+            Checked::Good(chunk) => {
+                let tags = chunk.leaves.iter().filter_map(Leaf::tag);
+                lock(&self.shared.missing_bodies).note_holder(&cloud, tags, Instant::now());
+                return Ok(Some(Piece::Chunk { chunk, serial }));
+            }
+            Checked::Known => {
+                self.note_signing(&cloud);
+                self.fits(&cloud, serial).await?;
+            }
             Checked::UnknownEpoch => {
                 self.ask(Question::Openings, Waiter::Openings).await?;
                 self.dropped(&cloud, "its epoch is unknown here").await?;
@@ -299,6 +307,8 @@ impl Session<'_> {
         }
         if matches!(outcome, ChunkOutcome::Extended { size } if size < note.body.size) {
             self.shared.peer_status.with(&cloud, |peer| peer.signs.catches_up = true);
+        } else if matches!(outcome, ChunkOutcome::Extended { .. } | ChunkOutcome::Known) {
+            self.note_signing(&cloud);
         }
         match outcome {
             ChunkOutcome::Extended { .. } | ChunkOutcome::Known => self.fits(&cloud, serial).await,
@@ -311,6 +321,13 @@ impl Session<'_> {
                 self.ask(Question::Openings, Waiter::Openings).await?;
                 self.dropped(&cloud, "its epoch is closed or unknown here").await
             }
+        }
+    }
+
+    /// Records that the mirror of `cloud` has reached the checkpoint of a chunk. A relayed one may be of any age.
+    fn note_signing(&self, cloud: &CloudId) {
+        if *cloud == self.cloud {
+            self.shared.heard_signing.note(cloud);
         }
     }
 
