@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::events::Level;
 use tercet_core::ids::Hash;
+use tercet_core::read::EventView;
 use tercet_core::transparency::SignedNote;
 
 #[derive(Clone, Default)]
@@ -31,6 +32,8 @@ struct Subject {
 #[derive(Clone, Copy)]
 pub struct Obtained {
     pub level: Level,
+    /// The salted hash of the content that the cloud listed then.
+    pub content: Option<Hash>,
     /// Whether the cloud had convicted the liar before it first built one of this level.
     pub is_after_conviction: bool,
 }
@@ -76,15 +79,17 @@ impl World {
     /// Compares the level of the certificate that a cloud builds now with the best that it has built.
     fn check_level(&mut self, at: usize, event: u64, level: Option<Level>, are_quiet: bool) -> Result<(), Fault> {
         let Cloud { state, records, .. } = &self.clouds[at];
+        let Some(EventView { record, .. }) = state.event(records, &tenant(), &event_key(event))? else { return Ok(()) };
         let before = self.memory.clouds[at].certificates.get(&event).copied();
         if let Some(level) = level.filter(|level| before.is_none_or(|before| before.level < *level)) {
-            let obtained = Obtained { level, is_after_conviction: !state.evidence_ids().is_empty() };
+            let obtained =
+                Obtained { level, content: record.settled, is_after_conviction: !state.evidence_ids().is_empty() };
             self.memory.clouds[at].certificates.insert(event, obtained);
         }
 
         let Some(before) = before.filter(|before| are_quiet && level < Some(before.level)) else { return Ok(()) };
         let is_gone = state.certificate_is_gone(records, &tenant(), &event_key(event))?;
-        if self.excuses(Violation::LostCertificate { before, level, is_gone }) {
+        if self.excuses(Violation::LostCertificate { before, level, is_gone, record: &record }) {
             return Ok(());
         }
 

@@ -6,9 +6,9 @@ use crate::cloud::Cloud;
 use crate::judge::{Invariant, MAX_PROPOSAL_AGE_MS};
 use crate::world::World;
 use tercet_core::epochs;
-use tercet_core::events::{Level, RecordedVote};
+use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::ids::Hash;
-use tercet_core::rules::PEERS_SINCE;
+use tercet_core::rules::{FINAL_SEALS_SINCE, PEERS_SINCE};
 
 /// A broken invariant, with the facts on which an exception can depend.
 #[derive(Clone, Copy)]
@@ -23,7 +23,7 @@ pub enum Violation<'a> {
     OldProposal { change: Hash, wanted: u64 },
     /// A cloud now builds an event's certificate at a lower level, or not at all. `is_gone` says that it refuses the
     /// request with `certificate_gone`.
-    LostCertificate { before: Obtained, level: Option<Level>, is_gone: bool },
+    LostCertificate { before: Obtained, level: Option<Level>, is_gone: bool, record: &'a EventRecord },
     /// A QUARANTINED event became FINAL, although none of these votes of the liar on it contradict each other.
     Revived(&'a [RecordedVote]),
     /// The liar is not convicted for these contradictory votes.
@@ -57,6 +57,15 @@ pub const EXCEPTIONS: &[Exception] = &[
             matches!(violation, Violation::Of(Invariant::Sealed | Invariant::Running) | Violation::RefusedBlocks)
                 && has_lied_before_switch(world)
                 && world.memory.has_sealed_alone
+        },
+    },
+    Exception {
+        sentence: "If the lie filled a list of missing bodies under rules 11 or older, the replacement may need `--force`.",
+        covers: |world, violation| {
+            matches!(violation, Violation::Of(Invariant::Replacement))
+                && has_lied_before_switch(world)
+                && world.setup.rules.0 < FINAL_SEALS_SINCE
+                && world.objection().is_ok_and(|objection| objection.is_some())
         },
     },
     Exception {
@@ -131,12 +140,23 @@ pub const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        sentence: "The other rejects the new log, and raises an alert. Neither then mirrors both votes, so two contents \
-                   can be FINAL without a conviction.",
+        sentence: "its new log may continue the old one as only one correct cloud holds it. Neither then mirrors both votes, \
+                   so two contents can be FINAL without a conviction.",
         covers: |world, violation| {
-            let Violation::Unconvicted(votes @ [one, other]) = violation else { return false };
-            let lacks_log = |cloud: &Cloud| votes.iter().any(|it| cloud.state.log_size(&it.cloud, &it.epoch) < Some(1));
-            one.epoch != other.epoch && world.clouds[..2].iter().any(lacks_log)
+            let Violation::Unconvicted(votes) = violation else { return false };
+            let closings = |cloud: &Cloud| {
+                let closings = cloud.state.note_body().into_iter().flat_map(|note| note.closings);
+                Vec::from_iter(closings.filter(|closing| closing.cloud == world.third))
+            };
+            closings(&world.clouds[0]) != closings(&world.clouds[1])
+                && !world.clouds[..2].iter().any(|cloud| votes.iter().all(|vote| mirrors(cloud, vote)))
+        },
+    },
+    Exception {
+        sentence: "Nor is a cloud convicted that is replaced before the others have compared their mirrors of its log.",
+        covers: |world, violation| {
+            let Violation::Unconvicted(votes) = violation else { return false };
+            votes.iter().all(|vote| world.clouds[0].state.is_retired(&vote.epoch))
         },
     },
     Exception {
@@ -145,6 +165,13 @@ pub const EXCEPTIONS: &[Exception] = &[
         covers: |world, violation| {
             matches!(violation, Violation::LostCertificate { is_gone: true, .. })
                 && (world.memory.has_lost || world.clouds[0].state.roots().updates().len() >= 2)
+        },
+    },
+    Exception {
+        sentence: "An event marked CONFLICT has a certificate only for the content that `tercet event get` lists.",
+        covers: |_, violation| {
+            let Violation::LostCertificate { before, record, .. } = violation else { return false };
+            record.marks.conflict && record.settled != before.content
         },
     },
     Exception {
@@ -168,6 +195,11 @@ fn has_replacement_between(world: &World, one: &RecordedVote, other: &RecordedVo
     let replacements =
         |vote: &RecordedVote| state.opening_of(&vote.epoch).map(|it| state.roots().replacements(&it.cloud, it.number));
     replacements(one).zip(replacements(other)).is_some_and(|(one, other)| one != other)
+}
+
+fn mirrors(cloud: &Cloud, vote: &RecordedVote) -> bool {
+    let Ok(Some(record)) = cloud.state.record_of(&cloud.records, &vote.vote.tag) else { return false };
+    record.mirrored_votes_of(&vote.cloud).any(|held| held.says_the_same(vote))
 }
 
 /// Whether a cloud holds a vote under a complete checkpoint.

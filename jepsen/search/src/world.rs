@@ -424,7 +424,7 @@ impl World {
     }
 
     /// The first reason why `tercetd renew --replace` would need `--force`.
-    fn objection(&self) -> Result<Option<String>, Fault> {
+    pub fn objection(&self) -> Result<Option<String>, Fault> {
         for Cloud { state, records, .. } in &self.clouds {
             let mut lacking = state.lacks_bodies_of(records)?.into_iter().chain(state.lacks_history_of(records)?);
             if let Some(of) = lacking.find(|of| *of != self.third) {
