@@ -52,10 +52,16 @@ impl World {
             for event in 0..self.events {
                 let certificate = self.certificate(at, &note, event)?;
                 self.check_level(at, event, certificate.as_ref().map(|it| it.level), are_quiet)?;
-                certificate.map_or(Ok(()), |certificate| self.memory.auditor.save(event, &certificate))?;
+                certificate.map_or(Ok(()), |certificate| self.save_certificate(at, event, &certificate))?;
             }
         }
         Ok(())
+    }
+
+    fn save_certificate(&mut self, at: usize, event: u64, certificate: &Certificate) -> Result<(), Fault> {
+        let Err(fault) = self.memory.auditor.save(event, certificate) else { return Ok(()) };
+        let refusal = Violation::RefusedCertificate(&self.clouds[at], self.memory.auditor.trust());
+        if fault.invariant == Invariant::Certificates && self.excuses(refusal) { Ok(()) } else { Err(fault) }
     }
 
     /// Builds a certificate as a node does, with what the other correct clouds hold.
@@ -129,9 +135,12 @@ impl Auditor {
         Ok(())
     }
 
+    fn trust(&self) -> &TrustBundle {
+        self.trust.as_ref().expect("the keys are learned first")
+    }
+
     fn verify(&self, Subject { event, level, .. }: &Subject, bytes: &[u8], failure: &str) -> Result<(), Fault> {
-        let trust = self.trust.as_ref().expect("the keys are learned first");
-        let verified = Certificate::verify(bytes, trust).map(drop);
+        let verified = Certificate::verify(bytes, self.trust()).map(drop);
         verified.map_err(|error| {
             Invariant::Certificates.broken(format!("a {level:?} certificate of event {event} {failure}: {}", error.0))
         })

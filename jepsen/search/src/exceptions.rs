@@ -5,6 +5,7 @@ use crate::auditor::Obtained;
 use crate::cloud::Cloud;
 use crate::judge::{Invariant, MAX_PROPOSAL_AGE_MS};
 use crate::world::World;
+use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs;
 use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::ids::Hash;
@@ -26,8 +27,10 @@ pub enum Violation<'a> {
     LostCertificate { before: Obtained, level: Option<Level>, is_gone: bool, record: &'a EventRecord },
     /// A QUARANTINED event became FINAL, although none of these votes of the liar on it contradict each other.
     Revived(&'a [RecordedVote]),
-    /// The liar is not convicted for these contradictory votes.
-    Unconvicted([&'a RecordedVote; 2]),
+    /// The auditor's trust bundle refuses a certificate that this cloud has just built.
+    RefusedCertificate(&'a Cloud, &'a TrustBundle),
+    /// This cloud has not convicted the liar for these contradictory votes.
+    Unconvicted(&'a Cloud, [&'a RecordedVote; 2]),
 }
 
 pub struct Exception {
@@ -41,7 +44,7 @@ pub const EXCEPTIONS: &[Exception] = &[
                    allowed it more.",
         covers: |world, violation| match violation {
             Violation::Of(_) if !world.has_switched() => true,
-            Violation::Of(Invariant::Audits | Invariant::Levels) | Violation::Unconvicted(_) => {
+            Violation::Of(Invariant::Audits | Invariant::Levels) | Violation::Unconvicted(..) => {
                 world.memory.has_contradicted_before_switch && !world.memory.is_strict
             }
             _ => false,
@@ -100,22 +103,24 @@ pub const EXCEPTIONS: &[Exception] = &[
             has_replacement_between(world, first, last) && !world.memory.is_strict
         },
     },
-    // A renewed cloud writes no block until it has the liar's history, so it cannot lead.
     Exception {
         sentence: "No cloud is Byzantine while another loses its state or is being replaced.",
-        covers: |world, violation| {
-            matches!(violation, Violation::Stop)
-                && world.clouds.iter().any(|cloud| {
-                    cloud.state.lacks_history(&cloud.records) == Ok(true)
-                        && cloud.state.lacks_history_of(&cloud.records) == Ok(vec![world.third.clone()])
-                })
+        covers: |world, violation| match violation {
+            // A renewed cloud writes no block until it has the liar's history, so it cannot lead.
+            Violation::Stop => world.clouds.iter().any(|cloud| {
+                cloud.state.lacks_history(&cloud.records) == Ok(true)
+                    && cloud.state.lacks_history_of(&cloud.records) == Ok(vec![world.third.clone()])
+            }),
+            // It has also forgotten which of the liar's votes it has audited.
+            Violation::Of(Invariant::Audits) | Violation::Revived(_) => world.memory.has_lost,
+            _ => false,
         },
     },
     Exception {
         sentence: "The cloud was renewed between the votes, and one of them came in a chunk that ended before its \
                    checkpoint. The later epoch leaves the first vote out, or the start of an epoch in between is withheld.",
         covers: |world, violation| {
-            let Violation::Unconvicted(votes @ [one, other]) = violation else { return false };
+            let Violation::Unconvicted(_, votes @ [one, other]) = violation else { return false };
             let lacks_proof = |cloud: &Cloud| {
                 votes.iter().any(|vote| !is_covered(cloud, vote)) && votes.iter().any(|vote| !stands(cloud, vote))
             };
@@ -125,7 +130,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         sentence: "One vote came in such a chunk before rules 11",
         covers: |world, violation| {
-            let Violation::Unconvicted(votes) = violation else { return false };
+            let Violation::Unconvicted(_, votes) = violation else { return false };
             let lacks_checkpoint = |cloud: &Cloud| votes.iter().any(|vote| !is_covered(cloud, vote));
             world.setup.rules.0 < PEERS_SINCE
                 && has_lied_before_switch(world)
@@ -135,27 +140,26 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         sentence: "The first vote is a predecessor's, and its successor has not named it, or no stored checkpoint covers it.",
         covers: |world, violation| {
-            let Violation::Unconvicted([one, other]) = violation else { return false };
+            let Violation::Unconvicted(_, [one, other]) = violation else { return false };
             has_replacement_between(world, one, other)
         },
     },
     Exception {
-        sentence: "its new log may continue the old one as only one correct cloud holds it. Neither then mirrors both votes, \
-                   so two contents can be FINAL without a conviction.",
+        sentence: "its new log may continue the old one as only one correct cloud holds it. A correct cloud that does not \
+                   mirror both votes may then never convict it, even if two contents are FINAL.",
         covers: |world, violation| {
-            let Violation::Unconvicted(votes) = violation else { return false };
+            let Violation::Unconvicted(cloud, votes) = violation else { return false };
             let closings = |cloud: &Cloud| {
                 let closings = cloud.state.note_body().into_iter().flat_map(|note| note.closings);
                 Vec::from_iter(closings.filter(|closing| closing.cloud == world.third))
             };
-            closings(&world.clouds[0]) != closings(&world.clouds[1])
-                && !world.clouds[..2].iter().any(|cloud| votes.iter().all(|vote| mirrors(cloud, vote)))
+            closings(&world.clouds[0]) != closings(&world.clouds[1]) && !votes.iter().all(|vote| mirrors(cloud, vote))
         },
     },
     Exception {
         sentence: "Nor is a cloud convicted that is replaced before the others have compared their mirrors of its log.",
         covers: |world, violation| {
-            let Violation::Unconvicted(votes) = violation else { return false };
+            let Violation::Unconvicted(_, votes) = violation else { return false };
             votes.iter().all(|vote| world.clouds[0].state.is_retired(&vote.epoch))
         },
     },
@@ -172,6 +176,14 @@ pub const EXCEPTIONS: &[Exception] = &[
         covers: |_, violation| {
             let Violation::LostCertificate { before, record, .. } = violation else { return false };
             record.marks.conflict && record.settled != before.content
+        },
+    },
+    // A cloud that has not heard of the replacement still builds certificates under such a set.
+    Exception {
+        sentence: "Certificates under the others verify only with an earlier trust bundle.",
+        covers: |_, violation| {
+            let Violation::RefusedCertificate(cloud, trust) = violation else { return false };
+            cloud.state.signer_sets().into_iter().any(|set| !trust.openings.contains(&set.into()))
         },
     },
     Exception {

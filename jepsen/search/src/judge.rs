@@ -320,12 +320,12 @@ impl World {
         let split = split.filter_map(|event| contradiction(&event.liar_votes));
 
         for (votes, which) in held.chain(split.map(|votes| (votes, "that gave an event two outcomes"))) {
-            for Cloud { state, .. } in &self.clouds[..2] {
+            for cloud @ Cloud { state, .. } in &self.clouds[..2] {
                 // The evidence against a replaced cloud stays, but its successor is not convicted.
                 let is_replaced = votes.iter().all(|vote| state.is_retired(&vote.epoch));
                 let is_convicted = state.is_flagged(&self.third) || (is_replaced && !state.evidence_ids().is_empty());
                 let why = || format!("{} has not convicted {} for a double vote {which}", state.me(), self.third);
-                let holds = is_convicted || self.excuses(Violation::Unconvicted(votes));
+                let holds = is_convicted || self.excuses(Violation::Unconvicted(cloud, votes));
                 self.memory.ensure(Invariant::Conviction, holds, why)?;
             }
         }
