@@ -113,6 +113,12 @@ impl Auditor {
         if !trust.merge(clouds.iter().flat_map(|cloud| cloud.state.trusted_keys())) {
             return Ok(());
         }
+
+        // A verifier gets the bundle as JSON.
+        let json = serde_json::to_vec(trust).expect("a trust bundle has string keys");
+        *trust = serde_json::from_slice(&json)
+            .map_err(|error| Invariant::Certificates.broken(format!("the trust bundle cannot be read: {error}")))?;
+
         self.saved.iter().try_for_each(|(subject, bytes)| self.verify(subject, bytes, "no longer verifies"))
     }
 

@@ -126,12 +126,16 @@ impl Cloud {
             return Ok(());
         }
         for statement in from.state.testimony(&from.records, &wanted)? {
-            let is_taken = self.state.takes_testimony(&self.records, from.id(), &statement)?;
-            if is_taken && self.verifies(&statement.note) {
-                self.offer(Command::Evidence(evidence::Command::Testify(Box::new(statement))))?;
-            }
+            self.take_testimony(from.id(), statement)?;
         }
         from.state.stray_notes().into_iter().try_for_each(|chunk| self.take_note(chunk.note))
+    }
+
+    pub fn take_testimony(&mut self, from: &CloudId, statement: Statement) -> Result<(), Fatal> {
+        if self.state.takes_testimony(&self.records, from, &statement)? && self.verifies(&statement.note) {
+            self.offer(Command::Evidence(evidence::Command::Testify(Box::new(statement))))?;
+        }
+        Ok(())
     }
 
     pub fn accuse(&mut self, evidence: Option<Evidence>) -> Result<(), Fatal> {

@@ -233,9 +233,10 @@ impl World {
         self.now - wanted <= MAX_PROPOSAL_AGE_MS
     }
 
-    /// Remembers the changes that the correct clouds have voted to execute, if an outage is still wanted.
+    /// Remembers the changes that the correct clouds have voted to execute, if they are no quorum and an outage is still
+    /// wanted.
     pub fn note_votes_in_time(&mut self) {
-        if self.memory.wanted.values().any(|wanted| self.is_recent(*wanted)) {
+        if !self.are_quorum() && self.memory.wanted.values().any(|wanted| self.is_recent(*wanted)) {
             self.memory.voted_in_time.extend(self.clouds.iter().flat_map(|cloud| cloud.seen().voted_changes()));
         }
     }

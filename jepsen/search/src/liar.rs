@@ -7,6 +7,7 @@ use crate::steps::{
 };
 use std::collections::BTreeMap;
 use tercet_core::change::Operation;
+use tercet_core::codec;
 use tercet_core::content::{Content, Envelope};
 use tercet_core::epochs::{Closing, MAX_EPOCHS, Opening, RenewalApproval, SignerSet};
 use tercet_core::events::{Body, EventRecord, MAX_CONTENTS, PackedBody};
@@ -52,7 +53,9 @@ pub struct Face {
     /// Checkpoints that it sends after the latest.
     pub earlier: Vec<SignedNote>,
     /// Evidence against itself that it sends, each with the body that its votes name.
-    pub evidence: Vec<(Evidence, PackedBody)>,
+    pub evidence: Vec<(Evidence, Option<PackedBody>)>,
+    /// Its answer to a request for testimony, which it holds back until it has sent that evidence.
+    pub testimony: Option<Statement>,
     note: NoteBody,
     signers: Signers,
     /// Its checkpoint after each act, sent or not, oldest first.
@@ -126,6 +129,7 @@ impl Liar {
             approval,
             earlier,
             evidence,
+            testimony: None,
             note,
             signers,
             signed: Vec::new(),
@@ -146,6 +150,7 @@ impl Liar {
         for face in &mut self.faces {
             face.earlier.clear();
             face.evidence.clear();
+            face.testimony = None;
         }
         let has_own_keys = matches!(act, Act::Renew(..) | Act::Signers(_)) && to != To::Both;
         self.is_forked |= how == How::Forked || has_own_keys;
@@ -474,7 +479,26 @@ impl<'a> Hand<'a> {
         };
 
         let evidence = Evidence::fork_at_index(statement(vote.clone())?, statement(Vote { envelope: JUNK, ..vote })?);
-        self.face.evidence.push((evidence, body));
+        self.face.evidence.push((evidence, Some(body)));
+        Some(())
+    }
+
+    /// Testifies to a vote in a branch that no cloud has audited, and proves that fork.
+    fn testify(&mut self, vote: Vote) -> Option<()> {
+        let (oldest, signers) = self.face.signed.first()?;
+        let statement = |vote| {
+            let leaf = Leaf::Vote(vote);
+            let mut branch = Branch::default();
+            branch.push(leaf.clone());
+
+            let (size, root) = branch.head();
+            let note = sign(NoteBody { size, root, ..oldest.clone() }, signers);
+            Statement { note, index: 0, leaf, proof: Vec::new() }
+        };
+
+        let evidence = Evidence::fork_at_size(statement(vote.clone()).note, statement(blind(vote.tag)).note);
+        self.face.testimony = Some(statement(vote));
+        self.face.evidence.push((evidence, None));
         Some(())
     }
 
@@ -585,6 +609,7 @@ impl<'a> Hand<'a> {
                 let tag = self.invent_tag();
                 self.vote(blind(tag));
             }
+            Dissent::Testimony => self.testify(events.last()?)?,
         }
         Some(())
     }
@@ -666,6 +691,9 @@ impl<'a> Hand<'a> {
             let mut keys = Vec::from_iter(self.face.signers.iter().map(|(node, key)| (node.clone(), key.public())));
             if sets == Sets::Wider {
                 keys.push((NodeId::new(format!("{}-new", origin.cloud)).expect("a valid name"), key("new").public()));
+            }
+            if sets == Sets::Invalid {
+                keys[0].1 = codec::decode(&codec::encode(&Hash([0; 32]))).expect("the binary form is not checked");
             }
             let threshold = keys.len() as u32;
             let mut set = SignerSet::unsigned(origin.cloud.clone(), self.face.epoch, self.face.serial, keys);

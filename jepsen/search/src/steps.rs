@@ -54,7 +54,8 @@ options! {
         Reports "reports of overdue changes", Forks "proofs of its own forks, with blocks of one number";
     Dissent true: Other "votes for another content of each event", Reject "rejects each event",
         Held "announces each event as QUARANTINED", Future "votes on the next events ahead of time", Twice "votes a second time on the latest event or block",
-        Again "votes like the other cloud on each event, also where it has voted", Invented "votes on an invented event";
+        Again "votes like the other cloud on each event, also where it has voted", Invented "votes on an invented event",
+        Testimony "proves a fork in its oldest log, and testifies to the receiver's latest vote on an event in a third branch";
     Date false: Now "now", Ahead "a day ahead", Behind "an hour ago";
     Renewal true: Approved "an epoch certificate that the operator signed too", Next "its next epoch certificate",
         All "all its remaining epoch certificates";
@@ -62,7 +63,8 @@ options! {
         Voiding ", and drops the leaves that the receiver lacks",
         Contradicting ", and contradicts each vote that the receiver has not audited, newest first";
     Sets true: Next "its next signer set", All "all its remaining signer sets", Same "a signer set of its present keys",
-        Wider "a signer set that also needs a new key beside its present ones, with which it goes on signing";
+        Wider "a signer set that also needs a new key beside its present ones, with which it goes on signing",
+        Invalid "a signer set whose key is no point of the curve";
     Age true: Oldest "the oldest of its checkpoints that the receiver has not audited",
         All "all its earlier checkpoints, oldest first";
     Prefix false: All "the other cloud's log",

@@ -275,9 +275,13 @@ impl World {
         for note in &face.earlier {
             cloud.take_chunk(from, LogChunk::of_note(note.clone()))?;
         }
+        let was_asked = !cloud.state.is_flagged(from);
         for (evidence, body) in &face.evidence {
             cloud.accuse(Some(evidence.clone()))?;
-            cloud.take_bodies(from, vec![body.clone()])?;
+            cloud.take_bodies(from, Vec::from_iter(body.clone()))?;
+        }
+        if let Some(statement) = face.testimony.clone().filter(|_| was_asked) {
+            cloud.take_testimony(from, statement)?;
         }
         if act == Act::Supply {
             let missing = cloud.state.missing_bodies(usize::MAX);

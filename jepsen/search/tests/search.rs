@@ -110,6 +110,10 @@ fn what_breaks_rules_12_does_not_break_the_newest_rules() {
         (Invariant::Conviction, decoy.to_owned()),
         (Invariant::Audits, format!("{decoy},recall-oldest-both")),
         (Invariant::Certificates, "event-a-contested,bridge-both,dissent-invented-both-forked".to_owned()),
+        (
+            Invariant::Levels,
+            "cut,event-a-contested,serve-both-forked,renew-approved-both,heal,dissent-testimony-both-forked".to_owned(),
+        ),
     ];
     for (invariant, steps) in traces {
         assert_eq!(broken(&format!("--liar gcp --replay {steps} --rules 12")), Some(invariant), "{steps}");
