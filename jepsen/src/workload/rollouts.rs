@@ -142,9 +142,7 @@ impl Rollouts {
         if let Some(listed) = Listed::at(world, at).await
             && listed.spec("service", SERVICE).is_some_and(|it| it["image"] != LAST_IMAGE)
         {
-            listed
-                .make(vec![listed.put("service", SERVICE, &service(world, LAST_IMAGE, REPLICAS))], &[])
-                .await;
+            listed.make(vec![listed.put("service", SERVICE, &service(world, LAST_IMAGE, REPLICAS))], &[]).await;
         }
         self.devices.images() == [LAST_IMAGE; REPLICAS]
     }

@@ -230,11 +230,7 @@ mod tests {
         };
         let refusal = [("content-type", "application/problem+json")];
         let refusal = (StatusCode::BAD_REQUEST, refusal, problem("invalid_request", false).to_string());
-        let is_salted = body["batchSignature"]["salt"].is_string();
-        if is_salted && played.refuses_batches {
-            return refusal.into_response();
-        }
-        assert!(is_salted || events.iter().all(|event| event["signature"]["batch"].is_object()), "{body}");
+        assert!(body["batchSignature"]["salt"].is_string(), "{body}");
         lock(&played.requests).push(events.len());
         played.batches.send_modify(|batches| *batches += 1);
         if played.refuses_batches {

@@ -67,8 +67,7 @@ impl Liar {
             world.note(NAME, &Note::Lied { device: self.device.into() });
         }
         let honest = honest.iter().map(|(_, offer)| offer);
-        let ahead =
-            Offer { height: FAR_AHEAD, changed: [(SERVICE.to_owned(), FAR_AHEAD)].into(), ..truth.clone() };
+        let ahead = Offer { height: FAR_AHEAD, changed: [(SERVICE.to_owned(), FAR_AHEAD)].into(), ..truth.clone() };
         match self.lie {
             Lie::None => truth,
             Lie::Invent => {
@@ -82,7 +81,9 @@ impl Liar {
             Lie::JoinLaggard => {
                 Offer { height: FAR_AHEAD, ..honest.min_by_key(|it| it.height).cloned().unwrap_or(truth) }
             }
-            Lie::OmitHeight => Offer { changed: Default::default(), ..honest.max_by_key(|it| it.height).cloned().unwrap_or(truth) },
+            Lie::OmitHeight => {
+                Offer { changed: Default::default(), ..honest.max_by_key(|it| it.height).cloned().unwrap_or(truth) }
+            }
         }
     }
 
