@@ -32,6 +32,7 @@ pub struct Opening {
     /// The epoch's number: 0 for a cloud's first epoch, then one more for each renewal.
     pub number: u32,
     /// The public keys of the nodes that sign the cloud's checkpoints in this epoch, sorted by node id.
+    #[serde(deserialize_with = "crate::base::signature::node_keys")]
     pub keys: Vec<(NodeId, PublicKey)>,
     /// The exact number of node signatures that a checkpoint must carry.
     pub threshold: u32,

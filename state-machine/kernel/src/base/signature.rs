@@ -1,6 +1,7 @@
 //! Ed25519 keys and signatures (RFC 8032). Verification is always strict (no small-order keys, canonical encodings
 //! only), so signatures are not malleable.
 
+use crate::base::ids::{Hash, NodeId};
 use curve25519_dalek::constants::EIGHT_TORSION;
 use ed25519_dalek::{Signer, SigningKey as DalekSigningKey, Verifier, VerifyingKey};
 use hex::FromHex;
@@ -23,8 +24,8 @@ thread_local! {
 /// signatures use.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().to_bytes()));
 
-/// An Ed25519 public key. A key from a user or the API is checked to be a curve point. A key from storage or another
-/// node's binary message is not checked, to save time; this is safe because an invalid key verifies no signature.
+/// An Ed25519 public key. A key from a user or the API is checked to be a curve point. A node's key, and any key from
+/// storage or another node's binary message, is not checked. That is safe because an invalid key verifies no signature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PublicKey([u8; 32]);
 
@@ -78,6 +79,13 @@ impl PublicKey {
     }
 }
 
+/// Reads the node keys of an epoch certificate or a signer set, without checking that they are curve points. A
+/// Byzantine cloud can certify any bytes, which must not make a whole trust bundle unreadable.
+pub(crate) fn node_keys<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<(NodeId, PublicKey)>, D::Error> {
+    let keys = Vec::<(NodeId, Hash)>::deserialize(d)?;
+    Ok(keys.into_iter().map(|(node, Hash(bytes))| (node, PublicKey(bytes))).collect())
+}
+
 debug_as_display!(PublicKey);
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -86,13 +94,13 @@ impl fmt::Display for PublicKey {
 }
 impl Serialize for PublicKey {
     fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        crate::base::ids::Hash(self.to_bytes()).serialize(s)
+        Hash(self.to_bytes()).serialize(s)
     }
 }
 impl<'de> Deserialize<'de> for PublicKey {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let trusted = !d.is_human_readable();
-        let crate::base::ids::Hash(bytes) = Deserialize::deserialize(d)?;
+        let Hash(bytes) = Deserialize::deserialize(d)?;
         if trusted { Ok(Self(bytes)) } else { Self::from_bytes(&bytes).map_err(serde::de::Error::custom) }
     }
 }

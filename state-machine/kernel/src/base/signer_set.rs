@@ -25,6 +25,7 @@ pub struct SignerSet {
     /// set.
     pub serial: u32,
     /// The nodes' public keys, sorted by node.
+    #[serde(deserialize_with = "crate::base::signature::node_keys")]
     pub keys: Vec<(NodeId, PublicKey)>,
     /// The exact number of node signatures that a checkpoint or a vote on a role must carry.
     pub threshold: u32,

@@ -1,6 +1,8 @@
 //! What a Byzantine cloud can do with its own root key, and that it can be replaced afterwards.
 
 use super::*;
+use tercet_core::certificate::TrustBundle;
+use tercet_core::codec;
 use tercet_core::epochs::{
     self, MAX_EPOCHS, MAX_SIGNER_SETS, Offer, Opening, RenewalApproval, SignerSet, kept_by_replacement, successor_epoch,
 };
@@ -201,4 +203,42 @@ fn a_missing_body_holds_up_a_replacement_only_if_a_quorum_voted_for_it() {
         clouds.ingest("aws", without_body);
         assert_eq!(lacking(&clouds), expected);
     }
+}
+
+#[test]
+fn a_key_that_is_no_curve_point_leaves_the_trust_bundle_readable() {
+    let mut clouds = Clouds::default();
+    assert_seals(&mut clouds, "before");
+    let saved = certificate(&clouds, "aws", "shop", "before").unwrap();
+
+    let keys = vec![("gcp-1".parse().unwrap(), codec::decode(&codec::encode(&Hash([0; 32]))).unwrap())];
+    let set = SignerSet::unsigned(id("gcp"), 0, 1, keys).signed_by(&clouds.fed, &clouds.roots[&id("gcp")]);
+    assert!(show_set(&mut clouds, "aws", "gcp", &set));
+
+    // `tercetd` reads the accepted keys before a replacement.
+    let aws = state(&clouds, "aws");
+    serde_json::from_value::<Vec<Opening>>(json!(aws.accepted_keys())).unwrap();
+    let served = serde_json::from_value(json!(TrustBundle::new(clouds.genesis.clone(), aws.trusted_keys())));
+    Certificate::verify(&saved, &served.unwrap()).unwrap();
+}
+
+#[test]
+fn a_cloud_fills_only_its_own_share_of_a_trust_bundle_and_its_successor_gets_a_new_one() {
+    let mut clouds = Clouds::default();
+    assert_seals(&mut clouds, "before");
+    let saved = certificate(&clouds, "aws", "shop", "before").unwrap();
+
+    let mut trust = clouds.trust();
+    trust.merge((0..1025).map(|at| epoch(&clouds, 0, &format!("epoch {at}"))));
+    clouds.signer_sets.extend(Vec::from_iter((0..2001).map(|at| signer_set(&clouds, 0, 1, &format!("set {at}")))));
+    trust.merge(clouds.trust().openings);
+    assert_eq!(trust.openings.len(), 2 + 1024 / 3 + 2000);
+    Certificate::verify(&saved, &trust).unwrap();
+
+    // The update keeps 2,001 sets, and the successor adds as many.
+    clouds.replace("gcp");
+    trust.merge(clouds.trust().openings);
+    trust.merge((0..2001).map(|at| signer_set(&clouds, 1, 1, &format!("set {at}")).into()));
+    assert_eq!(trust.openings.len(), 4 + 1 + 2001 + 2000);
+    Certificate::verify(&saved, &trust).unwrap();
 }

@@ -88,8 +88,6 @@ class Trust:
         }
         check_form(bundle, dict(BUNDLE, **further))
         require(bundle["version"] == (3 if updates else 2 if sets else 1), "unknown version of the trust bundle")
-        require(len(sets or []) <= 3000, "more than 3000 signer sets")
-        require(len(bundle["openings"]) <= 1024, "more than 1024 epochs")
         genesis = bundle["genesis"]
         self.weights = {check_name(v["cloud"], 32): v["weight"] for v in genesis["voters"]}
         self.root_keys = {v["cloud"]: bytes.fromhex(v["root_key"]) for v in genesis["voters"]}
@@ -110,6 +108,12 @@ class Trust:
         self.successors: dict[str, list[int]] = {name: [] for name in names}
         for update in updates or []:
             self.follow(update)
+        # Retired keys do not count, because the root updates bound them.
+        first = {cloud: max([0] + epochs) for cloud, epochs in self.successors.items()}
+        epochs = sum(it["number"] >= first.get(it["cloud"], 0) for it in bundle["openings"])
+        require(epochs <= 1024, "more than 1024 epochs")
+        in_force = sum(it["epoch"] >= first.get(it["cloud"], 0) for it in sets or [])
+        require(in_force <= 6000, "more than 6000 signer sets")
         self.epochs = {}
         for opening in bundle["openings"]:
             epoch, keys = self.open(opening)

@@ -15,8 +15,10 @@ pub const TRUST_VERSION_WITH_SIGNER_SETS: u32 = 2;
 /// The version of a trust bundle with at least one root update.
 pub const TRUST_VERSION_WITH_ROOT_UPDATES: u32 = 3;
 
-/// The maximum number of epoch certificates in a trust bundle.
+/// The maximum number of epoch certificates in a trust bundle. Retired ones do not count: root updates bound them.
 pub const MAX_OPENINGS: usize = 1024;
+/// The maximum number of signer sets in a trust bundle, without retired ones. A cloud stores two quotas of each cloud.
+const MAX_SETS: usize = CLOUDS * (CLOUDS - 1) * MAX_SIGNER_SETS as usize;
 
 /// The public keys of a cluster: its genesis, and the epochs and signer sets known so far. Users pin the hash of the
 /// genesis, which authenticates the rest.
@@ -45,8 +47,8 @@ impl TrustBundle {
     }
 
     /// Adds to the trust bundle the root updates that extend its own, and the epoch certificates and signer sets that
-    /// the root keys have signed. Ignores all others, and drops what a new update does not keep. Returns whether the
-    /// bundle changed.
+    /// the root keys have signed. Ignores all others and those beyond their cloud's share of the bundle, and drops what
+    /// a new update does not keep. Returns whether the bundle changed.
     pub fn merge(&mut self, openings: impl IntoIterator<Item = Opening>) -> bool {
         let offered = Vec::from_iter(openings.into_iter().filter(|opening| !self.openings.contains(opening)));
         if offered.is_empty() {
@@ -63,7 +65,7 @@ impl TrustBundle {
         }
 
         for opening in offered {
-            if !all.contains(&opening) && opening.check_under(&roots).is_ok() {
+            if has_room(&all, &opening, &roots) && !all.contains(&opening) && opening.check_under(&roots).is_ok() {
                 all.push(opening);
             }
         }
@@ -89,24 +91,17 @@ impl TrustBundle {
 
         // Follow the chain of root updates from the genesis.
         let mut roots = Roots::new(&self.genesis);
-        let mut epochs = 0;
-        let mut sets = 0;
-        for opening in &self.openings {
-            match opening.statement() {
-                RootStatement::Epoch { .. } => epochs += 1,
-                RootStatement::SignerSet { .. } => sets += 1,
-                RootStatement::RootUpdate => {
-                    let update = opening.root_update().ok_or_else(|| Refused("a root update is malformed".into()))?;
-                    roots.push(update).map_err(|error| Refused(format!("the trust bundle: {error}")))?;
-                }
-            }
+        for opening in self.openings.iter().filter(|opening| opening.is_root_update()) {
+            let update = opening.root_update().ok_or_else(|| Refused("a root update is malformed".into()))?;
+            roots.push(update).map_err(|error| Refused(format!("the trust bundle: {error}")))?;
         }
 
-        if epochs > MAX_OPENINGS {
+        let (epochs, sets): (Vec<_>, Vec<_>) = in_force(&self.openings, &roots).partition(|keys| keys.is_epoch());
+        if epochs.len() > MAX_OPENINGS {
             return Err(Refused(format!("the trust bundle has more than {MAX_OPENINGS} epochs")));
         }
-        if sets > CLOUDS * MAX_SIGNER_SETS as usize {
-            return Err(Refused(format!("the trust bundle has more than {MAX_SIGNER_SETS} signer sets per cloud")));
+        if sets.len() > MAX_SETS {
+            return Err(Refused(format!("the trust bundle has more than {MAX_SETS} signer sets")));
         }
 
         // Only the root keys in force, and what an update keeps, vouch for node keys.
@@ -120,6 +115,19 @@ impl TrustBundle {
         }
         Ok(())
     }
+}
+
+/// The epoch certificates and signer sets of the clouds that have not been replaced since.
+fn in_force<'a>(openings: &'a [Opening], roots: &Roots) -> impl Iterator<Item = &'a Opening> {
+    openings.iter().filter(|keys| !keys.is_root_update() && !roots.is_retired(keys))
+}
+
+/// Whether these keys fit into their cloud's share of a trust bundle. A Byzantine cloud can certify any number, and a
+/// bundle beyond its limits verifies no certificate at all.
+fn has_room(openings: &[Opening], keys: &Opening, roots: &Roots) -> bool {
+    let most = if keys.is_epoch() { MAX_OPENINGS } else { MAX_SETS };
+    let alike = in_force(openings, roots).filter(|it| it.cloud == keys.cloud && it.is_epoch() == keys.is_epoch());
+    roots.is_retired(keys) || alike.count() < most / CLOUDS
 }
 
 /// The lowest version of a trust bundle that can hold these keys.
