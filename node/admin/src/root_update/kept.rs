@@ -1,8 +1,9 @@
 //! Decides which signatures of the old root key a root update keeps valid. That key may have leaked, so a signature alone is no reason.
 //!
 //! A replacement keeps all that either other cloud has accepted, because the successor must account for every old log, and asks the
-//! replaced cloud nothing. An update of the key alone keeps what the cloud itself, or both others, report. Neither keeps a
-//! signer set without its epoch, whose number would be lost to the cloud or its successor.
+//! replaced cloud nothing. An update of the key alone keeps what the cloud itself, or both others, report. Neither keeps an
+//! epoch on the cloud's word alone, or a signer set or member list without its epoch. A successor could later get that epoch's number,
+//! and the old keys would then sign for it.
 
 use super::Request;
 use crate::pending;
@@ -56,7 +57,10 @@ impl<'a> Kept<'a> {
         let is_believed = |it: &Opening| {
             let by = BTreeSet::from_iter(reported.iter().filter(|(_, keys)| *keys == it).map(|(by, _)| *by));
             // trust.json takes an epoch from the cloud's own answer, so for a replacement it vouches only for signer sets.
-            let is_enough = if replace { !by.is_empty() || !it.is_epoch() } else { by.contains(cloud) || by.len() > 1 };
+            let is_enough = match replace {
+                true => !by.is_empty() || !it.is_epoch(),
+                false => by.len() > 1 || (by.contains(cloud) && !it.is_epoch()),
+            };
             own.contains(it) || is_enough
         };
         let bundled = former_openings(root)?;
@@ -80,7 +84,8 @@ impl<'a> Kept<'a> {
             let (lists, reported) = (file.member_lists()?, reports.lists(roots));
             let reported = reported.into_iter().filter(|(by, _)| *by == cloud).map(|(_, list)| list);
             for list in lists.of(cloud).into_iter().chain(reported) {
-                if list.cloud == *cloud && list.check_under(roots).is_ok() && !kept.lists.contains(list) {
+                let is_valid = list.cloud == *cloud && list.check_under(roots).is_ok();
+                if is_valid && numbers.contains(&list.epoch) && !kept.lists.contains(list) {
                     kept.lists.push(list.clone());
                 }
             }

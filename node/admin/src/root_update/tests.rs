@@ -57,12 +57,19 @@ impl Folder {
 }
 
 #[test]
-fn a_replacement_keeps_what_either_other_cloud_accepted_and_a_key_alone_what_the_cloud_or_both_report() {
+fn a_replacement_keeps_what_either_other_cloud_accepted_and_a_key_alone_the_epochs_that_two_clouds_report() {
     let folder = Folder::new();
     let (file, roots) = (folder.file(), folder.file().roots().unwrap());
     let [by_both, by_one, by_itself] = [1, 2, 3].map(|number| folder.epoch(number));
     let forged = Opening { number: 4, ..by_one.clone() };
-    let reported = [("aws", vec![by_both.clone(), by_one, forged]), ("azure", vec![by_both]), ("gcp", vec![by_itself])];
+    // If an update kept this set, its keys would sign for the successor, whose epoch is 3.
+    let key = load_signing_key(&folder.key_file("gcp")).unwrap();
+    let set = SignerSet::unsigned(folder.gcp.clone(), 3, 1, by_itself.keys.clone()).signed_by(roots.fed_id(), &key);
+    let reported = [
+        ("aws", vec![by_both.clone(), by_one, forged]),
+        ("azure", vec![by_both]),
+        ("gcp", vec![by_itself, set.into()]),
+    ];
     let answers = reported.map(|(cloud, keys)| {
         let mut answer = RootStatus::default();
         answer.accepted_keys = keys;
@@ -73,7 +80,7 @@ fn a_replacement_keeps_what_either_other_cloud_accepted_and_a_key_alone_what_the
     assert_eq!((kept::names(&replacing.keys), replacing.next_epoch()), ("epoch 0, epoch 1, epoch 2".into(), 3));
     assert_eq!(
         [kept::names(&key_alone.keys), kept::names(&key_alone.doubted)],
-        ["epoch 0, epoch 1, epoch 3", "epoch 2"]
+        ["epoch 0, epoch 1", "epoch 2, epoch 3, signer set 1 of epoch 3"]
     );
     let update = roots.draft(&folder.gcp, make_signing_key(&Os).public(), key_alone.messages(), None);
     assert_eq!([key_alone.lacking_in(&update), replacing.lacking_in(&update)], ["", "epoch 2"]);
