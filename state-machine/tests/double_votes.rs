@@ -3,7 +3,9 @@
 use crate::clouds::{Clouds, NAMES, id};
 use crate::lies::{Forged, kinds_of_proofs, renewed, vote};
 use tercet_core::certificate::Certificate;
+use tercet_core::command::Command;
 use tercet_core::events::Level;
+use tercet_core::evidence::{self, Statement};
 use tercet_core::ids::{EpochId, EventKey, Hash, Tag, TenantId};
 use tercet_core::mirrors::{ChunkOutcome, LogChunk};
 use tercet_core::rules::{DOUBLE_VOTES_SINCE, PEERS_SINCE, RULES};
@@ -226,6 +228,48 @@ fn a_renewed_cloud_does_not_take_back_its_audits_of_both_votes() {
     clouds.ingest("aws", old);
 
     assert!(audits_both(clouds, "azure") && !audits_both(clouds, "aws"));
+}
+
+#[test]
+fn a_convicted_clouds_testimony_from_a_third_branch_counts_as_audited_by_nobody() {
+    for (rules, expected) in [(OLD_RULES, ORDERS[0].map(Some)), (RULES, [None; 2])] {
+        let mut clouds = Clouds::under_rules(rules);
+        clouds.exchange(&NAMES);
+        let start = Forged::new(&clouds);
+        PAIR.iter().zip(ORDERS[0]).for_each(|(at, payload)| _ = clouds.submit(at, "shop", "pay", payload).unwrap());
+
+        // Each cloud audits a branch with a vote for its own payment. A further branch has that vote too.
+        let heads = PAIR.map(|at| clouds.clouds[at].1.head(&id(at)).unwrap());
+        let audits = heads.map(|it| Audit { cloud: it.cloud, epoch: it.epoch, size: it.size, root: it.root });
+        let mut statements = Vec::new();
+        for (at, payload) in PAIR.into_iter().zip(ORDERS[0]) {
+            let leaf = vote_for(&clouds, payload);
+            let mut log = Forged { body: start.body.clone(), leaves: vec![leaf.clone()] };
+            statements.push(Statement { note: log.chunk(&clouds, 0, 1).note, index: 0, leaf, proof: Vec::new() });
+
+            log.leaves.splice(..0, start.leaves.clone());
+            log.body.audits = audits.to_vec();
+            clouds.ingest(at, log.chunk(&clouds, 0, log.leaves.len()));
+        }
+
+        // The renewal closes that log, so that the other cloud's audit of it is unreadable.
+        clouds.rotate("gcp");
+        PAIR.iter().for_each(|at| clouds.introduce_all(at));
+        clouds.exchange(&PAIR);
+
+        let fork = evidence::Evidence::fork_at_size(statements[0].note.clone(), statements[1].note.clone());
+        for (at, statement) in PAIR.into_iter().zip(statements) {
+            clouds.must(at, Command::Evidence(evidence::Command::Accuse(Box::new(fork.clone()))));
+            clouds.must(at, Command::Evidence(evidence::Command::Testify(Box::new(statement))));
+        }
+        clouds.exchange(&PAIR);
+
+        assert_eq!(PAIR.map(|at| sealed(&clouds, at)), expected, "rules {rules}");
+
+        // The correct clouds' own testimony still counts, so both learn of the conflict.
+        let is_conflict = |at: &&str| clouds.show(at, "shop", "pay").starts_with("FINAL REVIEW CONFLICT");
+        assert_eq!(PAIR.iter().all(is_conflict), rules == RULES);
+    }
 }
 
 #[test]

@@ -112,7 +112,8 @@ fn what_breaks_rules_12_does_not_break_the_newest_rules() {
         (Invariant::Certificates, "event-a-contested,bridge-both,dissent-invented-both-forked".to_owned()),
         (
             Invariant::Levels,
-            "cut,event-a-contested,serve-both-forked,renew-approved-both,heal,dissent-testimony-both-forked".to_owned(),
+            "event-a-contested,serve-both-forked,renew-approved-both,send-a,send-b,dissent-testimony-both-forked"
+                .to_owned(),
         ),
     ];
     for (invariant, steps) in traces {

@@ -121,6 +121,7 @@ fn question(question: &Question) -> String {
         Question::Root { cloud, size } => format!("Root of {cloud} at {size}"),
         Question::Leaf { cloud, index, size } => format!("Leaf {index} of {cloud} at {size}"),
         Question::Testimony(tags) => format!("Testimony on {} tags", tags.len()),
+        Question::Proofs(_) => "Proofs".to_owned(),
     }
 }
 

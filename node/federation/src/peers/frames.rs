@@ -123,6 +123,9 @@ pub enum Question {
     },
     /// Asks for convicted clouds' votes on these tags, and for their notes that match no mirror.
     Testimony(Vec<Tag>),
+    /// Asks for all proofs of convicted clouds' votes on an event, for its certificate. The answer has the form of testimony, and
+    /// includes votes that the server has not audited.
+    Proofs(Tag),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

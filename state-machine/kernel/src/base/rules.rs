@@ -182,3 +182,9 @@ pub const PERMANENT_SEALS_SINCE: u32 = 13;
 /// From this version of the register rules, a checkpoint that audits one branch of a retired log does not replace an
 /// earlier one that is true of another branch.
 pub const KEPT_BY_BRANCH_SINCE: u32 = 13;
+/// From this version of the register rules, a convicted cloud's testimony counts as audited only under the very root
+/// that the third cloud has audited.
+pub const EXACT_WITNESS_SINCE: u32 = 13;
+/// From this version of the register rules, a predecessor's vote counts against a successor only under a head which
+/// that successor has named itself.
+pub const OWN_HEADS_SINCE: u32 = 13;

@@ -2,6 +2,7 @@
 
 use super::*;
 use tercet_core::evidence::{self, Evidence, Statement};
+use tercet_core::rules::{OWN_HEADS_SINCE, RULES};
 use tercet_core::transparency::Origin;
 
 /// The proof of a cloud's vote on an event of the tenant shop, under its current checkpoint.
@@ -101,6 +102,40 @@ fn votes_that_the_old_keys_forge_accuse_only_the_predecessor() {
         assert_eq!(level(&clouds, label, "shop", "after"), "SEALED");
     }
     assert_seals(&mut clouds, "later");
+}
+
+#[test]
+fn a_head_that_only_an_earlier_successor_named_does_not_convict_the_next_one() {
+    for rules in [OWN_HEADS_SINCE - 1, RULES] {
+        let mut clouds = Clouds::under_rules(rules);
+
+        // gcp votes in a log that no cloud has read when it is replaced.
+        clouds.twin("gcp");
+        clouds.submit("gcp-twin", "shop", "later", "B").unwrap();
+        let hidden = statement(&clouds, "gcp-twin", "later");
+        let NoteBody { origin: Origin { epoch, .. }, size, root, .. } = hidden.note.body.clone();
+        clouds.replace("gcp");
+
+        // Its successor has aws fetch that log. aws admits it, and then refuses the chunk for its last leaf.
+        let opening = sha256(&clouds.openings.last().unwrap().bytes(&clouds.fed));
+        let open = |predecessor| Leaf::Open(Open { opening, config: 1, config_hash: Hash(clouds.fed.0), predecessor });
+        let first = vec![open(Some(Predecessor { epoch, size, root })), open(None), open(None)];
+        let chunk = forge(&clouds, "gcp", first, |_| ());
+        clouds.ingest("aws", chunk.clone());
+        clouds.send_retired("gcp-twin", "aws");
+        clouds.ingest("aws", LogChunk::of_note(hidden.note.clone()));
+        assert_eq!(clouds.ingest("aws", chunk), Some(ChunkOutcome::Mismatch));
+
+        // The next successor is correct, and cannot know of that vote.
+        clouds.replace("gcp");
+        clouds.exchange(&NAMES);
+        clouds.submit("gcp", "shop", "later", "A").unwrap();
+        clouds.send("gcp", "aws");
+        let across = Evidence::double_vote(hidden, statement(&clouds, "gcp", "later"));
+
+        assert_eq!(convicted(&clouds)[0], rules < OWN_HEADS_SINCE);
+        assert_eq!(accuse(&mut clouds, "aws", &across).is_ok(), rules < OWN_HEADS_SINCE);
+    }
 }
 
 #[test]

@@ -90,7 +90,11 @@ impl Message for Request {
             Self::Ask { question, .. } => match question {
                 Question::Bodies(tags) | Question::Testimony(tags) => tags.truncate(MAX_ASKED_TAGS),
                 Question::Evidence(ids) => ids.truncate(MAX_ASKED_EVIDENCE),
-                Question::Openings | Question::Note(_) | Question::Root { .. } | Question::Leaf { .. } => {}
+                Question::Openings
+                | Question::Note(_)
+                | Question::Root { .. }
+                | Question::Leaf { .. }
+                | Question::Proofs(_) => {}
             },
         }
         Ok(())

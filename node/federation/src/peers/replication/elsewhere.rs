@@ -37,7 +37,7 @@ impl Federation {
         let bodies = links.iter().map(|link| ask(link.clone(), Question::Bodies(vec![tag])));
         // Testimony exists only after a conviction.
         let witnesses = links.iter().filter(|link| !liars.is_empty() && !liars.contains(&link.cloud));
-        let testimony = witnesses.map(|link| ask(link.clone(), Question::Testimony(vec![tag])));
+        let testimony = witnesses.map(|link| ask(link.clone(), Question::Proofs(tag)));
         let mut found = Elsewhere::default();
         for answer in join_all(bodies.chain(testimony)).await.into_iter().flatten() {
             match answer {

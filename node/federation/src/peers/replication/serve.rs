@@ -372,12 +372,8 @@ fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer,
             Ok(proof.map(|proof| (leaf, proof)))
         })?),
         Question::Testimony(ref tags) => replica.read(|view| {
-            // A request for a single event may be for a certificate, which can need all of its proofs.
             let held = |tag| {
-                let mut statements = match tags.len() {
-                    1 => view.state.full_testimony(view.records, tag)?,
-                    _ => view.state.testimony(view.records, std::slice::from_ref(tag))?,
-                };
+                let mut statements = view.state.testimony(view.records, std::slice::from_ref(tag))?;
                 admission::keep(&mut statements, MAX_STRAYS, admission::statement_fits);
                 Ok(statements)
             };
@@ -386,6 +382,11 @@ fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer,
             admission::keep(&mut strays, MAX_STRAYS, admission::note_fits);
             Ok(Answer::Testimony { statements, strays })
         })?,
+        Question::Proofs(ref tag) => {
+            let mut statements = replica.read(|view| view.state.full_testimony(view.records, tag))?;
+            admission::keep(&mut statements, MAX_STRAYS, admission::statement_fits);
+            Answer::Testimony { statements, strays: Vec::new() }
+        }
     })
 }
 

@@ -79,7 +79,8 @@ fn reason_to_dismiss(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static
 
         // The old keys can sign any vote, so only one under a named head counts against the successor.
         if !accused.contains(&epoch(vote)) {
-            match tx.ledger.is_under_heads(tx.records, (&evidence.cloud, &epoch(vote)), vote.index, &vote.leaf)? {
+            let log = (&evidence.cloud, &epoch(vote));
+            match tx.ledger.is_under_heads(tx.records, log, vote.index, &vote.leaf, &accused[0])? {
                 true => continue,
                 false => return Ok(Some(FORGEABLE)),
             }

@@ -7,7 +7,7 @@ use super::Statement;
 use crate::base::ids::{CloudId, EpochId};
 use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
-use crate::base::rules::FINAL_SEALS_SINCE;
+use crate::base::rules::{EXACT_WITNESS_SINCE, FINAL_SEALS_SINCE};
 use crate::base::transparency::Audit;
 use crate::finality::ledger::Ledger;
 
@@ -36,7 +36,17 @@ impl Ledger {
 
     /// The third cloud, if a statement lies in such a log, within that cloud's audit.
     pub(super) fn witness_of(&self, records: &dyn Records, statement: &Statement) -> Result<Option<CloudId>, Fatal> {
-        let covers = |audit: &Audit| audit.epoch == statement.note.body.origin.epoch && audit.size > statement.index;
+        let body = &statement.note.body;
+
+        // Until a conviction, only the witness is heard, and it sends only votes that it has audited. After it, the
+        // statement may be the liar's own, from any branch. A false audit of that could seal a second content.
+        let has_lied = self.memory.frozen.contains(&(body.origin.cloud.clone(), body.origin.epoch));
+        let needs_root = has_lied && learnt(records)? >= EXACT_WITNESS_SINCE;
+
+        let covers = |audit: &Audit| {
+            let is_same_head = (audit.size, audit.root) == (body.size, body.root);
+            audit.epoch == body.origin.epoch && audit.size > statement.index && (is_same_head || !needs_root)
+        };
         Ok(self.unreadable_audits(records)?.into_iter().find(|(_, audit)| covers(audit)).map(|(by, _)| by.clone()))
     }
 

@@ -179,7 +179,7 @@ fn prove(tx: &Tx<'_>, one: &RecordedVote, other: &RecordedVote) -> Result<Option
     // An honest cloud is never convicted. The old keys can forge any vote of a predecessor that is not named, and the
     // checkpoint of a tail may cover void votes.
     let stands = if ledger.is_retired(&earlier.epoch) {
-        is_named(tx, earlier)?
+        is_named(tx, earlier, &later.epoch)?
     } else {
         earlier.epoch == later.epoch
             || (is_covered(ledger, earlier) && is_covered(ledger, later))
@@ -207,9 +207,10 @@ fn statement(tx: &Tx<'_>, vote: &RecordedVote) -> Result<Option<Statement>, Fata
     Ok(proof.map(|proof| Statement { note, index: vote.index, leaf: Leaf::Vote(vote.vote.clone()), proof }))
 }
 
-/// Whether a vote of a replaced cloud lies under a head that a successor has named.
-fn is_named(tx: &Tx<'_>, vote: &RecordedVote) -> Result<bool, Fatal> {
-    tx.ledger.is_under_heads(tx.records, (&vote.cloud, &vote.epoch), vote.index, &Leaf::Vote(vote.vote.clone()))
+/// Whether a vote of a replaced cloud lies under a head that the successor with the epoch `accused` has named.
+fn is_named(tx: &Tx<'_>, vote: &RecordedVote, accused: &EpochId) -> Result<bool, Fatal> {
+    let leaf = Leaf::Vote(vote.vote.clone());
+    tx.ledger.is_under_heads(tx.records, (&vote.cloud, &vote.epoch), vote.index, &leaf, accused)
 }
 
 /// Rules before 13 remember one event for each pair of epochs: that whose checkpoint the evidence still needs, and that
@@ -227,7 +228,7 @@ pub(super) fn remember_before_rules_13(
         let waits_for = if tx.ledger.is_retired(&vote.epoch) {
             let audited = tx.ledger.memory.logs[&(vote.cloud.clone(), vote.epoch)].audited(&tx.ledger.me);
             let is_exempt = tx.ledger.may_differ_from_predecessor(tx.records, &found.vote)?;
-            (!is_exempt && (vote.index < audited || is_named(tx, vote)?)).then_some(vote.epoch)
+            (!is_exempt && (vote.index < audited || is_named(tx, vote, &found.epoch)?)).then_some(vote.epoch)
         } else {
             Some(if is_covered(tx.ledger, vote) { found.epoch } else { vote.epoch })
         };
@@ -251,7 +252,7 @@ pub(super) fn convict_before_rules_13(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId
         // A predecessor's vote counts against its successor only under a named head.
         let mut proven: Vec<(&RecordedVote, Statement)> = Vec::new();
         for vote in record.mirrored_votes_of(cloud) {
-            if !tx.ledger.is_retired(&vote.epoch) || is_named(tx, vote)? {
+            if !tx.ledger.is_retired(&vote.epoch) || is_named(tx, vote, &of.2)? {
                 proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
             }
         }

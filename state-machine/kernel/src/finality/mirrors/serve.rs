@@ -162,7 +162,8 @@ impl Ledger {
     }
 
     /// All known votes of convicted clouds on the event with this tag, each proven under every checkpoint that covers
-    /// it. A certificate needs a proof for each log size and root that its checkpoints name.
+    /// it. A certificate needs a proof for each log size and root that its checkpoints name. This cloud has not audited
+    /// all of these votes, so they must not be sent as its testimony.
     pub fn full_testimony(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Fatal> {
         let mut statements = self.testimony(records, std::slice::from_ref(tag))?;
 

@@ -9,7 +9,7 @@ use crate::base::transparency::{Leaf, NoteBody, Open, Predecessor};
 use crate::base::wire::sha256;
 use crate::finality::evidence;
 use crate::finality::ledger::{Ledger, Tx};
-use crate::finality::logs::{self, Log};
+use crate::finality::logs::{self, Log, StoredNodes};
 
 /// The most heads that a successor may name.
 const MAX_HEADS: usize = 256;
@@ -178,6 +178,24 @@ fn admit(tx: &mut Tx<'_>, opening: &Opening, named: &Named) -> Result<(), Fatal>
 }
 
 impl Ledger {
+    /// Whether the successor to which this epoch belongs names a head, in the first leaves of one of its stored logs.
+    pub(super) fn has_named(
+        &self,
+        records: &dyn Records,
+        (cloud, epoch): (&CloudId, &EpochId),
+        head: &Predecessor,
+    ) -> Result<bool, Fatal> {
+        let names_it = |leaf: &Leaf| matches!(leaf, Leaf::Open(open) if open.predecessor == Some(*head));
+        for (_, own) in self.epochs.iter().filter(|(of, _)| of == cloud) {
+            if self.replacements_before(own) == self.replacements_before(epoch)
+                && (StoredNodes { records, cloud, epoch: own }).leaves(0, MAX_HEADS as u64)?.iter().any(names_it)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn is_own(&self, epoch: &EpochId) -> bool {
         self.opening_of(epoch).is_some_and(|opening| opening.cloud == self.me)
     }

@@ -2,9 +2,10 @@
 
 use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, EpochId, Hash};
+use crate::base::learnt::learnt;
 use crate::base::opening::Closing;
 use crate::base::records::{Fatal, Records};
-use crate::base::rules::PERMANENT_QUARANTINE_SINCE;
+use crate::base::rules::{OWN_HEADS_SINCE, PERMANENT_QUARANTINE_SINCE};
 use crate::base::transparency::{Leaf, Predecessor, SignedNote, Verdict};
 use crate::finality::events::{EventRecord, Level, PerVote, RecordedVote, VoteFact};
 use crate::finality::ledger::Ledger;
@@ -110,19 +111,23 @@ impl Ledger {
         self.is_retired(&vote.epoch) && all.iter().all(is_alone)
     }
 
-    /// Whether a retired log has this leaf at this index, under a head that a successor named. Only such a leaf counts
-    /// against the successor, because the old keys can sign any other.
+    /// Whether a retired log has this leaf at this index, under a head that the successor with the epoch `accused` has
+    /// named. Only such a leaf counts against it, because the old keys can sign any other.
     pub(crate) fn is_under_heads(
         &self,
         records: &dyn Records,
         (cloud, epoch): (&CloudId, &EpochId),
         index: u64,
         leaf: &Leaf,
+        accused: &EpochId,
     ) -> Result<bool, Fatal> {
         let heads = self.replaced.retired.get(epoch).into_iter().flat_map(|retired| &retired.heads);
         for &(size, root) in heads.filter(|(size, _)| *size > index) {
-            if let Some(store) = self.store_with(records, &Predecessor { epoch: *epoch, size, root })?
+            // An earlier, Byzantine successor can have shown this cloud a head that the accused one never learned of.
+            let head = Predecessor { epoch: *epoch, size, root };
+            if let Some(store) = self.store_with(records, &head)?
                 && (StoredNodes { records, cloud, epoch: &store }).leaf(index)?.as_ref() == Some(leaf)
+                && (learnt(records)? < OWN_HEADS_SINCE || self.has_named(records, (cloud, accused), &head)?)
             {
                 return Ok(true);
             }
