@@ -200,6 +200,15 @@ impl Cluster {
         }
     }
 
+    /// Tells the cloud that leads at `url` that it is no old copy. After a restart, it would otherwise wait for a cloud
+    /// that is down.
+    pub fn declare_not_a_copy(&self, url: &str) {
+        eventually("a cloud takes the operator's word", NODE_LIMIT, || {
+            let reply = self.api().post(&format!("{url}/v1/backups/not-a-copy")).try_send()?;
+            check(reply.status == 200, || reply.text())
+        });
+    }
+
     // ---- where things are ----
 
     pub fn data_dir(&self) -> PathBuf {

@@ -72,6 +72,11 @@ impl Deceived {
         cluster.run_with("azure-1", &azure);
         cluster.run_with("gcp-1", &gcp);
         cluster.run_as("gcp-1 (twin)", "gcp-1", &twin, &twin_url);
+
+        // Each of them has restarted, and reaches only one other cloud.
+        for url in [cluster.url("aws-1"), cluster.url("azure-1"), cluster.url("gcp-1"), twin_url.clone()] {
+            cluster.declare_not_a_copy(&url);
+        }
         Self { cluster, twin_url, links, _dead: dead }
     }
 

@@ -21,7 +21,10 @@ fn an_operator_sees_who_votes_for_what_and_records_which_content_holds() {
     let lonely = submit("aws", "2", &[]);
     what_makes_a_repetition_safe_can_be_pasted(&cluster, &lonely);
     cluster.kill("aws-1");
-    ["azure-1", "gcp-1"].iter().for_each(|node| cluster.run(node));
+    for node in ["azure-1", "gcp-1"] {
+        cluster.run(node);
+        cluster.declare_not_a_copy(&cluster.url(node));
+    }
     let settled = submit("gcp", "1", &["--wait", "final"]);
     cluster.run("aws-1");
 

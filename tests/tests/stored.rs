@@ -126,6 +126,7 @@ fn reissued_invoices_with_periods_keep_their_bytes_also_at_a_renewed_cloud() {
 fn an_upgraded_cloud_adopts_nothing_until_a_second_one_runs_and_the_third_follows() {
     let mut cluster = unpacked(&stored("2-rules-10-fjall.tar.xz"));
     let cli = cluster.cli();
+    cluster.reconnect();
     cluster.run("aws-1");
     eventually("it says whom it waits for", LIMIT, || {
         let status = status_of(&cluster, "aws");

@@ -67,13 +67,9 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     let ahead = format!("+{}", (month.closes_at().0 - now.0) / 1000 + 3600);
     let env = [("LD_PRELOAD", library.display().to_string()), ("FAKETIME", ahead), ("DONT_FAKE_MONOTONIC", "1".into())];
     cluster.env = env.into();
-    ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
-    // Both have restarted, so they would wait for gcp.
-    for cloud in ["aws", "azure"] {
-        eventually("a cloud is told that it is no copy", LIMIT, || {
-            let told = cli.run(&["backup", "not-a-copy", "--cloud", cloud]);
-            check(told.code == 0, || told.stderr)
-        });
+    for node in ["aws-1", "azure-1"] {
+        cluster.run(node);
+        cluster.declare_not_a_copy(&cluster.url(node));
     }
     let has_status = |cloud: &str, status: &str| {
         let shown = cli.run(&["--cloud", cloud, "invoice", "show", "acme", "--month", &month_text, "-o", "json"]);

@@ -81,12 +81,15 @@ fn damage(cluster: &mut Cluster, states: [State; 2]) {
         cluster.run_cloud("azure");
         seals(cluster, "aws", after);
     }
-    // A copy that starts while aws is away signs a second history.
+    // A copy that starts while aws is away signs a second history, if the operator takes it for the original.
     let forked = Vec::from_iter(OTHERS.into_iter().zip(states).filter(|it| it.1 == Convicted).map(|it| it.0));
     if !forked.is_empty() {
         cluster.kill_cloud("aws");
         forked.iter().for_each(|cloud| go_back_to_copy(cluster, cloud));
-        OTHERS.iter().for_each(|cloud| cluster.run_cloud(cloud));
+        for cloud in OTHERS {
+            cluster.run_cloud(cloud);
+            cluster.declare_not_a_copy(&cluster.leader_url(cloud));
+        }
         becomes_final(cluster, on_copies);
         cluster.run_cloud("aws");
         eventually("aws convicts the copies, and holds the log of an honest azure", LIMIT, || {

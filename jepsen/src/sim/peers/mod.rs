@@ -198,6 +198,9 @@ impl Run {
         seats.iter().for_each(|seat| self.cluster.kill(seat));
         for seat in &seats {
             self.must("the healthy clouds restart", self.cluster.start(seat).await)?;
+
+            // Two clouds that restart together wait for the third, or for the operator's word.
+            self.cluster.running(seat)?.core.federation.declare_not_a_copy();
         }
         self.check_progress(1).await
     }
