@@ -63,7 +63,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        sentence: "If the lie filled a list of missing bodies under rules 11 or older, the replacement may need `--force`.",
+        sentence: "If the lie filled a list of missing bodies before release 0.5.0, the replacement may need `--force`.",
         covers: |world, violation| {
             matches!(violation, Violation::Of(Invariant::Replacement))
                 && has_lied_before_switch(world)
@@ -128,7 +128,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        sentence: "One vote came in such a chunk before rules 11",
+        sentence: "One vote came in such a chunk before release 0.4.0",
         covers: |world, violation| {
             let Violation::Unconvicted(_, votes) = violation else { return false };
             let lacks_checkpoint = |cloud: &Cloud| votes.iter().any(|vote| !is_covered(cloud, vote));

@@ -513,7 +513,7 @@ fn meaning(status: &ClusterStatus, seen_down: Option<&CloudId>, alerts: &[Alert]
                 true => "Look at the nodes below.",
                 false => "Start them with `tercetd up`.",
             };
-            paint(Colour::Red, &format!("No cloud is ready: nothing is accepted. {advice}"))
+            paint(Colour::Red, &format!("No cloud is ready: nothing becomes FINAL. {advice}"))
         }
         [one] if one.lives_without != Some(false) => {
             paint(Colour::Yellow, &format!("{names} is not ready: events become FINAL; SEALED waits for {names}."))

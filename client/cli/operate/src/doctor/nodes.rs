@@ -205,8 +205,8 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
             check.add(Status::Problem, format!("no node of cloud {name} answers"), fix);
         }
         if cloud.is_cut_off(&seen.status.clouds) {
-            let fix =
-                Fix::new("open the `peer_addr` of its nodes; the alerts name the error", seen.tercet("alert list"));
+            let how = "open the `peer_addr` of its nodes, or upgrade them if their release is older; the alerts name the error";
+            let fix = Fix::new(how, seen.tercet("alert list"));
             check.add(Status::Problem, format!("cloud {name} is up, but cut off from the other clouds"), fix);
         } else if !cloud.ready && !cloud.is_untold() && check.findings.len() == before {
             check.add(
@@ -342,8 +342,10 @@ pub(super) fn versions(seen: &Observed) -> Vec<Finding> {
 
 fn upgrade(machines: &str) -> Fix {
     Fix::new(
-        format!("follow docs/operate/upgrade.md, which installs the release on {machines}"),
-        "sudo apt install ./tercet_*.deb && sudo systemctl restart 'tercetd@*'",
+        format!(
+            "follow docs/operate/upgrade.md, which says when to take a backup, stop the nodes, and run this on {machines}"
+        ),
+        "sudo apt install ./tercet_*.deb",
     )
 }
 

@@ -140,6 +140,8 @@ pub(in crate::peers) struct PeerStatus {
     pub guarded: AtomicBool,
     /// Whether this cloud may have started from an old copy of its disks (`restart.rs`).
     pub may_be_copy: AtomicBool,
+    /// Whether this process has started so recently that it reports no cloud as silent yet (`restart.rs`).
+    pub is_starting: AtomicBool,
     /// Whether both peers have confirmed that the backup which this cloud started from may be used (`restore.rs`).
     pub backup_checked: AtomicBool,
     /// The connection that each node of another cloud opened last.
@@ -202,6 +204,7 @@ impl PeerStatus {
             budgets: Budgets::default(),
             guarded: AtomicBool::new(false),
             may_be_copy: AtomicBool::new(true),
+            is_starting: AtomicBool::new(true),
             backup_checked: AtomicBool::new(false),
             streams: Mutex::default(),
             own_sets: Mutex::default(),

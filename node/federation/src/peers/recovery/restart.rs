@@ -72,10 +72,12 @@ async fn wait_for_proof(shared: &Shared) {
         }
 
         // Until one cloud has answered, this one could not sign anyway, and the operator's word would not help.
-        let is_reported = begun.elapsed() >= REPORT_AFTER && !shared.connected_clouds().is_empty();
+        let is_starting = begun.elapsed() < REPORT_AFTER;
+        let is_reported = !is_starting && !shared.connected_clouds().is_empty();
         for cloud in shared.other_clouds() {
             report(shared, &cloud, is_reported && is_awaited(shared, &cloud));
         }
+        shared.peer_status.is_starting.store(is_starting, Ordering::SeqCst);
         let _ = timeout(PAUSE, answers.changed()).await;
     }
 
@@ -158,9 +160,10 @@ fn report(shared: &Shared, cloud: &CloudId, is_waiting: bool) {
 }
 
 fn advice(shared: &Shared, silent: &CloudId) -> String {
+    let remedy = if shared.members.of_other_release(silent).is_empty() { "start" } else { "upgrade" };
     format!(
         "this cloud has restarted, so it may be an old copy of its disks, and only cloud {silent} can tell, which has not \
-         answered yet: start {silent}, or if these are the original disks, run `{}`",
+         answered yet: {remedy} {silent}, or if these are the original disks, run `{}`",
         Command::new("tercet backup not-a-copy").option("--cloud", &shared.me)
     )
 }
@@ -212,5 +215,12 @@ impl Federation {
     /// suspected a copy.
     pub fn declare_not_a_copy(&self) -> bool {
         end_doubt(&self.shared)
+    }
+
+    /// Why this node does not sign during its first seconds. It is not ready then, or a rolling restart would go on to the
+    /// only cloud that can vouch for it.
+    pub fn waits_after_restart(&self) -> Option<(Reason, String)> {
+        let is_waiting = self.shared.peer_status.is_starting.load(Ordering::SeqCst) && may_be_copy(&self.shared);
+        is_waiting.then(|| (Reason::MayBeCopy, "this node has just started, and waits for the other clouds".into()))
     }
 }

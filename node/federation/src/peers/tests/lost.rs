@@ -154,8 +154,15 @@ async fn two_clouds_that_restart_together_sign_once_the_third_has_answered_or_th
         sim.isolate("aws");
         sim.restart([sim.logs_of("azure"), sim.logs_of("gcp")].concat()).await;
         sim.submit("gcp", "after").await;
-        sleep(Duration::from_secs(30)).await;
+
+        // At no moment does it seem to sign.
+        for _ in 0..300 {
+            let gcp = sim.federation("gcp").await;
+            assert!(gcp.waits_after_restart().is_some() || !gcp.refusals().is_empty());
+            sleep(Duration::from_millis(100)).await;
+        }
         assert_eq!(sim.level("gcp", "after"), Some(Level::Pending));
+
         if is_declared {
             for name in ["azure", "gcp"] {
                 assert!(sim.federation(name).await.declare_not_a_copy());

@@ -224,7 +224,7 @@ pub async fn not_a_copy(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Json<NotACopy>, Problem> {
-    caller.expect_administrator(ADMINISTRATION)?;
+    caller.expect_administrator("state that a cloud is not a copy")?;
     expect_plain(&headers)?;
     let was_waiting = context.api.federation.declare_not_a_copy();
     if was_waiting {

@@ -150,7 +150,8 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         (false, None) => "this cloud's log is not open yet",
         (true, None) => "open",
     };
-    let refusal = context.api.federation.peers().into_iter().find_map(|peer| peer.refusal);
+    let federation = &context.api.federation;
+    let refusal = federation.refusals().into_iter().chain(federation.waits_after_restart()).map(|(_, why)| why).next();
     // Until it is admitted, a successor may hold evidence against its predecessor.
     let flagged = replica
         .read(|view| Ok(view.state.is_flagged(&context.cloud) && !view.state.awaits_successor(&context.cloud)))?;

@@ -106,7 +106,8 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
     })?;
     let refusals = api.federation.refusals();
     let waits = health::waits_for(&api.replica)
-        .or_else(|| missing_key(&api.federation.shared).map(|why| (Reason::NoSigningKey, why)));
+        .or_else(|| missing_key(&api.federation.shared).map(|why| (Reason::NoSigningKey, why)))
+        .or_else(|| api.federation.waits_after_restart());
     let reason = refusals.first().or(waits.as_ref()).map(|(reason, _)| *reason);
     let status = Status {
         fed_id: context.fed,

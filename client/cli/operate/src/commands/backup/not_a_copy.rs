@@ -10,6 +10,7 @@ use tercet_cli_kit::session::Globals;
 
 A cloud whose nodes have all restarted may be an old copy of its disks. It signs once both other clouds have confirmed that they hold
 nothing newer of its log, or one that has kept running. If one is down and the other has restarted too, this command lets it continue.
+It needs --cloud, and a cluster administrator.
 
 Never run it for a cloud whose disks were put back from a copy or a snapshot: it could sign a second history, be convicted,
 and need to be replaced. Renew that cloud instead.")]
