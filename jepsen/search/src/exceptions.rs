@@ -25,8 +25,8 @@ pub enum Violation<'a> {
     /// A cloud now builds an event's certificate at a lower level, or not at all. `is_gone` says that it refuses the
     /// request with `certificate_gone`.
     LostCertificate { before: Obtained, level: Option<Level>, is_gone: bool, record: &'a EventRecord },
-    /// A QUARANTINED event became FINAL, although none of these votes of the liar on it contradict each other.
-    Revived(&'a [RecordedVote]),
+    /// A QUARANTINED event became FINAL, although none of the liar's votes on it contradict each other.
+    Revived,
     /// The auditor's trust bundle refuses a certificate that this cloud has just built.
     RefusedCertificate(&'a Cloud, &'a TrustBundle),
     /// This cloud has not convicted the liar for these contradictory votes.
@@ -96,14 +96,6 @@ pub const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        sentence: "**A Byzantine successor can make a QUARANTINED event FINAL without a conviction**, by repeating a vote \
-                   of its predecessor",
-        covers: |world, violation| {
-            let Violation::Revived([first, .., last]) = violation else { return false };
-            has_replacement_between(world, first, last) && !world.memory.is_strict
-        },
-    },
-    Exception {
         sentence: "No cloud is Byzantine while another loses its state or is being replaced.",
         covers: |world, violation| match violation {
             // A renewed cloud writes no block until it has the liar's history, so it cannot lead.
@@ -112,7 +104,7 @@ pub const EXCEPTIONS: &[Exception] = &[
                     && cloud.state.lacks_history_of(&cloud.records) == Ok(vec![world.third.clone()])
             }),
             // It has also forgotten which of the liar's votes it has audited.
-            Violation::Of(Invariant::Audits) | Violation::Revived(_) => world.memory.has_lost,
+            Violation::Of(Invariant::Audits) | Violation::Revived => world.memory.has_lost,
             _ => false,
         },
     },

@@ -264,11 +264,7 @@ impl World {
             let History { outcomes, liar_votes, .. } = &self.memory.events[&event];
             let is_revived = outcomes.contains(&None) && outcomes.len() > 1 && contradiction(liar_votes).is_none();
             let why = || format!("event {event} was both QUARANTINED and FINAL, although no cloud has voted twice");
-            self.memory.ensure(
-                Invariant::Quarantine,
-                !is_revived || self.excuses(Violation::Revived(liar_votes)),
-                why,
-            )?;
+            self.memory.ensure(Invariant::Quarantine, !is_revived || self.excuses(Violation::Revived), why)?;
 
             // With this cloud's audits of both votes, the liar and the other correct cloud could seal two contents.
             let audited = lies().filter(|vote| state.audited_by(vote).holds_all(state.genesis().set([me])));

@@ -110,6 +110,7 @@ fn what_breaks_rules_12_does_not_break_the_newest_rules() {
         (Invariant::Conviction, decoy.to_owned()),
         (Invariant::Audits, format!("{decoy},recall-oldest-both")),
         (Invariant::Certificates, "event-a-contested,bridge-both,dissent-invented-both-forked".to_owned()),
+        (Invariant::Quarantine, "event-a-contested,serve-both-cut,replace-a-lies,serve-both".to_owned()),
         (
             Invariant::Levels,
             "event-a-contested,serve-both-forked,renew-approved-both,send-a,send-b,dissent-testimony-both-forked"
@@ -124,14 +125,10 @@ fn what_breaks_rules_12_does_not_break_the_newest_rules() {
 
 #[test]
 fn a_known_fault_is_reported_only_on_request() {
-    let traces = [
-        (Invariant::Proposals, "propose-a-peer,stop-a,echo-proposals-both-both,block-next-head-old-both,serve-both"),
-        (Invariant::Quarantine, "event-a-contested,serve-both-cut,replace-a-lies,serve-both"),
-    ];
-    for (invariant, steps) in traces {
-        assert_eq!(broken(&format!("--liar gcp --replay {steps} --strict")), Some(invariant), "{steps}");
-        assert_eq!(broken(&format!("--liar gcp --replay {steps}")), None, "{steps}");
-    }
+    let line = "--liar gcp --replay propose-a-peer,stop-a,echo-proposals-both-both,block-next-head-old-both,serve-both";
+
+    assert_eq!(broken(&format!("{line} --strict")), Some(Invariant::Proposals));
+    assert_eq!(broken(line), None);
 }
 
 #[test]

@@ -64,6 +64,22 @@ fn a_successor_that_contradicts_a_named_vote_is_convicted_and_not_audited() {
 }
 
 #[test]
+fn a_successor_that_repeats_a_named_vote_is_not_audited() {
+    let mut clouds = Clouds::default();
+    let vote = invented_vote(tag(&clouds, "shop", "paid"));
+    let chunk = extended(&clouds, "gcp", [vote.clone()]);
+    clouds.ingest("aws", chunk);
+    replace(&mut clouds, "gcp");
+
+    let chunk = extended(&clouds, "gcp", [vote]);
+    for peer in PEERS {
+        let audited = state(&clouds, peer).audited(&id("gcp"), &id(peer));
+        assert!(matches!(clouds.ingest(peer, chunk.clone()), Some(ChunkOutcome::Extended { .. })), "{peer}");
+        assert_eq!(state(&clouds, peer).audited(&id("gcp"), &id(peer)), audited, "{peer}");
+    }
+}
+
+#[test]
 fn a_successor_cannot_avoid_its_first_leaves_by_continuing_an_epoch_that_it_withholds() {
     let mut clouds = Clouds::default();
     assert_seals(&mut clouds, "before");

@@ -294,6 +294,9 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Fatal> {
         double_votes::remember_before_rules_13(tx, &record, &found)?;
     }
 
+    // A successor must not even repeat its predecessor's vote.
+    let is_suspect = differs || tx.ledger.has_retired_vote(&record);
+
     let at = (found.cloud.clone(), found.epoch);
     let index = found.index;
     let content = found.vote.content;
@@ -306,7 +309,7 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Fatal> {
 
     tx.put_record(record);
     tx.touched.push(tag);
-    if differs && double_votes::is_enforced(tx.records)? {
+    if is_suspect && double_votes::is_enforced(tx.records)? {
         double_votes::remember(tx, &at, tag)?;
     }
     Ok(())

@@ -4,6 +4,9 @@
 //! An audit covers a prefix of a log. So for each ordered pair of a cloud's logs, it is enough to remember the earliest
 //! vote in the first that contradicts any vote in the second: an audit that stops before it covers none of the others.
 //! These entries are never dropped, and a further double vote can only move one to an earlier leaf.
+//!
+//! A successor's vote beside a predecessor's that it has named is never audited either, whatever the two say. The other
+//! clouds may have quarantined the event, because no further vote could come. It counts as a double vote within its log.
 
 use super::MAX_CHUNK_LEAVES;
 use crate::base::ids::{CloudId, EpochId, Tag};
@@ -54,7 +57,7 @@ pub(super) fn remember(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId), tag
     let others = BTreeSet::from_iter(record.votes.iter().filter(|vote| vote.cloud == *cloud).map(|vote| vote.epoch));
 
     for pair in others.into_iter().flat_map(|other| [(cloud.clone(), *epoch, other), (cloud.clone(), other, *epoch)]) {
-        let Some(found) = earliest_contradiction(tx.ledger, &record, &pair) else { continue };
+        let Some(found) = earliest_contradiction(tx, &record, &pair)? else { continue };
         if suspect(tx, &pair)?.is_none_or(|known| rank(tx.ledger, found) < rank(tx.ledger, &known)) {
             tx.ledger.memory.suspected.insert(pair, tag);
         }
@@ -112,16 +115,19 @@ pub(crate) fn find_dropped(tx: &mut Tx<'_>) -> Result<(), Fatal> {
 /// The remembered vote in the first log of a pair.
 fn suspect(tx: &Tx<'_>, pair: &LogPair) -> Result<Option<RecordedVote>, Fatal> {
     let Some(tag) = tx.ledger.memory.suspected.get(pair) else { return Ok(None) };
-    Ok(tx.record(tag)?.and_then(|record| earliest_contradiction(tx.ledger, &record, pair).cloned()))
+    let Some(record) = tx.record(tag)? else { return Ok(None) };
+    Ok(earliest_contradiction(tx, &record, pair)?.cloned())
 }
 
 /// An event's earliest vote in the first log of a pair that contradicts a vote in the second. Within one log, that is
 /// the later of the two.
 fn earliest_contradiction<'r>(
-    ledger: &Ledger,
+    tx: &Tx<'_>,
     record: &'r EventRecord,
     (cloud, epoch, other): &LogPair,
-) -> Option<&'r RecordedVote> {
+) -> Result<Option<&'r RecordedVote>, Fatal> {
+    let ledger = &*tx.ledger;
+
     // A renewed cloud may have audited a further branch of a retired log, which the successor has named too.
     let me = ledger.genesis.set([&ledger.me]);
     let counts =
@@ -130,10 +136,27 @@ fn earliest_contradiction<'r>(
         record.votes.iter().filter(move |vote| (&vote.cloud, vote.epoch) == (cloud, epoch) && counts(vote))
     };
 
+    let is_bound = epoch == other && has_named_vote(tx, record, (cloud, epoch))?;
     let has_rival = |vote: &&RecordedVote| {
-        votes_in(*other).any(|rival| contradict(ledger, vote, rival) && (epoch != other || rival.index < vote.index))
+        (is_bound && !ledger.states_block_number(&vote.vote))
+            || votes_in(*other).any(|it| contradict(ledger, vote, it) && (epoch != other || it.index < vote.index))
     };
-    votes_in(*epoch).filter(has_rival).min_by_key(|vote| rank(ledger, vote))
+    Ok(votes_in(*epoch).filter(has_rival).min_by_key(|vote| rank(ledger, vote)))
+}
+
+/// Whether the successor to which an epoch belongs has named a predecessor's vote on this event.
+fn has_named_vote(tx: &Tx<'_>, record: &EventRecord, (cloud, epoch): (&CloudId, &EpochId)) -> Result<bool, Fatal> {
+    let ledger = &*tx.ledger;
+    let is_predecessors = |vote: &&RecordedVote| {
+        vote.cloud == *cloud && ledger.replacements_before(&vote.epoch) < ledger.replacements_before(epoch)
+    };
+
+    for vote in record.votes.iter().filter(is_predecessors) {
+        if is_named(tx, vote, epoch)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether two votes of one cloud on one event differ. A successor's vote on a block number may differ from its
