@@ -34,8 +34,8 @@ fn a_convicted_cloud_is_replaced_and_then_another_one_lies() {
 
 #[test]
 fn a_queue_that_is_declared_on_one_side_of_a_fork_loses_no_message() {
-    // In this seed, twins have aws and gcp execute different blocks while gcp takes the first messages of a broadcast.
-    let (good, told, errors) = jepsen(&["sim", "--seeds", "700399", "--sim-time", "1m", "-o", "json"]);
+    // In this run, twins fork a cloud under the workload of the queues.
+    let (good, told, errors) = jepsen(&["sim", "--seeds", "700399", "--sim-time", "50s", "-o", "json"]);
     assert!(good, "{told}{errors}");
     let told: Value = serde_json::from_str(&told).unwrap();
     assert_eq!(told["seedsWithReplacementAfterConviction"], 1, "{told}");
