@@ -246,8 +246,13 @@ fn a_node_whose_disk_is_gone_keeps_no_other_from_starting() {
     let mut cluster = Cluster::small();
     assert!(cluster.stop().success());
     std::fs::remove_dir_all(cluster.data_dir().join("nodes").join("azure-1")).unwrap();
-    cluster.start_until("FINAL");
+    cluster.start_until("tercet backup not-a-copy --cloud gcp");
     assert!(cluster.output().contains("azure-1 is NOT STARTED"), "{}", cluster.output());
+
+    for cloud in ["aws", "gcp"] {
+        cluster.cli().run(&["backup", "not-a-copy", "--cloud", cloud]).ok();
+    }
+    eventually("the first event is FINAL", LIMIT, || check(cluster.output().contains("FINAL in"), || cluster.output()));
 }
 
 #[test]

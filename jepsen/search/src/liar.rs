@@ -585,7 +585,7 @@ impl<'a> Hand<'a> {
     fn dissent(&mut self, dissent: Dissent) -> Option<()> {
         let (tenant, votes) = (&self.seen.state.tenants().first()?.id, self.seen.votes());
         let count = self.seen.events(tenant).chain(self.peer.events(tenant)).count() as u64;
-        let events = votes.iter().filter(|(_, key)| key.is_none()).map(|(vote, _)| vote.clone());
+        let mut events = votes.iter().filter(|(_, key)| key.is_none()).map(|(vote, _)| vote.clone());
         match dissent {
             Dissent::Other => events.for_each(|vote| self.vote(blind(vote.tag))),
             Dissent::Reject => events.for_each(|vote| self.vote(Vote { verdict: Verdict::RejectOperator, ..vote })),
@@ -609,7 +609,7 @@ impl<'a> Hand<'a> {
                 let tag = self.invent_tag();
                 self.vote(blind(tag));
             }
-            Dissent::Testimony => self.testify(events.last()?)?,
+            Dissent::Testimony => self.testify(events.next_back()?)?,
         }
         Some(())
     }

@@ -116,10 +116,21 @@ async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
                 clouds(),
                 tercet_in(&cluster.dir).words("status")
             );
+            for entry in &still {
+                if let Some(why) = api.readiness(entry).await.as_ref().and_then(refusal) {
+                    say!("  {} is {why}", entry.cloud);
+                }
+            }
             told = true;
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
+}
+
+/// Why a node refuses to sign, according to its answer to `/readyz`.
+fn refusal(ready: &Value) -> Option<&str> {
+    let signing = ready["checks"].as_array()?.iter().find(|check| check["name"] == SIGNING)?;
+    signing["detail"].as_str().filter(|detail| detail.starts_with(REFUSING))
 }
 
 /// The clouds started here, and those that run already elsewhere.
@@ -319,12 +330,13 @@ impl Api {
     /// Whether the cloud has a leader that can take submissions. A cloud that lost its state also elects a leader, but
     /// that leader refuses to sign once other clouds show it a longer log.
     async fn is_ready(&self, entry: &CloudEntry) -> bool {
-        let Some(leader) = self.leader(entry).await else { return false };
-        let ready = self.health(entry, format!("https://{}/readyz", leader.client_addr)).await;
-        let refuses = |check: &Value| {
-            check["name"] == SIGNING && check["detail"].as_str().is_some_and(|detail| detail.starts_with(REFUSING))
-        };
-        ready.is_some_and(|ready| !ready["checks"].as_array().into_iter().flatten().any(refuses))
+        self.readiness(entry).await.is_some_and(|ready| refusal(&ready).is_none())
+    }
+
+    /// The answer of the cloud's leader to `/readyz`.
+    async fn readiness(&self, entry: &CloudEntry) -> Option<Value> {
+        let leader = self.leader(entry).await?;
+        self.health(entry, format!("https://{}/readyz", leader.client_addr)).await
     }
 
     /// Whether all clouds that run here have a stream from each other.

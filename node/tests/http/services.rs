@@ -11,8 +11,8 @@ use tercet_core::declared::ObjectId;
 use tercet_core::ids::{Hash, LeaseId};
 use tercet_core::register::change::secret_content;
 use tercet_core::register::{self, motion::DesiredState};
-use tercet_core::services::Files;
 use tercet_core::services::measured::{self, MINUTE_MS, Minute};
+use tercet_core::services::{Assignment, Files};
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
 use tercet_survey::hardware::{Vendor, test_evidence, test_root};
@@ -55,6 +55,24 @@ pub async fn play(clouds: &Clouds, seconds: u64, alive: &str, running: &str) {
             report(clouds, cloud, alive, running).await;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Like [`play`], but each device also reports the status of the revision that it is assigned, as a rollout needs.
+async fn follow(clouds: &Clouds, seconds: u64, alive: &str, running: &str) {
+    for _ in 0..seconds {
+        for name in alive.chars().map(String::from) {
+            let mut details = clouds.get("aws-1", &format!("/v1/devices/{name}")).await.json();
+            let assigned: Option<Assignment> =
+                serde_json::from_value(details["assignments"]["shop/web"].take()).unwrap();
+            let phase = if running.contains(&name) { "healthy" } else { "unhealthy" };
+            let replica = assigned.map(|it| ("shop/web", json!({ "revision": it.run.id(), "phase": phase })));
+
+            for cloud in CLOUDS {
+                clouds.report_status(cloud, &name, &json!({ "replicas": Value::from_iter(replica.clone()) })).await;
+            }
+        }
+        play(clouds, 1, alive, running).await;
     }
 }
 
@@ -240,11 +258,11 @@ async fn the_endpoints_of_a_service_follow_its_replicas() {
     let clouds = placed().await;
     clouds.declare("zone", "shop.example", json!({})).await;
     clouds.declare("route", "shop.example", json!({ "service": "shop/web" })).await;
-    play(&clouds, 3, "abcd", "abc").await;
+    follow(&clouds, 3, "abcd", "abc").await;
     assert_eq!(clouds.answered("gcp-1", "address").await, "127.0.9.0 127.0.9.1 127.0.9.2");
-    play(&clouds, 7, "abcd", "ac").await;
+    follow(&clouds, 7, "abcd", "ac").await;
     assert_eq!(clouds.answered("gcp-1", "address").await, "127.0.9.0 127.0.9.2", "its cloud and its device live");
-    play(&clouds, 12, "acd", "acd").await;
+    follow(&clouds, 12, "acd", "acd").await;
     assert_eq!(clouds.answered("gcp-1", "address").await, "127.0.9.0 127.0.9.2 127.0.9.3");
 }
 

@@ -147,7 +147,7 @@ async fn a_state_in_pages_is_rebuilt_from_the_parts_of_its_checkpoint_unless_the
     let mut group = checkpointed(disk(EngineKind::Fjall)).await;
     let folder = group.folder(0).unwrap();
     let (parts, aside) = (folder.join("raft/checkpoint-parts"), folder.join("aside"));
-    assert!(!parts.exists(), "an older program would not scrub them");
+    assert!(parts.exists(), "a state is in pages once its rules have started");
     let record = ([&[EVENTS][..], &[7; 32]].concat(), vec![4, 0, 0, 0, 0]);
     {
         let engine = group.engine(0).unwrap();

@@ -361,7 +361,12 @@ impl Sim {
             match self.nodes[&leader].replica.propose(None, command.clone()).await {
                 Ok(committed) if committed.reply == Err(Rejection::EpochNotOpen) => tokio::time::sleep(LOOK).await,
                 Ok(committed) => return committed.reply.expect("the command is accepted"),
-                Err(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::OutcomeUnknown) => {
+                Err(
+                    ProposeError::NotLeader { .. }
+                    | ProposeError::NoLeader
+                    | ProposeError::NotStarted
+                    | ProposeError::OutcomeUnknown,
+                ) => {
                     tokio::time::sleep(LOOK).await;
                 }
                 Err(error) => panic!("{error}"),
