@@ -124,6 +124,12 @@ fn what_breaks_rules_12_does_not_break_the_newest_rules() {
 }
 
 #[test]
+fn a_successor_that_repeats_its_predecessors_vote_is_still_convicted_of_a_double_vote() {
+    assert_eq!(broken("--liar gcp --replay event-a-contested,replace-a-lies,bridge-both,dissent-twice-both"), None);
+    assert_eq!(broken("--liar gcp --weights 2/1/1 --replay replace-b-lies,serve-a,burst-pairs-a,serve-b"), None);
+}
+
+#[test]
 fn a_known_fault_is_reported_only_on_request() {
     let line = "--liar gcp --replay propose-a-peer,stop-a,echo-proposals-both-both,block-next-head-old-both,serve-both";
 

@@ -6,7 +6,7 @@
 //! These entries are never dropped, and a further double vote can only move one to an earlier leaf.
 //!
 //! A successor's vote beside a predecessor's that it has named is never audited either, whatever the two say. The other
-//! clouds may have quarantined the event, because no further vote could come. It counts as a double vote within its log.
+//! clouds may have quarantined the event, because no further vote could come.
 
 use super::MAX_CHUNK_LEAVES;
 use crate::base::ids::{CloudId, EpochId, Tag};
@@ -24,6 +24,10 @@ use std::collections::BTreeSet;
 /// A cloud, and the epochs of two of its logs. The two may be the same.
 type LogPair = (CloudId, EpochId, EpochId);
 
+/// As the second log of a pair, all the heads that a successor has named. Votes beside those need an entry of their own:
+/// an equal one is no evidence, and must not hide a double vote that is.
+const NAMED_HEADS: EpochId = EpochId([0; 16]);
+
 /// Whether this cloud's rules are those of this module. The functions at its end apply older Raft entries.
 pub(crate) fn is_enforced(records: &dyn Records) -> Result<bool, Fatal> {
     Ok(learnt(records)? >= DOUBLE_VOTES_SINCE && !mutant!(OneSuspectPerEpochPair))
@@ -35,6 +39,13 @@ pub(super) fn may_audit(tx: &Tx<'_>, (cloud, epoch): &(CloudId, EpochId), size: 
     let ledger = &*tx.ledger;
     for (_, _, other) in ledger.memory.suspected.keys().filter(|(of, first, _)| (of, first) == (cloud, epoch)) {
         let here = suspect(tx, &(cloud.clone(), *epoch, *other))?;
+        if *other == NAMED_HEADS {
+            match here.is_some_and(|vote| vote.index >= size) {
+                true => continue,
+                false => return Ok(false),
+            }
+        }
+
         let there = suspect(tx, &(cloud.clone(), *other, *epoch))?;
         let Some((here, there)) = here.zip(there) else { return Ok(false) };
 
@@ -56,7 +67,8 @@ pub(super) fn remember(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId), tag
     let Some(record) = tx.record(&tag)?.filter(|_| !mutant!(DoubleVoteNotLookedFor)) else { return Ok(()) };
     let others = BTreeSet::from_iter(record.votes.iter().filter(|vote| vote.cloud == *cloud).map(|vote| vote.epoch));
 
-    for pair in others.into_iter().flat_map(|other| [(cloud.clone(), *epoch, other), (cloud.clone(), other, *epoch)]) {
+    let pairs = others.into_iter().flat_map(|other| [(cloud.clone(), *epoch, other), (cloud.clone(), other, *epoch)]);
+    for pair in pairs.chain([(cloud.clone(), *epoch, NAMED_HEADS)]) {
         let Some(found) = earliest_contradiction(tx, &record, &pair)? else { continue };
         if suspect(tx, &pair)?.is_none_or(|known| rank(tx.ledger, found) < rank(tx.ledger, &known)) {
             tx.ledger.memory.suspected.insert(pair, tag);
@@ -136,7 +148,7 @@ fn earliest_contradiction<'r>(
         record.votes.iter().filter(move |vote| (&vote.cloud, vote.epoch) == (cloud, epoch) && counts(vote))
     };
 
-    let is_bound = epoch == other && has_named_vote(tx, record, (cloud, epoch))?;
+    let is_bound = *other == NAMED_HEADS && has_named_vote(tx, record, (cloud, epoch))?;
     let has_rival = |vote: &&RecordedVote| {
         (is_bound && !ledger.states_block_number(&vote.vote))
             || votes_in(*other).any(|it| contradict(ledger, vote, it) && (epoch != other || it.index < vote.index))
