@@ -71,8 +71,9 @@ async fn wait_for_proof(shared: &Shared) {
             break;
         }
 
-        // Until one cloud has answered, this one could not sign anyway, and the operator's word would not help.
         let is_starting = begun.elapsed() < REPORT_AFTER;
+
+        // Until one cloud has answered, this one could not sign anyway, and the operator's word would not help.
         let is_reported = !is_starting && !shared.connected_clouds().is_empty();
         for cloud in shared.other_clouds() {
             report(shared, &cloud, is_reported && is_awaited(shared, &cloud));
