@@ -67,3 +67,6 @@ jobs:
       - name: The heavy tier
         if: env.HEAVY == 'true'
         run: tests/run --heavy --install --strict
+      - name: The fast tier without optimisation, and the longer search
+        if: env.HEAVY == 'true'
+        run: tests/run --strict && .ci/run search

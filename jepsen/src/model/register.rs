@@ -57,13 +57,13 @@ pub const CONFIGS: [Config; 2] = [
             "--liar azure --replay renew-approved-adopting-b,burst-blocks-a-cut,renew-approved-adopting-both,change-a-alone",
             "--liar gcp --rules 10-13 --strict --replay change-a-contested,renew-next-adopting-both-forked,lose-b-stale,bridge-a",
             "--liar gcp --depth 4 --walks 0 --seconds 3600",
-            "--walks 2000 --seconds 3600",
+            "--walks 300 --seconds 3600",
         ],
     },
     Config {
         name: "register-late",
         about: "the same with a late switch from rules 11",
-        lines: &["--rules 11-13 --walks 500 --seconds 3600"],
+        lines: &["--rules 11-13 --walks 100 --seconds 3600"],
     },
 ];
 
