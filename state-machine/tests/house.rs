@@ -7,7 +7,8 @@ use std::path::Path;
 
 /// The layers from the lowest to the highest. `kernel-domains` is the kernel's folder `domains`. The kernel ends with
 /// the register, so neither that nor finality knows any other domain.
-const FLOORS: [&str; 8] = ["base", "kernel-domains", "finality", "register", "domains", "queues", "audit", "billing"];
+const FLOORS: [&str; 9] =
+    ["base", "ordering", "kernel-domains", "finality", "register", "domains", "queues", "audit", "billing"];
 const KERNEL_DOMAINS: [&str; 3] = ["domains/leases", "domains/tenants", "domains/view"];
 /// How many parts may know each other: events, mirrors, evidence, epochs, replacement, their backlog and the ledger that
 /// they share.

@@ -15,6 +15,7 @@
 //! | layer | contents |
 //! |---|---|
 //! | [`base`] | Identifiers, encodings, signatures, Merkle logs, checkpoints, root keys and tables |
+//! | [`ordering`] | A protocol of terms and leaders for the register's blocks. Nothing calls it yet |
 //! | [`domains`] | Tenants, and roles (`leases`) |
 //! | [`finality`] | Votes, mirrors, audits, levels, certificates, evidence, and the epochs of a cloud's log |
 //! | [`register`] | The ordering protocol for blocks of changes, accounts, and the execution of changes |
@@ -128,4 +129,5 @@ pub mod finality;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutants;
+pub mod ordering;
 pub mod register;

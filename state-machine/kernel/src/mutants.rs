@@ -310,6 +310,29 @@ planted! {
     QueueRestoreDecidesAgain, Core, "state-machine/src/queues/store.rs", "a restored home delivers a message whose timeout it had reported after the backup";
     LinkWrittenWithoutHistory, Core, "state-machine/kernel/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
     RestartedPeerVouches, Node, "node/federation/src/peers/recovery/restart.rs", "a restarted cloud signs on the word of one peer that has restarted too";
+    // ---- Bugs planted for mutation testing in the protocol of terms and leaders ----
+    OrderingUnheldCounts, Core, "state-machine/kernel/src/ordering/orderer.rs", "a certified block counts before the cloud holds it";
+    OrderingOfferCertifies, Core, "state-machine/kernel/src/ordering/orderer.rs", "a leader's offer alone certifies a block";
+    OrderingOneComplaint, Core, "state-machine/kernel/src/ordering/orderer.rs", "one complaint ends a term";
+    OrderingLeaderIgnoresLock, Core, "state-machine/kernel/src/ordering/orderer.rs", "a leader begins its term below its own lock";
+    OrderingLeaderDoesNotWait, Core, "state-machine/kernel/src/ordering/orderer.rs", "a leader begins its term without hearing its followers";
+    OrderingEnterOmitsLock, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud that enters a term leaves out an accept that is not signed yet";
+    OrderingLockIgnored, Core, "state-machine/kernel/src/ordering/orderer.rs", "a follower accepts an offer whose parent is below its lock";
+    OrderingEarlierTermAccepted, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud accepts a block of a term that it has left";
+    OrderingFirstBlockUnchecked, Core, "state-machine/kernel/src/ordering/check.rs", "a term's first block may claim anything";
+    OrderingItemsUnchecked, Core, "state-machine/kernel/src/ordering/check.rs", "a follower accepts items that it does not admit";
+    OrderingTimeUnchecked, Core, "state-machine/kernel/src/ordering/check.rs", "a leader may date a block as it likes";
+    OrderingNoTieBreak, Core, "state-machine/kernel/src/ordering/block.rs", "a cloud keeps its block in force against another of the same rank";
+    OrderingQuorumSeals, Core, "state-machine/kernel/src/ordering/orderer.rs", "a quorum's accepts seal a block";
+    OrderingLeaderNeverComplains, Core, "state-machine/kernel/src/ordering/orderer.rs", "a leader does not complain about its own term";
+    OrderingTimeoutFixed, Core, "state-machine/kernel/src/ordering/timer.rs", "the timeout does not grow with failed terms";
+    OrderingAlwaysSuspects, Core, "state-machine/kernel/src/ordering/timer.rs", "a wrong suspicion ends terms for ever";
+    OrderingInForceNotRelayed, Core, "state-machine/kernel/src/ordering/relay.rs", "the proof that a block is in force is not relayed";
+    OrderingComplaintsNotRelayed, Core, "state-machine/kernel/src/ordering/relay.rs", "the complaints that began a term are not relayed";
+    OrderingAnyEpochSigns, Core, "state-machine/kernel/src/ordering/statement.rs", "a replaced cloud's keys count in its successor's era";
+    OrderingRecoversFromOnePeer, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud that lost its state takes its lock from one peer";
+    OrderingLegacyLockForgotten, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud begins the terms without its lock on a legacy block";
+    OrderingLegacyBlockBelieved, Core, "state-machine/kernel/src/ordering/orderer.rs", "a legacy block counts as certified on a peer's word";
     // ---- Bugs planted for mutation testing in changes of a cloud's members ----
     RaftIdByPosition, Simulation, "node/raft/src/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
     VotersNotReconciled, Simulation, "node/federation/src/members/change.rs", "the Raft voters do not follow a committed signer set";

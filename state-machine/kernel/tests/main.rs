@@ -2,3 +2,4 @@
 
 mod merkle;
 mod order;
+mod ordering;

@@ -137,6 +137,12 @@ impl Roots {
         &self.updates
     }
 
+    /// The root keys as they were after the update with this serial, or `None` if that update is unknown.
+    pub(crate) fn as_of(&self, serial: u32) -> Option<Self> {
+        let updates = self.updates.get(..serial as usize)?.to_vec();
+        Some(Self { genesis: self.genesis.clone(), fed: self.fed, updates })
+    }
+
     /// The first serial under which the two chains hold different updates.
     pub fn first_difference(&self, other: &Self) -> Option<u32> {
         let mut pairs = self.updates.iter().zip(&other.updates);

@@ -37,6 +37,8 @@ pub mod domain {
     pub const DECISION: &str = "tercet/v1/decision";
     pub const DECISIONS: &str = "tercet/v1/decisions";
     pub const OBJECT: &str = "tercet/v1/object";
+    pub const BLOCK: &str = "tercet/v1/block";
+    pub const ORDERING: &str = "tercet/v1/ordering";
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_UPDATE: &str = "tercet/v1/root-update";

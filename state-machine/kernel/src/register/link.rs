@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 pub use crate::finality::replacement::void_votes::block_key as key;
+pub use crate::ordering::Results;
 
 /// Identifies a block by its number and content hash. The default value is the parent of the first block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,20 +46,6 @@ pub struct Block {
     /// The wall-clock time of the cloud that wrote the block, but never earlier than the parent block's time. Execution
     /// uses it as the current time.
     pub time: WallMillis,
-}
-
-/// A running hash of the outcomes of all changes up to a height (PROTOCOL.md section 18).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Results {
-    pub hash: Hash,
-    pub height: u64,
-}
-
-impl Default for Results {
-    fn default() -> Self {
-        Self { hash: Hash([0; 32]), height: 0 }
-    }
 }
 
 impl Block {
