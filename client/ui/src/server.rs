@@ -199,6 +199,8 @@ async fn respond(app: Arc<App>, request: Request) -> Response {
         None if path == "/sign-in" && head.method == Method::GET => {
             match app.session.sign_in(Href::parse("", query).get("token").unwrap_or_default()) {
                 Some((home, cookie)) => {
+                    // The browser sends its next request on this connection.
+                    loopback::admit(&head.extensions);
                     let page = crate::pages::landing(&app).await.map(|page| page.to_string()).unwrap_or_default();
                     return ([(header::SET_COOKIE, cookie)], Redirect::to(&(home + &page))).into_response();
                 }

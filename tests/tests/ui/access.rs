@@ -5,8 +5,8 @@ use crate::ui::browser::Browser;
 use crate::ui::cluster::PAGES;
 use crate::ui::dashboard::{Dashboard, printed, request};
 use serde_json::json;
-use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpListener};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::mpsc;
 use tercet::tenants::write_secret;
 use tercet_tests::config::free_addresses;
@@ -168,4 +168,25 @@ pub fn a_shared_screen_works_under_the_prefix_of_a_proxy(cluster: &Cluster, brow
     assert!(request("GET", &format!("http://{listen}/events"), &[], String::new()).text.contains("on-the-wall"));
     // Leaves no tab that polls a closed port.
     browser.open("about:blank");
+}
+
+#[test]
+fn idle_connections_do_not_displace_the_one_that_has_just_signed_in() {
+    let cluster = Cluster::small();
+    let ui = Dashboard::start(&cluster.cli(), &[]);
+    let connect = || TcpStream::connect(&ui.origin["http://".len()..]).unwrap();
+    let status_of = |connection: &mut BufReader<TcpStream>, path: &str| {
+        write!(connection.get_mut(), "GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", &ui.origin["http://".len()..]).unwrap();
+        let head = Vec::from_iter(connection.lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
+        head.first().cloned().unwrap_or_default()
+    };
+
+    let mut browser = BufReader::new(connect());
+    assert_eq!(status_of(&mut browser, &ui.second_link()[ui.origin.len()..]), "HTTP/1.1 303 See Other");
+
+    // The dashboard closes the oldest anonymous connection first.
+    let mut idle = Vec::from_iter((0..300).map(|_| connect()));
+    idle[0].set_read_timeout(Some(LIMIT)).unwrap();
+    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0);
+    assert_eq!(status_of(&mut browser, "/"), "HTTP/1.1 403 Forbidden");
 }
