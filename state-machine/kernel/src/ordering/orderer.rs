@@ -155,7 +155,7 @@ impl Orderer {
         };
 
         let has_follower = self.signers(Statement::Accept(*block)).iter().any(|cloud| cloud != term.leader());
-        Ok((has_follower || mutant!(OrderingOfferCertifies)) && !self.signers(Statement::Offer(*block)).is_empty())
+        Ok((has_follower || mutant!(OrderingOfferCertifies)) && self.is_offered(*block))
     }
 
     /// Rule 2: enters the next term once two clouds complain about this one, or about the same later one.
@@ -195,8 +195,12 @@ impl Orderer {
             None => return Ok(()),
             Some(last) => {
                 // One block at a time, so that the term has one chain, and each block names its parent's results.
+                if chain.executed().block != last.id() {
+                    return Ok(());
+                }
+
                 let items = chain.waiting_items()?;
-                if items.is_empty() || chain.executed().block != last.id() {
+                if items.is_empty() {
                     return Ok(());
                 }
                 self.next_block(items, context, chain)?

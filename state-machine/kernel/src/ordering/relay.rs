@@ -50,7 +50,8 @@ impl Inbox {
 
 impl Orderer {
     pub fn report(&self) -> Report {
-        Report { statements: self.relayed.clone(), offer: self.offered.clone().filter(|_| self.is_offer_signed()) }
+        let offer = self.offered.as_ref().filter(|offer| self.is_offered(offer.id()));
+        Report { statements: self.relayed.clone(), offer: offer.cloned() }
     }
 
     /// The missing blocks that a peer has named, and the items of its offer.
@@ -128,11 +129,12 @@ impl Orderer {
     pub(super) fn leaders_offer(&self) -> Option<&Block> {
         let offer = self.inboxes[self.term.leader()].latest.offer.as_ref()?;
         let is_new = offer.term == self.term && offer.rank() > self.lock;
-        (is_new && !self.signers(Statement::Offer(offer.id())).is_empty()).then_some(offer)
+        (is_new && self.is_offered(offer.id())).then_some(offer)
     }
 
-    fn is_offer_signed(&self) -> bool {
-        self.offered.as_ref().is_some_and(|offer| !self.signers(Statement::Offer(offer.id())).is_empty())
+    /// Whether the block's leader has signed its offer. No other cloud's offer is valid.
+    pub(super) fn is_offered(&self, block: BlockId) -> bool {
+        !self.signers(Statement::Offer(block)).is_empty()
     }
 
     /// Only certified blocks are fetched, so a faulty cloud cannot make this one store blocks of its own invention.

@@ -11,10 +11,9 @@ impl World {
         let genesis = self.roots.genesis();
         let in_force = Vec::from_iter(self.blocks.0.keys().copied().filter(|it| genesis.is_quorum(self.accepts(*it))));
 
-        for (at, lower) in in_force.iter().enumerate() {
+        for lower in &in_force {
             let is_sealed = self.accepts(*lower) == genesis.everybody();
-            let rivals = in_force.iter().enumerate().filter(|(other, it)| *other != at && it.rank >= lower.rank);
-            for (_, higher) in rivals.filter(|(_, higher)| !self.blocks.descends(**higher, *lower)) {
+            for higher in in_force.iter().filter(|it| it.rank >= lower.rank && !self.blocks.descends(**it, *lower)) {
                 if is_sealed {
                     return Err("a block in force displaces a sealed one".into());
                 }

@@ -24,7 +24,7 @@ thread_local! {
 }
 
 /// The keys of one epoch of a cloud.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Signer {
     pub cloud: usize,
     pub epoch: u32,

@@ -22,11 +22,11 @@ impl goldenscript::Runner for Script {
         let words = Vec::from_iter(std::iter::from_fn(|| args.next_pos()).map(str::to_owned));
         let words = Vec::from_iter(words.iter().map(String::as_str));
 
-        // cluster [weighted] [liar=CLOUD] [handover=CLOUD]: see `Setup`.
+        // cluster [liar=CLOUD] [handover=CLOUD]: see `Setup`.
         if command.name == "cluster" {
             let liar = args.take_key("liar").map(cloud).transpose()?;
             let handover = args.take_key("handover").map(cloud).transpose()?;
-            let setup = Setup { liar, is_weighted: words == ["weighted"], handover };
+            let setup = Setup { liar, is_weighted: false, handover };
             self.0 = Some(World::new(setup, Some(Story::default()))?);
         }
 
@@ -44,10 +44,7 @@ fn run(world: &mut World, name: &str, words: &[&str]) -> Outcome<()> {
         ("cluster", _) => {}
         ("submit", [at, item]) => world.submit(cloud(at)?, item)?,
         ("send", [from, to]) => world.send(cloud(from)?, cloud(to)?)?,
-        // Sends only the report: no items, and no bodies.
-        ("send", [from, to, "bare"]) => {
-            world.deliver(cloud(from)?, cloud(to)?, world.cloud(cloud(from)?).orderer.report())?
-        }
+        ("send", [from, to, "bare"]) => world.send_bare(cloud(from)?, cloud(to)?)?,
         ("fetch", [at, name]) => {
             let (blocks, block, now) = (world.blocks.clone(), block(world, name)?, world.now);
             world.cloud_mut(cloud(at)?).chain.fetch(&blocks, block, now);
@@ -58,14 +55,10 @@ fn run(world: &mut World, name: &str, words: &[&str]) -> Outcome<()> {
         ("suspect", [at, peers @ ..]) => {
             world.suspect(cloud(at)?, peers.iter().copied().map(cloud).collect::<Outcome<_>>()?)?
         }
-        ("signs", [at, when @ ("now" | "later")]) => {
-            world.cloud_mut(cloud(at)?).signs_at_once = *when == "now";
-            world.step(cloud(at)?, Input::Tick)?;
-        }
+        ("signs", [at, when @ ("now" | "later")]) => world.set_signs_at_once(cloud(at)?, *when == "now")?,
         ("convict", [at]) => world.convict_liar(cloud(at)?)?,
         ("renew", [at]) => world.renew(cloud(at)?)?,
         ("learn", [at]) => world.learn_era(cloud(at)?)?,
-        ("lie", [to, words @ .., "bare"]) => world.lie(cloud(to)?, &[lie(world, words)?], false)?,
         ("lie", [to, words @ ..]) => world.lie(cloud(to)?, &[lie(world, words)?], true)?,
         _ => return Err(format!("unknown command: {name} {words:?}").into()),
     }
@@ -88,9 +81,6 @@ fn exchange(world: &mut World, members: &[usize]) -> Outcome<()> {
 fn lie(world: &World, words: &[&str]) -> Outcome<Lie> {
     Ok(match words {
         ["complain"] => Lie::Complain,
-        ["enter", name] => Lie::Enter(block(world, name)?),
-        [verb @ ("show" | "accept"), name] => Lie::Show { block: block(world, name)?, accepts: *verb == "accept" },
-        ["repeat", name] => Lie::Repeat(block(world, name)?),
         ["offer", parent] => Lie::Offer { parent: block(world, parent)?, kind: Kind::Plain, accepts: true },
         ["offer", parent, "only"] => Lie::Offer { parent: block(world, parent)?, kind: Kind::Plain, accepts: false },
         ["offer", parent, kind] => {

@@ -5,7 +5,7 @@ use super::liar::Lie;
 use super::progress;
 use super::world::{Fault, Setup, Story, World};
 use tercet_kernel::base::genesis::{CLOUDS, CloudSet};
-use tercet_kernel::ordering::{BlockId, Chain, Input, Report, Statement};
+use tercet_kernel::ordering::{BlockId, Chain, Report, Statement};
 
 #[derive(Debug, Clone)]
 pub enum Step {
@@ -48,7 +48,7 @@ pub fn take(world: &mut World, step: &Step) -> Result<(), Fault> {
     match step.clone() {
         Step::Lie { to, lies, supplies } => world.lie(to, &lies, supplies)?,
         Step::Send { from, to } => world.send(from, to)?,
-        Step::SendBare { from, to } => world.deliver(from, to, world.cloud(from).orderer.report())?,
+        Step::SendBare { from, to } => world.send_bare(from, to)?,
         Step::Exchange { without } => {
             let members = Vec::from_iter(world.correct().into_iter().filter(|at| Some(*at) != without));
             for from in members.iter().chain(&members) {
@@ -61,10 +61,7 @@ pub fn take(world: &mut World, step: &Step) -> Result<(), Fault> {
         }
         Step::Submit(at, name) => world.submit(at, &name)?,
         Step::Wait(span_ms) => world.wait(span_ms)?,
-        Step::SignsAtOnce(at, at_once) => {
-            world.cloud_mut(at).signs_at_once = at_once;
-            world.step(at, Input::Tick)?;
-        }
+        Step::SignsAtOnce(at, at_once) => world.set_signs_at_once(at, at_once)?,
         Step::Convict(at) => world.convict_liar(at)?,
         Step::Renew(at) => world.renew(at)?,
         Step::LearnEra(at) => world.learn_era(at)?,

@@ -65,6 +65,26 @@ pub struct Story {
     pub blocks: Vec<BlockId>,
 }
 
+/// What a step can change at a cloud, besides its statements.
+#[derive(PartialEq)]
+struct Milestones {
+    executed: BlockId,
+    sealed: BlockId,
+    blocks: usize,
+    is_recovering: bool,
+}
+
+impl Milestones {
+    fn of(orderer: &Orderer, chain: &MemoryChain) -> Self {
+        Self {
+            executed: chain.executed,
+            sealed: chain.sealed,
+            blocks: chain.blocks.0.len(),
+            is_recovering: orderer.is_recovering(),
+        }
+    }
+}
+
 pub fn legacy_block(number: u64) -> BlockId {
     BlockId { rank: Rank::Legacy { number }, hash: sha256(&number.to_be_bytes()) }
 }
@@ -159,26 +179,27 @@ impl World {
         let (now, wall) = (self.now, self.wall());
         let Cloud { orderer, chain, roots, suspects, next_tick, .. } =
             self.clouds[at].as_mut().expect("a correct cloud");
-        let before = (chain.executed, chain.sealed, chain.blocks.0.len(), orderer.is_recovering());
+        let before = Milestones::of(orderer, chain);
 
         // A round trip of 0 gives the shortest timeouts.
         let context =
             Context { genesis: roots.genesis(), now, wall, round_trip_ms: 0, suspects: *suspects, may_vote: true };
         *next_tick = orderer.step(input, &context, chain).map_err(|error| format!("{}: {error}", NAMES[at]))?;
 
-        let after = (chain.executed, chain.sealed, chain.blocks.0.len(), orderer.is_recovering());
-        if after.2 != before.2 {
+        let after = Milestones::of(orderer, chain);
+        if after.blocks != before.blocks {
             self.blocks.0.extend(chain.blocks.0.clone());
         }
-        if after.3 != before.3 {
+        if after.is_recovering != before.is_recovering {
             self.tell(|_| format!("{} has recovered", NAMES[at]));
         }
-        if after.0 != before.0 {
-            let how = if self.blocks.descends(after.0, before.0) { "executes" } else { "rolls back, and executes" };
-            self.tell(|story| format!("{} {how} {}", NAMES[at], story.name(after.0)));
+        if after.executed != before.executed {
+            let is_forward = self.blocks.descends(after.executed, before.executed);
+            let how = if is_forward { "executes" } else { "rolls back, and executes" };
+            self.tell(|story| format!("{} {how} {}", NAMES[at], story.name(after.executed)));
         }
-        if after.1 != before.1 {
-            self.tell(|story| format!("{} seals {}", NAMES[at], story.name(after.1)));
+        if after.sealed != before.sealed {
+            self.tell(|story| format!("{} seals {}", NAMES[at], story.name(after.sealed)));
         }
         if after != before { self.check_cloud(at) } else { Ok(()) }
     }
@@ -191,6 +212,11 @@ impl World {
 
     pub fn suspect(&mut self, at: usize, suspects: CloudSet) -> Result<(), Fault> {
         self.cloud_mut(at).suspects = suspects;
+        self.step(at, Input::Tick)
+    }
+
+    pub fn set_signs_at_once(&mut self, at: usize, at_once: bool) -> Result<(), Fault> {
+        self.cloud_mut(at).signs_at_once = at_once;
         self.step(at, Input::Tick)
     }
 
@@ -220,6 +246,11 @@ impl World {
     pub fn deliver(&mut self, peer: usize, to: usize, mut report: Report) -> Result<(), Fault> {
         report.statements.retain(|signed| keys::is_valid(&self.cloud(to).roots, signed));
         self.step(to, Input::Report { peer, report })
+    }
+
+    /// Sends only a cloud's report: no items, and no bodies.
+    pub fn send_bare(&mut self, from: usize, to: usize) -> Result<(), Fault> {
+        self.deliver(from, to, self.cloud(from).orderer.report())
     }
 
     /// Sends a cloud's report and its waiting items, and lets the receiver fetch what it wants.
