@@ -141,13 +141,6 @@ fn a_replaced_cloud_that_goes_on_lying_seals_no_second_content_and_convicts_no_h
 }
 
 #[test]
-fn a_replaced_cloud_rolls_back_no_link_that_is_sealed_or_in_force_by_honest_clouds() {
-    // Forged evidence triples the states. The test of events covers it, and so does the command.
-    let smaller = replacement::Config { forges: false, floor: 500_000, ..replacement_config("replace-links") };
-    assert!(run_replacement(smaller).complete);
-}
-
-#[test]
 fn a_successor_that_votes_on_its_predecessors_tags_seals_a_second_content() {
     assert_violation("replace-revote", "two contents SEALED", "the successor votes for");
 }
@@ -172,17 +165,6 @@ fn a_branch_that_only_one_peer_stores_convicts_the_successor_after_two_losses_bu
 #[test]
 fn peers_that_audit_both_branches_seal_two_contents() {
     assert_violation("replace-reaudit", "two contents SEALED", "accepts the successor's first leaf");
-}
-
-#[test]
-fn old_keys_outrank_a_sealed_link_if_votes_outside_the_named_heads_count_for_links() {
-    assert_violation("replace-unnamed", "a sealed link outranked", "the old keys sign a vote");
-}
-
-#[test]
-fn a_link_in_force_is_outranked_if_the_predecessor_and_the_successor_share_a_range_of_numbers() {
-    assert_violation("replace-ahead", "a link in force by honest clouds outranked", "B is link 102");
-    assert_violation("replace-behind", "a link in force by honest clouds outranked", "A is link 1,");
 }
 
 #[test]

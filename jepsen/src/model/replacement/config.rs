@@ -1,8 +1,7 @@
-//! The configurations of the replacement model: two with all rules, and one for each rule that can be removed.
+//! The configurations of the replacement model: one with all rules, and one for each rule that can be removed.
 
 use super::properties::{
-    CONFLICT, FORK_CONVICTED, LINK_IN_FORCE_LOST, PREDECESSOR_SEALS, RECOVERED, SEALED_LINK_LOST, SEALED_TWICE,
-    SUCCESSOR_CONVICTED, SUCCESSOR_EXTENDS, SUCCESSOR_SEALS,
+    CONFLICT, FORK_CONVICTED, PREDECESSOR_SEALS, RECOVERED, SEALED_TWICE, SUCCESSOR_CONVICTED, SUCCESSOR_SEALS,
 };
 
 /// A rule that is removed. The `about` of its configuration says what happens instead.
@@ -13,17 +12,12 @@ pub enum Flaw {
     InheritsEvidence,
     StoresOneBranch,
     AuditsBothBranches,
-    CountsUnnamedVotes,
-    CountsVotesAhead,
-    VotesInOldRange,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Config {
     pub name: &'static str,
     pub about: &'static str,
-    /// The number of links, at most 3. With 0, the clouds vote on one event with two contents instead.
-    pub links: usize,
     /// How often an honest cloud loses its state. Each recovers before the next loss.
     pub losses: u8,
     /// Whether the old keys publish a vote that no cloud audited.
@@ -37,7 +31,6 @@ pub struct Config {
 const EVENTS: Config = Config {
     name: "replace-event",
     about: "gcp forks, is replaced and goes on lying; two clouds lose their state in turn",
-    links: 0,
     losses: 2,
     forges: true,
     flaw: None,
@@ -45,22 +38,10 @@ const EVENTS: Config = Config {
     floor: 400_000,
 };
 
-const LINKS: Config = Config {
-    name: "replace-links",
-    about: "the same with two links of the register, votes ahead on their numbers, and one loss of state",
-    links: 2,
-    losses: 1,
-    reaches: &[SUCCESSOR_SEALS, PREDECESSOR_SEALS, CONFLICT, FORK_CONVICTED, RECOVERED, SUCCESSOR_EXTENDS],
-    floor: 1_500_000,
-    ..EVENTS
-};
-
 const FLAWED_EVENTS: Config = Config { losses: 0, floor: 1, ..EVENTS };
-const FLAWED_LINKS: Config = Config { losses: 0, floor: 1, ..LINKS };
 
-pub const CONFIGS: [Config; 10] = [
+pub const CONFIGS: [Config; 6] = [
     EVENTS,
-    LINKS,
     Config {
         name: "replace-revote",
         about: "must fail: the successor votes on tags that the predecessor voted on",
@@ -96,26 +77,5 @@ pub const CONFIGS: [Config; 10] = [
         flaw: Some(Flaw::AuditsBothBranches),
         reaches: &[SEALED_TWICE],
         ..FLAWED_EVENTS
-    },
-    Config {
-        name: "replace-unnamed",
-        about: "must fail: the predecessor's votes outside the named heads count for links",
-        flaw: Some(Flaw::CountsUnnamedVotes),
-        reaches: &[SEALED_LINK_LOST],
-        ..FLAWED_LINKS
-    },
-    Config {
-        name: "replace-ahead",
-        about: "must fail: the predecessor's votes count for links in the new range of numbers",
-        flaw: Some(Flaw::CountsVotesAhead),
-        reaches: &[LINK_IN_FORCE_LOST],
-        ..FLAWED_LINKS
-    },
-    Config {
-        name: "replace-behind",
-        about: "must fail: the successor votes for links below the new range of numbers",
-        flaw: Some(Flaw::VotesInOldRange),
-        reaches: &[LINK_IN_FORCE_LOST],
-        ..FLAWED_LINKS
     },
 ];

@@ -1,23 +1,20 @@
 //! Model of replacing a cloud. The peers aws and azure close the log of gcp, the predecessor. The first leaf of its
 //! successor names the head that each peer audited, and after a fork these are two branches. The predecessor shows any
-//! votes to either peer, also on future link numbers, and its keys go on signing after it is replaced.
+//! votes on one event to either peer, and its keys go on signing after it is replaced.
 //!
 //! The model checks these rules. A [`Flaw`] removes one of them:
 //!
 //! - The successor never votes on a tag that has a vote under either named head.
 //! - Only votes under those heads count against the successor. Evidence from the old keys alone does not accuse it.
 //! - Every cloud stores both branches, but audits nothing of the old log after it has closed that log.
-//! - For links, the predecessor's votes count only under the named heads and below the new range of numbers. The
-//!   successor votes only within that range.
 //!
 //! The model runs none of the product's code. It abstracts as follows:
 //!
 //! - A log is a set of votes, so a fork shows only as a double vote. Signatures and Merkle proofs are perfect. Root
-//!   updates, roles, cuts, rejections, weights, bodies, timers and liveness are left out.
-//! - Any cloud may write any link that the ordering rules allow, so the choice of link numbers is left out.
+//!   updates, the register, roles, cuts, rejections, weights, bodies, timers and liveness are left out.
 //! - A conviction is the existence of evidence. Its effect, that peers stop auditing, is one of the explored schedules.
 //! - A cloud recovers in one step, from the honest clouds alone. Before the successor's first leaf, at most one cloud
-//!   loses its state, and none in the register: the product promises nothing for a loss beside a Byzantine cloud.
+//!   loses its state: the product promises nothing for a loss beside a Byzantine cloud.
 //! - There is one replacement, and neither a peer nor the successor ever lies.
 
 mod config;
@@ -32,12 +29,12 @@ use properties::{EXAMPLES, VIOLATIONS};
 use stateright::{Model, Property};
 use std::fmt::Write as _;
 use std::sync::Arc;
-use world::{Action, HONEST, NEW_RANGE, PEERS, PREDECESSOR, World, members};
+use world::{Action, BOTH, HONEST, PEERS, PREDECESSOR, World, members};
 
 /// No run is this long, so the search is exhaustive.
 const DEPTH: usize = 100;
 const NAMES: [&str; 4] = ["aws", "azure", "the successor", "the predecessor"];
-const CONTENTS: [&str; 3] = ["A", "B", "C"];
+const CONTENTS: [&str; 2] = ["A", "B"];
 
 struct ReplacementModel {
     config: Config,
@@ -55,20 +52,12 @@ impl Model for ReplacementModel {
     type State = World;
     type Action = Action;
 
-    /// Returns one event with two contents, or every tree of links with every order of their numbers.
     fn init_states(&self) -> Vec<World> {
-        if self.config.links == 0 {
-            return vec![World::default().with(1, None).with(1, None)];
-        }
-        let mut worlds = vec![World::register()];
-        for _ in 0..self.config.links {
-            worlds = worlds.iter().flat_map(with_another_link).collect();
-        }
-        worlds
+        vec![World::default()]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
-        for content in members(world.all) {
+        for content in members(BOTH) {
             for at in HONEST {
                 actions.push(Action::Vote { at, content });
                 actions.extend((0..=PREDECESSOR).filter(|of| *of != at).map(|of| Action::Audit { at, of, content }));
@@ -77,7 +66,7 @@ impl Model for ReplacementModel {
         }
         actions.extend(PEERS.into_iter().flat_map(|at| [Action::Close { at }, Action::Admit { at }]));
         actions.push(Action::Open);
-        if world.losses < self.config.losses && (world.named.is_some() || (world.losses == 0 && !world.is_register)) {
+        if world.losses < self.config.losses && (world.named.is_some() || world.losses == 0) {
             actions.extend(HONEST.map(|at| Action::Lose { at }));
         }
     }
@@ -92,7 +81,7 @@ impl Model for ReplacementModel {
             return vec![Property::always(self.expected(), |model, world| !reaches::<0>(model, world))];
         }
         // A property is a plain function, so each position in `reaches` needs its own.
-        let nth = [reaches::<0>, reaches::<1>, reaches::<2>, reaches::<3>, reaches::<4>, reaches::<5>];
+        let nth = [reaches::<0>, reaches::<1>, reaches::<2>, reaches::<3>, reaches::<4>];
         let reached = self.config.reaches.iter().zip(nth).map(|(name, check)| Property::sometimes(name, check));
         let invariants = Property::always(INVARIANTS, |model: &Self, world: &World| model.broken(world).is_none());
         reached.chain([invariants]).collect()
@@ -120,13 +109,6 @@ impl Explored for ReplacementModel {
     fn render(&self, steps: &[(World, Option<Action>)]) -> String {
         let mut out = String::new();
         let Some((last, _)) = steps.last() else { return out };
-        for link in members(last.all).filter(|_| last.is_register) {
-            let content = last.contents[link];
-            let parent = members(content.ancestors).last().map_or("the start", |parent| CONTENTS[parent]);
-            let range = if content.tag < NEW_RANGE { "old" } else { "new" };
-            let _ =
-                writeln!(out, "     {} is link {}, in the {range} range, after {parent}", CONTENTS[link], content.tag);
-        }
         for (number, action) in steps.iter().filter_map(|(_, action)| *action).enumerate() {
             let _ = writeln!(out, "{:>3}. {}", number + 1, describe(action));
         }
@@ -141,17 +123,6 @@ fn reaches<const NTH: usize>(model: &ReplacementModel, world: &World) -> bool {
     let Config { reaches, flaw, .. } = model.config;
     let mut checks = VIOLATIONS.iter().chain(&EXAMPLES);
     model.found.first(NTH as u32, || checks.any(|(name, check)| *name == reaches[NTH] && check(world, flaw)))
-}
-
-/// Every way to add a link: with the last link's number, the next number or the first new one, and with any parent.
-fn with_another_link(world: &World) -> Vec<World> {
-    let last = members(world.all).last().map_or(0, |link| world.contents[link].tag);
-    let numbers = [(last > 0).then_some(last), Some(last + 1), (last < NEW_RANGE).then_some(NEW_RANGE)];
-    let children = |number: u8| {
-        let parents = members(world.all).filter(move |link| world.contents[*link].tag < number).map(Some);
-        parents.chain([None]).map(move |parent| world.with(number, parent))
-    };
-    numbers.into_iter().flatten().flat_map(children).collect()
 }
 
 fn describe(action: Action) -> String {

@@ -1,7 +1,6 @@
 //! The state of the replacement model, and the steps of the peers, the predecessor and the successor.
 
 use super::Flaw;
-use std::cmp::Reverse;
 
 /// aws and azure. They are honest, and they replace gcp.
 pub const PEERS: [usize; 2] = [0, 1];
@@ -10,29 +9,22 @@ pub const PREDECESSOR: usize = 3;
 pub const HONEST: [usize; 3] = [0, 1, SUCCESSOR];
 /// The successor and the predecessor are one cloud, so together they are no quorum.
 pub const QUORUMS: [[usize; 2]; 5] = [[0, 1], [0, SUCCESSOR], [1, SUCCESSOR], [0, PREDECESSOR], [1, PREDECESSOR]];
-/// The first link number of the range that the replacement opens, as every renewal does.
-pub const NEW_RANGE: u8 = 101;
-pub const MAX_CONTENTS: usize = 3;
 
-/// A set of contents, with one bit for each index into [`World::contents`].
+/// A set of the event's two contents, with one bit for each.
 pub type Set = u8;
+pub const BOTH: Set = 0b11;
 
 pub fn members(set: Set) -> impl Iterator<Item = usize> {
-    (0..MAX_CONTENTS).filter(move |content| has(set, *content))
+    (0..2).filter(move |content| has(set, *content))
 }
 
-pub fn has(set: Set, content: usize) -> bool {
+/// The contents that contradict one in `set`.
+pub fn rivals(set: Set) -> Set {
+    ((set << 1) | (set >> 1)) & BOTH
+}
+
+fn has(set: Set, content: usize) -> bool {
     set & (1 << content) != 0
-}
-
-/// One content of an event. A link is an event whose tag is its number.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Content {
-    pub tag: u8,
-    /// The other contents with this tag.
-    pub rivals: Set,
-    /// The links that this one descends from.
-    pub ancestors: Set,
 }
 
 /// The memory of an honest cloud. A loss of state erases it.
@@ -80,11 +72,6 @@ pub enum Action {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct World {
-    pub contents: [Content; MAX_CONTENTS],
-    /// The entries of `contents` that are in use.
-    pub all: Set,
-    /// Whether the contents are links, to which the ordering rules apply.
-    pub is_register: bool,
     pub clouds: [Cloud; 3],
     /// The audited head in each peer's latest closing, until the successor's first leaf names it.
     closings: [Option<Set>; 2],
@@ -95,35 +82,14 @@ pub struct World {
     /// For each cloud and quorum: the contents for which a checkpoint of that cloud covers both votes. Checkpoints
     /// outlive a loss of state, because a verifier may have kept them.
     pub signed: [[Set; QUORUMS.len()]; 3],
-    /// The links in `signed` that the cloud had not passed over when it signed.
-    pub upheld: [[Set; QUORUMS.len()]; 3],
 }
 
 impl World {
-    pub fn register() -> Self {
-        Self { is_register: true, ..Self::default() }
-    }
-
-    /// Adds a content that clouds may vote for. Links are added in the order of their numbers.
-    pub fn with(mut self, tag: u8, parent: Option<usize>) -> Self {
-        let new = members(self.all).count();
-        let ancestors = parent.map_or(0, |parent| self.contents[parent].ancestors | (1 << parent));
-        self.contents[new] = Content { tag, rivals: 0, ancestors };
-        for rival in members(self.all) {
-            if self.contents[rival].tag == tag {
-                self.contents[rival].rivals |= 1 << new;
-                self.contents[new].rivals |= 1 << rival;
-            }
-        }
-        self.all |= 1 << new;
-        self
-    }
-
     /// Returns the state after an action, or `None` if the rules forbid the action or it changes nothing.
     pub fn step(&self, action: Action, flaw: Option<Flaw>) -> Option<Self> {
         let mut next = *self;
         match action {
-            Action::Vote { at, content } if self.may_vote(at, content, flaw) => {
+            Action::Vote { at, content } if self.may_vote(at, content) => {
                 next.clouds[at].audited[at] |= 1 << content;
             }
             Action::Audit { at, of, content } if self.may_audit(at, of, content) => {
@@ -140,17 +106,12 @@ impl World {
             Action::Lose { at } if at != SUCCESSOR || self.named.is_some() => next.lose(at, flaw),
             _ => return None,
         }
-        HONEST.into_iter().for_each(|at| next.sign(at, flaw));
+        HONEST.into_iter().for_each(|at| next.sign(at));
         (next != *self).then_some(next)
     }
 
     pub fn votes(&self, of: usize) -> Set {
         self.clouds[of].audited[of]
-    }
-
-    /// The contents that share a tag with a different one in `set`.
-    pub fn rivals(&self, set: Set) -> Set {
-        members(set).fold(0, |rivals, content| rivals | self.contents[content].rivals)
     }
 
     /// The predecessor's votes that some cloud stores.
@@ -163,48 +124,20 @@ impl World {
         HONEST.into_iter().filter(|at| *at != of).fold(0, |held, at| held | self.clouds[at].audited[of])
     }
 
-    fn may_vote(&self, at: usize, content: usize, flaw: Option<Flaw>) -> bool {
-        let (cloud, Content { tag, ancestors, .. }) = (&self.clouds[at], self.contents[content]);
+    fn may_vote(&self, at: usize, content: usize) -> bool {
+        let cloud = &self.clouds[at];
         let is_barred = at == SUCCESSOR && (!cloud.has_admitted || has(cloud.barred, content));
-        if is_barred || has(self.rivals(self.votes(at)), content) {
-            return false;
-        }
-        if !self.is_register {
-            return true;
-        }
-        let is_in_range = match at {
-            SUCCESSOR => tag >= NEW_RANGE || flaw == Some(Flaw::VotesInOldRange),
-            _ => tag < NEW_RANGE || cloud.has_closed,
-        };
-        // Rules 1 and 2 of ordering.md. The predecessor's votes are not the successor's own.
-        let ascends = members(self.votes(at)).all(|voted| self.contents[voted].tag < tag);
-        let tip = members(self.with_quorum(at, flaw)).max_by_key(|link| (self.contents[*link].tag, Reverse(*link)));
-        is_in_range && ascends && tip == members(ancestors).last()
+        !is_barred && !has(rivals(self.votes(at)), content)
     }
 
     fn may_audit(&self, at: usize, of: usize, content: usize) -> bool {
         let cloud = &self.clouds[at];
         if of == PREDECESSOR {
             // A double vote within one branch convicts the predecessor, and is not audited.
-            return at != SUCCESSOR && !cloud.has_closed && !has(self.rivals(cloud.audited[of]), content);
+            return at != SUCCESSOR && !cloud.has_closed && !has(rivals(cloud.audited[of]), content);
         }
         let is_next = members(self.votes(of) & !cloud.audited[of]).next() == Some(content);
         is_next && (cloud.has_admitted || (at != SUCCESSOR && of != SUCCESSOR))
-    }
-
-    /// The links for which a cloud knows the votes of a quorum.
-    pub fn with_quorum(&self, at: usize, flaw: Option<Flaw>) -> Set {
-        let cloud = &self.clouds[at];
-        let unnamed = if flaw == Some(Flaw::CountsUnnamedVotes) { self.forged } else { 0 };
-        let gcp = cloud.audited[SUCCESSOR] | self.ordering_votes(cloud.stored | unnamed, flaw);
-        let [aws, azure, ..] = cloud.audited;
-        (aws & azure) | ((aws | azure) & gcp)
-    }
-
-    /// Those of the predecessor's votes that count in the ordering rules.
-    fn ordering_votes(&self, votes: Set, flaw: Option<Flaw>) -> Set {
-        let counts = |link: &usize| self.contents[*link].tag < NEW_RANGE || flaw == Some(Flaw::CountsVotesAhead);
-        members(votes).filter(counts).fold(0, |set, link| set | (1 << link))
     }
 
     /// The successor fetches both branches, and then writes its first leaf.
@@ -233,7 +166,7 @@ impl World {
             cloud.audited[PREDECESSOR] |= fetched;
         }
         if at == SUCCESSOR && flaw != Some(Flaw::VotesAgain) {
-            self.clouds[at].barred = fetched | self.rivals(fetched);
+            self.clouds[at].barred = fetched | rivals(fetched);
         }
         Some(())
     }
@@ -250,22 +183,12 @@ impl World {
     }
 
     /// A cloud signs a checkpoint of its present state.
-    fn sign(&mut self, at: usize, flaw: Option<Flaw>) {
+    fn sign(&mut self, at: usize) {
         let audited = self.clouds[at].audited;
-        // Rule 3 of ordering.md: a vote passes over each lower link that is not an ancestor.
-        let passed_over = members(self.votes(at)).map(|voted| self.contents[voted]).fold(0, |passed, voted| {
-            let lower = members(self.all & !voted.ancestors).filter(|link| self.contents[*link].tag < voted.tag);
-            lower.fold(passed, |passed, link| passed | (1 << link))
-        });
         // The old keys can stand in for the successor as the third cloud, so its audits matter only where it voted.
         let quorums = QUORUMS.into_iter().enumerate().filter(|(_, [_, other])| at != SUCCESSOR || *other == SUCCESSOR);
         for (quorum, [one, other]) in quorums {
-            let both = audited[one] & audited[other];
-            self.signed[at][quorum] |= both;
-            if self.is_register {
-                let counted = if other == PREDECESSOR { self.ordering_votes(both, flaw) } else { both };
-                self.upheld[at][quorum] |= counted & !passed_over;
-            }
+            self.signed[at][quorum] |= audited[one] & audited[other];
         }
     }
 }

@@ -155,7 +155,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Fatal> {
         }
 
         // A checkpoint is audited only once all of its leaves are here. Until then it only vouches for the tail.
-        // Its own audits wait too, or rule 3 of ordering.md could miss a vote by which its cloud passed a block over.
+        // Its own audits wait too. That serves legacy blocks, whose rules had to see every earlier vote of an auditor.
         if end >= chunk.note.body.size {
             take_checkpoint(tx, &at, &chunk.note)?;
         } else {

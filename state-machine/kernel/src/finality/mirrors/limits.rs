@@ -11,8 +11,8 @@ pub const MAX_UNBACKED_LEAVES: u64 = 1 << 22;
 /// The most bytes of proposals, and again of blocks, that are taken from one cloud in a day without a second cloud's
 /// vote.
 pub const MAX_UNBACKED_BYTES: usize = 64 << 20;
-/// The maximum gap between a block's number and its parent's. Clouds watch only this many numbers ahead, so a larger
-/// gap could hide a vote from them (ordering.md, "Byzantine and renewed clouds").
+/// The maximum gap between a legacy block's number and its parent's. Clouds watched only this many numbers ahead, so a
+/// larger gap could hide a vote from them.
 pub const MAX_JUMP: u64 = 256;
 
 /// The limits between clouds. All nodes of a cloud must use the same ones, for as long as it has its state.

@@ -1,5 +1,6 @@
-//! Lets a successor vote on a block number that its predecessor voted on ahead of time (ordering.md, "Replaced
-//! clouds"). Block numbers are predictable, so a predecessor could otherwise keep its successor out of the register.
+//! Lets a successor vote on the number of a legacy block that its predecessor voted on ahead of time (PROTOCOL.md
+//! section 24). Those numbers were predictable, so a predecessor could otherwise keep its successor out of the
+//! register. No cloud casts such a vote from rules 13 on, but the logs still hold them.
 //!
 //! A tag does not show whether it names a block. Such a vote therefore states the block's number in place of an
 //! envelope, so that the vote alone proves that it contradicts nothing. A certificate takes its envelope from the other

@@ -167,13 +167,13 @@ impl Ledger {
         log.into_iter().flat_map(|log| log.note.iter().chain(&log.strays))
     }
 
-    /// Whether a vote counts for the block with this number (ordering.md, "Replaced clouds").
+    /// Whether a vote counts for the legacy block with this number (PROTOCOL.md section 24).
     pub(crate) fn counts_for_block(&self, vote: &RecordedVote, number: u64) -> bool {
         self.replaced.retired.get(&vote.epoch).is_none_or(|retired| number >> 32 < retired.range.into())
     }
 
-    /// The auditors of a vote that count for the block with this number. An audit says what its cloud knew when it
-    /// voted on later blocks, so a predecessor and its successor must not stand in for each other.
+    /// The auditors of a vote that count for the legacy block with this number. An audit says what its cloud knew when
+    /// it voted on later blocks, so a predecessor and its successor must not stand in for each other.
     pub(crate) fn auditors_for_block(&self, block: &EventRecord, vote: &RecordedVote, number: u64) -> CloudSet {
         let counts = |at: &usize| {
             let cloud = &self.genesis.voters[*at].cloud;
@@ -181,7 +181,7 @@ impl Ledger {
             let last_range = epochs().filter_map(|epoch| self.replaced.retired.get(epoch)).map(|it| it.range).max();
 
             // In the successor's range, only its own checkpoints count. For an earlier block that the cloud has voted
-            // on, only the predecessor's do (ordering.md, "Replaced clouds").
+            // on, only the predecessor's do.
             let Some(is_old) = last_range.filter(|_| *cloud != self.me).map(|range| number >> 32 < range.into()) else {
                 return true;
             };
